@@ -49,8 +49,12 @@ def _check_hits(check: str, evidence: Evidence, *, allows_chance: bool) -> Findi
         return Finding(check, Verdict.UNKNOWN, bypass)
     if missed := _missed_upgrade(evidence, allows_chance=allows_chance):
         return Finding(check, Verdict.UNKNOWN, missed)
-    if any(not searched.seen for searched in evidence.records(PointsSearched)):
-        return Finding(check, Verdict.UNKNOWN, NO_POINTS)
+    for searched in evidence.records(PointsSearched):
+        if not searched.seen:
+            return Finding(check, Verdict.UNKNOWN, NO_POINTS)
+        if searched.named and not searched.tried:
+            reason = f"no node reached the crash point {searched.named[0]!r}; the details list those that nodes reached"
+            return Finding(check, Verdict.UNKNOWN, reason, details=searched.seen)
     each = list(_hits(evidence))
     have_hit = [fault for fault, hits in each if hits is None or not hits.missed]
     amounts = Counter[str]()

@@ -36,6 +36,8 @@ from faults.nodes import DOWN
 
 QUIET_ROUNDS = 3
 """The search ends after this many successive rounds without a new point."""
+MAX_PER_SHAPE = 3
+"""The most points of one phase and kind of call whose paths have the same length."""
 COMPACTIONS_PER_ROUND, GUESSED_INTERVAL = 2.5, 200
 CLIENTS, MANY_CLIENTS, LONG_INTERVAL = 6, 48, 1000
 """A system that compacts less often than every `LONG_INTERVAL` writes gets many clients."""
@@ -74,7 +76,7 @@ class PointSearch:
         self._down: set[str] = set()
         self._phases: dict[str, str] = {}
         """The phase of each node that is watched."""
-        self._point = self._victim = ""
+        self._point = self._shape = self._victim = ""
 
     def play(self) -> None:
         """Play rounds until none finds a new point, or the time is up. Raises ViolationError if a node crashes."""
@@ -97,7 +99,8 @@ class PointSearch:
             self._read_back(up)
         finally:
             seen = tuple(sorted(self._seen))
-            self._backend.record(PointsSearched(self._cluster.now_s, self._step.kind, seen, self._tried_s))
+            named = tuple(point for point in self._step.points if point.rpartition(": ")[2] != "*")
+            self._backend.record(PointsSearched(self._cluster.now_s, self._step.kind, seen, self._tried_s, named))
             self._set_down(())
 
     def _should_continue(self) -> bool:
@@ -112,7 +115,7 @@ class PointSearch:
         with contextlib.ExitStack() as faults:
 
             def fire(node: str) -> None:
-                self._tries[self._point] += 1
+                self._tries.update((self._point, self._shape))
                 self._tried_s.setdefault(self._point, backend.now_s)
                 faults.enter_context(self._cluster.injector.during(self._fault(node)))
                 self._victim = node
@@ -136,7 +139,10 @@ class PointSearch:
         self._seen.add(point := f"{self._phases[node]}: {call.pattern}")
         if self._tries[point] >= step.tries or not any(it == point or fnmatchcase(point, it) for it in step.points):
             return False
-        self._point = point
+        # Random names that no pattern recognises would all be new, and take the whole search.
+        self._point, self._shape = point, f"{self._phases[node]} {call.kind} {[len(path) for path in call.paths]}"
+        if self._tries[self._shape] >= MAX_PER_SHAPE * step.tries:
+            return False
         return step.share == 1 or random.Random(f"{self._cluster.plan.seed}/{point}").random() < step.share
 
     def _set_down(self, nodes: Collection[str]) -> None:

@@ -78,6 +78,8 @@ class PointsSearched(Record, frozen=True):
     seen: tuple[str, ...]
     tried: dict[str, float]
     """The time of the first fault at each point, in order."""
+    named: tuple[str, ...] = ()
+    """The points that the step asked for, unless it asked for whole phases."""
 
     @property
     def phrase(self) -> str:

@@ -7,6 +7,7 @@ only in a file that the user passes, so a stored run can never cause code to be 
 from __future__ import annotations
 
 import inspect
+import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 
@@ -61,6 +62,8 @@ OUTCOME = "outcome"
 """The name of the finding for the scenario's own result."""
 CRASHED = "crashed"
 """The `rule` of the finding for a check that has a bug."""
+INTERRUPTED = re.compile(r"\bEINTR\b|[Ii]nterrupted system call")
+WHY_INTERRUPTED = "the bench's interception may have caused that EINTR; install signal handlers with SA_RESTART"
 DID_NOT_END = Finding(OUTCOME, Verdict.UNKNOWN, "the run did not end")
 
 
@@ -114,6 +117,8 @@ def finding_of(error: ViolationError, now_s: float) -> Finding:
 
 def excused_online(finding: Finding, evidence: Evidence) -> Finding:
     """Apply the assumptions of a finding that arose during the run: a crash, a missed deadline or an invariant."""
+    if finding.verdict is Verdict.INVALID and INTERRUPTED.search(" ".join((finding.reason, *finding.details))):
+        return replace(finding, verdict=Verdict.UNKNOWN, reason=f"{finding.reason}; but {WHY_INTERRUPTED}")
     assumed = [] if finding.check == OUTCOME else [Assumption.STABLE_STORAGE]
     if finding.check == NO_CRASHES:
         assumed += [Assumption.WORKING_BENCH, Assumption.NO_OPERATOR]

@@ -10,6 +10,7 @@ VARYING = re.compile(
     r"[\dA-Fa-f]{8}(-[\dA-Fa-f]{4}){3}-[\dA-Fa-f]{12}"  # a UUID
     r"|(?<![A-Za-z\d])(?=[A-Fa-f]*\d)[\dA-Fa-f]+(?![A-Za-z\d])"  # a hexadecimal number
     r"|(?<![A-Za-z\d])(?=[A-Za-z\d]*[A-Z]\d|[A-Za-z\d]*[a-z\d][A-Z])[A-Za-z\d]{6,}"  # a random name
+    r"|(?<=tmp)\w{6,}"  # a name from mkstemp
     r"|\d+"
 )
 

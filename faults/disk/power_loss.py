@@ -19,7 +19,7 @@ import os
 import random
 import stat
 import threading
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
 
@@ -38,6 +38,7 @@ CATCH_UP_S = 1.0
 """The longest time by which a power loss waits for the next sync of a file that is behind."""
 PRUNE_S = 1.0
 BLOCK_BYTES = 4096
+LINK_LEADS_OUTSIDE = "it is a link that leads out of the data folder; keep the files themselves in {data}"
 
 
 class SyncTracker:
@@ -45,7 +46,7 @@ class SyncTracker:
 
     def __init__(self, folder: Path, model: DiskModel = "ext4", max_bytes: int = MAX_BYTES) -> None:
         self.folder, self.model = folder, model
-        self._max_bytes = max_bytes
+        self._max_bytes, self._began_s = max_bytes, time.time() - 0.01  # The clock of files is coarse.
         self._lock = threading.RLock()
         self._files: dict[Inode, TrackedFile] = {}
         self._memory_bytes = 0
@@ -245,6 +246,7 @@ class SyncTracker:
             present = {path: inode_of(info) for path, info in found.items()}
             wanted = synced_tree(present, self._listings) if self.model == "posix" and not self._why_blind else present
             loss = DataLoss(files=sum(stat.S_ISREG(info.st_mode) for info in found.values()))
+            loss.skipped = dict.fromkeys(map(self._name, self._links_to_new_data()), LINK_LEADS_OUTSIDE)
             for path, inode in wanted.items():
                 source = self._files[inode].path if inode in self._files else path
                 if source.is_file():
@@ -255,6 +257,15 @@ class SyncTracker:
             self._was_written |= bool(loss.lost_bytes)
             self.close()
             return loss
+
+    def _links_to_new_data(self) -> Iterator[Path]:
+        """Yield the symbolic links that lead out of the folder, to a regular file that has changed during the run."""
+        root = self.folder.resolve()
+        for link in (path for path in self.folder.rglob("*") if path.is_symlink() and path.exists()):
+            if not (target := link.resolve()).is_relative_to(root):
+                infos = walk(target).values() if target.is_dir() else [target.stat()]
+                if any(stat.S_ISREG(info.st_mode) and info.st_mtime >= self._began_s for info in infos):
+                    yield link
 
     def _discard_unsynced(self, path: Path, name: str, tear: Tear | None, loss: DataLoss) -> None:
         try:

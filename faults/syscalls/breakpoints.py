@@ -101,10 +101,9 @@ def _kind_and_paths(call: Call) -> tuple[str, list[Path]]:
     has_folders = call.name.endswith(("at", "at2")) and call.name != "creat"
     first, second, third, fourth, *_ = call.arguments
     names = [(first, second), (third, fourth)] if has_folders else [(AT_FDCWD, first), (AT_FDCWD, second)]
-    paths = [
-        Path(os.path.realpath(named_path(call, *name))) for name in names[: 2 if kind in ("rename", "link") else 1]
-    ]
-    exists = paths[0].exists()
+    given = (named_path(call, *name) for name in names[: 2 if kind in ("rename", "link") else 1])
+    paths = [Path(os.path.realpath(path.parent), path.name) for path in given]  # The file itself may be a link.
+    exists = os.path.lexists(paths[0])
     if kind != "create":
         return kind, paths if exists != (kind == "mkdir") else []
     flags = os.O_CREAT | os.O_TRUNC if call.name == "creat" else third if has_folders else second

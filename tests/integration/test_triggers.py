@@ -84,6 +84,11 @@ def test_crash_points_find_a_file_that_is_replaced_in_two_steps(tmp_path: Path) 
     assert "n1 had just made the call `remove log`" in run.decisive.reason
 
 
+def test_a_crash_point_that_no_node_reaches_is_unknown(tmp_path: Path) -> None:
+    run = search(tmp_path, CrashPoints(kind="kill", points=("serving: remove snapshot",), limit_s=0.1), "")
+    assert (run.verdict, "no node" in run.decisive.reason) == (Verdict.UNKNOWN, True), explain(run.stored)
+
+
 def test_the_corrected_store_passes_at_each_crash_point(tmp_path: Path) -> None:
     run = search(tmp_path, CrashPoints(kind="kill", points=("serving: *",)), "--layout Renamed")
     assert run.verdict is Verdict.VALID, explain(run.stored)

@@ -308,3 +308,14 @@ def test_posix_can_keep_a_later_block_without_an_earlier_one(posix: SyncTracker,
         cut_power(posix, seed)
         results.add(log.read_bytes()[::4096])
     assert results == {b"aa", b"ab", b"ba"}
+
+
+def test_data_behind_a_link_out_of_the_folder_is_reported_as_skipped(tmp_path: Path) -> None:
+    data, outside = tmp_path / "inside", tmp_path / "outside"
+    for folder in data, outside:
+        folder.mkdir()
+    (data / "wal").symlink_to(outside)
+    (data / "program").symlink_to(os.__file__)
+    tracker = SyncTracker(data)
+    (outside / "log").write_bytes(b"never synced")
+    assert list(tracker.lose_power().skipped) == ["wal"]

@@ -21,6 +21,7 @@ RENAME = FileCall("rename", ("snap/tmp123", "snap/7.snap"))
         ("version-2/log.1000000a1", "version-*/log.*"),
         ("sm/123e4567-e89b-42d3-a456-426614174000/meta", "sm/*/meta"),
         ("S-R3F-x7Kq2pLm/db", "S-R*F-*/db"),
+        ("tmpokoqau_c", "tmp*"),
         ("member/snap/db", "member/snap/db"),
     ],
 )

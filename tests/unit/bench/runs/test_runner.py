@@ -141,8 +141,7 @@ NOISY = case(MessageFaults(at_s=1.0, for_s=1.0, loss=0.5), Clients(at_s=0.0, for
     ("workload", "retries", "skipped"),
     [
         ("mixed", False, ["set_all"]),
-        ("batches", True, ["set_all", "deduplication"]),
-        ("register", True, ["deduplication"]),
+        ("batches", True, ["set_all"]),
     ],
 )
 def test_case_with_unsupported_workload_is_skipped(
@@ -160,11 +159,13 @@ def test_case_with_unsupported_workload_is_skipped(
     assert (result.verdict, [finding.check for finding in result.findings]) == (Verdict.SKIPPED, skipped)
 
 
-def test_omitted_faults_are_listed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_omitted_faults_are_listed_and_a_case_without_any_is_unknown(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(simulated, "SimulatedBackend", LimitedBackend)
     result = run_case(NOISY, runs=tmp_path, world="simulated")
     (left_out,) = [finding for finding in result.findings if finding.verdict is Verdict.SKIPPED]
-    assert result.verdict is Verdict.VALID
+    assert (result.verdict, "every fault was left out" in result.decisive.reason) == (Verdict.UNKNOWN, True)
     assert left_out.reason == "no message_faults here"
     assert left_out.details == ("left out: at 1 s all links are noisy (50% lost, 0% duplicated, 0% reordered) for 1 s",)
     stored = store.read(result.folder)
