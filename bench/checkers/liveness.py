@@ -22,7 +22,7 @@ from bench.core.faults import Assumption
 from bench.core.listing import line
 from bench.core.operations import Access, Operation, Outcome
 from bench.core.phrases import counted
-from bench.core.timeline import Status
+from bench.core.timeline import FaultEnded, Started, Status
 from bench.core.verdict import Finding, Verdict, cite
 
 CHECK = "healthy_majority_is_available"
@@ -86,6 +86,16 @@ def _excused_throughout(outage: Finding, until_s: float, evidence: Evidence) -> 
 
 def liveness_deadline_s(settings: Settings) -> float:
     return max(DEADLINE_TIMEOUTS * settings.election_timeout_s, MIN_DEADLINE_S) * settings.patience
+
+
+def settling_s(settings: Settings) -> float:
+    """Return the time for which data must stay missing in a healed cluster to count as lost rather than late."""
+    return 2 * MIN_DEADLINE_S * settings.patience
+
+
+def healed_s(evidence: Evidence) -> float:
+    """Return the time at which the last fault ended or the last node started."""
+    return max((record.at_s for record in evidence.timeline if isinstance(record, FaultEnded | Started)), default=0.0)
 
 
 def _leased_intervals(leadership: Leadership, evidence: Evidence) -> Iterator[Leadership]:

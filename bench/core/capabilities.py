@@ -29,6 +29,8 @@ CAPABILITIES = {
     "running_spares": "a node runs while it is not a member, so joining takes no restart",
     "transfer": "the leader transfers leadership",
     "snapshot": "a node takes a snapshot on request",
+    "strong_consistency": "reads can be linearizable, and only a majority acknowledges writes",
+    "eventual_consistency": "the system promises only that its replicas come to agree",
     "deduplication": "a retried write takes effect once",
     "prometheus": "Prometheus monitors the nodes",
     "workload": "clients have something to send",

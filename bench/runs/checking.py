@@ -83,7 +83,7 @@ def checks_for_scenario(own: Iterable[Check], visibility: Visibility, workload: 
     """
     own = tuple(own)
     if visibility is Visibility.BLACK_BOX and not (own and all(name_of(it).startswith(USER_PREFIX) for it in own)):
-        workload = next((other for other in WORKLOADS.values() if {*own} & {*other.all_checks}), workload)
+        workload = next((it for it in (workload, *WORKLOADS.values()) if {*own} & {*it.all_checks}), workload)
         own = tuple(dict.fromkeys((*(check for check in own if check not in TRACE_CHECKS), *workload.checks)))
     coverage = () if some_fault_hit in own else (faults_hit,)
     return (*own, healthy_majority_is_available, *coverage, no_bench_failure, availability)

@@ -86,7 +86,12 @@ def all_followers(cluster: Cluster) -> list[str]:
     return [node for node in cluster.nodes if node != current]
 
 
-@scenario(nodes=3, checks=[*SAFETY, *CLIENTS], each={"victims_of": [all_nodes, all_followers]})
+@scenario(
+    nodes=3,
+    checks=[*SAFETY, *CLIENTS],
+    needs=lambda victims_of: [] if victims_of is all_nodes else ["strong_consistency"],
+    each={"victims_of": [all_nodes, all_followers]},
+)
 def simultaneous_restart(cluster: Cluster, victims_of: Callable[[Cluster], list[str]]) -> None:
     """With all nodes or all followers down, no write is acknowledged, and earlier writes survive."""
     with verified_writes(cluster) as load:
@@ -116,7 +121,7 @@ def power_loss(cluster: Cluster) -> None:
         write_more(cluster, load)
 
 
-@scenario(nodes=5, checks=[*SAFETY, *CLIENTS])
+@scenario(nodes=5, checks=[*SAFETY, *CLIENTS], needs=["strong_consistency"])
 def cascading_failures(cluster: Cluster) -> None:
     """When successive leaders are killed, the cluster accepts writes only while a majority is up."""
     killed: list[str] = []

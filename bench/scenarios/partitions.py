@@ -59,6 +59,7 @@ SIZES = {leader_alone: 3, leader_with_minority: 5, two_halves: 4}
 @scenario(
     nodes=lambda shape, **_: SIZES[shape],
     checks=[*SAFETY, *CLIENTS],
+    needs=["strong_consistency"],
     each={"shape": list(SIZES), "direction": [both_ways, nothing_out, nothing_in], "mode": list(Mode)},
 )
 def split_brain(

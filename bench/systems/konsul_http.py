@@ -45,7 +45,9 @@ READ_QUERIES = {
 
 
 def why_no_function(need: str) -> str | None:
-    """Return a reason if `need` is a client function of another workload than key-value."""
+    """Return a reason if `need` belongs to another workload than key-value."""
+    if need == "eventual_consistency":
+        return "the bundled node is linearizable"
     is_missing = need in FUNCTIONS and all(need not in workload.needs for workload in KEY_VALUE)
     return f"the bundled node has no function {need}" if is_missing else None
 

@@ -10,12 +10,14 @@ from bench.core import history
 from bench.core.capabilities import CAPABILITIES
 from bench.core.operations import AdminRequest, Operation, Request
 from bench.core.workload import OpGenerator, Workload, retrying
+from bench.workloads.eventual import EVENTUAL
 from bench.workloads.key_value import KEY_VALUE
 from bench.workloads.log import LOG
+from bench.workloads.queue import QUEUE
 from bench.workloads.transactions import TRANSACTIONS
 from faults.errors import require_known
 
-WORKLOADS: dict[str, Workload] = {workload.name: workload for workload in (*KEY_VALUE, LOG, TRANSACTIONS)}
+WORKLOADS: dict[str, Workload] = {it.name: it for it in (*KEY_VALUE, EVENTUAL, LOG, QUEUE, TRANSACTIONS)}
 """The workloads by name, simplest first."""
 FUNCTIONS = tuple(
     dict.fromkeys(need for workload in WORKLOADS.values() for need in workload.needs if need not in CAPABILITIES)

@@ -61,6 +61,17 @@ def test_a_shipped_system_serves_transactions(system: str, tmp_path: Path) -> No
     assert "transactions_are_isolated" in run.stored.manifest.checks
 
 
+@pytest.mark.parametrize(
+    ("system", "check"),
+    [("etcd@workload=queue", "no_message_is_lost"), ("etcd@consistency=eventual", "replicas_agree")],
+)
+def test_a_queue_and_an_eventual_store_survive_the_loss_of_the_leader(system: str, check: str, tmp_path: Path) -> None:
+    require(system)
+    run = run_scenario(SCENARIOS["kill_leader"], runs=tmp_path, world="live", system=system)
+    assert run.verdict is Verdict.VALID, explain(run.stored)
+    assert {check, "linearizable"}.intersection(run.stored.manifest.checks) == {check}
+
+
 @pytest.mark.long
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("name", sorted(THIRD_PARTY_BUGS.keys() - {"etcd_13766"}))  # That one needs several tries.

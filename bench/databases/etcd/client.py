@@ -5,6 +5,7 @@ import json
 import re
 import select
 import socket
+import uuid
 from base64 import b64decode, b64encode
 from collections import Counter
 from collections.abc import Iterator
@@ -176,6 +177,19 @@ def is_confirmed(http: HttpClient, fields: Fields, leader: int, term: int) -> bo
             if leader_and_term(send(http, "/v3/maintenance/status")) == (leader, term):
                 confirmed_terms[fields["folder"]] = term
     return confirmed_terms.get(fields["folder"]) == term
+
+
+def enqueue(http: HttpClient, value: str) -> None:
+    send(http, "/v3/kv/put", {"key": encode(f"queue/{uuid.uuid4()}"), "value": encode(value)})
+
+
+def dequeue(http: HttpClient) -> str | None:
+    """Take the first key under queue/. Of several clients that try to delete it, only one gets its value."""
+    first = {"key": encode("queue/"), "range_end": encode("queue0"), "limit": 1, "keys_only": True}
+    while pairs := send(http, "/v3/kv/range", first).get("kvs"):
+        for pair in send(http, "/v3/kv/deleterange", {"key": pairs[0]["key"], "prev_kv": True}).get("prev_kvs", ()):
+            return b64decode(pair["value"]).decode()
+    return None
 
 
 def digest(http: HttpClient, revision: int, fields: Fields) -> str | None:

@@ -192,6 +192,9 @@ class DescribedSystem(System):
             description.client or description.put or description.actions or description.ready
         ):
             return "no fault begins before the cluster is ready"
+        is_eventual = self.guarantees.get("consistency") == "eventual"
+        if need == ("strong_consistency" if is_eventual else "eventual_consistency"):
+            return f'the description {"has" if is_eventual else "lacks"} consistency = "eventual"'
         if need == "running_spares" and self.joins_before_start:
             return "a node cannot run before it is a member"
         if need in FUNCTIONS and need not in templates_of(description) and need not in self._functions:

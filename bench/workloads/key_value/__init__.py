@@ -55,7 +55,8 @@ _workload = partial(
     ),
     request_types=REQUEST_TYPES,
 )
-PLAIN, CAS, BATCHES = ("put", "get"), ("put", "get", "cas"), ("set_all", "delete_all", "get_all")
+PLAIN = ("put", "get", "strong_consistency")
+CAS, BATCHES = (*PLAIN, "cas"), ("set_all", "delete_all", "get_all")
 KEY_VALUE = (
     _workload(name="keys", generator=lambda client, _: generators.distinct_writes(client, 0), needs=PLAIN),
     _workload(name="plain", generator=generators.plain, needs=PLAIN),

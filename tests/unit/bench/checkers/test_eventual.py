@@ -1,0 +1,93 @@
+"""The checks of eventual consistency, each anomaly with its twin, and the final reads."""
+
+from __future__ import annotations
+
+import pytest
+
+from bench.core.operations import Leave, Operation, Outcome, Response
+from bench.core.verdict import Verdict
+from bench.live.capabilities import unsupported_live
+from bench.search.plan import scenarios_for
+from bench.systems import find_system
+from bench.workloads import supported_workloads
+from bench.workloads.eventual import EVENTUAL
+from bench.workloads.key_value.requests import Get, Put
+from tests.unit.bench.checkers.operations import LOST, as_evidence, done, operation, read
+
+A, B = done(1, Put("x", "a"), 1), done(2, Put("x", "b"), 2, "n2")
+MAYBE = operation(1, Put("x", "a"), LOST)
+
+
+def reads(at_s: float, *values: str | None) -> list[Operation]:
+    return [read(at_s, "x", value, f"n{number}") for number, value in enumerate(values, 1)]
+
+
+def problems(history: list[Operation], verdict: Verdict) -> dict[str, str]:
+    findings = [check(as_evidence(history)) for check in EVENTUAL.all_checks]
+    return {finding.check: finding.reason for finding in findings if finding.verdict is verdict}
+
+
+@pytest.mark.parametrize(
+    ("history", "check", "text"),
+    [
+        ([A, B, *reads(30, "a", "b")], "replicas_agree", "n1 read 'a' and n2 read 'b'"),
+        ([A, *reads(30, "a", None)], "replicas_agree", "n2 read no value"),
+        ([MAYBE, *reads(30, "a", None)], "replicas_agree", "the replicas of x still differ 29 s after its last write"),
+        ([A, *reads(30, None, None)], "writes_survive_eventually", "x = 'a' was acknowledged by n1 at 1.1000, but n1"),
+        ([A, *reads(3, "a"), *reads(30, None, None)], "writes_survive_eventually", "still read no value"),
+        ([A, *reads(3, "c"), *reads(30, "a", "a")], "stale_reads_were_written", "which no client wrote"),
+    ],
+)
+def test_an_anomaly_is_named(history: list[Operation], check: str, text: str) -> None:
+    found = problems(history, Verdict.INVALID)
+    assert list(found) == [check]
+    assert text in found[check]
+
+
+@pytest.mark.parametrize(
+    "history",
+    [
+        [A, B, *reads(30, "a", "b"), *reads(31, "b", "b")],
+        [A, B, *reads(3, "b", "b"), *reads(4, "a", "a")],
+        [A, *reads(30, None, None), *reads(31, "a", "a")],
+        [A, operation(2, Put("x", "c"), LOST), *reads(30, "c", "c")],
+        [A, operation(2, Put("y", "c"), LOST), *reads(30, "a"), read(30, "y", None)],
+        [A, operation(0, Leave("n2"), Response(Outcome.OK)), *reads(30, "a", None)],
+    ],
+)
+def test_stale_reads_and_any_winner_of_a_conflict_pass(history: list[Operation]) -> None:
+    assert len(problems(history, Verdict.VALID)) == len(EVENTUAL.all_checks)
+
+
+@pytest.mark.parametrize(
+    "history",
+    [
+        [A],
+        [A, B, *reads(3, "a", "b")],
+        [A, *reads(3, None, None)],
+        [A, *reads(1.5, "a", "a"), B],
+        [A, done(2, Put("y", "b"), 2), *reads(30, "a", "a"), read(30, "y", "b")],
+    ],
+)
+def test_early_or_missing_reads_decide_nothing(history: list[Operation]) -> None:
+    assert not problems(history, Verdict.INVALID)
+    assert "cluster.recover()" in " ".join(problems(history, Verdict.UNKNOWN).values())
+
+
+@pytest.mark.parametrize("is_eventual", [False, True])
+def test_an_eventual_store_gets_nothing_that_needs_strong_consistency(is_eventual: bool) -> None:
+    system = "etcd@consistency=eventual" if is_eventual else "etcd"
+    workloads = {workload.name for workload in supported_workloads(find_system(system))}
+    assert workloads & {"keys", "mixed", "eventual"} == ({"eventual"} if is_eventual else {"keys", "mixed"})
+    families = {scenario.family for scenario in scenarios_for(unsupported_live(system), 5)}
+    strong = {"split_brain", "cascading_failures", "paused_leader_reads", "compare_and_set"}
+    assert families & {"kill_leader", *strong} == {"kill_leader", *(() if is_eventual else strong)}
+
+
+def test_the_final_reads_repeat_until_all_nodes_have_the_write() -> None:
+    assert EVENTUAL.drain is not None
+    steps = EVENTUAL.drain([A], ["n1", "n2"])
+    *responses, last = *reads(2, None, None), *reads(3, "a", None), *reads(4, "a", "a")
+    assert [next(steps), *map(steps.send, responses)] == [("n1", Get("x")), ("n2", Get("x"))] * 3
+    with pytest.raises(StopIteration):
+        steps.send(last)

@@ -1,0 +1,124 @@
+"""The checks of the queue workload, each anomaly with its twin, and the drain."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from random import Random
+
+import pytest
+
+from bench.core.operations import Operation, Outcome, Response
+from bench.core.verdict import Verdict
+from bench.workloads.queue import (
+    QUEUE,
+    Dequeue,
+    Enqueue,
+    no_message_is_duplicated,
+    no_message_is_lost,
+    no_message_is_unexpected,
+)
+from tests.unit.bench.checkers.operations import LOST, as_evidence, operation
+
+OK, REFUSED = Response(Outcome.OK), Response(Outcome.FAILED, "no leader")
+
+
+def sent(at_s: float, value: str, response: Response = OK) -> Operation:
+    return operation(at_s, Enqueue(value), response)
+
+
+def got(at_s: float, value: str | None, node: str = "n2") -> Operation:
+    return operation(at_s, Dequeue(), Response(Outcome.OK, result=value), node)
+
+
+def unknown(at_s: float) -> Operation:
+    return operation(at_s, Dequeue(), LOST, "n3")
+
+
+DRAINED = (got(10, None), got(30, None))
+
+
+@pytest.mark.parametrize(
+    ("history", "verdict", "text"),
+    [
+        ([sent(1, "a"), *DRAINED], "INVALID", "'a' was acknowledged by n1 at 1.1000, but the queue was empty from 10"),
+        ([sent(1, "a"), *DRAINED, got(31, "a")], "VALID", "1 acknowledged message, all dequeued"),
+        ([sent(1, "a", LOST), sent(2, "b"), got(3, "b"), *DRAINED], "VALID", "all dequeued"),
+        ([sent(1, "a"), got(10, None), got(11, None)], "UNKNOWN", "not drained"),
+        ([sent(1, "a"), sent(2, "b"), *DRAINED, got(29, "b")], "UNKNOWN", "not drained"),
+        ([sent(1, "a", LOST), *DRAINED], "UNKNOWN", "no enqueue was acknowledged"),
+        ([sent(1, "a"), unknown(2), *DRAINED], "VALID", "may have taken one each: n3 from 2.0000 to 2.1000"),
+        ([sent(1, "a"), unknown(2)], "UNKNOWN", "not drained"),
+        ([sent(1, "a"), operation(2, Dequeue(), REFUSED), *DRAINED], "INVALID", "1 of 1 acknowledged"),
+        ([sent(1, "a"), sent(2, "b"), unknown(3), *DRAINED], "INVALID", "only 1 dequeue of unknown outcome"),
+        ([sent(1, "a"), unknown(2), sent(3, "b"), unknown(4), *DRAINED], "VALID", "2 dequeues of unknown outcome"),
+        ([unknown(1), sent(2, "a"), *DRAINED], "UNKNOWN", "after the client gave up"),
+    ],
+)
+def test_an_acknowledged_message_must_be_dequeued(history: list[Operation], verdict: str, text: str) -> None:
+    finding = no_message_is_lost(as_evidence(history))
+    assert (finding.verdict, text in finding.reason) == (verdict, True), finding.reason
+
+
+@pytest.mark.parametrize(
+    ("enqueue", "verdict", "text"),
+    [
+        (sent(1, "b"), "INVALID", "n2 delivered 'a' at 2.1000, which no client had enqueued"),
+        (sent(3, "a"), "INVALID", "no client had enqueued"),
+        (sent(1, "a", REFUSED), "INVALID", "which n1 had refused to enqueue (no leader)"),
+        (sent(1, "a", LOST), "VALID", "1 dequeued message"),
+        (sent(2.05, "a"), "VALID", "1 dequeued message"),
+    ],
+)
+def test_a_dequeued_message_must_have_been_enqueued(enqueue: Operation, verdict: str, text: str) -> None:
+    finding = no_message_is_unexpected(as_evidence([enqueue, got(2, "a")]))
+    assert (finding.verdict, text in finding.reason) == (verdict, True), finding.reason
+
+
+@pytest.mark.parametrize(
+    ("guarantees", "between", "verdict", "text"),
+    [
+        ({"delivery": "exactly-once"}, got(3, "a", "n3"), "INVALID", "2 times (by n3 at 3.1000, by n2 at 4.1000)"),
+        ({"delivery": "exactly-once"}, unknown(3), "VALID", "none twice"),
+        ({"delivery": "at-least-once"}, got(3, "a"), "VALID", "1 message delivered again"),
+        ({}, got(3, "a"), "VALID", "1 message delivered again"),
+    ],
+)
+def test_only_exactly_once_forbids_duplicates(
+    guarantees: dict[str, str], between: Operation, verdict: str, text: str
+) -> None:
+    evidence = replace(as_evidence([sent(1, "a"), between, got(4, "a")]), guarantees=guarantees)
+    finding = no_message_is_duplicated(evidence)
+    assert (finding.verdict, text in finding.reason) == (verdict, True), finding.reason
+
+
+def test_a_message_that_was_enqueued_again_may_be_delivered_again() -> None:
+    evidence = as_evidence([sent(1, "a", LOST), sent(2, "a"), got(3, "a"), got(4, "a")])
+    assert no_message_is_duplicated(replace(evidence, guarantees={"delivery": "exactly-once"})).verdict is Verdict.VALID
+
+
+def test_the_drain_leaves_a_failing_node_and_waits_for_a_missing_message() -> None:
+    assert QUEUE.drain is not None
+    steps = QUEUE.drain([sent(1, "a"), sent(2, "b")], ["n1", "n2"])
+    responses = [operation(3, Dequeue(), REFUSED), got(4, "a"), got(5, None), got(6, "b")]
+    assert [node for node, _ in (next(steps), *map(steps.send, responses))] == ["n1", "n2", "n2", "n2", "n2"]
+    with pytest.raises(StopIteration):
+        steps.send(got(7, None))
+
+
+def test_a_client_sends_no_dequeue_during_an_outage() -> None:
+    requests = QUEUE.generator(0, Random(0))
+    request = next(requests)
+    for at_s in range(50):
+        assert isinstance(request := requests.send(operation(at_s, request, LOST)), Enqueue)
+
+
+@pytest.mark.parametrize("result", [("tag", "a"), ["a"], 1, False])
+def test_a_dequeue_returns_one_message(result: object) -> None:
+    assert Dequeue().response_to(b"a", ()).result == "a"
+    with pytest.raises(ValueError, match="one message as text or bytes"):
+        Dequeue().response_to(result, ())
+
+
+def test_an_enqueue_that_returns_false_is_no_acknowledgement() -> None:
+    with pytest.raises(ValueError, match="raise an exception"):
+        Enqueue("a").response_to(False, ())
