@@ -1,0 +1,33 @@
+from typing import Any
+
+import pika
+
+QUEUE = "bench"
+ARGUMENTS = {"x-queue-type": "quorum", "x-delivery-limit": -1}  # By default, 20 redeliveries drop a message.
+
+
+def connect(host: str, port: int, timeout_s: float) -> Any:
+    parameters = pika.ConnectionParameters(host, port, socket_timeout=timeout_s, stack_timeout=timeout_s, heartbeat=0)
+    channel = pika.BlockingConnection(parameters).channel()
+    channel.confirm_delivery()
+    return channel
+
+
+def close(channel: Any) -> None:
+    channel.connection.close()
+
+
+def init(channel: Any, fields: dict[str, str]) -> None:
+    size = {"x-quorum-initial-group-size": int(fields["size"])}
+    channel.queue_declare(QUEUE, durable=True, arguments=ARGUMENTS | size)
+
+
+def enqueue(channel: Any, value: str) -> None:
+    channel.basic_publish("", QUEUE, value, pika.BasicProperties(delivery_mode=2), mandatory=True)
+
+
+def dequeue(channel: Any) -> object:
+    method, _, body = channel.basic_get(QUEUE)
+    if method:
+        channel.basic_ack(method.delivery_tag)
+    return body
