@@ -111,9 +111,12 @@ class FunctionConnection:
 
     def invoke(self, function: str, *arguments: object) -> Any:
         """Connect if necessary, and call the function. Raises CallError, or UserError for a bug in the function."""
+        return self._result(function, self._start(function, self.open(), *arguments), Outcome.UNKNOWN)
+
+    def open(self) -> Any:
+        """Connect if necessary, and return the user's connection. Raises as `invoke` does."""
         self._connected = self._connected or self._start("connect", *self._address, self._timeout_s)
-        connection = self._result("connect", self._connected, Outcome.FAILED)
-        return self._result(function, self._start(function, connection, *arguments), Outcome.UNKNOWN)
+        return self._result("connect", self._connected, Outcome.FAILED)
 
     def _start(self, name: str, *arguments: object) -> Future[Any]:
         function = self._client.functions[name]

@@ -41,6 +41,7 @@ from bench.systems.http_request import as_bytes
 from bench.systems.protocol import Connection, Launch, NodePlan, System
 from bench.workloads import FUNCTIONS, WORKLOADS, default_workload, supported_workloads
 from bench.workloads.key_value.requests import Get, Put
+from bench.workloads.own import OWN
 from faults.errors import UserError, require_known
 from faults.install.go_build import Progress, UnavailableError
 from faults.links import Address
@@ -295,6 +296,8 @@ class DescribedSystem(System):
                 yield from iter(partial(self._why_fails, name, node, timeout_s), "")
         # Without these probes, a mistake in the description would look like an outage or a loss of data.
         for workload in supported_workloads(self)[:1]:
+            for node in members if workload.name == OWN else ():  # Any request of the user's could change the state.
+                yield from iter(partial(self._why_no_connection, self._peers[node]), "")
             yield from iter(partial(self._why_no_service, workload), "")
         if "leader" in self._covered:
             yield from iter(self._why_no_leader, "")
@@ -307,6 +310,16 @@ class DescribedSystem(System):
             return self._at_action(name, f"{error} (on {node})")
         if name == "ready" and self._client and action.client and not result:
             return f"{self._client.locate(action.client)}: {action.client} returned {result!r} (on {node})"
+        return ""
+
+    def _why_no_connection(self, node: NodePlan) -> str:
+        assert self._client is not None
+        timeout_s = PROBE_TIMEOUT_S * self._plan.settings.patience
+        with contextlib.closing(FunctionConnection(self._client, node.proxy, self._fields(node), timeout_s)) as client:
+            try:
+                client.open()
+            except CallError as error:
+                return f"{error} (on {node.name})"
         return ""
 
     def _why_no_service(self, workload: Workload) -> str:
