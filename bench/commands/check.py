@@ -26,9 +26,7 @@ from bench.runs import store
 from bench.runs.checking import recheck
 from bench.runs.manifest import code_digest
 from bench.runs.store import RunState, StoredRun
-from bench.scenarios.files import load
 from bench.systems import find_system
-from bench.user_code.loading import execute_file
 from bench.workloads import default_workload, transactions
 from bench.workloads.key_value import history_formats
 from bench.workloads.key_value.linearizability import MODELS, calls_of
@@ -103,6 +101,8 @@ def _check_run(run: StoredRun, scenarios: Path | None, system: str | None) -> Ve
 
 
 def _checks_of(file: Path, name: str) -> tuple[Check, ...]:
+    from bench.scenarios.files import load  # Slow to import.
+
     scenarios = load(file.absolute())
     if name not in scenarios:
         raise UserError(f"{file} has no scenario {name!r}; see: {PROGRAM} list {file}")
@@ -164,6 +164,8 @@ def _read_history(file: str) -> list[Call]:
 
 
 def _find_model(argument: str) -> Model:
+    from bench.user_code.loading import execute_file  # Slow to import.
+
     file, _, name = argument.rpartition("::")
     model = getattr(execute_file(Path(file).absolute()), name, None) if file else MODELS.get(name)
     if not isinstance(model, Model):
