@@ -19,7 +19,7 @@ from bench.core.case import Case, plan
 from bench.core.timeline import (
     Killed,
 )
-from bench.core.verdict import Verdict
+from bench.core.verdict import Edge, Finding, Verdict
 from bench.corpus import BUGS
 from bench.report.page import describe_check
 from bench.report.writer import try_write_report, write
@@ -83,6 +83,13 @@ def test_finding_lists_faults_active_at_its_time(runs: Path) -> None:
 
     (faults,) = re.findall("Active faults: (.*)</p>", page_of(run_three_nodes(runs, play=broken_while_cut).folder))
     assert re.fullmatch(r"since \d+\.\d+ n1<->n2, n2<->n3 are cut \(blackhole\)\.", faults)
+
+
+def test_a_cycle_is_drawn_with_a_sentence_per_edge(runs: Path) -> None:
+    cycle = (Edge("T1", "T2", "wr", "T2 saw <b>"), Edge("T2", "T1", "rw", "T2 missed 1"))
+    run = run_three_nodes(runs, checks=(lambda _: Finding("isolated", Verdict.INVALID, "G-single", cycle=cycle),))
+    (drawing,) = re.findall('<svg class="cycle".*?</svg>', (run.folder / "report.html").read_text(), re.DOTALL)
+    assert re.findall(r">\s*([^<\s][^<]*)<", drawing) == ["T1", "wr", "T2 saw &lt;b&gt;", "T2", "rw", "T2 missed 1"]
 
 
 def test_seeded_bug_shows_consequence_and_raft_rule(runs: Path) -> None:
