@@ -23,7 +23,8 @@ def transact(db: Connection, steps: list[tuple[str, str, int]], fields: dict[str
     lists = []
     with db.transaction():
         db.execute(f"SET TRANSACTION ISOLATION LEVEL {fields['level'].replace('-', ' ')}; SET deadlock_timeout = 20")
-        db.execute("DELETE FROM kv WHERE false; SELECT pg_logical_emit_message(true, '', '')")  # A write, as in `get`.
+        # A standby refuses the first statement. The second makes the commit wait for the standby, as in `get`.
+        db.execute("DELETE FROM kv WHERE false; SELECT pg_logical_emit_message(true, '', '')")
         for function, key, element in steps:
             if function == "append":
                 db.execute(APPEND, (key, str(element)))
