@@ -34,8 +34,6 @@ class Transact(Request, frozen=True, gc=False):
     """A transaction. Its result has a list for each read."""
 
     steps: Steps
-    final: bool = False
-    """Whether it is a final read, which must show all committed appends at any isolation level."""
 
     function: ClassVar[str] = "transact"
 
@@ -68,7 +66,19 @@ class Transact(Request, frozen=True, gc=False):
         if not operation.ok:
             return self.steps
         lists = iter(operation.value or ())
-        return tuple(Read(it.key, tuple(next(lists))) if isinstance(it, Read) else it for it in self.steps)
+        return tuple(Read(it.key, tuple(next(lists) or ())) if isinstance(it, Read) else it for it in self.steps)
+
+
+class FinalRead(Transact, frozen=True, gc=False):
+    """Reads after the recovery, which must show all committed appends at any isolation level."""
+
+    final: bool = True
+    """Distinguishes the class in a stored history."""
+
+    function: ClassVar[str] = "transact"
+
+    def describe(self) -> str:
+        return f"read {counted(len(self.steps), 'list')}, starting with {self.steps[0].key}"
 
 
 def generator(client: int, rng: random.Random) -> OpGenerator:
@@ -89,10 +99,10 @@ def _write(name: str, text: str) -> Transact:
     return Transact((Append(name, int.from_bytes(hashlib.sha256(text.encode()).digest()[:6])),))
 
 
-def _final_reads(history: Iterable[Operation]) -> list[Transact]:
+def _final_reads(history: Iterable[Operation]) -> list[FinalRead]:
     writes = (op.request for op in history if isinstance(op.request, Transact) and op.outcome is not Outcome.FAILED)
     reads = tuple({Read(step.key): None for write in writes for step in write.steps if isinstance(step, Append)})
-    return [Transact(reads[at : at + KEYS_PER_READ], final=True) for at in range(0, len(reads), KEYS_PER_READ)]
+    return [FinalRead(reads[at : at + KEYS_PER_READ]) for at in range(0, len(reads), KEYS_PER_READ)]
 
 
 def transactions_in(history: Iterable[Operation]) -> list[Transaction]:
@@ -135,7 +145,7 @@ def committed_appends_survive(evidence: Evidence) -> Finding:
     last_read: dict[Atom, Operation] = {}
     survivors: set[Append] = set()
     for op, request in committed:
-        for read in request.with_results(op) if request.final and op.invoked_s >= since_s else ():
+        for read in request.with_results(op) if isinstance(request, FinalRead) and op.invoked_s >= since_s else ():
             if isinstance(read, Read):
                 last_read[read.key] = op
                 survivors.update(Append(read.key, element) for element in read.elements or ())
@@ -158,5 +168,5 @@ TRANSACTIONS = Workload(
     write=_write,
     checks=(transactions_are_isolated,),
     final_checks=(committed_appends_survive,),
-    request_types=(Transact,),
+    request_types=(Transact, FinalRead),
 )

@@ -8,13 +8,16 @@ import random
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 from click.testing import CliRunner
 
 from bench.cli import cli
 from bench.core.evidence import Evidence
-from bench.core.operations import Operation, Outcome, Response
+from bench.core.history import History
+from bench.core.operations import Invoke, Operation, Outcome, Response
 from bench.core.verdict import Verdict
+from bench.workloads import parse_history
 from bench.workloads.transactions import LEVELS, TRANSACTIONS, check_history
 from bench.workloads.transactions.checker import Append, Read
 from bench.workloads.transactions.workload import Transact, committed_appends_survive, transactions_are_isolated
@@ -197,6 +200,15 @@ def test_a_run_is_checked_at_its_declared_level() -> None:
     assert "add isolation = " in transactions_are_isolated(run_of(*stale)).reason
     finding = transactions_are_isolated(run_of(*stale, isolation=STRICT))
     assert (finding.rule, [edge.kind for edge in finding.cycle]) == ("G-single-realtime", ["realtime", "rw"])
+
+
+def test_a_recorded_transaction_and_a_final_read_keep_their_classes_in_a_stored_history() -> None:
+    lines: list[bytes] = []
+    stored = History(lambda record: lines.append(msgspec.json.encode(record)))
+    (final,) = TRANSACTIONS.final_reads(run_of((WRITE, [])).history)
+    for request in Invoke("transact", ([("append", "x", 1)],)), final:
+        stored.invoked(0, "n1", request, 0.0)
+    assert [operation.request for operation in parse_history(lines)] == [WRITE, final]
 
 
 def test_a_retried_append_may_show_twice() -> None:
