@@ -16,6 +16,7 @@ from bench.core.evidence import Evidence
 from bench.core.faults import Assumption
 from bench.core.operations import Operation
 from bench.core.phrases import counted, listed, short
+from bench.core.timeline import FileDamaged
 from bench.core.verdict import Finding, Verdict
 from bench.core.workload import FinalSteps
 from bench.workloads.log.requests import Append, Read, appends_by_value, entries_of, next_start, position_of, start_of
@@ -89,7 +90,8 @@ def acknowledged_entries_survive(evidence: Evidence) -> Finding:
     for node in filter(final.is_at_end, final.caught_up()):
         if lost := [op for op in final.missing(node) if op.completed_s <= final.marker.invoked_s]:
             return _loss(min(lost, key=lambda op: op.completed_s), len(lost), final.marker, final.last_reads[node])
-    if behind := final.behind() or ([] if final.caught_up() else sorted(final.last_reads)):
+    damaged = {damage.node for damage in evidence.records(FileDamaged)}  # These may refuse, or stop following.
+    if behind := sorted({*final.behind()} - damaged if final.caught_up() else final.last_reads):
         reason = f"{listed(behind)} did not read up to the entry that {final.marker.node} acknowledged last"
         why = final.last_reads[behind[0]].reason or f"nothing came from position {final.starts[behind[0]]}"
         return Finding(CHECK, Verdict.UNKNOWN, f"{reason} ({why}); if that takes longer, raise --patience")

@@ -11,6 +11,7 @@ import pytest
 
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome, Request, Response
+from bench.core.timeline import FileDamaged
 from bench.core.verdict import Finding, Verdict, combined, first_violation
 from bench.core.workload import ClientState
 from bench.workloads.log import LOG
@@ -123,6 +124,13 @@ def test_explanation_has_the_entry_its_acknowledgement_and_each_reader() -> None
 def test_log_that_was_not_read_to_its_end_is_unknown(steps: list[Step], reason: str) -> None:
     finding = acknowledged_entries_survive(Evidence(tuple(history_of(steps)), {}, ()))
     assert (finding.verdict, reason in finding.reason) == (Verdict.UNKNOWN, True)
+
+
+@pytest.mark.parametrize(("damaged", "verdict"), [("n3", Verdict.VALID), ("n1", Verdict.UNKNOWN)])
+def test_only_a_damaged_node_may_stay_behind(damaged: str, verdict: Verdict) -> None:
+    history = history_of([append("a", 1), append("end-1"), read(0, A, END), read(0, node="n3")])
+    evidence = Evidence(tuple(history), {}, (FileDamaged(0.0, damaged, "log", 0, 1),))
+    assert acknowledged_entries_survive(evidence).verdict is verdict
 
 
 @pytest.mark.parametrize("result", [True, False, "7", -1, 1.5, (0, 7)])
