@@ -26,7 +26,7 @@ from bench.workloads.key_value.requests import Get, Put, acknowledged_keys
 from bench.workloads.key_value.sessions import stale_reads_were_written
 
 SHARED_KEYS = ("e0", "e1", "e2", "e3")
-NOT_READ = "so end the scenario with cluster.recover(), and let every node serve get"
+NOT_READ = "because the final reads stalled at another key or node, or the scenario lacks cluster.recover()"
 
 
 def _generator(client: int, rng: Random) -> OpGenerator:
