@@ -33,6 +33,8 @@ PIPE_BYTES = 1 << 20
 """The pipe's capacity. A program that writes more between two polls has to wait."""
 BUSY_BYTES = 1 << 16
 """The amount of output after which the next poll follows at once."""
+COUNT_INTERVAL_S = 2.0
+"""The interval between counts of sent bytes. A connection that times out during a cut takes its counter with it."""
 
 
 class ProgramProcess:
@@ -93,11 +95,14 @@ class ProgramProcess:
         self._reader.join()
 
     def _forward_output(self) -> None:
-        pause_s, output = 0.0, select.poll()
+        pause_s, counted_s, output = 0.0, time.monotonic(), select.poll()
         output.register(self._pipe, select.POLLIN)
         while not self._exited.wait(pause_s):
             output.poll(1000 * self._idle_s)
             pause_s = 0 if self._forward_available() >= BUSY_BYTES else POLL_S
+            if time.monotonic() - counted_s >= COUNT_INTERVAL_S:
+                counted_s = time.monotonic()
+                self._sent.count()
         self._forward_available()
         with self._pipe_lock:
             self._pipe.close()

@@ -127,7 +127,7 @@ class SentBytesCounter:
             if listener := self._listeners.get(int.from_bytes(message[6:8])):
                 self._connections[message[44:52]] = (listener, _bytes_sent(message))
         total: Counter[Address] = Counter()
-        for listener, sent in self._connections.values():
+        for listener, sent in list(self._connections.values()):  # Another thread may be counting.
             total[listener] += sent
         return total
 
