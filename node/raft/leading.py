@@ -314,7 +314,7 @@ class Leading(Elections):
         """
         for server in self._memberships.promotable:
             progress = self._progress.get(server.id)
-            if progress is None or not self._may_change_membership():
+            if progress is None or progress.acked_sent_at_s < progress.since_s or not self._may_change_membership():
                 continue
             match_index = progress.match_index
             if match_index and match_index + self.limits.entries_per_message >= self.log.last_index:

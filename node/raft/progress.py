@@ -39,6 +39,8 @@ class Progress:
 
     next_index: int
     match_index: int = 0
+    since_s: float = LONG_AGO
+    """When the leader began to replicate to it. Earlier requests may have gone to an address that it no longer has."""
     acked_sent_at_s: float = LONG_AGO
     """Send time of the latest request that the follower responded to. The lease counts from it."""
     matched_at_s: float = LONG_AGO

@@ -291,7 +291,7 @@ class State:
         next_index = self.log.last_index + 1
         members = self._memberships.names_since(self.commit_index)
         others = [name for name in members if name != self.id]
-        self._progress = {name: self._progress.get(name) or Progress(next_index) for name in others}
+        self._progress = {name: self._progress.get(name) or Progress(next_index, since_s=self._now) for name in others}
         self._confirmed_cache = self._matches_cache = None
         self._members_changed_s = self._now
 

@@ -58,7 +58,6 @@ def join_at_wrong_address(cluster: Cluster) -> None:
     """A single voter loses its majority if an unreachable node becomes the second."""
     for node in followers(cluster, cluster.wait_for_leader()):
         remove_member(cluster, node)
-    cluster.backend.pass_time(cluster.now_s + 1)  # Until the removed nodes' last responses have arrived.
     with cluster.inject(JoinAtWrongAddress(node, for_s=30)):
         cluster.backend.pass_time(cluster.now_s + 2)
         write(cluster, "a")
