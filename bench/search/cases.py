@@ -110,7 +110,8 @@ class SearchSpace(NamedTuple):
         match entry := plan[(seed - self.first_seed) % len(plan)]:
             case Scenario():
                 schedule = _schedule(min(max(self.nodes, entry.nodes), self.most_nodes), ())
-                return Case(schedule=schedule, seed=seed, system=self.system, scenario=entry.name)
+                workload = next(iter(self.workloads), "keys")
+                return Case(schedule=schedule, seed=seed, system=self.system, workload=workload, scenario=entry.name)
             case CrashPoints():
                 case = Case(schedule=_schedule(self.nodes, [entry]), settings=CRASH_POINTS, seed=seed, workload="keys")
             case "kill loop":
