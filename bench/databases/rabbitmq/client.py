@@ -1,3 +1,4 @@
+import time  # noqa: TID251
 from typing import Any
 
 import pika
@@ -20,6 +21,7 @@ def close(channel: Any) -> None:
 def init(channel: Any, fields: dict[str, str]) -> None:
     size = {"x-quorum-initial-group-size": int(fields["size"])}
     channel.queue_declare(QUEUE, durable=True, arguments=ARGUMENTS | size)
+    time.sleep(float(fields["settle_s"]))
 
 
 def enqueue(channel: Any, value: str) -> None:
