@@ -74,7 +74,7 @@ def test_seeded_bug_in_case_file_is_detected(world: str, tmp_path: Path) -> None
 def test_live_run_drops_and_reports_unsupported_faults(toxiproxy: Path, tmp_path: Path) -> None:
     case = case_of(Clients(at_s=0, for_s=1, number=1), MessageFaults(at_s=0.2, for_s=0.5, loss=0.5), length_s=1)
     run = run_from_file(case, "live", tmp_path)
-    assert run.verdict is Verdict.VALID, explain(run.stored)
+    assert (run.verdict, "every fault was left out" in run.decisive.reason) == (Verdict.UNKNOWN, True)
     (left_out,) = run.findings[0].details
     assert "50% lost" in left_out
     stored = case_file.load(run.folder / CASE)

@@ -103,7 +103,7 @@ def test_a_power_loss_discards_unsynced_writes_since_the_cluster_was_ready(tmp_p
         ("simultaneous_restart[all_followers]", "register.toml", "leader: "),
         ("faults_at_random[counter]", "register.toml", "cas: "),
         ("compare_and_set", "etcd.toml", "delete: "),
-        ("power_loss", None, "put: the description does not cover put"),
+        ("power_loss", None, "workload: the description does not cover put"),
     ],
 )
 def test_a_scenario_that_the_description_rules_out_is_skipped_before_any_node_starts(

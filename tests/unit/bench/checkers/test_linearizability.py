@@ -282,7 +282,9 @@ def test_a_model_that_fails_is_named(how: str) -> None:
     step, why = FAILING[how]
     result = check(write(1, 0, 1), model=Model("odd", 0, step))
     assert result.verdict is Verdict.UNKNOWN
-    assert re.fullmatch(f"the model odd failed at write of client \\d+: {why}", result.reason)
+    assert re.fullmatch(
+        f"the model odd failed at write of client \\d+: {why}( \\(in test_\\w+.py:\\d+\\))?", result.reason
+    )
 
 
 class Odd:

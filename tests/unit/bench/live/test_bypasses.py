@@ -142,6 +142,7 @@ def test_heal_reports_bypassed_links_and_affected_messages(
         "still_faulty": {},
         "bypassed": ["cy->bo"],
         "affected": 1,
+        "cancelled": [],
         "counted": "message",
     }
     monkeypatch.setattr("bench.commands.faults.send_command", lambda *_, **__: response)

@@ -134,9 +134,10 @@ def test_lists_become_several_arguments_or_lines() -> None:
 
 
 @pytest.mark.parametrize("name", sorted(SHIPPED.keys() - {"etcd", "konsul-go", "rabbitmq"}))
-def test_a_shipped_description_of_puts_and_gets_has_about_fifty_lines(name: str) -> None:
+def test_a_shipped_description_has_at_most_sixty_lines_or_seventy_with_transactions(name: str) -> None:
     assert find_system(name).name == name
-    assert sum(bool(line) for file in SHIPPED[name].glob("*.*") for line in file.read_text().splitlines()) <= 55
+    lines = [line for file in SHIPPED[name].glob("*.*") for line in file.read_text().splitlines() if line]
+    assert len(lines) <= (70 if any(line.startswith("def transact") for line in lines) else 60)
 
 
 def test_a_name_keeps_its_options_and_makes_paths_absolute(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
