@@ -26,10 +26,12 @@ from fnmatch import fnmatchcase
 from bench.cluster.cluster import Cluster
 from bench.cluster.compaction import Texts
 from bench.core.backend import Watch, Workers
+from bench.core.evidence import Evidence
 from bench.core.faults import AnyFault, Crash, FullDisk, PowerLoss, Trigger
 from bench.core.operations import Access, Request
 from bench.core.schedule import CrashPoints
 from bench.core.timeline import PointsSearched
+from bench.core.verdict import Verdict
 from bench.core.workload import OpGenerator, Rate, Workload
 from faults.disk.file_calls import FileCall
 from faults.nodes import DOWN
@@ -85,6 +87,8 @@ class PointSearch:
         try:
             while quiet < QUIET_ROUNDS and self._should_continue():
                 served = self._round(up, behind)
+                if self._has_lost_a_write():
+                    return
                 quiet = 0 if self._victim else quiet + 1
                 if served:  # Otherwise the same nodes start again, because another would hide what the victim has lost.
                     behind = [node for node in members if node not in up]
@@ -106,6 +110,12 @@ class PointSearch:
     def _should_continue(self) -> bool:
         factor = OVERTIME if self._written < COMPACTIONS_PER_ROUND * self._interval else 1
         return self._cluster.now_s < self._began_s + factor * self._step.limit_s
+
+    def _has_lost_a_write(self) -> bool:
+        """Return whether the reads so far show a loss. Further rounds would only delay the verdict."""
+        evidence = Evidence(tuple(self._backend.history), {}, ())
+        checks = self._workload.final_checks if self._workload.read else ()  # Others need the end of the run.
+        return any(check(evidence).verdict is Verdict.INVALID for check in checks)
 
     def _round(self, up: Sequence[str], behind: Collection[str]) -> bool:
         """Start the nodes, read, write, and kill them. Return whether they served before a fault."""
