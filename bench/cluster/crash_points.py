@@ -44,7 +44,7 @@ COMPACTIONS_PER_ROUND, GUESSED_INTERVAL = 2.5, 200
 CLIENTS, MANY_CLIENTS, LONG_INTERVAL = 6, 48, 1000
 """A system that compacts less often than every `LONG_INTERVAL` writes gets many clients."""
 OVERTIME = 3
-"""The factor on the time limit while the clients have not written enough for one round."""
+"""The factor on the time limit for such a system, until the clients have written enough for one round."""
 NEWEST_READS, OLDER_READS = 30, 18
 REUSED_NAMES, NEW_NAME_SHARE = 128, 0.05
 """Most writes reuse a few names, which keeps the final reads short."""
@@ -108,7 +108,7 @@ class PointSearch:
             self._set_down(())
 
     def _should_continue(self) -> bool:
-        factor = OVERTIME if self._written < COMPACTIONS_PER_ROUND * self._interval else 1
+        factor = OVERTIME if self._interval > max(LONG_INTERVAL, self._written / COMPACTIONS_PER_ROUND) else 1
         return self._cluster.now_s < self._began_s + factor * self._step.limit_s
 
     def _has_lost_a_write(self) -> bool:
