@@ -67,8 +67,6 @@ def _check_hits(check: str, evidence: Evidence, *, allows_chance: bool) -> Findi
             amounts[hits.unit] += hits.amount
     affected = f" affected {listed([counted(amount, unit) for unit, amount in amounts.items()])}" if amounts else ""
     reason = f"{counted(len(each), 'fault')}{affected}" if each else "no fault was injected"
-    if _link_periods(evidence, LinkFault) and any(bypass.is_gossip for bypass in evidence.records(Bypassed)):
-        reason += "; gossip over UDP bypassed the links, and the description says that it carries no replicated data"
     losses = tuple(dict.fromkeys(f"{loss.node} {loss.phrase}" for loss in evidence.records(UnsyncedDataLost)))
     return Finding(check, Verdict.VALID, "; ".join((reason, *losses[:MAX_LOSSES_SHOWN])), details=losses)
 
@@ -136,7 +134,7 @@ def bypass_reason(evidence: Evidence) -> str | None:
 
     One bypass puts all link faults in doubt, because any information could have travelled that way.
     """
-    bypasses = [record for record in evidence.records(Bypassed) if not record.is_gossip]
+    bypasses = list(evidence.records(Bypassed))
     if not bypasses or not (faulty := {period.target for period in _link_periods(evidence, LinkFault)}):
         return None
     bypass = next((record for record in bypasses if record.link in faulty), bypasses[0])

@@ -247,7 +247,7 @@ def _setup_problems(cluster: LiveCluster, writer: str) -> Iterator[str]:
                 problem = f"the cluster does not replicate: {read.node} lacks the write that {writer} acknowledged"
                 yield f"{problem}; check how nodes get their peers ({{peers}} is one argument, {{peers...}} several)"
     cluster.backend.scan_bypasses()
-    if bypasses := [bypass for bypass in select(cluster.timeline, Bypassed) if not bypass.is_gossip]:
+    if bypasses := list(select(cluster.timeline, Bypassed)):
         bypassed = ", ".join(sorted({str(bypass.link) for bypass in bypasses}))
         yield f"traffic bypasses the links {bypassed}, so faults miss it; {bypasses[0].link} uses {bypasses[0].detail}"
 

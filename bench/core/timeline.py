@@ -280,12 +280,10 @@ class Bypassed(Record, frozen=True):
 
     link: Link
     detail: str
-    is_gossip: bool = False
-    """Whether the description declares that this traffic carries no replicated data."""
 
     @property
     def phrase(self) -> str:
-        return f"saw {'gossip' if self.is_gossip else 'traffic'} bypass {self.link}: {self.detail}"
+        return f"saw traffic bypass {self.link}: {self.detail}"
 
 
 class BenchFailed(Record, frozen=True):

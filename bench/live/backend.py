@@ -122,7 +122,7 @@ class LiveBackend(Backend):
             for node, version in first_versions(self.plan):
                 self.set_version(node, version)
             self.message_counts = MessageCounts(lambda node: self.processes[node].messages_sent(), routes)
-            self._bypasses = Bypasses(routes, self.system.gossip_ports)
+            self._bypasses = Bypasses(routes, self.system.udp_ports)
             proxies = ToxiproxyServer(
                 self._toxiproxy_binary, ports.first_free(API_BASE), routes, self.recording.toxiproxy_log
             )

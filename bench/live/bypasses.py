@@ -20,25 +20,23 @@ class Bypass(NamedTuple):
     link: Link
     detail: str
     """The destination, and what to change."""
-    is_gossip: bool = False
 
 
 class Bypasses:
-    """The bypasses of `routes` found so far. `gossip` names the ports whose datagrams may bypass them. Thread-safe."""
+    """The bypasses of `routes` found so far. `udp_ports` names the ports that are declared as UDP. Thread-safe."""
 
-    def __init__(self, routes: Collection[Route], gossip: Collection[str] = ()) -> None:
-        self._routes, self._gossip = routes, gossip
+    def __init__(self, routes: Collection[Route], udp_ports: Collection[str] = ()) -> None:
+        self._routes, self._udp_ports = routes, udp_ports
         self._assigned = {route.upstream.port: route.port_name for route in routes}
         self._known_ports = {address.port for route in routes for address in (route.listen, route.upstream)}
         self._intercepted: set[str] = set()
         """The nodes whose connections show in their destinations. Those of a 32-bit program do not."""
-        self._seen: set[tuple[Link, str, bool]] = set()
+        self._seen: set[tuple[Link, str]] = set()
         self._lock = threading.Lock()
 
     @property
     def links(self) -> frozenset[Link]:
-        """The links that anything but gossip has bypassed."""
-        return frozenset(link for link, _, is_gossip in self._seen.copy() if not is_gossip)
+        return frozenset(link for link, _ in self._seen.copy())
 
     def scan(self, pids: Mapping[str, Collection[int]], destinations: Mapping[str, set[Endpoint]]) -> list[Bypass]:
         """Return the bypasses that no earlier scan found, one per link and protocol.
@@ -61,7 +59,7 @@ class Bypasses:
             new = []
             for node, destination in sorted(sent, key=lambda it: (it[1].port, it)):  # Requests before their responses.
                 for bypass in self._bypasses(node, destination, receivers):
-                    if (key := (bypass.link, destination.protocol, bypass.is_gossip)) not in self._seen:
+                    if (key := (bypass.link, destination.protocol)) not in self._seen:
                         self._seen.add(key)
                         new.append(bypass)
             return new
@@ -80,19 +78,17 @@ class Bypasses:
                     yield Bypass(Link(node, peer), f"{to}; give the node only the addresses in {{peers}}")
             if name is not None:
                 return
-        is_gossip = to.protocol == "UDP" and name in self._gossip
         peers = receivers.get(to._replace(host=to.host or "127.0.0.1")) or receivers.get(to._replace(host=""), set())
         for peer in sorted(peers - {node}):
-            if to.port >= FIRST_EPHEMERAL_PORT and any(
-                (Link(peer, node), to.protocol, it) in self._seen for it in (False, True)
-            ):
+            if to.port >= FIRST_EPHEMERAL_PORT and (Link(peer, node), to.protocol) in self._seen:
                 continue  # A response to a known bypass.
-            yield Bypass(Link(node, peer), str(to) if is_gossip else f"{to}; {_advice(to, name)}", is_gossip)
+            yield Bypass(Link(node, peer), f"{to}; {_advice(to, name, is_declared=name in self._udp_ports)}")
 
 
-def _advice(destination: Endpoint, name: str | None) -> str:
+def _advice(destination: Endpoint, name: str | None, *, is_declared: bool) -> str:
     """Say what to write in the description. `name` is the name of the destination's port, if it has one."""
     if destination.protocol != "UDP":
         return 'add NAME = "peers" to [ports], and use TCP at {NAME} in place of that address'
-    declare = f'write {name or "NAME"} = "peers and gossip" in [ports]{"" if name else " and use {NAME}"}'
-    return f"links carry only TCP, so switch to that, or {declare} if the datagrams carry no replicated data"
+    if is_declared:
+        return "cuts miss connected UDP sockets and sendmmsg; make the nodes use sendto, sendmsg or TCP"
+    return f'write {name or "NAME"} = "peers over udp" in [ports]{"" if name else ", and send only to {NAME}"}'

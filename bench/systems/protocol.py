@@ -114,8 +114,8 @@ class System(abc.ABC):
     """The name of the port that becomes `NodePlan.listen`."""
     peer_ports: Sequence[str] = ("peer",)
     """The names of the ports on which links carry traffic between nodes. The first becomes `NodePlan.peer`."""
-    gossip_ports: Sequence[str] = ()
-    """The names of the ports whose datagrams carry no replicated data, and may therefore bypass the links."""
+    udp_ports: Sequence[str] = ()
+    """The names of the ports whose datagrams a cut drops."""
     patience: float | None = None
     """The default for --patience."""
     disk: DiskModel = "ext4"

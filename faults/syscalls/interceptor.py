@@ -5,6 +5,7 @@ Selected system calls block (`faults.syscalls.seccomp`) until a bench thread, on
 * `connect` to a peer is redirected to the link's proxy. The interceptor overwrites the address in the caller's memory
   and lets the kernel continue, so non-blocking sockets and restarted calls behave normally. (Connecting on the
   program's behalf would make a restarted call fail with EISCONN.)
+* A datagram to a declared UDP port of a peer is dropped while their link is cut.
 * The destinations of all connections and datagrams are noted, because these may bypass the links.
 * `fsync`, `fdatasync` and `msync` with MS_SYNC can be delayed or failed.
 * These and all other calls that make data durable are reported to `faults.disk.power_loss`.
@@ -16,7 +17,8 @@ This needs no root, container, LD_PRELOAD or ptrace, and covers the program's th
 Limits
 ------
 * io_uring would bypass the interceptor, so it is refused. Programs that require it, such as TigerBeetle, cannot run.
-* UDP, Unix sockets and TCP Fast Open bypass the links. The destination of `sendmsg` with MSG_NOSIGNAL is not noted.
+* Connected UDP sockets, `sendmmsg`, Unix sockets and TCP Fast Open bypass the links. The destination of
+  `sendmsg` with MSG_NOSIGNAL is not noted.
 * O_SYNC and O_DSYNC writes, `sync` and `syncfs` are never delayed or failed. `faults.disk.power_loss` does track them.
 * 32-bit programs are not intercepted.
 * setuid programs such as `sudo` and `ping` gain no privileges.
@@ -45,7 +47,7 @@ from faults.syscalls import seccomp
 from faults.syscalls.breakpoints import Breakpoint, FileWatcher
 from faults.syscalls.full_disk import DiskSpace
 from faults.syscalls.seccomp import Call
-from faults.syscalls.syscall_files import SyncRecorder
+from faults.syscalls.syscall_files import SyncRecorder, read_memory
 from faults.unpatched import time
 
 LOCALHOST = "127.0.0.1"
@@ -103,7 +105,9 @@ class SyscallInterceptor:
         """Called with the proxy's port before a redirected connection proceeds."""
         self.install_error: str | None = None
         self.redirects: Counter[int] = Counter()
-        """The number of redirected connections per proxy port."""
+        """The number of redirected connections and of dropped bytes, per proxy port."""
+        self.datagram_links: Mapping[int, tuple[int, Callable[[], bool]]] = {}
+        """For each UDP port of a peer: the port of the link's proxy, and a function that says whether it is cut."""
         self.destinations: set[Endpoint] = set()
         """The destinations of connections and datagrams, after redirection. Another thread may remove them."""
         self._dial = dict(dial)
@@ -186,6 +190,8 @@ class SyscallInterceptor:
             seccomp.respond(listener, call, errno.ENOSPC)
         elif not seccomp.is_always_intercepted(call):
             seccomp.respond(listener, call)
+        elif call.name in ("sendto", "sendmsg") and self.datagram_links and self._carries_datagram(listener, call):
+            pass
         elif call.name in ADDRESSED_CALLS:
             seccomp.respond(listener, call, self._handle_addresses(listener, call))
         elif call.name in FSYNC_CALLS:
@@ -198,6 +204,23 @@ class SyscallInterceptor:
         if self._recorder:
             self._recorder.record(call)
         seccomp.respond(listener, call)
+
+    def _carries_datagram(self, listener: int, call: Call) -> bool:
+        """Deliver or drop a datagram to one of `datagram_links`. Return False for any other call."""
+        try:
+            sockaddr, length = _datagram(call)
+            destination = parse_sockaddr(protocol_of(call.thread, call.arguments[0]), sockaddr, call.thread)
+        except (OSError, OverflowError, struct.error):
+            return False
+        if not destination or destination.protocol != "UDP" or destination.port not in self.datagram_links:
+            return False
+        proxy_port, is_cut = self.datagram_links[destination.port]
+        if is_cut():
+            self.redirects[proxy_port] += length
+            seccomp.skip(listener, call, length)
+        else:
+            seccomp.respond(listener, call)
+        return True
 
     def _handle_addresses(self, listener: int, call: Call) -> int:
         """Redirect or note the destinations of a call. Return the errno to fail it with, or 0."""
@@ -288,6 +311,15 @@ def _address_buffers(call: Call, memory: int) -> list[tuple[int, int]]:
         return [(pointer, count) if call.name == "connect" else (destination, length)]
     size = MESSAGE_HEADER.size * (min(count, MAX_MESSAGES) if call.name == "sendmmsg" else 1)
     return [it for it in MESSAGE_HEADER.iter_unpack(os.pread(memory, size, pointer).ljust(size, b"\0")) if all(it)]
+
+
+def _datagram(call: Call) -> tuple[bytes, int]:
+    """Return the destination's sockaddr and the number of bytes of a `sendto` or `sendmsg`. Raises OSError."""
+    _, pointer, length, _, name, name_bytes = call.arguments
+    if call.name == "sendmsg":
+        name, name_bytes, vectors, count = struct.unpack("=QI4xQQ", read_memory(call, pointer, 32))
+        length = sum(size for _, size in struct.iter_unpack("=QQ", read_memory(call, vectors, 16 * min(count, 1024))))
+    return read_memory(call, name, min(name_bytes, MAX_SOCKADDR_BYTES)), length
 
 
 def redirect_sockaddr(sockaddr: bytes, dial: Mapping[Address, Address]) -> bytes:

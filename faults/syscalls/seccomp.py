@@ -221,3 +221,9 @@ def respond(listener: int, call: Call, error: int = 0) -> bool:
     except FileNotFoundError:
         return False
     return True
+
+
+def skip(listener: int, call: Call, result: int) -> None:
+    """Make the call return `result` without running it."""
+    with contextlib.suppress(FileNotFoundError):
+        fcntl.ioctl(listener, SEND, RESPONSE.pack(call.id, result, 0, 0))

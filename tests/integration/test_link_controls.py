@@ -84,14 +84,13 @@ CONTROLS = {
 }
 
 
-def run_forwarder(folder: Path, play: Play, arguments: str = "", peer_port: str = "peers") -> Run:
+def run_forwarder(folder: Path, play: Play, arguments: str = "") -> Run:
     def play_and_recover(cluster: Cluster) -> None:
         play(cluster)
         cluster.recover()
 
     (system := folder / "forwarder.toml").write_text(f"""
         command = "{{python}} -S '{FORWARDER}' {{client.port}} {{peer.port}} {{members...}} {arguments}"
-        ports = {{ client = "clients", peer = "{peer_port}" }}
         put = {{ path = "/{{key}}", body = "{{value}}", failed_statuses = [409] }}
         get = {{ path = "/{{key}}" }}""")
     scenario = Scenario(name="control", family="control", description="", play=play_and_recover, nodes=2)
@@ -140,7 +139,7 @@ def write_past_a_cut(cluster: Cluster) -> None:
 def test_what_a_bypassed_cut_should_have_prevented_is_unknown(tmp_path: Path) -> None:
     run = run_forwarder(tmp_path, write_past_a_cut, "--udp")
     assert run.verdict is Verdict.UNKNOWN, explain(run.stored)
-    for words in "crossed the cut", "was bypassed through UDP", 'peer = "peers and gossip"':
+    for words in "crossed the cut", "was bypassed through UDP", 'peer = "peers over udp"':
         assert words in run.decisive.reason
 
 
@@ -154,13 +153,49 @@ def test_a_lost_write_is_invalid_despite_a_bypass(tmp_path: Path) -> None:
     assert any("was bypassed" in finding.reason for finding in run.findings)
 
 
-def test_declared_gossip_is_mentioned_in_a_pass(tmp_path: Path) -> None:
-    def gossip_past_a_cut(cluster: Cluster) -> None:
-        cluster.client("n1").put("a", "value")
-        with cluster.network.isolated("n2"):
-            read(cluster, "n2", "a")
-            cluster.wait_until_faults_hit()
+GOSSIP = """
+import contextlib, socket, sys, time
+data, port, *peers = sys.argv[1:]
+udp = socket.socket(type=socket.SOCK_DGRAM)
+udp.bind(("127.0.0.1", int(port)))
+udp.setblocking(False)
+print("listening", flush=True)
+for turn in range(10**9):
+    for peer in peers:
+        to = ("127.0.0.1", int(peer.rpartition(":")[2]))
+        assert (udp.sendto(b"beat", to) if turn % 2 else udp.sendmsg([b"be", b"at"], [], 0, to)) == 4
+    time.sleep(0.02)
+    with contextlib.suppress(BlockingIOError):
+        while udp.recv(9):
+            open(data + "/heard", "a").write(".")
+    open(data + "/turns", "a").write(".")
+"""
 
-    run = run_forwarder(tmp_path, gossip_past_a_cut, "--udp", "peers and gossip")
-    assert run.verdict is Verdict.VALID, explain(run.stored)
-    assert any("gossip over UDP bypassed the links" in finding.reason for finding in run.findings)
+
+def test_a_one_way_cut_drops_the_datagrams_of_a_udp_port(tmp_path: Path) -> None:
+    def play(cluster: Cluster) -> None:
+        def count(node: str, name: str) -> int:
+            return sum(file.stat().st_size for file in tmp_path.glob(f"runs/*/*/nodes/{node}/data/{name}"))
+
+        def wait_for_more(node: str, name: str) -> None:
+            goal = count(node, name) + 3
+            cluster.wait_until(lambda: count(node, name) >= goal, f"{node} has more {name}")
+
+        with cluster.inject(Cut(sources=("n1",), both_ways=False)):
+            cluster.wait_until_faults_hit()
+            wait_for_more("n2", "turns")
+            heard = count("n2", "heard")
+            wait_for_more("n1", "heard")
+            wait_for_more("n1", "turns")
+            assert count("n2", "heard") == heard
+        wait_for_more("n2", "heard")
+
+    (tmp_path / "gossip.py").write_text(GOSSIP)
+    (tmp_path / "system.toml").write_text("""
+        command = "{python} -S gossip.py {data} {peer.port} {peers...}"
+        ports = { client = "clients", peer = "peers over udp" }
+        ready = "listening"
+    """)
+    scenario = Scenario(name="udp", family="udp", description="", play=play, nodes=2)
+    run = run_scenario(scenario, runs=tmp_path / "runs", world="live", system=str(tmp_path))
+    assert {it.verdict for it in run.findings if it.check in ("outcome", "faults_hit")} == {Verdict.VALID}, run.findings

@@ -152,7 +152,7 @@ class Description(_Table, frozen=True, kw_only=True):
     """Set if a node cannot run before it is a member: the arguments that such a node's (first) program also gets."""
     env: dict[str, str] = {}
     """Added to the environment of the bench."""
-    ports: dict[Word, Literal["clients", "peers", "clients and peers", "peers and gossip"]] = msgspec.field(
+    ports: dict[Word, Literal["clients", "peers", "clients and peers", "peers over udp"]] = msgspec.field(
         default_factory=lambda: {"client": "clients", "peer": "peers"}
     )
     files: dict[str, str] = {}

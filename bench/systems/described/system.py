@@ -91,7 +91,7 @@ class DescribedSystem(System):
     def __init__(self, description: Description, source: Path, variants: Sequence[str] = ()) -> None:
         self.client_port = description.first_port_for("clients")
         self.peer_ports = list(dict.fromkeys((description.first_port_for("peers"), *description.ports)))
-        self.gossip_ports = [name for name, use in description.ports.items() if "gossip" in use]
+        self.udp_ports = [name for name, use in description.ports.items() if "udp" in use]
         self.patience, self.disk, self.log_patterns = description.patience, description.disk, description.log
         self.stop_statuses = description.stop_statuses
         self.nodes, self.speaks_http = description.nodes, description.put is not None

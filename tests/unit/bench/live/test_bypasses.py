@@ -76,16 +76,16 @@ def test_bypass_is_reported_once_and_remembered_after_it_closes() -> None:
     assert tracker.links == {Link("ada", "bo")}
 
 
-@pytest.mark.parametrize(("gossip", "bypassed"), [((), {Link("ada", "bo")}), (["serf"], set())])
-def test_only_datagrams_from_another_node_bypass_a_link(gossip: list[str], bypassed: set[Link]) -> None:
+@pytest.mark.parametrize(("udp_ports", "advice"), [((), 'serf = "peers over udp"'), (["serf"], "connected UDP")])
+def test_only_datagrams_from_another_node_bypass_a_link(udp_ports: list[str], advice: str) -> None:
     pids = {"bo": [os.getpid()]}
     with socket.socket(type=socket.SOCK_DGRAM) as bo:
         bo.bind(("127.0.0.1", 0))
         address = Address(*bo.getsockname())
-        tracker = Bypasses([Route(Link("ada", "bo"), Address("127.0.0.1", 1), address, "serf")], gossip)
+        tracker = Bypasses([Route(Link("ada", "bo"), Address("127.0.0.1", 1), address, "serf")], udp_ports)
         assert tracker.scan(pids, {"bo": {Endpoint("UDP", *address)}}) == []
         (bypass,) = tracker.scan(pids, {"ada": {Endpoint("UDP", *address)}})
-    assert (bypass.is_gossip, set(tracker.links)) == (bool(gossip), bypassed)
+    assert (advice in bypass.detail, set(tracker.links)) == (True, {Link("ada", "bo")})
 
 
 def test_exited_process_has_no_connections() -> None:
