@@ -18,6 +18,7 @@ from bench.core.operations import (
     Leave,
     Operation,
     Outcome,
+    Perform,
     Request,
     Response,
     TakeSnapshot,
@@ -56,6 +57,10 @@ class Client(KeyValueClient):
     def snapshot(self) -> Operation:
         """Make the client's node take a snapshot."""
         return self.call(TakeSnapshot())
+
+    def perform(self, name: str) -> Operation:
+        """Make the client's node perform one of the `operations` of its description."""
+        return self.call(Perform(name))
 
 
 @dataclass

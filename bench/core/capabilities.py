@@ -31,6 +31,7 @@ CAPABILITIES = {
     "snapshot": "a node takes a snapshot on request",
     "strong_consistency": "reads can be linearizable, and only a majority acknowledges writes",
     "eventual_consistency": "the system promises only that its replicas come to agree",
+    "perform": "a node performs an operator's action that its description names",
     "deduplication": "a retried write takes effect once",
     "prometheus": "Prometheus monitors the nodes",
     "workload": "clients have something to send",

@@ -161,7 +161,15 @@ class TakeSnapshot(_Admin, frozen=True, gc=False):
     function: ClassVar[str] = "snapshot"
 
 
-AdminRequest = Join | Leave | Transfer | TakeSnapshot
+class Perform(_Admin, frozen=True, gc=False):
+    """A request for the receiving node to perform one of the `operations` of its description, such as a compaction."""
+
+    name: str
+
+    function: ClassVar[str] = "perform"
+
+
+AdminRequest = Join | Leave | Transfer | TakeSnapshot | Perform
 
 
 class Response(NamedTuple):

@@ -130,6 +130,7 @@ class LiveBackend(Backend):
                 proxies, routes, self._on_toxiproxy_restart, self._down, both_ways=self.system.both_ways
             )
             self.link_faults = self.network.faults
+            self._exited_helpers = exits.enter_context(self.system.running_helpers(plans[self.nodes[0]]))
             exits.callback(stop_all, self.all_workers)
             exits.callback(self._kill_all)
             exits.callback(proxies.stop)
@@ -279,6 +280,7 @@ class LiveBackend(Backend):
         for name, since_s in self._starvation.poll(self.now_s):
             self.record(Starved(self.now_s, name, since_s))
         self.network.sync_with_nodes()
+        yield from self._exited_helpers()
         if proxies.is_suspended():
             yield "links forwarded nothing: a signal suspended Toxiproxy; run this again"
         if proxies.ran_out_of_files():

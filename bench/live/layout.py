@@ -20,6 +20,7 @@ def lay_out(
     client_port, peer_ports = system.client_port, system.peer_ports
     bases = dict.fromkeys(peer_ports, RAFT_BASE) | {client_port: HTTP_BASE}
     own = {node: {name: ports.first_free(base) for name, base in bases.items()} for node in nodes}
+    helper_ports = {name: ports.first_free(RAFT_BASE) for name in system.helper_ports}
     public = {node: ports.first_free(CLIENT_BASE) for node in nodes}
     routes = [Route(Link(CLIENT, node), public[node], own[node][client_port]) for node in nodes]
     dial: dict[str, dict[Address, Address]] = {node: {} for node in nodes}
@@ -40,6 +41,7 @@ def lay_out(
             zero_s=files.zero_s,
             dial=dial[node],
             ports=own[node],
+            helper_ports=helper_ports,
         )
         for node in nodes
     }

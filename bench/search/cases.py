@@ -58,6 +58,8 @@ class SearchSpace(NamedTuple):
     """The size of the larger clusters in a third-party system's plan."""
     workloads: tuple[str, ...] = ()
     """A third-party system's workloads that have the checks of its default one."""
+    operations: tuple[str, ...] = ()
+    """The operators' actions that its description names."""
     first_seed: int = 0
     """The seed at which that plan begins."""
 
@@ -89,7 +91,7 @@ class SearchSpace(NamedTuple):
         if system == BUILT_IN:
             return space
         alike = (it.name for it in supported_workloads(adapter) if it.checks == default_workload(adapter).checks)
-        return space._replace(most_nodes=most_nodes, workloads=tuple(alike))
+        return space._replace(most_nodes=most_nodes, workloads=tuple(alike), operations=tuple(adapter.operations))
 
     @property
     def has_plan(self) -> bool:
@@ -131,7 +133,7 @@ class SearchSpace(NamedTuple):
         if self.world == "live" or self.system != BUILT_IN:
             more += disk_faults(random.Random(f"{seed}/disks"), case.schedule)
         if self.system != BUILT_IN:
-            more += extra_faults(random.Random(f"{seed}/third-party"), case.schedule.length_s)
+            more += extra_faults(random.Random(f"{seed}/third-party"), case.schedule.length_s, self.operations)
         faults = _in_order((*case.schedule.faults, *more)) if more else case.schedule.faults
         return msgspec.structs.replace(case, schedule=msgspec.structs.replace(case.schedule, faults=faults))
 

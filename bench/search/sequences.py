@@ -25,7 +25,7 @@ from bench.core.faults import (
     SlowDisk,
 )
 from bench.core.faults.base import ROLES
-from bench.core.operations import Leave
+from bench.core.operations import Leave, Perform
 from bench.core.schedule import Admin, AnyAction, Clients, FillLog, Schedule, Write
 
 Faults = Iterator[AnyAction]
@@ -92,8 +92,11 @@ SEQUENCES: Sequence[FaultSequence] = (
 )
 
 
-def extra_faults(rng: random.Random, length_s: float) -> Faults:
-    """Yield clock jumps, graceful restarts and upgrades to add to a random schedule."""
+def extra_faults(rng: random.Random, length_s: float, operations: Sequence[str] = ()) -> Faults:
+    """Yield clock jumps, graceful restarts, upgrades and the system's own `operations` to add to a random schedule."""
+    for name in rng.choices(operations, k=3) if operations else ():
+        at_s = round(rng.uniform(0.05, 0.8) * length_s, 3)
+        yield Admin(at_s=at_s, for_s=round(length_s / 10, 3), node=rng.choice(list(ROLES)), request=Perform(name))
     for _ in range(rng.randint(1, 4)):
         at_s, for_s = (round(rng.uniform(0.05, share) * length_s, 3) for share in (0.6, 0.35))
         node = rng.choice(("leader", *ROLES))

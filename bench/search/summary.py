@@ -18,11 +18,12 @@ from bench.workloads import supported_workloads
 
 KINDS = (
     *("crash", "crash_during_fsync", "shutdown", "pause", "cut", "delay", "bandwidth", "power_loss", "failed_fsync"),
-    *("full_disk", "slow_disk", "damaged_files", "clock_jump", "upgrades", "join", "leave", "transfer"),
+    *("full_disk", "slow_disk", "damaged_files", "clock_jump", "upgrades", "join", "leave", "transfer", "perform"),
 )
 """The kinds of faults (`Fault.kind`) and operators' requests that a search plays on a system that supports them."""
 FEATURES = {
     "leader": "faults aimed at the leader, and most scenarios",
+    "perform": "operators' actions",
     "cas": "compare-and-set",
     "file_calls": "crash points",
     "after_file_calls": "kills right after a file call",
@@ -99,7 +100,7 @@ def summarise(search: Search, seconds: float) -> Summary:
 
 def _gaps(space: SearchSpace, coverage: Coverage, scenarios: int, not_reached: str) -> Iterator[tuple[str, str]]:
     system = find_system(space.system)
-    for need in (*(kind for kind in KINDS if not coverage.hit[kind]), *FEATURES):
+    for need in (need for need in dict.fromkeys((*KINDS, *FEATURES)) if not coverage.hit[need]):
         why = why_unsupported_here(need, space.system) or system.why_unsupported(need)
         if (why or need in KINDS) and (need != "cas" or "put" not in space.without):
             yield FEATURES.get(need, need.replace("_", " ")), why or coverage.misses.get(need, not_reached)

@@ -48,7 +48,7 @@ def why_no_function(need: str) -> str | None:
     """Return a reason if `need` belongs to another workload than key-value."""
     if need == "eventual_consistency":
         return "the bundled node is linearizable"
-    is_missing = need in FUNCTIONS and all(need not in workload.needs for workload in KEY_VALUE)
+    is_missing = need == "perform" or (need in FUNCTIONS and all(need not in it.needs for it in KEY_VALUE))
     return f"the bundled node has no function {need}" if is_missing else None
 
 

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import abc
 import logging
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NamedTuple, Protocol
@@ -48,6 +49,8 @@ class NodePlan:
     """For each peer's address, the listener of this node's link to it."""
     ports: Mapping[str, Address] = field(default_factory=dict)
     """The address of each port that the system names."""
+    helper_ports: Mapping[str, Address] = field(default_factory=dict)
+    """The ports of the cluster's helper programs, which no link leads to."""
     version: System | None = None
     """In a cluster of mixed versions, the adapter whose program the node runs."""
     synced: SyncTracker | None = None
@@ -59,6 +62,11 @@ class NodePlan:
     @property
     def data(self) -> Path:
         return self.folder / "data"
+
+    @property
+    def shared(self) -> Path:
+        """The folder that all nodes and helpers of the cluster have in common."""
+        return self.folder.parents[1] / "shared"
 
     def interceptor(self, dial: Mapping[Address, Address], log_files: Sequence[str] = ()) -> SyscallInterceptor:
         """Return the interceptor for an incarnation. `log_files` are wildcards within the node's folder."""
@@ -114,6 +122,9 @@ class System(abc.ABC):
     """The name of the port that becomes `NodePlan.listen`."""
     peer_ports: Sequence[str] = ("peer",)
     """The names of the ports on which links carry traffic between nodes. The first becomes `NodePlan.peer`."""
+    helper_ports: Sequence[str] = ()
+    operations: Sequence[str] = ()
+    """The names that `Perform` accepts."""
     udp_ports: Sequence[str] = ()
     """The names of the ports whose datagrams a cut drops."""
     patience: float | None = None
@@ -171,6 +182,10 @@ class System(abc.ABC):
     def launch(self, node: NodePlan) -> Launch | None:
         """Describe the start of a node that has just started, or return None if the system has no versions."""
         return None
+
+    def running_helpers(self, node: NodePlan) -> AbstractContextManager[Callable[[], Iterable[str]]]:
+        """Run the cluster's helper programs until the block ends. Its value describes each helper that has exited."""
+        return nullcontext(tuple)
 
     def is_ready(self, node: NodePlan) -> bool:
         """Return whether the node has started, with or without a quorum."""

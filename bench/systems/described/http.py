@@ -6,7 +6,7 @@ An ambiguous response has the outcome UNKNOWN.
 from __future__ import annotations
 
 from base64 import b64decode, b64encode
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from functools import cache
 from typing import Any
 from urllib.parse import quote
@@ -16,10 +16,11 @@ import msgspec
 from jmespath.parser import ParsedResult
 
 from bench.core.errors import UnsupportedError
-from bench.core.operations import Outcome, Request, Response
+from bench.core.operations import AdminRequest, Outcome, Request, Response
 from bench.systems.described.schema import CasRequest, Description, GetRequest, RequestSpec, to_jmespath
 from bench.systems.described.templates import fill, fill_table
 from bench.systems.http_request import HttpRequest
+from bench.systems.protocol import Connection
 from bench.systems.sessions import HttpConnection
 from bench.workloads.key_value.requests import MISMATCH
 from faults.links import Address
@@ -131,3 +132,23 @@ class TemplateConnection(HttpConnection):
 
     def _parse(self, request: Request, response: HttpResponse) -> Response:
         return parse_response(self._description, request, response.status_code, response.content)
+
+
+class Dispatcher:
+    """A connection that passes each request to its action, or else to its HTTP template, or else to its function."""
+
+    def __init__(
+        self, templates: TemplateConnection, functions: Connection | None, act: Callable[[AdminRequest], Response]
+    ) -> None:
+        self._templates, self._functions, self._act = templates, functions, act
+
+    def call(self, request: Request) -> Response:
+        if isinstance(request, AdminRequest):
+            return self._act(request)
+        if self._functions is None or self._templates.serves(request):
+            return self._templates.call(request)
+        return self._functions.call(request)
+
+    def close(self) -> None:
+        for connection in filter(None, (self._templates, self._functions)):
+            connection.close()

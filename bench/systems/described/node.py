@@ -11,6 +11,7 @@ import re
 import shutil
 import socket
 import sys
+import threading
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
@@ -30,8 +31,10 @@ from faults.errors import UserError
 from faults.links import Address
 from faults.processes import supervisor
 from faults.processes.managed import run_program
+from faults.unpatched import time
 
 QUERY_TIMEOUT_S = 1.0
+RETRY_S = 0.1
 ADDRESS = re.compile(r"[\w.-]+:\d+")
 
 Fields = Mapping[str, str]
@@ -41,9 +44,10 @@ def node_fields(node: NodePlan, peers: Mapping[str, NodePlan]) -> dict[str, str]
     """Return the template fields that differ between nodes."""
     number = list(peers).index(node.name) + 1
     fields = {"node": node.name, "n": str(number), "data": str(node.data), "folder": str(node.folder)}
-    for name, address in {**node.ports, "public": node.proxy}.items():
+    addresses = {**node.ports, **node.helper_ports, "public": node.proxy}
+    for name, address in addresses.items():
         fields |= {name: str(address), f"{name}.host": address.host, f"{name}.port": str(address.port)}
-    return fields
+    return fields | {"shared": str(node.shared)}
 
 
 def template_fields(
@@ -102,6 +106,8 @@ class DescribedNode(ProgramProcess):
         self._queries = Queries(QUERY_TIMEOUT_S)
         self._idle: queue.SimpleQueue[FunctionConnection] = queue.SimpleQueue()
         self._started_sign, self._has_started = fill(_started_sign(description), fields), False
+        self.why_unfinished = ""
+        """Why the action after the start has not succeeded yet, or ""."""
         self.last_query = ""
         """The result or error of the last status query, for error messages."""
         self.reported_bytes: Mapping[str, int] = {}
@@ -110,7 +116,8 @@ class DescribedNode(ProgramProcess):
         self._env = {**os.environ, "PATH": search_path(fields), **env}
         commands = [self._argv(command, fields) for command in description.commands]
         argv = commands[0] if len(commands) == 1 else supervisor.command_for(commands)
-        plan.data.mkdir(parents=True, exist_ok=True)
+        for needed in plan.data, plan.shared:
+            needed.mkdir(parents=True, exist_ok=True)
         files = {plan.folder / name: fill(text, fields) for name, text in description.files.items()}
         # Existing files stay, because some programs store their role in their configuration.
         for file in [file for file in files if not file.exists()]:
@@ -209,9 +216,25 @@ class DescribedNode(ProgramProcess):
                 self._has_started = True
         return self._has_started
 
+    def begin_after_start(self, action: Action, timeout_s: float) -> None:
+        """Repeat the action in the background until it succeeds or the node exits. See `why_unfinished`."""
+
+        def repeat() -> None:
+            while self.why_unfinished and self.process.alive:
+                try:
+                    if self.has_started():
+                        self.perform(action, timeout_s)
+                        self.why_unfinished = ""
+                except (CallError, UserError) as error:
+                    self.why_unfinished = f"the action `started` fails: {error}"
+                time.sleep(RETRY_S)
+
+        self.why_unfinished = "the action `started` has not returned"
+        threading.Thread(target=repeat, name=f"started-{self.name}", daemon=True).start()
+
     def why_not_ready(self) -> str:
         if self._has_started:
-            return self.last_query
+            return self.why_unfinished or self.last_query
         if not self._is_polled:
             return f"it has not written {self._started_sign!r}"
         pids = self.process.pids()

@@ -8,7 +8,7 @@ from __future__ import annotations
 import itertools
 import re
 import shlex
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from difflib import get_close_matches
 from inspect import get_annotations
 from operator import attrgetter
@@ -32,7 +32,7 @@ from faults.errors import UserError
 D = TypeVar("D", bound="Description")
 
 MAX_FILE_BYTES = 1024 * 1024
-FIELDS = ("node", "n", "size", "data", "folder", "release", "python", "bootstrap")
+FIELDS = ("node", "n", "size", "data", "folder", "shared", "release", "python", "bootstrap")
 """A node's template fields, besides its addresses and the options. docs/your-database.md explains them."""
 LISTS = ("nodes", "peers", "members", "peers...", "members...")
 GUARANTEES = {
@@ -41,7 +41,7 @@ GUARANTEES = {
     "consistency": ("linearizable", "eventual"),
 }
 """The keys by which a description states what its system guarantees, with their values."""
-ACTIONS = ("init", "ready", "leader", "members", "status", "join", "leave", "transfer", "snapshot", "stop")
+ACTIONS = ("init", "started", "ready", "leader", "members", "status", "join", "leave", "transfer", "snapshot", "stop")
 Word = Annotated[str, msgspec.Meta(pattern=r"^[A-Za-z]\w*\Z")]
 JsonPath = str
 Statuses = tuple[Annotated[int, msgspec.Meta(ge=100, le=599)], ...]
@@ -150,9 +150,11 @@ class Description(_Table, frozen=True, kw_only=True):
     """The smallest cluster that scenarios and `explore` start, unless --nodes is given."""
     join_arguments: str | None = None
     """Set if a node cannot run before it is a member: the arguments that such a node's (first) program also gets."""
+    helpers: tuple[str, ...] = ()
+    """Commands that run once per cluster, and that no fault hits. Their ports are marked "helpers"."""
     env: dict[str, str] = {}
     """Added to the environment of the bench."""
-    ports: dict[Word, Literal["clients", "peers", "clients and peers", "peers over udp"]] = msgspec.field(
+    ports: dict[Word, Literal["clients", "peers", "clients and peers", "peers over udp", "helpers"]] = msgspec.field(
         default_factory=lambda: {"client": "clients", "peer": "peers"}
     )
     files: dict[str, str] = {}
@@ -196,6 +198,8 @@ class Description(_Table, frozen=True, kw_only=True):
     cas: CasRequest | None = None
 
     init: Action | None = None
+    started: Action | None = None
+    """Repeated after every start until it succeeds; at the first start, only after `init`."""
     ready: Action | str = ""
     """Must succeed on every node before the first fault. A string is an address, a URL or log text."""
     leader: LeaderAction | None = None
@@ -206,6 +210,8 @@ class Description(_Table, frozen=True, kw_only=True):
     transfer: Action | None = None
     snapshot: Action | None = None
     stop: Action | None = None
+    operations: dict[Word, Action] = {}
+    """Operators' actions of the user's own, such as a compaction. None may change what clients can read."""
 
     @property
     def commands(self) -> list[str]:
@@ -217,7 +223,12 @@ class Description(_Table, frozen=True, kw_only=True):
 
     @property
     def actions(self) -> dict[str, Action]:
-        return {name: action for name in ACTIONS if isinstance(action := getattr(self, name), Action)}
+        tables = {name: action for name in ACTIONS if isinstance(action := getattr(self, name), Action)}
+        return tables | self.operations
+
+    @property
+    def helper_ports(self) -> list[str]:
+        return [name for name, use in self.ports.items() if use == "helpers"]
 
     def first_port_for(self, users: str) -> str:
         """Return the name of the first port for "clients" or for "peers". Raises UserError."""
@@ -233,10 +244,14 @@ class Description(_Table, frozen=True, kw_only=True):
         for location, problem in itertools.chain(*problems):
             raise UserError(f"at {location}: {problem}")
 
+    @staticmethod
+    def _addresses(ports: Iterable[str]) -> list[str]:
+        return [f"{name}{part}" for name in ports for part in ("", ".host", ".port")]
+
     def _template_problems(self) -> Iterator[tuple[str, str]]:
-        addresses = [f"{name}{part}" for name in (*self.ports, "public") for part in ("", ".host", ".port")]
-        own = [*FIELDS, *addresses, *self.options]
-        known = dict.fromkeys(("command", "join_arguments", "env", "files", *ACTIONS), (*own, *LISTS)) | {
+        own = [*FIELDS, *self._addresses([*self.ports, "public"]), *self.options]
+        known = dict.fromkeys(("command", "join_arguments", "env", "files", "operations", *ACTIONS), (*own, *LISTS)) | {
+            "helpers": ["shared", "release", "python", *self.options, *self._addresses(self.helper_ports)],
             "each": own,
             "log.files": own,
             "install": ["version", "release", "python"],
@@ -260,7 +275,7 @@ class Description(_Table, frozen=True, kw_only=True):
     def _command_problems(self) -> Iterator[tuple[str, str]]:
         optional = {f"{name}.command": action.command for name, action in self.actions.items()}
         optional |= {"install": self.install, "probe": self.probe, "join_arguments": self.join_arguments or ""}
-        commands = [item for item in optional.items() if item[1]]
+        commands = [item for item in optional.items() if item[1]] + [("helpers", helper) for helper in self.helpers]
         for location, command in (*(("command", command) for command in self.commands), *commands):
             try:
                 if not shlex.split(command):
@@ -292,6 +307,8 @@ class Description(_Table, frozen=True, kw_only=True):
                 yield name, "set one of path, command and client"
             if action.client and not self.client:
                 yield name, 'there is no client file; add client = "client.py" at the top'
+        for name in self.operations.keys() & {*ACTIONS, *FUNCTIONS, "connect", "close"}:
+            yield f"operations.{name}", f"the bench has its own {name}; choose another name"
         if self.join_arguments is not None and not (self.client or (self.join and self.leave)):
             yield "join_arguments", "such a node needs [join] and [leave]; add them, or such functions"
         for need in set(self.unsupported) - {*CAPABILITIES, *FUNCTIONS}:

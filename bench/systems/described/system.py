@@ -10,7 +10,8 @@ import contextlib
 import logging
 import re
 import shlex
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager
 from functools import cached_property, partial
 from pathlib import Path
 
@@ -19,12 +20,14 @@ from msgspec.structs import asdict, replace
 from bench.core.backend import UP_DEADLINE_S
 from bench.core.case import Plan
 from bench.core.errors import UnsupportedError
-from bench.core.operations import AdminRequest, Outcome, Request, Response, TakeSnapshot, Transfer
+from bench.core.operations import AdminRequest, Outcome, Perform, Request, Response, TakeSnapshot, Transfer
 from bench.core.status import NodeStatus, leader_among, members_of
 from bench.core.workload import Workload
 from bench.systems import PICKS_WORKLOAD, versions_of
+from bench.systems.described import helpers
+from bench.systems.described.capabilities import REQUIRED, UNSUPPORTED
 from bench.systems.described.functions import CallError, ClientFile, FunctionConnection
-from bench.systems.described.http import TemplateConnection, build_request, templates_of
+from bench.systems.described.http import Dispatcher, TemplateConnection, build_request, templates_of
 from bench.systems.described.node import (
     DescribedNode,
     Fields,
@@ -53,32 +56,6 @@ PROBE_NAME, PROBE_TEXT = "bench-ready", "yes"
 LAUNCHER = re.compile(r"(ba|da|z)?sh|env|python[\d.]*|java|node|ruby|perl|erl|dotnet")
 """Programs whose presence says nothing about the system that they run."""
 
-UNSUPPORTED = {
-    "traces": "it writes no trace, so only black-box checks apply",
-    "lease": "the description does not cover leader leases",
-    "flaws": "it has no seeded bugs",
-    "deduplication": "the description does not cover idempotent retries",
-    "redirects": "the description does not cover redirects to the leader",
-}
-REQUIRED = {
-    "leader": ("leader", "finding the leader; add [leader] or a function leader"),
-    "terms": ("term", "terms; add term to [leader]"),
-    "candidates": ("role", "the candidate role; add role to [status]"),
-    "applied_index": (
-        "last_index commit_index applied_index get_all",
-        "the applied index; add the three indexes to [status], and a function get_all",
-    ),
-    "snapshot_index": ("snapshot_index", "the snapshot index; add snapshot_index to [status]"),
-    "join": ("join members leader", "adding nodes; add [join], [members] and [leader], or such functions"),
-    "leave": ("leave members leader", "removing nodes; add [leave], [members] and [leader], or such functions"),
-    "transfer": ("transfer leader", "leadership transfer; add [transfer] and [leader], or such functions"),
-    "snapshot": ("snapshot", "taking snapshots; add [snapshot] or such a function"),
-    "snapshot_files": ("snapshot_files", "snapshot files; add snapshot_files"),
-    "prometheus": ("konsul_metrics", "Konsul's metrics, which the alerts need"),
-    "lost_files": ("data_files", "data files; add data_files"),
-}
-"""For each capability, the keys, functions or status fields that it takes, and the advice if one is missing."""
-
 
 class DescribedSystem(System):
     """The system that `source` describes. That is a TOML file, or the working folder of a `--command`.
@@ -90,7 +67,9 @@ class DescribedSystem(System):
 
     def __init__(self, description: Description, source: Path, variants: Sequence[str] = ()) -> None:
         self.client_port = description.first_port_for("clients")
-        self.peer_ports = list(dict.fromkeys((description.first_port_for("peers"), *description.ports)))
+        self.helper_ports, self.operations = description.helper_ports, list(description.operations)
+        ports = dict.fromkeys((description.first_port_for("peers"), *description.ports))
+        self.peer_ports = [name for name in ports if name not in self.helper_ports]
         self.udp_ports = [name for name, use in description.ports.items() if "udp" in use]
         self.patience, self.disk, self.log_patterns = description.patience, description.disk, description.log
         self.stop_statuses = description.stop_statuses
@@ -102,6 +81,7 @@ class DescribedSystem(System):
         self._picked = picked[-1].removeprefix(PICKS_WORKLOAD) if picked else None
         self.release = Release(description, self._folder, [variant for variant in variants if variant not in picked])
         self.guarantees = dict(self._read_guarantees())
+        self._is_initialised = False
         self._nodes: dict[str, DescribedNode] = {}
         self._peers: dict[str, NodePlan] = {}
         self._releases: dict[str, Release] = {}
@@ -257,7 +237,18 @@ class DescribedSystem(System):
             self._nodes[node.name] = DescribedNode(description, self._folder, self._client, node, fields, stream)
         except UserError as error:
             raise UserError(self._at("command", str(error))) from None
+        self._begin_after_start([node.name] if self._is_initialised else [])
         return self._nodes[node.name]
+
+    def _begin_after_start(self, nodes: Iterable[str]) -> None:
+        for node in nodes if "started" in self._actions else ():
+            self._nodes[node].begin_after_start(
+                self._actions["started"], PROBE_TIMEOUT_S * self._plan.settings.patience
+            )
+
+    def running_helpers(self, node: NodePlan) -> AbstractContextManager[Callable[[], Iterable[str]]]:
+        fields = {**self.release.fields, **node_fields(node, {node.name: node})}
+        return helpers.running(self._description.helpers, self._folder, node, fields, self._at("helpers", "a helper"))
 
     def launch(self, node: NodePlan) -> Launch:
         version, fields, description = self._version_of(node), self._fields(node), self._description
@@ -284,16 +275,24 @@ class DescribedSystem(System):
         return True
 
     def is_ready(self, node: NodePlan) -> bool:
-        return node.name in self._nodes and self._nodes[node.name].has_started()
+        return (
+            (running := self._nodes.get(node.name)) is not None and running.has_started() and not running.why_unfinished
+        )
 
     def why_not_ready(self, node: NodePlan) -> str:
         return self._nodes[node.name].why_not_ready() if node.name in self._nodes else ""
 
     def form_cluster(self) -> Iterator[str]:
         members = self._plan.members
-        for name, nodes, timeout_s in (("init", members[:1], UP_DEADLINE_S), ("ready", members, PROBE_TIMEOUT_S)):
-            for node in nodes if name in self._actions else ():
-                yield from iter(partial(self._why_fails, name, node, timeout_s), "")
+        if "init" in self._actions:
+            yield from iter(partial(self._why_fails, "init", members[0], UP_DEADLINE_S), "")
+        self._is_initialised = True
+        self._begin_after_start(self._nodes)
+        for node, running in list(self._nodes.items()):
+            while running.why_unfinished:
+                yield f"{running.why_unfinished} (on {node})"
+        for node in members if "ready" in self._actions else ():
+            yield from iter(partial(self._why_fails, "ready", node, PROBE_TIMEOUT_S), "")
         # Without these probes, a mistake in the description would look like an outage or a loss of data.
         for workload in supported_workloads(self)[:1]:
             for node in members if workload.name == OWN else ():  # Any request of the user's could change the state.
@@ -370,20 +369,22 @@ class DescribedSystem(System):
         templates = TemplateConnection(self._description, node.proxy, timeout_s)
         client = self._client
         functions = FunctionConnection(client, node.proxy, self._fields(node), timeout_s) if client else None
-        return _Dispatcher(templates, functions, partial(self._administer, node.name, timeout_s))
+        return Dispatcher(templates, functions, partial(self._administer, node.name, timeout_s))
 
     def _administer(self, node: str, timeout_s: float, request: AdminRequest) -> Response:
         if (reason := self.why_unsupported(request.function)) is not None:
             raise UnsupportedError(reason)
         if node not in self._nodes:
             return Response(Outcome.FAILED, f"{node} has not started")
-        target, fields = "", None
-        if not isinstance(request, TakeSnapshot):
+        target, fields, name = "", None, request.function
+        if isinstance(request, Perform):
+            name = require_known("operation", request.name, self.operations)
+        elif not isinstance(request, TakeSnapshot):
             any_other = next((other for other in self._plan.members if other != node), node)
             target = (request.to or any_other) if isinstance(request, Transfer) else request.node
             fields = node_fields(self._peers[require_known("node", target, self._peers)], self._peers)
         try:
-            self._nodes[node].perform(self._actions[request.function], timeout_s, fields)
+            self._nodes[node].perform(self._actions[name], timeout_s, fields)
         except CallError as error:
             return error.response
         return Response(Outcome.OK, result=target if isinstance(request, Transfer) else None)
@@ -444,26 +445,6 @@ class DescribedSystem(System):
     def data_files(self, node: NodePlan) -> Mapping[str, list[Path]]:
         patterns = self._description.data_files.items()
         return {kind: [path for path in node.data.glob(pattern) if path.is_file()] for kind, pattern in patterns}
-
-
-class _Dispatcher:
-    """A connection that passes each request to its action, or else to its HTTP template, or else to its function."""
-
-    def __init__(
-        self, templates: TemplateConnection, functions: Connection | None, act: Callable[[AdminRequest], Response]
-    ) -> None:
-        self._templates, self._functions, self._act = templates, functions, act
-
-    def call(self, request: Request) -> Response:
-        if isinstance(request, AdminRequest):
-            return self._act(request)
-        if self._functions is None or self._templates.serves(request):
-            return self._templates.call(request)
-        return self._functions.call(request)
-
-    def close(self) -> None:
-        for connection in filter(None, (self._templates, self._functions)):
-            connection.close()
 
 
 def load_system(path: Path, *variants: str) -> System:

@@ -29,7 +29,7 @@ def fields_in(template: object) -> set[str]:
             return {field for field in FIELD.findall(template) if not field.startswith("{")}
         case Mapping():
             return set().union(*map(fields_in, template.values()))
-        case list():
+        case list() | tuple():
             return set().union(*map(fields_in, template))
         case _:
             return set()

@@ -1,0 +1,79 @@
+"""A description's action after each start, its helper programs, and its own operations."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+
+import psutil
+import pytest
+
+from bench.cluster import Cluster
+from bench.core.operations import Perform
+from bench.core.schedule import Admin
+from bench.core.verdict import Verdict, Visibility
+from bench.report.terminal import explain
+from bench.runs.runner import Run, run_scenario
+from bench.scenarios import Scenario
+from bench.search.cases import SearchSpace
+
+SEALED = """
+command = "sh -c 'rm -f $0/open; exec $1 -S -m http.server -b 127.0.0.1 $2' {data} {python} {client.port}"
+client = "client.py"
+operations = { compact = {} }
+"""
+CLIENT = """
+from pathlib import Path
+def connect(host, port, timeout_s, fields): return Path(fields["data"]), Path(fields["shared"])
+def init(db): (db[1] / "key").write_text("secret")
+def started(db): (db[0] / "open").write_text((db[1] / "key").read_text())
+def compact(db): (db[0] / "compacted").touch()
+def put(db, key, value): (db[0] / "open").read_text(), (db[1] / key).write_text(value)
+def get(db, key, linearizable): return (db[1] / key).read_text() if (db[1] / key).exists() else None
+"""
+WITH_HELPER = 'ports = { client = "clients", peer = "peers", mapper = "helpers" }\nhelpers = ["%s"]'
+
+
+def run(folder: Path, play: Callable[[Cluster], object], more: str = "") -> Run:
+    def play_and_write(cluster: Cluster) -> None:
+        play(cluster)
+        assert cluster.client("n2").put("a", "value").ok
+        cluster.recover()
+
+    (folder / "system.toml").write_text(SEALED + more)
+    (folder / "client.py").write_text(CLIENT)
+    scenario = Scenario(name="sealed", family="sealed", description="", play=play_and_write, nodes=2)
+    return run_scenario(scenario, runs=folder / "runs", world="live", system=str(folder))
+
+
+@pytest.mark.usefixtures("toxiproxy")
+def test_a_node_is_unsealed_after_each_start_and_its_helper_outlives_it(tmp_path: Path) -> None:
+    def helpers() -> list[int]:
+        children = psutil.Process().children(recursive=True)
+        return [child.pid for child in children if child.is_running() and str(tmp_path) in " ".join(child.cmdline())]
+
+    def play(cluster: Cluster) -> None:
+        before = helpers()
+        for node in cluster.nodes:
+            cluster.restart(node)
+        assert len({*before} & {*helpers()}) == 1
+        assert cluster.client("n1").perform("compact").ok
+
+    done = run(tmp_path, play, WITH_HELPER % "{python} -S -m http.server -b 127.0.0.1 -d {shared} {mapper.port}")
+    assert done.verdict is Verdict.VALID, explain(done.stored)
+    assert [path.parents[1].name for path in done.folder.glob("nodes/*/data/compacted")] == ["n1"]
+    assert not helpers()
+
+
+@pytest.mark.usefixtures("toxiproxy")
+def test_a_helper_that_exits_is_named_with_its_line(tmp_path: Path) -> None:
+    done = run(tmp_path, lambda _: None, WITH_HELPER % "false")
+    assert done.verdict is Verdict.UNKNOWN
+    assert "system.toml:6: a helper: false exited with status 1" in done.decisive.reason
+
+
+def test_random_schedules_contain_the_operations(tmp_path: Path) -> None:
+    (tmp_path / "system.toml").write_text(SEALED)
+    (tmp_path / "client.py").write_text(CLIENT)
+    case = SearchSpace.of("live", str(tmp_path), Visibility.BLACK_BOX, None, None, 9.0, None, None).case_of(0)
+    assert Perform("compact") in [action.request for action in case.schedule.faults if isinstance(action, Admin)]
