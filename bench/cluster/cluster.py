@@ -311,7 +311,7 @@ class Cluster:
             return True
 
     def _reaches_majority(self, node: str) -> bool:
-        cut, members = self.backend.blockers().cut, self.plan.members
+        cut, members = self.backend.blockers().cut, self.backend.alike(node, self.plan.members)
         running = filter(self.is_running, set(members) - self.backend.damaged)
         return 2 * sum(Link(node, peer) not in cut and Link(peer, node) not in cut for peer in running) > len(members)
 

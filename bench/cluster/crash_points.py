@@ -83,7 +83,7 @@ class PointSearch:
     def play(self) -> None:
         """Play rounds until none finds a new point, or the time is up. Raises ViolationError if a node crashes."""
         members = list(self._cluster.plan.members)
-        up, behind, quiet = members[: len(members) // 2 + 1], list[str](), 0
+        up, behind, quiet = self._bare_majority(members), list[str](), 0
         try:
             while quiet < QUIET_ROUNDS and self._should_continue():
                 served = self._round(up, behind)
@@ -92,7 +92,7 @@ class PointSearch:
                 quiet = 0 if self._victim else quiet + 1
                 if served:  # Otherwise the same nodes start again, because another would hide what the victim has lost.
                     behind = [node for node in members if node not in up]
-                    up = [self._victim or up[-1], *behind] if behind else up
+                    up = self._bare_majority([self._victim or up[-1], *behind, *up]) if behind else up
                 elif not self._victim:
                     self._cluster.annotate(f"{', '.join(up)} did not serve; starting all nodes")
                     if len(up) == len(members):
@@ -106,6 +106,11 @@ class PointSearch:
             named = tuple(point for point in self._step.points if point.rpartition(": ")[2] != "*")
             self._backend.record(PointsSearched(self._cluster.now_s, self._step.kind, seen, self._tried_s, named))
             self._set_down(())
+
+    def _bare_majority(self, preferred: Sequence[str]) -> list[str]:
+        """Return the first of these nodes that are a majority of each role."""
+        nodes = list(dict.fromkeys(preferred))
+        return [node for node in nodes if 2 * (alike := self._backend.alike(node, nodes)).index(node) <= len(alike)]
 
     def _should_continue(self) -> bool:
         factor = OVERTIME if self._interval > max(LONG_INTERVAL, self._written / COMPACTIONS_PER_ROUND) else 1

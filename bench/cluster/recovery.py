@@ -173,7 +173,8 @@ class Recovery:
 
     def _serving_nodes(self) -> list[str]:
         cluster = self._cluster
-        return [node for node in cluster.nodes if cluster.is_running(node) and not self._backend.is_removed(node)]
+        running = (node for node in cluster.nodes if cluster.is_running(node) and not self._backend.is_removed(node))
+        return [node for node in running if node not in self._backend.without_clients]
 
     def _drain(self, steps: FinalSteps, nodes: Sequence[str]) -> None:
         """Send the requests one by one, until they end or the deadline passes. Each new response extends it.
@@ -229,7 +230,7 @@ class Recovery:
         roles = members_of(backend.statuses().values()) or dict.fromkeys(backend.plan.members, "voter")
         voters = {node for node, role in roles.items() if role == "voter" and not backend.may_be_down(node)}
         responding = set(_responders(backend.history, since_s))
-        refusing, has_retried = voters - responding, False
+        refusing, has_retried = voters - responding - {*backend.without_clients}, False
         self._extend_deadline()
         while refusing and (len(responding) > 1 or _followers_served(backend)):
             if self._has_expired():

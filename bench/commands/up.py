@@ -235,7 +235,7 @@ def _first_write(cluster: LiveCluster) -> str | None:
 
 def _setup_problems(cluster: LiveCluster, writer: str) -> Iterator[str]:
     """Check that the first write reaches another node, and that no traffic between nodes bypasses the links."""
-    others = [node for node in cluster.plan.members if node != writer]
+    others = [node for node in cluster.plan.members if node not in (writer, *cluster.backend.without_clients)]
     if others and cluster.why_unsupported("put") is None:
         reader = cluster.client(others[0])
         try:

@@ -92,6 +92,10 @@ class Backend(abc.ABC):
     """The unit of `traffic`."""
     chosen_workload: Workload | None = None
     """The workload that the user has picked or written, if any."""
+    roles: Mapping[str, str] = {}
+    """The role of each node, if nodes differ."""
+    without_clients: Collection[str] = ()
+    """The nodes to which no client connects."""
     violation: ViolationError | None = None
     """The first violation raised, kept in case the scenario catches it."""
 
@@ -243,15 +247,20 @@ class Backend(abc.ABC):
         """Return the members that the nodes report, or else the initial ones."""
         return members_of(self.statuses().values()) or self.plan.members
 
+    def alike(self, node: str, among: Iterable[str]) -> list[str]:
+        """Return the nodes that have the role of `node`. A majority is one of them."""
+        return [other for other in among if self.roles.get(other) == self.roles.get(node)]
+
     def resolve(self, name: str) -> str:
         """Return the node that a name or role currently refers to. Raises NoSuchNodeError."""
         if name in self.nodes:
             return name
+        if of_role := [node for node, role in self.roles.items() if role == name]:
+            return max(of_role, key=self.is_running)
         if name not in ROLES:
+            names = ", ".join(dict.fromkeys((*self.nodes, *self.roles.values())))
             hint = ", and with a trigger also any" * (name == ANY)
-            raise NoSuchNodeError(
-                f"there is no node {name}; there are {', '.join(self.nodes)}, leader and follower{hint}"
-            )
+            raise NoSuchNodeError(f"there is no node {name}; there are {names}, leader and follower{hint}")
         if (reason := self.why_unsupported("leader")) is not None:
             raise NoSuchNodeError(f"{reason}; or name one of {', '.join(self.nodes)}")
         for status in [self.leader()] if name == "leader" else map(self.status, self.nodes):
@@ -294,6 +303,7 @@ class Backend(abc.ABC):
 
         Unless a response is final, the client moves to the next of `nodes`. Roles are resolved for each request.
         """
+        nodes = [node for node in nodes if node not in self.without_clients] or nodes
         workers = self._create_workers([(next(self.client_numbers), each) for each in generators], nodes, rate)
         self.all_workers.append(workers)
         return workers

@@ -36,6 +36,7 @@ CAPABILITIES = {
     "prometheus": "Prometheus monitors the nodes",
     "workload": "clients have something to send",
     "single_writes": "a scenario sends one write of the workload",
+    "identical_nodes": "all nodes have one role, so any majority of them can serve",
     "leader": "a node reports the leader",
     "terms": "a node reports its term",
     "applied_index": "a node reports its applied index",

@@ -83,7 +83,7 @@ class LiveBackend(Backend):
     def __init__(self, plan: Plan, recording: RunFiles, *, system: System, server: Path) -> None:
         super().__init__(plan, recording)
         self.recording = recording
-        self.system = system
+        self.system, self.roles, self.without_clients = system, system.roles, system.without_clients
         self.traffic_unit, self.chosen_workload = system.traffic_unit, system.chosen_workload
         self.processes: dict[str, LiveNode] = {}
         self.warnings: list[str] = []

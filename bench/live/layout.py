@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import itertools
 from collections.abc import Sequence
 
 from bench.live.files import RunFiles
@@ -17,25 +16,29 @@ def lay_out(
     nodes: Sequence[str], system: System, ports: Ports, files: RunFiles
 ) -> tuple[dict[str, NodePlan], list[Route]]:
     """Return the plan of each node, and the routes of all links."""
-    client_port, peer_ports = system.client_port, system.peer_ports
-    bases = dict.fromkeys(peer_ports, RAFT_BASE) | {client_port: HTTP_BASE}
-    own = {node: {name: ports.first_free(base) for name, base in bases.items()} for node in nodes}
+    client_port, peer_ports, own = dict[str, str](), dict[str, Sequence[str]](), dict[str, dict[str, Address]]()
+    for node in nodes:
+        client_port[node], peer_ports[node] = system.ports_of(node, len(nodes))
+        bases = dict.fromkeys(peer_ports[node], RAFT_BASE) | {client_port[node]: HTTP_BASE}
+        own[node] = {name: ports.first_free(base) for name, base in bases.items()}
     helper_ports = {name: ports.first_free(RAFT_BASE) for name in system.helper_ports}
     public = {node: ports.first_free(CLIENT_BASE) for node in nodes}
-    routes = [Route(Link(CLIENT, node), public[node], own[node][client_port]) for node in nodes]
+    routes = [Route(Link(CLIENT, node), public[node], own[node][client_port[node]]) for node in nodes]
     dial: dict[str, dict[Address, Address]] = {node: {} for node in nodes}
-    for link, name in itertools.product(peer_links(nodes), peer_ports):
+    for link, name in [(each, name) for each in peer_links(nodes) for name in peer_ports[each.target]]:
         listen, upstream = ports.first_free(LINK_BASE), own[link.target][name]
-        routes.append(Route(link, listen, upstream, name if peer_ports[1:] else ""))
+        routes.append(Route(link, listen, upstream, name if peer_ports[link.target][1:] else ""))
         dial[link.source][upstream] = listen
-        if name == client_port:  # A follower may forward requests to the address that its leader advertises.
+        if (
+            name == client_port[link.target]
+        ):  # A follower may forward requests to the address that its leader advertises.
             dial[link.source][public[link.target]] = listen
     plans = {
         node: NodePlan(
             node,
-            listen=own[node][client_port],
+            listen=own[node][client_port[node]],
             proxy=public[node],
-            peer=own[node][peer_ports[0]],
+            peer=own[node][peer_ports[node][0]],
             folder=files.node_folder(node),
             trace=files.trace_file(node),
             zero_s=files.zero_s,

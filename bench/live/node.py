@@ -177,7 +177,7 @@ class LiveNode:
             return backend.link_faults.states[link].cut is not None
 
         for peer, name in itertools.product(backend.node_plans.values(), backend.system.udp_ports):
-            if peer.name != self.name:
+            if peer.name != self.name and name in peer.ports:
                 address = peer.ports[name]
                 yield address.port, (self.plan.dial[address].port, partial(is_cut, Link(self.name, peer.name)))
 

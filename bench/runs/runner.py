@@ -133,7 +133,11 @@ def prepare(
         file=str(scenario.file.absolute()) if scenario.file else None,
         world=world,
         plan=scenario.plan(
-            nodes or max(scenario.nodes, adapter.nodes), profile=profile, seed=seed, system=system, flaw=flaw
+            nodes or len(adapter.roles) or max(scenario.nodes, adapter.nodes),
+            profile=profile,
+            seed=seed,
+            system=system,
+            flaw=flaw,
         ),
         profile=profile,
         nodes=nodes,

@@ -85,6 +85,7 @@ class SearchSpace(NamedTuple):
             adapter = find_system(system)
             if reason := adapter.why_unsupported("workload"):
                 raise UserError(f"there is nothing to check: {reason}")
+            nodes = nodes or len(adapter.roles) or None
             most_nodes = nodes or max(LARGE_CLUSTER, adapter.nodes)
             nodes, clients, patience = nodes or max(3, adapter.nodes), clients or CLIENTS, patience or adapter.patience
         space = cls(nodes or 5, flaw, length_s, visibility, without, system, clients, patience or 1.0, world)

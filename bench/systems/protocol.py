@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import abc
 import logging
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -118,10 +118,10 @@ class System(abc.ABC):
 
     name: str
     """The name stored in cases."""
-    client_port = "client"
-    """The name of the port that becomes `NodePlan.listen`."""
-    peer_ports: Sequence[str] = ("peer",)
-    """The names of the ports on which links carry traffic between nodes. The first becomes `NodePlan.peer`."""
+    roles: Mapping[str, str] = {}
+    """The role of each node, if nodes differ. The cluster then has exactly these nodes."""
+    without_clients: Collection[str] = ()
+    """The nodes to which no client connects."""
     helper_ports: Sequence[str] = ()
     operations: Sequence[str] = ()
     """The names that `Perform` accepts."""
@@ -182,6 +182,13 @@ class System(abc.ABC):
     def launch(self, node: NodePlan) -> Launch | None:
         """Describe the start of a node that has just started, or return None if the system has no versions."""
         return None
+
+    def ports_of(self, node: str, size: int) -> tuple[str, Sequence[str]]:
+        """Return the names of the node's client port, and of the ports to which links lead, `NodePlan.peer` first.
+
+        Raises UserError if the system cannot have `size` nodes.
+        """
+        return "client", ("peer",)
 
     def running_helpers(self, node: NodePlan) -> AbstractContextManager[Callable[[], Iterable[str]]]:
         """Run the cluster's helper programs until the block ends. Its value describes each helper that has exited."""

@@ -54,13 +54,17 @@ def template_fields(
     node: NodePlan, peers: Mapping[str, NodePlan], members: Sequence[str], description: Description, common: Fields
 ) -> dict[str, str]:
     """Return all template fields of a node, including the `common` ones."""
-    fields = {**common, **node_fields(node, peers), "nodes": ",".join(members), "size": str(len(members))}
+    roles = description.node_roles
+    fields = {**common, **node_fields(node, peers), "role": roles.get(node.name, "")}
     for name, peer in peers.items():
         fields |= {f"{field}:{name}": value for field, value in node_fields(peer, peers).items()}
-    for field, names in {"members": members, "peers": [name for name in members if name != node.name]}.items():
-        listed = [peers[name] for name in names]
-        items = [fill(description.each or str(peer.peer), fields | node_fields(peer, peers)) for peer in listed]
-        fields |= {field: description.separator.join(items), f"{field}...": " ".join(items)}
+    groups = {"": members} | {f":{role}": [it for it in members if roles.get(it) == role] for role in description.roles}
+    for suffix, group in groups.items():
+        fields |= {f"nodes{suffix}": ",".join(group), f"size{suffix}": str(len(group))}
+        for field, names in {"members": group, "peers": [name for name in group if name != node.name]}.items():
+            formats = ((description.for_node(name).each or str(peers[name].peer), peers[name]) for name in names)
+            items = [fill(each, fields | node_fields(peer, peers)) for each, peer in formats]
+            fields |= {f"{field}{suffix}": description.separator.join(items), f"{field}...{suffix}": " ".join(items)}
     return fields
 
 

@@ -1,6 +1,7 @@
 """The schema of a system's TOML file.
 
-Only `command` is required. JSON paths are plain, as in ``kvs.0.value``, or JMESPath expressions.
+Only `command` is required, at the top or in each role. JSON paths are plain, as in ``kvs.0.value``, or JMESPath
+expressions.
 """
 
 from __future__ import annotations
@@ -23,6 +24,7 @@ from bench.checkers.logs import LogPatterns
 from bench.core import encodings
 from bench.core.capabilities import CAPABILITIES
 from bench.core.case import Count, Patience, Settings
+from bench.core.faults.base import ANY, ROLES
 from bench.core.schedule import MAX_NODES
 from bench.systems.described.templates import fields_in, settings_fields
 from bench.workloads import FUNCTIONS
@@ -32,7 +34,7 @@ from faults.errors import UserError
 D = TypeVar("D", bound="Description")
 
 MAX_FILE_BYTES = 1024 * 1024
-FIELDS = ("node", "n", "size", "data", "folder", "shared", "release", "python", "bootstrap")
+FIELDS = ("node", "n", "role", "size", "data", "folder", "shared", "release", "python", "bootstrap")
 """A node's template fields, besides its addresses and the options. docs/your-database.md explains them."""
 LISTS = ("nodes", "peers", "members", "peers...", "members...")
 GUARANTEES = {
@@ -141,10 +143,28 @@ class StatusAction(LeaderAction, frozen=True, kw_only=True):
     snapshot_index: JsonPath = ""
 
 
+Command = str | Annotated[list[str], msgspec.Meta(min_length=1)]
+Ports = dict[Word, Literal["clients", "peers", "clients and peers", "peers over udp", "helpers"]]
+
+
+class Role(_Table, frozen=True, kw_only=True):
+    """Nodes that differ from the others. Its tables add to those of the description, and its texts replace them."""
+
+    count: Annotated[int, msgspec.Meta(ge=1, le=MAX_NODES)]
+    clients: bool = True
+    """Whether clients connect to these nodes. Only those that they do get the actions, apart from `started`."""
+    command: Command = ""
+    ports: Ports = {}
+    env: dict[str, str] = {}
+    files: dict[str, str] = {}
+    each: str = ""
+    ready: str = ""
+
+
 class Description(_Table, frozen=True, kw_only=True):
     """The top-level table. Raises UserError if it is inconsistent."""
 
-    command: str | Annotated[list[str], msgspec.Meta(min_length=1)]
+    command: Command = ""
     """Split by shell rules, but not run by a shell. The programs of a list form one node."""
     nodes: Annotated[int, msgspec.Meta(ge=1, le=MAX_NODES)] = 1
     """The smallest cluster that scenarios and `explore` start, unless --nodes is given."""
@@ -154,9 +174,9 @@ class Description(_Table, frozen=True, kw_only=True):
     """Commands that run once per cluster, and that no fault hits. Their ports are marked "helpers"."""
     env: dict[str, str] = {}
     """Added to the environment of the bench."""
-    ports: dict[Word, Literal["clients", "peers", "clients and peers", "peers over udp", "helpers"]] = msgspec.field(
-        default_factory=lambda: {"client": "clients", "peer": "peers"}
-    )
+    ports: Ports = msgspec.field(default_factory=lambda: {"client": "clients", "peer": "peers"})
+    roles: dict[Word, Role] = {}
+    """The nodes get their names in this order. With roles, the cluster's size is fixed."""
     files: dict[str, str] = {}
     """Templates by their path in the node's folder. A file is written at a start if it is missing."""
     options: dict[Word, str] = {}
@@ -215,7 +235,25 @@ class Description(_Table, frozen=True, kw_only=True):
 
     @property
     def commands(self) -> list[str]:
-        return [self.command] if isinstance(self.command, str) else self.command
+        """The commands of a node or, if only the roles have any, of all roles."""
+        given = [self.command] if self.command else [role.command for role in self.roles.values()]
+        return [each for command in given for each in ([command] if isinstance(command, str) else command)] or [""]
+
+    @property
+    def node_roles(self) -> dict[str, str]:
+        """The role of each node, or nothing without roles."""
+        names = (name for name, role in self.roles.items() for _ in range(role.count))
+        return {f"n{number}": name for number, name in enumerate(names, 1)}
+
+    def for_node(self, node: str) -> Description:
+        """Return the description with the keys of the node's role."""
+        if (role := self.roles.get(self.node_roles.get(node, ""))) is None:
+            return self
+        texts = {key: getattr(role, key) for key in ("command", "each", "ready") if getattr(role, key)}
+        ports = role.ports | self.ports | role.ports  # The role's come first.
+        return msgspec.structs.replace(
+            self, **texts, ports=ports, env=self.env | role.env, files=self.files | role.files
+        )
 
     @property
     def program(self) -> str:
@@ -249,8 +287,13 @@ class Description(_Table, frozen=True, kw_only=True):
         return [f"{name}{part}" for name in ports for part in ("", ".host", ".port")]
 
     def _template_problems(self) -> Iterator[tuple[str, str]]:
-        own = [*FIELDS, *self._addresses([*self.ports, "public"]), *self.options]
-        known = dict.fromkeys(("command", "join_arguments", "env", "files", "operations", *ACTIONS), (*own, *LISTS)) | {
+        ports = dict.fromkeys(
+            name for ports in (self.ports, *(role.ports for role in self.roles.values())) for name in ports
+        )
+        own = [*FIELDS, *self._addresses([*ports, "public"]), *self.options]
+        known = dict.fromkeys(
+            ("command", "join_arguments", "env", "files", "roles", "operations", *ACTIONS), (*own, *LISTS)
+        ) | {
             "helpers": ["shared", "release", "python", *self.options, *self._addresses(self.helper_ports)],
             "each": own,
             "log.files": own,
@@ -264,7 +307,10 @@ class Description(_Table, frozen=True, kw_only=True):
         for location, names in known.items():
             for field in sorted(fields_in(msgspec.to_builtins(attrgetter(location)(self)))):
                 valid = [*names, *(settings_fields(Settings()) if "node" in names else ())]
-                if field.partition(":")[0] not in valid:
+                name, _, role = field.partition(":")
+                if name in (*LISTS, "size") and role not in ("", *self.roles):
+                    yield location, f"there is no role `{role}`; there are {', '.join(self.roles) or 'none'}"
+                if name not in valid:
                     choices = ", ".join(f"{{{name}}}" for name in get_close_matches(field, valid) or names)
                     yield location, f"there is no field {{{field}}}; try {choices}, or double the braces"
         for table in ("options", "ports"):
@@ -275,6 +321,8 @@ class Description(_Table, frozen=True, kw_only=True):
     def _command_problems(self) -> Iterator[tuple[str, str]]:
         optional = {f"{name}.command": action.command for name, action in self.actions.items()}
         optional |= {"install": self.install, "probe": self.probe, "join_arguments": self.join_arguments or ""}
+        if not self.command and not (self.roles and all(role.command for role in self.roles.values())):
+            yield "roles" if self.roles else "command", "there is no `command`; set it to the command of one node"
         commands = [item for item in optional.items() if item[1]] + [("helpers", helper) for helper in self.helpers]
         for location, command in (*(("command", command) for command in self.commands), *commands):
             try:
@@ -290,8 +338,9 @@ class Description(_Table, frozen=True, kw_only=True):
                     jmespath.compile(to_jmespath(path))
                 except jmespath.exceptions.JMESPathError:
                     yield name, f'`{path}` is not a JMESPath expression; write a[0].b, and quote odd names: a."b-c"'
+        roles = {f"roles.{name}": role.files for name, role in self.roles.items()}
         patterns = {"data_files": self.data_files.values(), "snapshot_files": [self.snapshot_files]}
-        for key, paths in {"files": self.files, **patterns}.items():
+        for key, paths in {"files": self.files, **patterns, **roles}.items():
             for file in map(Path, paths):
                 if file.is_absolute() or ".." in file.parts:
                     yield key, f"`{file}` is outside the node's folder; use a relative path"
@@ -307,6 +356,10 @@ class Description(_Table, frozen=True, kw_only=True):
                 yield name, "set one of path, command and client"
             if action.client and not self.client:
                 yield name, 'there is no client file; add client = "client.py" at the top'
+        if self.roles and not (len(self.node_roles) <= MAX_NODES and any(it.clients for it in self.roles.values())):
+            yield "roles", f"they must have at most {MAX_NODES} nodes in all, and clients must connect to one role"
+        for name in self.roles.keys() & {*ROLES, ANY}:
+            yield f"roles.{name}", f"the bench has its own meaning for {name}; choose another name"
         for name in self.operations.keys() & {*ACTIONS, *FUNCTIONS, "connect", "close"}:
             yield f"operations.{name}", f"the bench has its own {name}; choose another name"
         if self.join_arguments is not None and not (self.client or (self.join and self.leave)):

@@ -25,8 +25,14 @@ class StatusReader:
     """Queries the nodes in `running`, and translates the IDs and addresses in their responses into node names."""
 
     def __init__(
-        self, actions: Mapping[str, Action], peers: Mapping[str, NodePlan], running: Mapping[str, DescribedNode]
+        self,
+        actions: Mapping[str, Action],
+        peers: Mapping[str, NodePlan],
+        running: Mapping[str, DescribedNode],
+        unqueried: Mapping[str, str],
     ) -> None:
+        """`unqueried` has the roles of the nodes that no client connects to. They count as following the leader."""
+        self._unqueried = unqueried
         self._actions, self._peers, self._running = actions, peers, running
         self._names_by_id: dict[str, str] = {}
         """Node names by the ID that each node reports for itself."""
@@ -36,7 +42,8 @@ class StatusReader:
         """Return the node's status, or None if a query fails. Raises UserError for a bug in the description."""
         running = self._running[node]
         try:
-            reported = self._query(running)
+            role = self._unqueried.get(node)
+            reported: dict[str, Any] = {"leader": False, "role": role} if role else self._query(running)
             numbers: dict[str, Any] = {name: int(reported.get(name) or 0) for name in NUMBERS}
         except UserError:
             raise
@@ -78,12 +85,13 @@ class StatusReader:
 
     def _leader_in(self, reported: object, node: str) -> str | None:
         """Return the leader's name. If nodes report only whether they lead, followers follow the newest leader."""
-        if not isinstance(reported, bool):
-            return next(self.nodes_in(reported), None)
-        if reported:
+        named = (node if reported else None) if isinstance(reported, bool) else next(self.nodes_in(reported), None)
+        if named == node:
             self._leader_since_s.setdefault(self._running[node], time.monotonic())
-            return node
-        self._leader_since_s.pop(self._running[node], None)
+        else:
+            self._leader_since_s.pop(self._running[node], None)
+        if reported is not False:
+            return named
         leaders = {running: at_s for running, at_s in self._leader_since_s.copy().items() if running.process.alive}
         return max(leaders, key=leaders.__getitem__).name if leaders else None
 

@@ -37,7 +37,7 @@ from bench.systems.described.node import (
     template_fields,
 )
 from bench.systems.described.releases import Release
-from bench.systems.described.schema import ACTIONS, GUARANTEES, Action, Description, decode_inline, locate, read
+from bench.systems.described.schema import ACTIONS, GUARANTEES, Action, Description, Role, decode_inline, locate, read
 from bench.systems.described.status import NUMBERS, StatusReader
 from bench.systems.described.templates import fill, fill_command, settings_fields
 from bench.systems.http_request import as_bytes
@@ -66,14 +66,14 @@ class DescribedSystem(System):
     traffic_unit = "byte"
 
     def __init__(self, description: Description, source: Path, variants: Sequence[str] = ()) -> None:
-        self.client_port = description.first_port_for("clients")
+        self.roles = description.node_roles
+        self.without_clients = [node for node, role in self.roles.items() if not description.roles[role].clients]
         self.helper_ports, self.operations = description.helper_ports, list(description.operations)
-        ports = dict.fromkeys((description.first_port_for("peers"), *description.ports))
-        self.peer_ports = [name for name in ports if name not in self.helper_ports]
-        self.udp_ports = [name for name, use in description.ports.items() if "udp" in use]
+        tables: list[Description | Role] = [description, *description.roles.values()]
+        self.udp_ports = [name for table in tables for name, use in table.ports.items() if "udp" in use]
         self.patience, self.disk, self.log_patterns = description.patience, description.disk, description.log
         self.stop_statuses = description.stop_statuses
-        self.nodes, self.speaks_http = description.nodes, description.put is not None
+        self.nodes, self.speaks_http = len(self.roles) or description.nodes, description.put is not None
         self.joins_before_start = description.join_arguments is not None
         self._description, self._source = description, source
         self._folder = source.parent if source.is_file() else source
@@ -149,7 +149,9 @@ class DescribedSystem(System):
 
     @cached_property
     def _statuses(self) -> StatusReader:
-        return StatusReader(self._actions, self._peers, self._nodes)
+        return StatusReader(
+            self._actions, self._peers, self._nodes, {it: self.roles[it] for it in self.without_clients}
+        )
 
     def _at(self, key: str, problem: str) -> str:
         """Prefix a problem with the position of the key in the description."""
@@ -176,6 +178,10 @@ class DescribedSystem(System):
         is_eventual = self.guarantees.get("consistency") == "eventual"
         if need == ("strong_consistency" if is_eventual else "eventual_consistency"):
             return f'the description {"has" if is_eventual else "lacks"} consistency = "eventual"'
+        if self.roles and need in ("identical_nodes", "join", "leave"):
+            return "the description has roles"
+        if need == "damaged_files" and any(role.count < 3 for role in description.roles.values()):
+            return "one node is no minority of a role with fewer than three"
         if need == "running_spares" and self.joins_before_start:
             return "a node cannot run before it is a member"
         if need in FUNCTIONS and need not in templates_of(description) and need not in self._functions:
@@ -225,10 +231,10 @@ class DescribedSystem(System):
         version.fetch(lambda _: None)
         self._plan = cluster
         self._peers |= peers
-        (first, *others), members = version.release.commands, cluster.members
+        (first, *others), members = version.commands_of(node.name), cluster.members
         if self.joins_before_start and not bootstrap:
             first, members = f"{first} {self._description.join_arguments}", self._members_with(node)
-        description = replace(self._description, command=[first, *others])
+        description = replace(self._description.for_node(node.name), command=[first, *others])
         fields = self._fields(node, members, bootstrap=bootstrap)
         previous, self._releases[node.name] = self._releases.get(node.name, version.release), version.release
         try:
@@ -239,6 +245,16 @@ class DescribedSystem(System):
             raise UserError(self._at("command", str(error))) from None
         self._begin_after_start([node.name] if self._is_initialised else [])
         return self._nodes[node.name]
+
+    def commands_of(self, node: str) -> list[str]:
+        return self._description.for_node(node).commands if self.roles else self.release.commands
+
+    def ports_of(self, node: str, size: int) -> tuple[str, Sequence[str]]:
+        if self.roles and size != len(self.roles):
+            raise UserError(self._at("roles", f"they have {len(self.roles)} nodes, not {size}; use that number"))
+        description = self._description.for_node(node)
+        ports = dict.fromkeys((description.first_port_for("peers"), *description.ports))
+        return description.first_port_for("clients"), [name for name in ports if name not in self.helper_ports]
 
     def _begin_after_start(self, nodes: Iterable[str]) -> None:
         for node in nodes if "started" in self._actions else ():
@@ -251,8 +267,8 @@ class DescribedSystem(System):
         return helpers.running(self._description.helpers, self._folder, node, fields, self._at("helpers", "a helper"))
 
     def launch(self, node: NodePlan) -> Launch:
-        version, fields, description = self._version_of(node), self._fields(node), self._description
-        commands = [fill_command(command, fields) for command in version.release.commands]
+        version, fields, description = self._version_of(node), self._fields(node), self._description.for_node(node.name)
+        commands = [fill_command(command, fields) for command in version.commands_of(node.name)]
         templates = {f"${name}": text for name, text in description.env.items() if name != "PATH"} | description.files
         texts = {name: fill(text, fields) for name, text in templates.items()}
         texts["arguments"] = " ".join(word for command in commands for word in command[1:])
@@ -267,7 +283,7 @@ class DescribedSystem(System):
         return tuple(members or dict.fromkeys((*self._plan.members, node.name)))
 
     def stop(self, node: NodePlan) -> bool:
-        if "stop" not in self._actions:
+        if "stop" not in self._actions or node.name in self.without_clients:
             return False
         # Many servers close the connection instead of responding. SIGTERM follows if the node keeps running.
         with contextlib.suppress(CallError):
@@ -283,7 +299,7 @@ class DescribedSystem(System):
         return self._nodes[node.name].why_not_ready() if node.name in self._nodes else ""
 
     def form_cluster(self) -> Iterator[str]:
-        members = self._plan.members
+        members = [node for node in self._plan.members if node not in self.without_clients]
         if "init" in self._actions:
             yield from iter(partial(self._why_fails, "init", members[0], UP_DEADLINE_S), "")
         self._is_initialised = True
@@ -324,7 +340,7 @@ class DescribedSystem(System):
     def _why_no_service(self, workload: Workload) -> str:
         """Return "" if some node serves the workload, or else the reasons."""
         reasons, timeout_s = [], PROBE_TIMEOUT_S * self._plan.settings.patience
-        for node in self._plan.members:
+        for node in (node for node in self._plan.members if node not in self.without_clients):
             with contextlib.closing(self.connect(self._peers[node], self._peers, timeout_s)) as client:
                 reasons.append(self._why_not_served(client, workload))
             if not reasons[-1]:

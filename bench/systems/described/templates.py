@@ -1,7 +1,8 @@
 """String templates such as ``--listen {peer}``.
 
 A field is a name in braces, with an optional argument, as in ``{peer:n2}``. ``{each:TEXT}`` repeats the text for
-every member. ``{{name}}`` gives ``{name}``. Other braces are literal, so a template may be JSON.
+every member, and ``{each ROLE:TEXT}`` for those of one role. ``{{name}}`` gives ``{name}``. Other braces
+are literal, so a template may be JSON.
 """
 
 from __future__ import annotations
@@ -18,15 +19,16 @@ from faults.errors import UserError
 
 NAME = r"\w[\w.-]*(?::[\w.-]+)?"
 FIELD = re.compile(rf"\{{({NAME}|\{{{NAME}\}})\}}")
-EACH = re.compile(r"\{each:((?:[^{}]|\{(?:[^{}]|\{[^{}]*\})*\})*)\}")
-ARGUMENT_LIST = re.compile(r"\{(\w+\.\.\.)\}")
+EACH = re.compile(r"\{each(?: (\w+))?:((?:[^{}]|\{(?:[^{}]|\{[^{}]*\})*\})*)\}")
+ARGUMENT_LIST = re.compile(r"\{(\w+\.\.\.(?::\w+)?)\}")
 
 
 def fields_in(template: object) -> set[str]:
     """Return the fields used in a string, list or table."""
     match template:
         case str():
-            return {field for field in FIELD.findall(template) if not field.startswith("{")}
+            lists = {f"nodes:{role}" for role, _ in EACH.findall(template) if role}
+            return lists | {field for field in FIELD.findall(template) if not field.startswith("{")}
         case Mapping():
             return set().union(*map(fields_in, template.values()))
         case list() | tuple():
@@ -59,8 +61,11 @@ def _expand_each(template: str, fields: Mapping[str, object]) -> str:
     def for_node(text: str, node: str) -> str:
         return FIELD.sub(lambda match: f"{{{match[1]}:{node}}}" if f"{match[1]}:{node}" in fields else match[0], text)
 
-    nodes = str(fields.get("nodes", "")).split(",")
-    return EACH.sub(lambda match: "\n".join(for_node(match[1], node) for node in nodes), template)
+    def for_nodes(match: re.Match[str]) -> str:
+        nodes = _value(f"nodes:{match[1]}", fields) if match[1] else fields.get("nodes", "")
+        return "\n".join(for_node(match[2], node) for node in str(nodes).split(","))
+
+    return EACH.sub(for_nodes, template)
 
 
 def fill_table(template: Any, fields: Mapping[str, object]) -> Any:

@@ -62,14 +62,17 @@ def load_description(tmp_path: Path, text: str = CONSUL_LIKE) -> Description:
 @pytest.mark.parametrize(
     ("text", "reason"),
     [
-        ("", "Object missing required field `command`"),
+        ("", "there is no `command`"),
         ("command = ", "invalid TOML"),
         ("command = 7", "at command: Expected `str . array`, got `int`"),
-        ("command = ''", "at command: the command is empty"),
+        ("command = ' '", "at command: the command is empty"),
         ("command = 'mydb \"'", "at command: No closing quotation"),
         ("command = 'mydb {dta}'", r"at command: there is no field \{dta\}; try \{data\}"),
-        ("command = 'mydb'\nport = 1", "unknown field `port`; the keys are command, nodes, .*env, ports, .*, stop$"),
-        ("command = 'mydb'\n[started]", "unknown field `started`; the keys are command, "),
+        (
+            "command = 'mydb'\nport = 1",
+            "unknown field `port`; the keys are command, nodes, .*env, ports, .*, stop, operations$",
+        ),
+        ("command = 'mydb'\n[unseal]", "unknown field `unseal`; the keys are command, "),
         *(
             (f"command = 'mydb'\n[{table}]\nwrong = 1", f"at {table}: .*`wrong`; the keys are {keys}")
             for table, keys in {
@@ -82,7 +85,7 @@ def load_description(tmp_path: Path, text: str = CONSUL_LIKE) -> Description:
             }.items()
         ),
         ("command = 'mydb'\nleader = '/status'", "at leader: Expected .*; the keys are path, "),
-        ("command = 'mydb'\nports.gossip = 'udp'", "the values are 'clients', 'clients and peers', 'peers'"),
+        ("command = 'mydb'\nports.gossip = 'udp'", "the values are 'clients', 'clients and peers', 'helpers'"),
         ("command = 'mydb'\nports.gossip = 7946", "the values are 'clients', "),
         ("command = 'mydb'\nunsupported = ['disk']", "there are slow_disk, full_disk"),
         ("command = 'mydb'\n[put]\npath = '/{kee}'", r"at put: there is no field \{kee\}; try \{key\}"),
