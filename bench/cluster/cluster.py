@@ -129,6 +129,10 @@ class Cluster:
         """Return the leader's status, or None. Of several leaders, the one with the highest term counts."""
         return self.backend.leader()
 
+    def aim_at(self, key: str) -> None:
+        """From now on, "the leader" is that of `key`. This matters only if the system has a leader per shard."""
+        self.backend.aim_at(key)
+
     def role(self, node: str) -> str | None:
         """Return the role that `node` reports, such as ``"Follower"``, or None if it does not respond."""
         return status.role if (status := self.status(node)) else None

@@ -22,7 +22,7 @@ from bench.cluster.recovery import Recovery
 from bench.core.case import Case
 from bench.core.faults import Crash
 from bench.core.faults.base import ROLES
-from bench.core.operations import Join, Leave, Request, Transfer
+from bench.core.operations import Access, Join, Leave, Request, Transfer
 from bench.core.phrases import describe_target
 from bench.core.schedule import Admin, AnyAction, Clients, CrashPoints, FillLog, Read, Step, Write
 from bench.core.workload import OpGenerator, Rate
@@ -143,9 +143,15 @@ class Nemesis:
             self._backend.halt([other.node for other in together], spare_helpers=True)
 
     def _resolve(self, name: str) -> str:
-        """Resolve a role to a node. Picks a random node if there is no leader."""
+        """Resolve a role to a node. Picks a random node if there is no leader.
+
+        Of several leaders, it takes that of the key that was written last.
+        """
         if name not in ROLES:
             return name
+        if not self._backend.supports("one_leader"):
+            writes = (op.request for op in reversed(list(self._backend.history)) if op.request.access is Access.WRITE)
+            self._backend.aim_at(next((write.key for write in writes if hasattr(write, "key")), STEP_NAME))
         leader, nodes = self._backend.leader(), self._backend.nodes
         if leader is not None and name == "leader":
             return leader.name

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 import math
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack, suppress
 from typing import TYPE_CHECKING
@@ -219,8 +220,8 @@ class Recovery:
     def _await_members(self, since_s: float) -> bool:
         """Wait until every voter has served or redirected a read since `since_s`. Return whether that took retries.
 
-        In many systems followers refuse by design. So this applies only while two nodes respond, of which one must be
-        a follower, or if two took turns before the first fault.
+        In many systems followers refuse by design. So this applies only while two nodes respond for one key, of which
+        one must be a follower, or if two took turns before the first fault.
         """
         backend = self._backend
         reads = [*self._workload.final_reads(backend.history), *self._workload.probes]
@@ -229,17 +230,17 @@ class Recovery:
             return False
         roles = members_of(backend.statuses().values()) or dict.fromkeys(backend.plan.members, "voter")
         voters = {node for node, role in roles.items() if role == "voter" and not backend.may_be_down(node)}
-        responding = set(_responders(backend.history, since_s))
-        refusing, has_retried = voters - responding - {*backend.without_clients}, False
+        responding = _responders(backend.history, since_s)
+        refusing, has_retried = voters.difference(backend.without_clients, *responding), False
         self._extend_deadline()
-        while refusing and (len(responding) > 1 or _followers_served(backend)):
+        while refusing and (any(len(set(nodes)) > 1 for nodes in responding) or _followers_served(backend)):
             if self._has_expired():
                 raise self._refusal(sorted(refusing), read)
             self.poll_and_wait()
             since_s, has_retried = backend.now_s, True
             self.read_everywhere([read])
-            responding = set(_responders(backend.history, since_s))
-            refusing -= responding
+            responding = _responders(backend.history, since_s)
+            refusing = refusing.difference(*responding)
         return has_retried
 
     def _refusal(self, nodes: Sequence[str], read: Request) -> ViolationError:
@@ -253,12 +254,13 @@ class Recovery:
         return self._violation("service_recovers", reason, nodes=tuple(nodes), verdict=Verdict.UNKNOWN)
 
     def _wait_until_served(self, requests: Sequence[Request], target: str = "leader", rate: Rate = RETRY_RATE) -> None:
-        """Retry the requests until all succeed. If nodes do not report a leader, any node may serve them.
+        """Retry the requests until all succeed. Without a single known leader, any node may serve them.
 
         Each success extends the deadline, so a long list does not count as a liveness violation.
         """
         backend, attempts, served = self._backend, list[Operation](), 0
-        nodes = backend.nodes if target == "leader" and not backend.supports("leader") else [target]
+        has_one_leader = backend.supports("leader") and backend.supports("one_leader")
+        nodes = backend.nodes if target == "leader" and not has_one_leader else [target]
         remaining = iter(requests)
         workers = backend.workers([_retry_until_ok(remaining, attempts) for _ in requests[:MAX_READERS]], nodes, rate)
         workers.start(at_once=True)
@@ -273,18 +275,21 @@ class Recovery:
         workers.stop()
 
 
-def _responders(history: Iterable[Operation], since_s: float, until_s: float = math.inf) -> Iterator[str]:
-    """Yield the node of each fresh read in this interval that was served or redirected."""
-    reads = (op for op in history if op.request.access is Access.FRESH_READ and since_s <= op.invoked_s < until_s)
-    return (read.node for read in reads if read.ok or read.response.redirect_to)
+def _responders(history: Iterable[Operation], since_s: float, until_s: float = math.inf) -> list[list[str]]:
+    """Return the node of each fresh read in this interval that was served or redirected, in one list per key."""
+    nodes: dict[str, list[str]] = defaultdict(list)
+    for read in (op for op in history if op.request.access is Access.FRESH_READ and since_s <= op.invoked_s < until_s):
+        if read.ok or read.response.redirect_to:
+            nodes[getattr(read.request, "key", "")].append(read.node)
+    return list(nodes.values())
 
 
 def _followers_served(backend: Backend) -> bool:
     """Return whether nodes took turns at reads before any fault, more often than changes of the leader explain."""
     faults_s = (began.at_s for began in select(backend.timeline, FaultBegan))
     admin_s = (op.invoked_s for op in backend.history if op.request.access is Access.ADMIN)
-    nodes = _responders(backend.history, 0.0, min([*faults_s, *admin_s], default=math.inf))
-    return len(list(itertools.groupby(nodes))) > 2 * len(backend.nodes)
+    by_key = _responders(backend.history, 0.0, min([*faults_s, *admin_s], default=math.inf))
+    return any(len(list(itertools.groupby(nodes))) > 2 * len(backend.nodes) for nodes in by_key)
 
 
 def _retry_until_ok(requests: Iterator[Request], attempts: list[Operation]) -> OpGenerator:

@@ -227,6 +227,7 @@ def _first_write(cluster: LiveCluster) -> str | None:
     """
     if cluster.why_unsupported("put") is not None:
         return cluster.nodes[0]
+    cluster.aim_at(FIRST_WRITE_KEY)
     candidates = cluster.nodes if cluster.why_unsupported("leader") is not None else [cluster.wait_for_leader()]
     return next(
         (node for node in candidates if cluster.client(node).put(FIRST_WRITE_KEY, "write").outcome is Outcome.OK), None
@@ -236,7 +237,7 @@ def _first_write(cluster: LiveCluster) -> str | None:
 def _setup_problems(cluster: LiveCluster, writer: str) -> Iterator[str]:
     """Check that the first write reaches another node, and that no traffic between nodes bypasses the links."""
     others = [node for node in cluster.plan.members if node not in (writer, *cluster.backend.without_clients)]
-    if others and cluster.why_unsupported("put") is None:
+    if others and cluster.backend.supports("put") and cluster.backend.supports("one_leader"):
         reader = cluster.client(others[0])
         try:
             cluster.wait_until(lambda: reader.get(FIRST_WRITE_KEY).value, "replication", REPLICATION_DEADLINE_S)

@@ -243,6 +243,9 @@ class Backend(abc.ABC):
     def leader(self) -> NodeStatus | None:
         return leader_among(self.statuses().values())
 
+    def aim_at(self, key: str) -> None:  # noqa: B027
+        """Make the statuses of a sharded system report the leader of `key` from now on."""
+
     def members(self) -> Collection[str]:
         """Return the members that the nodes report, or else the initial ones."""
         return members_of(self.statuses().values()) or self.plan.members

@@ -38,6 +38,7 @@ CAPABILITIES = {
     "single_writes": "a scenario sends one write of the workload",
     "identical_nodes": "all nodes have one role, so any majority of them can serve",
     "leader": "a node reports the leader",
+    "one_leader": "one node leads all keys",
     "terms": "a node reports its term",
     "applied_index": "a node reports its applied index",
     "traces": "a node traces its state transitions",

@@ -196,6 +196,9 @@ class LiveBackend(Backend):
             self._open_links(node)
         return status
 
+    def aim_at(self, key: str) -> None:
+        self.system.key = key
+
     def responds(self, node: str) -> bool:
         if is_ready := self.processes[node].is_ready():
             self._open_links(node)

@@ -15,6 +15,7 @@ from bench.scenarios.steps import (
     DEFAULT_WRITES,
     background_requests,
     followers,
+    name_led_by,
     restart_and_catch_up,
     single_write,
     verified_writes,
@@ -71,8 +72,9 @@ def split_brain(
     """Only a majority acknowledges writes during a partition, and all nodes converge after it heals."""
     old = write(cluster, "before")
     leader_side, other_side = shape(old, [node for node in cluster.nodes if node != old])
+    early = single_write(cluster, name_led_by(cluster, old, "early"), "lost")
     with cluster.network.cutting(direction(leader_side, other_side), mode=mode):
-        with background_requests(cluster, {old: single_write(cluster, "early", "lost")}) as early_writes:
+        with background_requests(cluster, {old: early}) as early_writes:
             others_have_majority = len(other_side) * 2 > len(cluster.nodes)
             if others_have_majority or cluster.why_unsupported("lease") is None:
                 wait_until_deposed(cluster, old)

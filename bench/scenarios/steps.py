@@ -21,6 +21,7 @@ from bench.workloads import default_workload, needs_of
 
 DEFAULT_WRITES = 30
 """Default for `write_more`: enough that several writes are in flight when a fault starts."""
+MAX_NAMES = 100
 
 
 def _retry_on_leader(
@@ -37,9 +38,23 @@ def write(cluster: Cluster, key: str, among: Sequence[str] | None = None) -> str
     An attempt can fail on a busy machine, where a correct leader may lose its lease. Each attempt uses a new key with
     the prefix `key`, because a failed write may still take effect.
     """
-    writes = (single_write(cluster, f"{key}-{number}", "kept") for number in itertools.count())
-    what = f"a leader acknowledges the write of {key}"
-    return _retry_on_leader(cluster, lambda client: client.call(next(writes)), what, among).node
+    names = (f"{key}-{number}" for number in itertools.count())
+
+    def attempt() -> str | None:
+        cluster.aim_at(name := next(names))
+        operation = cluster.client(cluster.wait_for_leader(among=among)).call(single_write(cluster, name, "kept"))
+        return operation.node if operation.is_final else None
+
+    return cluster.wait_until(attempt, f"a leader acknowledges the write of {key}")
+
+
+def name_led_by(cluster: Cluster, leader: str, prefix: str) -> str:
+    """Return a name for `single_write` that `leader` serves even in a sharded system, and aim at it."""
+    for number in range(0 if cluster.backend.supports("one_leader") else MAX_NAMES):
+        cluster.aim_at(name := f"{prefix}-{number}")
+        if cluster.leads(leader):
+            return name
+    return prefix
 
 
 def single_write(cluster: Cluster, name: str, text: str) -> Request:
@@ -52,6 +67,7 @@ def single_write(cluster: Cluster, name: str, text: str) -> Request:
 
 def put(cluster: Cluster, key: str, value: str, among: Sequence[str] | None = None) -> str:
     """Set `key` to `value`, retrying until a leader acknowledges, and return that leader."""
+    cluster.aim_at(key)
     what = f"a leader acknowledges {key} = {value}"
     return _retry_on_leader(cluster, lambda client: client.put(key, value), what, among).node
 
@@ -80,6 +96,7 @@ def background_requests(cluster: Cluster, requests: Mapping[str, Request]) -> It
 
 def read_newest(cluster: Cluster, key: str, among: Sequence[str] | None = None) -> str | None:
     """Return the value of a linearizable read, with retries. If the system reports no leader, try each node."""
+    cluster.aim_at(key)
     reads: list[Operation] = []
     turns = itertools.cycle(among or cluster.nodes)
 
@@ -152,7 +169,8 @@ def repeat_on_new_key(cluster: Cluster, steps: Callable[[Client, str], Sequence[
     keys = (f"key-{number}" for number in itertools.count())
 
     def attempt() -> list[Operation]:
-        operations = list(steps(cluster.client(cluster.wait_for_leader()), next(keys)))
+        cluster.aim_at(key := next(keys))
+        operations = list(steps(cluster.client(cluster.wait_for_leader()), key))
         return operations if all(operation.is_final for operation in operations) else []
 
     return cluster.wait_until(attempt, "a leader completes all operations")

@@ -127,6 +127,8 @@ class System(abc.ABC):
     """The names that `Perform` accepts."""
     udp_ports: Sequence[str] = ()
     """The names of the ports whose datagrams a cut drops."""
+    key = "x"
+    """In a sharded system, the key whose leader `status` reports."""
     patience: float | None = None
     """The default for --patience."""
     disk: DiskModel = "ext4"

@@ -7,6 +7,8 @@ UNSUPPORTED = {
     "deduplication": "the description does not cover idempotent retries",
     "redirects": "the description does not cover redirects to the leader",
 }
+ONE_GROUP = ("one_leader", "identical_nodes", "terms", "applied_index", "transfer", "damaged_files")
+"""The capabilities that presume a single replication group, which a sharded system is not."""
 REQUIRED = {
     "leader": ("leader", "finding the leader; add [leader] or a function leader"),
     "terms": ("term", "terms; add term to [leader]"),

@@ -59,13 +59,16 @@ class ClientFile:
         self.workload = own_workload(
             vars(module), self.locate("generator") if "generator" in self.functions else file.name
         )
-        self.take_fields = {name for name, it in self.functions.items() if "fields" in inspect.signature(it).parameters}
+        self._parameters = {name: inspect.signature(it).parameters for name, it in self.functions.items()}
         self.definitely_failed = getattr(module, "DEFINITELY_FAILED", ())
         kinds = self.definitely_failed if isinstance(self.definitely_failed, tuple) else [self.definitely_failed]
         if not all(map(inspect.isclass, kinds)):
             raise UserError(f"{file}: DEFINITELY_FAILED is not a tuple of classes; write it as (SomeError, OtherError)")
         # Libraries log each broken connection, by default to the terminal. The history has the errors that matter.
         logging.basicConfig(handlers=[logging.NullHandler()])
+
+    def takes(self, function: str, parameter: str) -> bool:
+        return parameter in self._parameters[function]
 
     def locate(self, function: str) -> str:
         return f"{self.file.name}:{self.functions[function].__code__.co_firstlineno}"
@@ -120,7 +123,7 @@ class FunctionConnection:
 
     def _start(self, name: str, *arguments: object) -> Future[Any]:
         function = self._client.functions[name]
-        extra = {"fields": self._fields} if name in self._client.take_fields else {}
+        extra = {"fields": self._fields} if self._client.takes(name, "fields") else {}
         return in_thread(lambda: _awaited(function(*arguments, **extra)))
 
     def _result(self, function: str, call: Future[Any], outcome: Outcome) -> Any:

@@ -138,14 +138,18 @@ class DescribedNode(ProgramProcess):
 
     # Actions
 
-    def perform(self, action: Action, timeout_s: float | None = None, target: Fields | None = None) -> Any:
+    def perform(
+        self, action: Action, timeout_s: float | None = None, target: Fields | None = None, key: str | None = None
+    ) -> Any:
         """Return the function's result, or the output as bytes. Bypasses the links. Raises CallError and UserError.
 
-        `target` has the fields of the node that joins, leaves or takes over. Omit `timeout_s` for a frequent query.
+        `target` has the fields of the node that joins, leaves or takes over, and `key` selects a shard.
+        Omit `timeout_s` for a frequent query.
         """
         if action.client:
-            return self.invoke(action.client, [target] if target else [], timeout_s)
+            return self.invoke(action.client, [it for it in (target, key) if it is not None], timeout_s)
         fields = {**self._fields, **{f"{name}:target": value for name, value in (target or {}).items()}}
+        fields |= {} if key is None else {"key": key}
         if timeout_s is None and not action.command:
             return self._queries.run(action.path, lambda: self._request(action, fields, QUERY_TIMEOUT_S))
         return (self._run if action.command else self._request)(action, fields, timeout_s or QUERY_TIMEOUT_S)

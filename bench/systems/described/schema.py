@@ -120,7 +120,7 @@ class Action(_Table, frozen=True, kw_only=True):
 
 
 class LeaderAction(Action, frozen=True, kw_only=True):
-    """The query for a node's leader."""
+    """The query for a node's leader; in a sharded system, for the leader of {key}."""
 
     leader: JsonPath = msgspec.field(default="", name="name")
     """The leader's name, address or ID (see `own_id`), or whether this node leads."""
@@ -295,6 +295,7 @@ class Description(_Table, frozen=True, kw_only=True):
             ("command", "join_arguments", "env", "files", "roles", "operations", *ACTIONS), (*own, *LISTS)
         ) | {
             "helpers": ["shared", "release", "python", *self.options, *self._addresses(self.helper_ports)],
+            "leader": [*own, *LISTS, "key"],
             "each": own,
             "log.files": own,
             "install": ["version", "release", "python"],

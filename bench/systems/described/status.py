@@ -38,12 +38,15 @@ class StatusReader:
         """Node names by the ID that each node reports for itself."""
         self._leader_since_s: dict[DescribedNode, float] = {}
 
-    def read(self, node: str, default_members: tuple[str, ...]) -> NodeStatus | None:
-        """Return the node's status, or None if a query fails. Raises UserError for a bug in the description."""
+    def read(self, node: str, default_members: tuple[str, ...], key: str | None = None) -> NodeStatus | None:
+        """Return the node's status, or None if a query fails. Raises UserError for a bug in the description.
+
+        In a sharded system, the leader is that of `key`.
+        """
         running = self._running[node]
         try:
             role = self._unqueried.get(node)
-            reported: dict[str, Any] = {"leader": False, "role": role} if role else self._query(running)
+            reported: dict[str, Any] = {"leader": False, "role": role} if role else self._query(running, key)
             numbers: dict[str, Any] = {name: int(reported.get(name) or 0) for name in NUMBERS}
         except UserError:
             raise
@@ -68,12 +71,12 @@ class StatusReader:
             **numbers,
         )
 
-    def _query(self, running: DescribedNode) -> dict[str, Any]:
+    def _query(self, running: DescribedNode, key: str | None) -> dict[str, Any]:
         """Return the reported values by field. An action without JSON paths gives the field of its own name."""
         reported = {}
         for name in filter(self._actions.__contains__, QUERIES):
             action = self._actions[name]
-            result = running.perform(action)
+            result = running.perform(action, key=key if name == "leader" else None)
             if name != "members":
                 running.last_query = f"the query for the {name} returned {result!r:.100}"
             if not action.paths:

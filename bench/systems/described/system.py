@@ -25,7 +25,7 @@ from bench.core.status import NodeStatus, leader_among, members_of
 from bench.core.workload import Workload
 from bench.systems import PICKS_WORKLOAD, versions_of
 from bench.systems.described import helpers
-from bench.systems.described.capabilities import REQUIRED, UNSUPPORTED
+from bench.systems.described.capabilities import ONE_GROUP, REQUIRED, UNSUPPORTED
 from bench.systems.described.functions import CallError, ClientFile, FunctionConnection
 from bench.systems.described.http import Dispatcher, TemplateConnection, build_request, templates_of
 from bench.systems.described.node import (
@@ -39,7 +39,7 @@ from bench.systems.described.node import (
 from bench.systems.described.releases import Release
 from bench.systems.described.schema import ACTIONS, GUARANTEES, Action, Description, Role, decode_inline, locate, read
 from bench.systems.described.status import NUMBERS, StatusReader
-from bench.systems.described.templates import fill, fill_command, settings_fields
+from bench.systems.described.templates import fields_in, fill, fill_command, settings_fields
 from bench.systems.http_request import as_bytes
 from bench.systems.protocol import Connection, Launch, NodePlan, System
 from bench.workloads import FUNCTIONS, WORKLOADS, default_workload, supported_workloads
@@ -148,6 +148,15 @@ class DescribedSystem(System):
         return keys.union(functions, *(action.paths for action in self._actions.values()))
 
     @cached_property
+    def _is_sharded(self) -> bool:
+        """Whether the query for the leader takes a key."""
+        if (action := self._actions.get("leader")) is None:
+            return False
+        if self._client and action.client:
+            return self._client.takes(action.client, "key")
+        return "key" in fields_in(asdict(action))
+
+    @cached_property
     def _statuses(self) -> StatusReader:
         return StatusReader(
             self._actions, self._peers, self._nodes, {it: self.roles[it] for it in self.without_clients}
@@ -178,6 +187,8 @@ class DescribedSystem(System):
         is_eventual = self.guarantees.get("consistency") == "eventual"
         if need == ("strong_consistency" if is_eventual else "eventual_consistency"):
             return f'the description {"has" if is_eventual else "lacks"} consistency = "eventual"'
+        if need in ONE_GROUP and self._is_sharded:
+            return "the system has a leader per shard"
         if self.roles and need in ("identical_nodes", "join", "leave"):
             return "the description has roles"
         if need == "damaged_files" and any(role.count < 3 for role in description.roles.values()):
@@ -363,7 +374,9 @@ class DescribedSystem(System):
         statuses = {node: self.status(self._peers[node]) for node in self._plan.members}
         leaders = [node for node, status in statuses.items() if status and status.role == "Leader"]
         if len(leaders) > 1 and self.why_unsupported("terms") is not None:
-            problem = f"{', '.join(leaders)} all lead before any fault; if the system is sharded, remove `leader`"
+            problem = (
+                f"{', '.join(leaders)} all lead before any fault; if the system is sharded, let `leader` take a key"
+            )
             return self._at_action("leader", problem)
         if all(statuses.values()) and leader_among(statuses.values()):
             return ""
@@ -424,7 +437,8 @@ class DescribedSystem(System):
     # Node status
 
     def status(self, node: NodePlan) -> NodeStatus | None:
-        return self._statuses.read(node.name, self._plan.members) if self.is_ready(node) else None
+        key = self.key if self._is_sharded else None
+        return self._statuses.read(node.name, self._plan.members, key) if self.is_ready(node) else None
 
     def digest(self, node: NodePlan, index: int) -> str | None:
         with contextlib.suppress(CallError):
