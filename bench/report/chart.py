@@ -17,13 +17,14 @@ from bench.core.evidence import Evidence
 from bench.core.verdict import Finding, Verdict
 from bench.report import node_lanes
 from bench.report.client_lanes import Clients
-from bench.report.shapes import Chart, Lane, Message, Pin, Span
+from bench.report.shapes import Chart, Group, Lane, Message, Pin, Span
 
 MAX_OPERATIONS = 1500
 MAX_MESSAGES = 800
 MAX_TOOLTIP_FAULTS = 5
 MARGIN = 0.2
 """The padding on each side of the violation window, as a fraction of its length."""
+MIN_IDLE_S, MIN_IDLE_SHARE, IDLE_MARGIN_S = 6.0, 0.12, 0.5
 
 
 def chart_of(
@@ -62,6 +63,7 @@ def chart_of(
         violation_window=_violation_window(
             pins, [op.invoked_s for op, _ in clients.cited], final_burst_s, from_s, to_s
         ),
+        idle=tuple(_idle_periods(evidence, lanes, pins, to_s)) if now_s is None else (),
         lanes=tuple(_since(lane, from_s) for lane in lanes),
         bands=tuple(_bands(itertools.chain(*faults.values()))),
         messages=tuple(sent[index] for index in sorted(drawn)),
@@ -98,6 +100,20 @@ def _violation_window(
     )
     margin_s = max((until_s - since_s) * MARGIN, (to_s - from_s) / 10_000)
     return max(from_s, since_s - margin_s), min(to_s, until_s + margin_s)
+
+
+def _idle_periods(
+    evidence: Evidence, lanes: Sequence[Lane], pins: Iterable[Pin], to_s: float
+) -> Iterator[tuple[float, float]]:
+    """Yield the long periods without an acknowledged operation, and without a change of a node or link."""
+    busy_s = [0.0, to_s, *(pin.at_s for pin in pins), *(op.completed_s for op in evidence.history if op.ok)]
+    for lane in lanes:
+        if lane.group in (Group.NODES, Group.FAULTS, Group.EVIDENCE):
+            busy_s += [at_s for span in lane.spans for at_s in (span.from_s, span.to_s)]
+            busy_s += [mark.at_s for mark in lane.marks]
+    for since_s, until_s in itertools.pairwise(sorted(at_s for at_s in busy_s if at_s <= to_s)):
+        if until_s - since_s >= max(MIN_IDLE_S, MIN_IDLE_SHARE * to_s):
+            yield since_s + IDLE_MARGIN_S, until_s - IDLE_MARGIN_S
 
 
 def _bands(faults: Iterable[Span]) -> Iterator[Span]:

@@ -1,11 +1,13 @@
 """A run's timeline chart as SVG, which static/chart.js can zoom. Pure.
 
 The plot is always `WIDTH` units wide. Zooming stretches the shapes in `g.time`. Labels are in `g.words`, which is not
-stretched; each carries the range in which it may be placed.
+stretched; each carries the range in which it may be placed. Idle periods get only a narrow strip of the axis.
 """
 
 from __future__ import annotations
 
+import bisect
+import itertools
 import math
 from collections.abc import Iterable, Iterator
 from html import escape
@@ -27,6 +29,8 @@ LEGEND_WIDTH = 680
 MIN_ARROW_WIDTH = 3
 """Messages are hidden until the zoom makes a typical arrow this wide."""
 MAX_VISIBLE_MESSAGES = 150
+IDLE_SHARE = 0.05
+"""The width of a skipped period, as a fraction of the time that is not skipped."""
 
 
 class LaneStyle(NamedTuple):
@@ -58,6 +62,7 @@ LEGEND_TEXTS = {
     "refused": "refused: condition not met",
     "failed": "failed",
     "unknown": "no response: outcome unknown",
+    "idle": "skipped: nothing succeeded or changed",
     "vote": "a vote",
     "start": "a restart",
     "order": "operator action or snapshot",
@@ -89,10 +94,20 @@ BELOW_ROLE = ("pause", "fault", "cut")
 """Faults during which a node keeps its role. They are drawn below the role."""
 
 
+def _axis(chart: Chart) -> Iterator[tuple[float, float]]:
+    """Yield (time, x) for both ends of the axis and of each idle period. Between them, the axis is linear."""
+    busy_s = chart.to_s - chart.from_s - sum(until_s - since_s for since_s, until_s in chart.idle)
+    scale, x = WIDTH / busy_s / (1 + IDLE_SHARE * len(chart.idle)), 0.0
+    yield chart.from_s, x
+    for since_s, until_s in itertools.pairwise((chart.from_s, *itertools.chain(*chart.idle), chart.to_s)):
+        x += scale * (IDLE_SHARE * busy_s if (since_s, until_s) in chart.idle else until_s - since_s)
+        yield until_s, x
+
+
 class _Drawing:
     def __init__(self, chart: Chart) -> None:
         self.chart = chart
-        self.scale = WIDTH / (chart.to_s - chart.from_s)
+        self.axis = list(_axis(chart))
         self.top = LINE_HEIGHT * (len(chart.pins) + 1) + 6
         self.tops: list[int] = []
         self.titles: dict[Group, int] = {}
@@ -114,14 +129,23 @@ class _Drawing:
         legend, height = self._legend()
         size = f'width="{LEFT + WIDTH + RIGHT}" height="{height}" viewBox="0 0 {LEFT + WIDTH + RIGHT} {height}"'
         yield f'<svg xmlns="http://www.w3.org/2000/svg" class="chart" {size} data-from="{chart.from_s:.6f}" '
-        yield f'data-to="{chart.to_s:.6f}"{window}>'
+        axis = ",".join(f"{at_s:.6f} {_number(x)}" for at_s, x in self.axis)
+        yield f'data-to="{chart.to_s:.6f}" data-axis="{axis}"{window}>'
         yield f'<style>{styles}</style><rect class="ground" width="100%" height="100%"/>' if styles else ""
         yield f'<svg class="plot" x="{LEFT}" width="{WIDTH}" height="{self.bottom}">{plot}</svg>'
         yield from self._names()
         yield f"{legend}</svg>"
 
+    def position(self, at_s: float) -> float:
+        after = min(max(bisect.bisect(self.axis, (at_s,)), 1), len(self.axis) - 1)
+        (since_s, left), (until_s, right) = self.axis[after - 1 : after + 1]
+        return left + (at_s - since_s) / (until_s - since_s) * (right - left)
+
     def x(self, at_s: float) -> str:
-        return _number((at_s - self.chart.from_s) * self.scale)
+        return _number(self.position(at_s))
+
+    def width(self, shape: Span | Column) -> str:
+        return _number(self.position(shape.to_s) - self.position(shape.from_s))
 
     # Beside and below the plot
 
@@ -160,6 +184,8 @@ class _Drawing:
     def _plot(self) -> Iterator[str]:
         yield '<g class="ticks">'
         for at_s in ticks(self.chart.from_s, self.chart.to_s):
+            if any(since_s < at_s < until_s for since_s, until_s in self.chart.idle):
+                continue
             yield f'<path d="M{self.x(at_s)} {self.top}V{self.bottom}"/>'
             yield f'<text x="{self.x(at_s)}" dx="3" y="{self.top - 5}">{at_s:g} s</text>'
         yield '</g><g class="time">'
@@ -168,6 +194,8 @@ class _Drawing:
         for lane, top in self._lanes():
             yield from self._node_lane(lane, top) if lane.group is Group.NODES else self._plain_lane(lane, top)
         yield from self._messages()
+        for span in self._idle_spans():
+            yield self._rect(span, self.top, self.bottom - self.top)
         for number, pin in enumerate(self.chart.pins):
             x, y = self.x(pin.at_s), LINE_HEIGHT * (number + 1) + 2
             yield f'<path class="pin" d="M{x} {y}V{self.bottom}">{_title(pin.text)}</path>'
@@ -179,7 +207,13 @@ class _Drawing:
             )
         for lane, top in self._lanes():
             yield from self._labels(lane, top)
+        yield from (self._label(span, self.top + LINE_HEIGHT, free=False) for span in self._idle_spans())
         yield "</g>"
+
+    def _idle_spans(self) -> Iterator[Span]:
+        for since_s, until_s in self.chart.idle:
+            length = f"{until_s - since_s:.0f} s"
+            yield Span(since_s, until_s, "idle", f"{length} are skipped, because nothing succeeded or changed", length)
 
     def _lanes(self) -> Iterator[tuple[Lane, int]]:
         return zip(self.chart.lanes, self.tops, strict=True)
@@ -209,14 +243,13 @@ class _Drawing:
     def _column(self, column: Column, top: int, height: int) -> str:
         bar_height = max(column.high - column.low, 2 / height) * height
         y = top + height - column.low * height - bar_height
-        width = _number((column.to_s - column.from_s) * self.scale)
+        width = self.width(column)
         place = f'x="{self.x(column.from_s)}" y="{_number(y)}" width="{width}" height="{_number(bar_height)}"'
         return f'<rect class="column" {place}>{_title(column.text)}</rect>'
 
     def _rect(self, span: Span, y: int, height: int) -> str:
         self.kinds[span.kind.partition(" ")[0]] = None
-        width = _number((span.to_s - span.from_s) * self.scale)
-        place = f'x="{self.x(span.from_s)}" y="{y}" width="{width}" height="{height}"'
+        place = f'x="{self.x(span.from_s)}" y="{y}" width="{self.width(span)}" height="{height}"'
         return f'<rect class="{span.kind}" {place}>{_title(span.text)}</rect>'
 
     def _messages(self) -> Iterator[str]:
@@ -265,8 +298,8 @@ class _Drawing:
 
     def _label(self, span: Span, y: int, *, free: bool) -> str:
         """Draw the span's label at its start, within the plot. Unless `free`, hide a label wider than its span."""
-        x, width = (span.from_s - self.chart.from_s) * self.scale, len(span.label) * CHAR_WIDTH + 6
-        fits = free or (span.to_s - self.chart.from_s) * self.scale - max(x, 0) >= width
+        x, width = self.position(span.from_s), len(span.label) * CHAR_WIDTH + 6
+        fits = free or self.position(span.to_s) - max(x, 0) >= width
         place = f'x="{_number(max(0.0, min(x, WIDTH - width)) + 3)}" y="{y}"'
         bounds = f'data-x="{_number(x)}" data-to="{self.x(span.to_s)}"{FREE if free else ""}{"" if fits else HIDDEN}'
         return f'<text class="{span.kind}" {place} {bounds}>{_text(span.label)}</text>'

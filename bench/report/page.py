@@ -8,6 +8,7 @@ from __future__ import annotations
 import base64
 import hashlib
 import inspect
+import re
 from collections.abc import Iterator
 from functools import cache
 from pathlib import Path
@@ -19,7 +20,7 @@ from markupsafe import Markup
 from bench.checkers import traces
 from bench.checkers.trace_rules import BY_NAME
 from bench.core import periods
-from bench.core.verdict import Finding, Verdict, by_precedence
+from bench.core.verdict import Finding, Verdict, by_precedence, first_violation
 from bench.corpus import BUGS
 from bench.report import terminal
 from bench.report.drawing import svg
@@ -70,7 +71,7 @@ def page(view: RunView) -> str:
     return template("run.html").render(
         manifest=manifest,
         outcome=terminal.outcome(view.run),
-        sentence=VERDICT_SUMMARIES[manifest.verdict],
+        sentence=_headline(view),
         header=terminal.header(manifest),
         failures=[item for item in findings if item.finding.verdict is decisive],
         others=[item for item in findings if item.finding.verdict is not decisive],
@@ -83,6 +84,14 @@ def page(view: RunView) -> str:
         commands=dict(_next_commands(view, attached)),
         log=view.run.log_tail(LOG_TAIL),
     )
+
+
+def _headline(view: RunView) -> str:
+    """Return the first violation without its likely causes, or else a summary of the verdict."""
+    verdict = view.run.manifest.verdict
+    if verdict is Verdict.INVALID and (violation := first_violation(view.findings)):
+        return re.split(r"; |\n", violation.reason)[0].rstrip(".") + "."
+    return VERDICT_SUMMARIES[verdict]
 
 
 def _embed_case(view: RunView) -> EmbeddedCase | None:

@@ -103,6 +103,8 @@ class Chart(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     to_s: float
     violation_window: tuple[float, float] | None = None
     """The period to zoom to, if there is a violation."""
+    idle: tuple[tuple[float, float], ...] = ()
+    """The long periods in which nothing happened, in order. The time axis skips them."""
     lanes: tuple[Lane, ...]
     bands: tuple[Span, ...] = ()
     """The periods with an active fault, shaded across all lanes."""

@@ -14,7 +14,7 @@ const KEYS = "Drag to move; Ctrl and wheel, or + and −, to zoom; arrow keys to
  * `show(from_s, to_s)` zooms to a period, and `look(at_s)` to an instant. Times are seconds since the run's start.
  */
 export function draw(element, svg) {
-  let picture, plot, from, to, broke, view, pointer;
+  let picture, plot, from, to, axis, broke, view, pointer;
 
   const load = (newer) => {
     if (newer !== undefined) {
@@ -24,7 +24,9 @@ export function draw(element, svg) {
     picture = element.querySelector("svg.chart");
     plot = picture.querySelector(".plot");
     [from, to] = [Number(picture.dataset.from), Number(picture.dataset.to)];
-    broke = picture.dataset.broke?.split(" ").map(Number);
+    axis = picture.dataset.axis.split(",").map((point) => point.split(" ").map(Number))
+      .map(([time, x]) => [time, from + (x / drawnWidth) * (to - from)]);
+    broke = picture.dataset.broke?.split(" ").map(Number).map(placeOf);
     picture.classList.add("zooms");
     picture.setAttribute("tabindex", "0");
     plot.insertAdjacentHTML("beforeend", '<path class="cursor"/>');
@@ -34,6 +36,13 @@ export function draw(element, svg) {
   const left = () => Number(plot.getAttribute("x"));
   const plotWidth = () => Math.max(element.clientWidth - left() - RIGHT, 100);
   const drawnWidth = 1000;
+  // The axis skips idle periods, so a place on it differs from the time. `view` and `pointer` are places.
+  const convert = (value, given, wanted) => {
+    const after = Math.max(1, axis.findIndex((point, index) => point[given] >= value || index === axis.length - 1));
+    const [a, b] = [axis[after - 1], axis[after]];
+    return a[wanted] + ((value - a[given]) / (b[given] - a[given])) * (b[wanted] - a[wanted]);
+  };
+  const placeOf = (time) => convert(time, 0, 1), timeOf = (at) => convert(at, 1, 0);
   const pixel = (at) => ((at - view[0]) / (view[1] - view[0])) * plotWidth();
   const instant = (x) => view[0] + (x / plotWidth()) * (view[1] - view[0]);
 
@@ -58,12 +67,16 @@ export function draw(element, svg) {
   };
 
   const tick = () => {
-    const rough = (view[1] - view[0]) / Math.min(TICKS, plotWidth() / 80), power = 10 ** Math.floor(Math.log10(rough));
+    const pace = (axis[1][0] - axis[0][0]) / (axis[1][1] - axis[0][1]); // Seconds per place, unless idle.
+    const rough = (pace * (view[1] - view[0])) / Math.min(TICKS, plotWidth() / 80), power = 10 ** Math.floor(Math.log10(rough));
     const step = [1, 2, 5, 10].map((times) => times * power).find((one) => one >= rough * 0.999);
     const [line, label] = ["path", "text"].map((kind) => plot.querySelector(`.ticks ${kind}`));
     const ticks = [];
-    for (let index = Math.ceil(view[0] / step); index * step <= view[1]; index++) {
-      const [a, b] = [line.cloneNode(), label.cloneNode()], x = pixel(index * step);
+    let lastX = -Infinity;
+    for (let index = Math.ceil(timeOf(view[0]) / step); index * step <= timeOf(view[1]); index++) {
+      const [a, b] = [line.cloneNode(), label.cloneNode()], x = pixel(placeOf(index * step));
+      if (x - lastX < 60) continue; // Within an idle period.
+      lastX = x;
       a.setAttribute("d", line.getAttribute("d").replace(/^M\S+/, `M${x}`));
       b.setAttribute("x", x);
       b.textContent = x + 50 > plotWidth() ? "" : `${(index * step).toFixed(decimals(step))} s`;
@@ -78,7 +91,7 @@ export function draw(element, svg) {
     const x = pointer === undefined ? -9 : pixel(pointer);
     plot.querySelector(".cursor").setAttribute("d", `M${x} 0V${plot.getAttribute("height")}`);
     const text = target?.closest(".time *")?.querySelector("title")?.textContent;
-    const at = pointer === undefined ? "" : `${pointer.toFixed(decimals((view[1] - view[0]) / plotWidth()))} s`;
+    const at = pointer === undefined ? "" : `${timeOf(pointer).toFixed(decimals((view[1] - view[0]) / plotWidth()))} s`;
     readout.textContent = at ? [at, text].filter(Boolean).join("  ") : KEYS;
   };
 
@@ -92,7 +105,8 @@ export function draw(element, svg) {
     show(around - (around - view[0]) / by, around + (view[1] - around) / by);
   const move = (by) => show(view[0] + by * (view[1] - view[0]), view[1] + by * (view[1] - view[0]));
   const whole = () => show(from, to);
-  const look = (at) => {
+  const look = (time) => {
+    const at = placeOf(time);
     const closer = Number(plot.querySelector(".messages").dataset.closer) || Infinity;
     const half = Math.min(view[1] - view[0], (to - from) / 10, closer) / 2;
     pointer = at;
@@ -150,5 +164,5 @@ export function draw(element, svg) {
 
   whole();
   new ResizeObserver(place).observe(element);
-  return { update, show, look };
+  return { update, show: (begins, ends) => show(placeOf(begins), placeOf(ends)), look };
 }
