@@ -42,6 +42,7 @@ GROUPS = {
         "cut": ("faults", "Cut the link between two nodes."),
         "delay": ("faults", "Add latency to a link."),
         "limit": ("faults", "Limit a link's bandwidth."),
+        "drop": ("faults", "Drop a share of a link's datagrams."),
         "heal": ("faults", "Remove faults from links."),
     },
     "Clients": {

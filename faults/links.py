@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 CLIENT = "client"
 """The source of every client link."""
+LOCALHOST = "127.0.0.1"
 
 
 class Address(NamedTuple):
@@ -79,7 +80,7 @@ class LinkState:
     loss: float = 0.0
     duplication: float = 0.0
     reordering: float = 0.0
-    """Per-message probabilities. Simulation only, since a TCP proxy sees no message boundaries."""
+    """Per-message probabilities. A TCP proxy sees no message boundaries, so live only datagrams are lost."""
 
     def __post_init__(self) -> None:
         if self.latency_ms < 0 or self.jitter_ms < 0:
@@ -113,8 +114,8 @@ class LinkState:
             parts.append(f"{self.latency_ms}ms" + (f"±{self.jitter_ms}ms" if self.jitter_ms else ""))
         if self.rate_kib_s is not None:
             parts.append(f"{self.rate_kib_s} KiB/s")
-        if self.noisy:
-            parts.append(f"loss {self.loss:g} duplication {self.duplication:g} reordering {self.reordering:g}")
+        noise = {"loss": self.loss, "duplication": self.duplication, "reordering": self.reordering}
+        parts += [f"{name} {probability:g}" for name, probability in noise.items() if probability]
         return ", ".join(parts) or "up"
 
 

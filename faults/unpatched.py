@@ -17,7 +17,7 @@ from importlib.util import find_spec, module_from_spec
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-LOOPBACK = "127.0.0.1,localhost"
+LOOPBACK = "127.0.0.1,localhost,127.0.0.0/8"
 _from_timestamp = datetime.fromtimestamp
 _LIBC = ctypes.PyDLL(None)
 

@@ -352,6 +352,10 @@ class Cluster:
         """Return the host and port of the client link of `node`, for your own client. See also `record`."""
         return self.backend.client_address(self.resolve(node))
 
+    def address_map(self) -> dict[Address, Address]:
+        """Return the client link for each node's own client address, for a library that discovers the nodes."""
+        return self.backend.address_map()
+
     def start_clients(
         self,
         workload: str | Sequence[OpGenerator] | None = None,

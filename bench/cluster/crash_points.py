@@ -108,8 +108,10 @@ class PointSearch:
             self._set_down(())
 
     def _bare_majority(self, preferred: Sequence[str]) -> list[str]:
-        """Return the first of these nodes that are a majority of each role."""
+        """Return the first of these nodes that are a majority of each role. Only all nodes are one of each shard."""
         nodes = list(dict.fromkeys(preferred))
+        if not self._backend.supports("one_leader"):
+            return nodes
         return [node for node in nodes if 2 * (alike := self._backend.alike(node, nodes)).index(node) <= len(alike)]
 
     def _should_continue(self) -> bool:

@@ -24,6 +24,7 @@ from bench.core.faults import (
     Fault,
     FullDisk,
     LinkFault,
+    PacketLoss,
     Pause,
     PowerLoss,
     Shutdown,
@@ -39,7 +40,7 @@ from faults.links import Link, Mode
 
 Command = TypeVar("Command", bound=Callable[..., None])
 
-HEALABLE = {"cut": Cut, "delay": Delay, "limit": Bandwidth}
+HEALABLE = {"cut": Cut, "delay": Delay, "limit": Bandwidth, "drop": PacketLoss}
 
 
 def _set_trigger(context: click.Context, option: click.Parameter, value: str | None) -> None:
@@ -299,6 +300,20 @@ def limit_command(a: str, b: str, rate: int, name: str) -> None:
     This replaces an earlier limit between them.
     """
     _inject(name, Bandwidth(links=_links(cuts.between, a, b), rate_kib_s=rate))
+
+
+@click.command("drop", epilog=f"Example: {PROGRAM} drop n1 n2 30")
+@click.argument("a")
+@click.argument("b")
+@click.argument("percent", type=click.IntRange(1, 100))
+@trigger_options
+@name_option
+def drop_command(a: str, b: str, percent: int, name: str) -> None:
+    """Drop PERCENT of the datagrams between A and B.
+
+    The description must mark a port as "peers over udp". This replaces an earlier loss between them.
+    """
+    _inject(name, PacketLoss(links=_links(cuts.between, a, b), loss=percent / 100))
 
 
 NOTHING_TO_HEAL = "nothing to heal there; to heal a node, use restart, resume or disk NODE slow 0s"

@@ -419,6 +419,10 @@ class Backend(abc.ABC):
         """
         raise UnsupportedError(self.why_unsupported(watch.trigger.needs[0]))
 
+    def dropped_bytes(self, links: Collection[Link]) -> Mapping[Link, int]:
+        """Return for each link the bytes of all datagrams that faults have dropped."""
+        raise UnsupportedError(self.why_unsupported("packet_loss"))
+
     def moved(self, node: str) -> AbstractContextManager[None]:
         """Restart the node at a new address. The old one is unreachable until the block ends."""
         raise UnsupportedError(self.why_unsupported("moves"))
@@ -442,6 +446,9 @@ class Backend(abc.ABC):
         raise UnsupportedError(self.why_unsupported("prometheus"))
 
     def client_address(self, node: str) -> Address:
+        raise UnsupportedError("simulated nodes have no ports")
+
+    def address_map(self) -> dict[Address, Address]:
         raise UnsupportedError("simulated nodes have no ports")
 
     def compacts_after(self) -> int | None:

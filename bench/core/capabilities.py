@@ -18,6 +18,7 @@ CAPABILITIES = {
     "clock_drift": "a node's clock runs fast or slow",
     "clock_jump": "a node's wall clock jumps",
     "message_faults": "single messages are lost, duplicated or reordered",
+    "packet_loss": "datagrams are lost at random",
     "bootstrap_faults": "faults begin while a new cluster is still forming",
     "moves": "a node moves to another address",
     "snapshot_files": "a node's snapshots are listed",
@@ -64,6 +65,7 @@ NOT_SIMULATED = {
     "after_file_calls": "a simulated disk has no files",
     "log_lines": "simulated nodes write no log",
     "clock_jump": "simulated nodes have no wall clock",
+    "packet_loss": "simulated nodes send no datagrams; use MessageFaults",
     "upgrades": "the simulator has one version of the node",
     "prometheus": "Prometheus needs wall-clock time",
 }

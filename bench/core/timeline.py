@@ -227,6 +227,13 @@ class Status(NodeRecord, frozen=True):
     learners: tuple[str, ...] = ()
 
 
+class RoleSeen(NodeRecord, frozen=True):
+    """A new role of a node that reports no terms. In a sharded system, it is the role for `key`."""
+
+    role: str
+    key: str = ""
+
+
 class StateDigest(NodeRecord, frozen=True):
     """The digest of a node's state at a log index, for systems that can hash a past state."""
 
@@ -352,6 +359,7 @@ AnyRecord = (
     | ShutDown
     | Exited
     | Status
+    | RoleSeen
     | StateDigest
     | Converged
     | LoggedError

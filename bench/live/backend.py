@@ -27,6 +27,7 @@ from bench.core.timeline import (
     NeedsOperator,
     Record,
     Remark,
+    RoleSeen,
     Starved,
     StateDigest,
     Status,
@@ -38,6 +39,7 @@ from bench.core.workload import OpGenerator, Rate
 from bench.live.bypasses import Bypasses
 from bench.live.capabilities import why_unsupported_here
 from bench.live.connections import Connections
+from bench.live.datagrams import Datagrams
 from bench.live.disks import power_loss_hits
 from bench.live.exits import Exits
 from bench.live.files import RunFiles
@@ -49,6 +51,7 @@ from bench.live.monitoring import monitoring
 from bench.live.node import LiveNode
 from bench.live.poll_pace import PollPace
 from bench.live.ports import Ports
+from bench.live.role_log import recording_roles
 from bench.live.startup import await_healthy_nodes, form_cluster
 from bench.live.starvation import StarvationMeter
 from bench.live.state_digests import StateDigests
@@ -61,7 +64,7 @@ from bench.monitoring.prometheus import Prometheus
 from bench.systems import BUILT_IN
 from bench.systems.protocol import Connection, NodePlan, System
 from faults.disk import sparse_files
-from faults.links import Address, Link
+from faults.links import CLIENT, UP, Address, Link
 from faults.network.proxies import ToxiproxyNetwork
 from faults.network.toxiproxy import ToxiproxyServer
 from faults.nodes import DOWN, Damage, NodeState
@@ -75,6 +78,7 @@ MAX_OPEN_FILES = 1 << 16
 EXIT_S = 0.1
 """A node's connections break up to this long before its exit shows."""
 DECLARE_FULL_DISK = 'use up --full-disk, or needs=["full_disk"] in a scenario or test'
+STAY_BEHIND = "make the nodes advertise {public}, or give the client's library cluster.address_map()"
 
 
 class LiveBackend(Backend):
@@ -130,6 +134,7 @@ class LiveBackend(Backend):
                 proxies, routes, self._on_toxiproxy_restart, self._down, both_ways=self.system.both_ways
             )
             self.link_faults = self.network.faults
+            self.datagrams = Datagrams(self.link_faults, self.system.udp_ports, self.plan.seed)
             self._exited_helpers = exits.enter_context(self.system.running_helpers(plans[self.nodes[0]]))
             exits.callback(stop_all, self.all_workers)
             exits.callback(self._kill_all)
@@ -140,6 +145,8 @@ class LiveBackend(Backend):
             exits.enter_context(
                 contextlib.closing(Watchdog(lambda: self._maintain(proxies), self._on_failure, self.recording.folder))
             )
+            if self.supports("leader") and not self.supports("terms"):
+                exits.enter_context(recording_roles(self))
             self._monitoring = exits.enter_context(contextlib.ExitStack())
             yield
 
@@ -164,6 +171,9 @@ class LiveBackend(Backend):
 
     def client_address(self, node: str) -> Address:
         return self.node_plan(node).proxy
+
+    def address_map(self) -> dict[Address, Address]:
+        return {plan.listen: plan.proxy for plan in self.node_plans.values()}
 
     def address(self, node: str) -> str:
         return str(self.node_plan(node).peer)
@@ -235,7 +245,16 @@ class LiveBackend(Backend):
         for bypass in self._bypasses.scan(self._pids(), {name: it.destinations for name, it in self.processes.items()}):
             self.record(record := Bypassed(self.now_s, *bypass))
             log_warning(self.log, f"the bench {record.phrase}")
+        self._scan_client_links()
         return self.known_bypassed
+
+    def _scan_client_links(self) -> None:
+        """Record the clients that have bypassed a faulty link, and watch the links that are faulty now."""
+        nodes = {plan.listen: node for node, plan in self.node_plans.items()}
+        faulty = [address for address, node in nodes.items() if self.link_faults.states[Link(CLIENT, node)] != UP]
+        for address in sorted(self.system.watch_direct_clients(faulty)):
+            self.record(record := Bypassed(self.now_s, Link(CLIENT, nodes[address]), f"TCP {address}; {STAY_BEHIND}"))
+            log_warning(self.log, f"the bench {record.phrase}")
 
     @property
     def known_bypassed(self) -> frozenset[Link]:
@@ -244,7 +263,7 @@ class LiveBackend(Backend):
 
     def record(self, record: Record) -> None:
         super().record(record)
-        if not isinstance(record, Status | StateDigest | Starved | LoggedError):
+        if not isinstance(record, Status | RoleSeen | StateDigest | Starved | LoggedError):
             self._pace.note_change(self.now_s)
         heals_link = isinstance(record, FaultEnded) and any(isinstance(target, Link) for target in record.targets)
         if heals_link and any(map(self.has_process, self.nodes)):
@@ -416,7 +435,13 @@ class LiveBackend(Backend):
         self.processes[node].enforce(previous, state)
 
     def traffic(self, links: Collection[Link]) -> Mapping[Link, int]:
-        return self.message_counts.totals(links)
+        if any(link.source == CLIENT for link in links):  # A fault counts its traffic when it begins and ends.
+            self._scan_client_links()
+        dropped = self.dropped_bytes(links)
+        return {link: sent + dropped[link] for link, sent in self.message_counts.totals(links).items()}
+
+    def dropped_bytes(self, links: Collection[Link]) -> Mapping[Link, int]:
+        return {link: self.datagrams.dropped_bytes[link] for link in links}
 
     def killed_during_fsync(self, node: str) -> contextlib.AbstractContextManager[None]:
         return self.node_faults.applied([node], NodeState(fsync_callbacks=(self.processes[node].kill_during_fsync,)))

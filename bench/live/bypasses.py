@@ -10,10 +10,11 @@ from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping
 from typing import NamedTuple
 
-from faults.links import CLIENT, Link, Route
+from faults.links import CLIENT, LOCALHOST, Link, Route
 from faults.network.sockets import Endpoint, open_sockets
 
 FIRST_EPHEMERAL_PORT = 32768
+FIXED_PORT = "; if its number cannot change, add it to fixed_ports"
 
 
 class Bypass(NamedTuple):
@@ -67,18 +68,14 @@ class Bypasses:
     def _bypasses(self, node: str, to: Endpoint, receivers: Mapping[Endpoint, set[str]]) -> Iterator[Bypass]:
         name = self._assigned.get(to.port)
         if to.protocol == "TCP":
-            # A peer's real port, or another node's link. These ports are unique, so any host counts.
+            # A peer's real port, or another node's link.
             for route in self._routes:
                 source, peer = route.link
-                if (
-                    source != CLIENT
-                    and peer != node
-                    and to.port == (route.upstream if source == node else route.listen).port
-                ):
+                if source != CLIENT and peer != node and to.reaches(route.upstream if source == node else route.listen):
                     yield Bypass(Link(node, peer), f"{to}; give the node only the addresses in {{peers}}")
             if name is not None:
                 return
-        peers = receivers.get(to._replace(host=to.host or "127.0.0.1")) or receivers.get(to._replace(host=""), set())
+        peers = receivers.get(to._replace(host=to.host or LOCALHOST)) or receivers.get(to._replace(host=""), set())
         for peer in sorted(peers - {node}):
             if to.port >= FIRST_EPHEMERAL_PORT and (Link(peer, node), to.protocol) in self._seen:
                 continue  # A response to a known bypass.
@@ -88,7 +85,10 @@ class Bypasses:
 def _advice(destination: Endpoint, name: str | None, *, is_declared: bool) -> str:
     """Say what to write in the description. `name` is the name of the destination's port, if it has one."""
     if destination.protocol != "UDP":
-        return 'add NAME = "peers" to [ports], and use TCP at {NAME} in place of that address'
+        advice = 'add NAME = "peers" to [ports], and use TCP at {NAME} in place of that address'
+        return advice + FIXED_PORT * (destination.protocol == "TCP")
     if is_declared:
         return "cuts miss connected UDP sockets and sendmmsg; make the nodes use sendto, sendmsg or TCP"
-    return f'write {name or "NAME"} = "peers over udp" in [ports]{"" if name else ", and send only to {NAME}"}'
+    if name:
+        return f'write {name} = "peers over udp" in [ports]'
+    return f'write NAME = "peers over udp" in [ports], and send only to {{NAME}}{FIXED_PORT}'

@@ -23,15 +23,17 @@ def lay_out(
         own[node] = {name: ports.first_free(base) for name, base in bases.items()}
     helper_ports = {name: ports.first_free(RAFT_BASE) for name in system.helper_ports}
     public = {node: ports.first_free(CLIENT_BASE) for node in nodes}
+    for number, node in enumerate(nodes if system.fixed_ports else (), 1):
+        # No other cluster on this machine has the reserved port, so none has these hosts.
+        host = "127.{}.{}.{}".format(*divmod(public[nodes[0]].port, 256), number)
+        own[node] = {name: Address(host, system.fixed_ports.get(name, it.port)) for name, it in own[node].items()}
     routes = [Route(Link(CLIENT, node), public[node], own[node][client_port[node]]) for node in nodes]
     dial: dict[str, dict[Address, Address]] = {node: {} for node in nodes}
     for link, name in [(each, name) for each in peer_links(nodes) for name in peer_ports[each.target]]:
         listen, upstream = ports.first_free(LINK_BASE), own[link.target][name]
         routes.append(Route(link, listen, upstream, name if peer_ports[link.target][1:] else ""))
         dial[link.source][upstream] = listen
-        if (
-            name == client_port[link.target]
-        ):  # A follower may forward requests to the address that its leader advertises.
+        if name == client_port[link.target]:  # A follower may forward requests to the address that its leader has.
             dial[link.source][public[link.target]] = listen
     plans = {
         node: NodePlan(

@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import itertools
 import math
 import signal
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Mapping
 from dataclasses import replace
-from functools import partial
 from typing import TYPE_CHECKING
 
 import psutil
@@ -23,7 +21,7 @@ from bench.live.ports import listening_program
 from bench.live.versions import Footprint
 from bench.systems.protocol import NodePlan, RunningNode
 from faults.disk.power_loss import SyncTracker
-from faults.links import Address, Link
+from faults.links import Address
 from faults.network.sockets import Endpoint
 from faults.nodes import HEALTHY, NodeState
 from faults.processes import wall_clock
@@ -164,22 +162,11 @@ class LiveNode:
         if interceptor := self.incarnation.process.interceptor:
             interceptor.hits = self.disk.hits
             interceptor.before_connect = backend.network.open_if_listening
-            interceptor.datagram_links = dict(self._datagram_links())
+            interceptor.datagram_filters = backend.datagrams.filters_of(self.name, backend.node_plans.values())
             apply_disk_faults(interceptor, HEALTHY, self.faults)
         launch, last = backend.system.launch(self.plan), self._footprint
         if launch and (last is None or last.version != launch.version):
             self._footprint, self._old_footprint = Footprint(launch, self.plan.folder), self._old_footprint or last
-
-    def _datagram_links(self) -> Iterator[tuple[int, tuple[int, Callable[[], bool]]]]:
-        backend = self._backend
-
-        def is_cut(link: Link) -> bool:
-            return backend.link_faults.states[link].cut is not None
-
-        for peer, name in itertools.product(backend.node_plans.values(), backend.system.udp_ports):
-            if peer.name != self.name and name in peer.ports:
-                address = peer.ports[name]
-                yield address.port, (self.plan.dial[address].port, partial(is_cut, Link(self.name, peer.name)))
 
     def _check_ports(self) -> None:
         """Record any program that took one of the node's ports while the node was down."""

@@ -14,7 +14,7 @@ from bench.core.faults import Cut, Pause, Target
 from bench.core.periods import disturbances
 from bench.core.phrases import links
 from bench.core.status import UNKNOWN_ROLE
-from bench.core.timeline import ShutDown, Status, VersionSet
+from bench.core.timeline import RoleSeen, ShutDown, Status, VersionSet
 from bench.report.shapes import Group, Lane, Mark, Message, Span, Step
 from faults.links import Link
 
@@ -74,6 +74,11 @@ def lane(node: str, evidence: Evidence, faults: Sequence[Span], from_s: float, t
         for status in evidence.records(Status)
         if status.node == node and not trace
     ]
+    reported += [
+        _RoleChange(seen.at_s, seen.role, 0, f"reported the role {seen.role}", seen.key * (seen.role == "Leader"))
+        for seen in evidence.records(RoleSeen)
+        if seen.node == node
+    ]
     # A hung or paused leader cannot trace the end of its leadership, so use the expiry of its last lease.
     led = leaderships.leaderships(replace(evidence, traces={node: tuple(trace)}))
     expired = [
@@ -111,6 +116,8 @@ class _RoleChange(NamedTuple):
     """Empty while the node is down."""
     term: int = 0
     text: str = ""
+    key: str = ""
+    """In a sharded system, the key that the node leads."""
 
 
 def _role_spans(node: str, changes: Iterable[_RoleChange], to_s: float) -> Iterator[Span]:
@@ -118,11 +125,12 @@ def _role_spans(node: str, changes: Iterable[_RoleChange], to_s: float) -> Itera
     current = _RoleChange(0.0)
     before = (change for change in changes if change.at_s < to_s)
     for change in (*sorted(before, key=lambda change: change.at_s), _RoleChange(to_s)):
-        if (change.role, change.term) == (current.role, current.term):
+        if (change.role, change.term, change.key) == (current.role, current.term, current.key):
             continue
         if current.role and change.at_s > current.at_s:
             text = f"{node}: {current.text}, from {current.at_s:.4f} to {change.at_s:.4f}"
             kind, name = ROLES.get(current.role, ("role", current.role))
+            name += f" of {current.key}" * bool(current.key)
             yield Span(current.at_s, change.at_s, kind, text, f"{name}, term {current.term}" if current.term else name)
         current = change
 

@@ -19,6 +19,7 @@ from bench.core.faults import (
     DamagedFile,
     FailedFsync,
     FullDisk,
+    PacketLoss,
     Pause,
     PowerLoss,
     Shutdown,
@@ -93,7 +94,7 @@ SEQUENCES: Sequence[FaultSequence] = (
 
 
 def extra_faults(rng: random.Random, length_s: float, operations: Sequence[str] = ()) -> Faults:
-    """Yield clock jumps, graceful restarts, upgrades and the system's own `operations` to add to a random schedule."""
+    """Yield the system's `operations`, clock jumps, graceful restarts, upgrades and packet loss, for a schedule."""
     for name in rng.choices(operations, k=3) if operations else ():
         at_s = round(rng.uniform(0.05, 0.8) * length_s, 3)
         yield Admin(at_s=at_s, for_s=round(length_s / 10, 3), node=rng.choice(list(ROLES)), request=Perform(name))
@@ -104,6 +105,8 @@ def extra_faults(rng: random.Random, length_s: float, operations: Sequence[str] 
             yield ClockJump(at_s=at_s, for_s=for_s, node=node, offset_s=rng.choice((1, -1)) * rng.choice(OFFSETS_S))
         else:
             yield Shutdown(at_s=at_s, for_s=for_s, node=node, upgrade=rng.random() < 0.5)
+    at_s, for_s = (round(rng.uniform(0.1, 0.45) * length_s, 3) for _ in range(2))
+    yield PacketLoss(at_s=at_s, for_s=for_s, sources=(rng.choice(list(ROLES)),), loss=rng.choice((0.3, 0.7, 1.0)))
 
 
 def disk_faults(rng: random.Random, schedule: Schedule) -> Faults:

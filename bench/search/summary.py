@@ -19,6 +19,7 @@ from bench.workloads import supported_workloads
 KINDS = (
     *("crash", "crash_during_fsync", "shutdown", "pause", "cut", "delay", "bandwidth", "power_loss", "failed_fsync"),
     *("full_disk", "slow_disk", "damaged_files", "clock_jump", "upgrades", "join", "leave", "transfer", "perform"),
+    "packet_loss",
 )
 """The kinds of faults (`Fault.kind`) and operators' requests that a search plays on a system that supports them."""
 FEATURES = {

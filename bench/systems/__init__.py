@@ -5,6 +5,7 @@ Code that drives live clusters depends only on `protocol.System`.
 * `konsul`, `konsul_http`: the bundled node, the only one that can be simulated.
 * `described`: any other program, described by a TOML file or `--command`.
 * `program`, `module`, `forkserver`: node processes. `http_request`, `sessions`: shared HTTP code.
+* `direct_traffic`: clients that bypass their link.
 
 A case stores only the system's name: ``etcd`` (on PATH), ``etcd@3.5.2`` (a release), ``etcd@/path/to/etcd`` (a binary),
 ``nats@2.15.3@sync=always`` (with an option), an absolute path, or the encoded `--command` options.

@@ -45,9 +45,11 @@ READ_QUERIES = {
 
 
 def why_no_function(need: str) -> str | None:
-    """Return a reason if `need` belongs to another workload than key-value."""
+    """Return a reason if `need` belongs to another kind of system than a key-value store over TCP."""
     if need == "eventual_consistency":
         return "the bundled node is linearizable"
+    if need == "packet_loss":
+        return "the bundled node sends no datagrams"
     is_missing = need == "perform" or (need in FUNCTIONS and all(need not in it.needs for it in KEY_VALUE))
     return f"the bundled node has no function {need}" if is_missing else None
 

@@ -126,7 +126,9 @@ class System(abc.ABC):
     operations: Sequence[str] = ()
     """The names that `Perform` accepts."""
     udp_ports: Sequence[str] = ()
-    """The names of the ports whose datagrams a cut drops."""
+    """The names of the ports whose datagrams the link faults can drop."""
+    fixed_ports: Mapping[str, int] = {}
+    """The ports that have the same number on every node. If there are any, each node has its own loopback address."""
     key = "x"
     """In a sharded system, the key whose leader `status` reports."""
     patience: float | None = None
@@ -220,6 +222,10 @@ class System(abc.ABC):
     @abc.abstractmethod
     def connect(self, node: NodePlan, peers: Mapping[str, NodePlan], timeout_s: float) -> Connection:
         """Connect to the node's client link. `peers` contains all nodes, for join requests."""
+
+    def watch_direct_clients(self, addresses: Collection[Address]) -> Collection[Address]:
+        """Watch these `NodePlan.listen` from now on, and return the previous ones that a client has used directly."""
+        return ()
 
     @abc.abstractmethod
     def examples(self, node: NodePlan) -> Sequence[str]:

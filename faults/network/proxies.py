@@ -91,11 +91,10 @@ class ToxiproxyNetwork:
     def _streams(self) -> dict[Route, Streams]:
         """Return the desired state of both streams of each proxy."""
         streams = {}
+        # Only datagrams are lost, and they do not pass the proxies.
+        states = {link: replace(state, loss=0.0) if state.loss else state for link, state in self.faults.states.items()}
         for route in self._routes:
-            state, reverse = (
-                self.faults.states[route.link],
-                self.faults.states.get(Link(route.link.target, route.link.source)),
-            )
+            state, reverse = states[route.link], states.get(Link(route.link.target, route.link.source))
             streams[route] = duplex_streams(state, reverse) if self._both_ways and reverse else request_streams(state)
         return streams | {route: REFUSED for route in self._closed if not is_silent(streams[route])}
 

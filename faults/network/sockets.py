@@ -16,7 +16,7 @@ from ipaddress import ip_address
 from pathlib import Path
 from typing import NamedTuple
 
-from faults.links import Address
+from faults.links import LOCALHOST, Address
 
 SOCK_DIAG, BY_FAMILY, DUMP, END_TYPES = 4, 20, 0x301, (2, 3)
 HEADER = struct.Struct("=IHHII")
@@ -43,6 +43,10 @@ class Endpoint(NamedTuple):
     host: str
     """Empty for any host. For a Unix socket, its real path, or "@" and its abstract name."""
     port: int = 0
+
+    def reaches(self, address: Address) -> bool:
+        """Return whether this destination is a node's `address`. Ports on 127.0.0.1 are unique, so any host counts."""
+        return self.port == address.port and address.host in (LOCALHOST, self.host)
 
     def __str__(self) -> str:
         host = f"[{self.host}]" if ":" in self.host else self.host
@@ -88,19 +92,13 @@ def open_sockets(pids: Iterable[int], protocols: Collection[str]) -> Iterator[tu
 
     psutil parses the machine's whole table once per process, which delays each kill of a multi-process node.
     """
-    owners = {}
-    for pid in pids:
-        with contextlib.suppress(OSError):  # Processes exit, and files close, meanwhile.
-            for file in Path(f"/proc/{pid}/fd").iterdir():
-                with contextlib.suppress(OSError):
-                    owners[str(file.readlink())] = pid
+    owners = _open_files(pids)
     for protocol in {"TCP", "UDP", "UNIX"}.intersection(protocols) if owners else ():
         # /proc/net/tcp also lists all closed connections, which takes 0.1 s on a busy machine.
         if protocol == "TCP" and (messages := list(_tcp_sockets(~TIME_WAIT & 0xFFF))):
-            for family, *ends, inode in map(SOCKET.unpack_from, messages):
-                if owner := owners.get(f"socket:[{inode}]"):
-                    size = 4 if family == socket.AF_INET else 16
-                    local, remote = (_ip_endpoint("TCP", ends[2 + i][:size], int.from_bytes(ends[i])) for i in (0, 1))
+            for message in messages:
+                if owner := owners.get(f"socket:[{_inode(message)}]"):
+                    local, remote = _ends(message)
                     yield owner, local, remote if remote.port else None
             continue
         for table in filter(Path.exists, (Path(f"/proc/net/{protocol.lower()}{version}") for version in ("", "6"))):
@@ -111,6 +109,26 @@ def open_sockets(pids: Iterable[int], protocols: Collection[str]) -> Iterator[tu
                 elif (row := line.split()) and (owner := owners.get(f"socket:[{row[9]}]")):
                     local, remote = (_table_endpoint(protocol, field) for field in row[1:3])
                     yield owner, local, remote if protocol == "TCP" and remote.port else None
+
+
+def own_connections(addresses: Collection[Address]) -> Iterator[tuple[tuple[Address, int], int]]:
+    """Yield ((address, inode), bytes sent) for each open connection of this process to one of the addresses."""
+    files = _open_files([os.getpid()])
+    for message in _tcp_sockets(OPEN_STATES, WITH_TCP_INFO):
+        if f"socket:[{_inode(message)}]" in files:
+            for address in filter(_ends(message)[1].reaches, addresses):
+                yield (address, _inode(message)), _bytes_sent(message)
+
+
+def _open_files(pids: Iterable[int]) -> dict[str, int]:
+    """Return the process that has each open file, whose name is as in ``socket:[1234]``."""
+    owners = {}
+    for pid in pids:
+        with contextlib.suppress(OSError):  # Processes exit, and files close, meanwhile.
+            for file in Path(f"/proc/{pid}/fd").iterdir():
+                with contextlib.suppress(OSError):
+                    owners[str(file.readlink())] = pid
+    return owners
 
 
 class SentBytesCounter:
@@ -151,6 +169,17 @@ def _messages(kernel: socket.socket) -> Iterator[bytes]:
                 return
             yield data[offset + HEADER.size : offset + length]
             offset += _aligned(length)
+
+
+def _inode(message: bytes) -> int:
+    return int(SOCKET.unpack_from(message)[-1])
+
+
+def _ends(message: bytes) -> list[Endpoint]:
+    """Return the local and the remote end of a TCP socket."""
+    family, *ends, _ = SOCKET.unpack_from(message)
+    size = 4 if family == socket.AF_INET else 16
+    return [_ip_endpoint("TCP", ends[2 + i][:size], int.from_bytes(ends[i])) for i in (0, 1)]
 
 
 def _bytes_sent(message: bytes) -> int:

@@ -8,10 +8,10 @@ import platform
 import socket
 import sys
 
-from faults.links import Address
+from faults.links import LOCALHOST, Address
 from faults.processes.managed import launch
 from faults.syscalls import seccomp
-from faults.syscalls.interceptor import LOCALHOST, SyscallInterceptor
+from faults.syscalls.interceptor import SyscallInterceptor
 
 PROBE_TIMEOUT_S = 10.0
 

@@ -5,7 +5,7 @@ Selected system calls block (`faults.syscalls.seccomp`) until a bench thread, on
 * `connect` to a peer is redirected to the link's proxy. The interceptor overwrites the address in the caller's memory
   and lets the kernel continue, so non-blocking sockets and restarted calls behave normally. (Connecting on the
   program's behalf would make a restarted call fail with EISCONN.)
-* A datagram to a declared UDP port of a peer is dropped while their link is cut.
+* A datagram to a declared UDP port of a peer can be dropped.
 * The destinations of all connections and datagrams are noted, because these may bypass the links.
 * `fsync`, `fdatasync` and `msync` with MS_SYNC can be delayed or failed.
 * These and all other calls that make data durable are reported to `faults.disk.power_loss`.
@@ -41,7 +41,7 @@ from collections.abc import Callable, Iterator, Mapping
 from ipaddress import ip_address
 
 from faults.disk.power_loss import SyncTracker
-from faults.links import Address
+from faults.links import LOCALHOST, Address
 from faults.network.sockets import HOST_SLICE, Endpoint, parse_sockaddr, protocol_of
 from faults.syscalls import seccomp
 from faults.syscalls.breakpoints import Breakpoint, FileWatcher
@@ -50,7 +50,6 @@ from faults.syscalls.seccomp import Call
 from faults.syscalls.syscall_files import SyncRecorder, read_memory
 from faults.unpatched import time
 
-LOCALHOST = "127.0.0.1"
 FSYNC_CALLS = ("fsync", "fdatasync", "msync")
 ADDRESSED_CALLS = ("connect", "sendto", "sendmsg", "sendmmsg")
 MAX_SOCKADDR_BYTES = 110
@@ -105,9 +104,9 @@ class SyscallInterceptor:
         """Called with the proxy's port before a redirected connection proceeds."""
         self.install_error: str | None = None
         self.redirects: Counter[int] = Counter()
-        """The number of redirected connections and of dropped bytes, per proxy port."""
-        self.datagram_links: Mapping[int, tuple[int, Callable[[], bool]]] = {}
-        """For each UDP port of a peer: the port of the link's proxy, and a function that says whether it is cut."""
+        """The number of redirected connections, per proxy port."""
+        self.datagram_filters: Mapping[Address, Callable[[int], bool]] = {}
+        """For each UDP port of a peer, a function that gets a datagram's length and returns whether to drop it."""
         self.destinations: set[Endpoint] = set()
         """The destinations of connections and datagrams, after redirection. Another thread may remove them."""
         self._dial = dict(dial)
@@ -190,7 +189,7 @@ class SyscallInterceptor:
             seccomp.respond(listener, call, errno.ENOSPC)
         elif not seccomp.is_always_intercepted(call):
             seccomp.respond(listener, call)
-        elif call.name in ("sendto", "sendmsg") and self.datagram_links and self._carries_datagram(listener, call):
+        elif call.name in ("sendto", "sendmsg") and self.datagram_filters and self._carries_datagram(listener, call):
             pass
         elif call.name in ADDRESSED_CALLS:
             seccomp.respond(listener, call, self._handle_addresses(listener, call))
@@ -206,17 +205,18 @@ class SyscallInterceptor:
         seccomp.respond(listener, call)
 
     def _carries_datagram(self, listener: int, call: Call) -> bool:
-        """Deliver or drop a datagram to one of `datagram_links`. Return False for any other call."""
+        """Deliver or drop a datagram to one of `datagram_filters`. Return False for any other call."""
         try:
             sockaddr, length = _datagram(call)
             destination = parse_sockaddr(protocol_of(call.thread, call.arguments[0]), sockaddr, call.thread)
         except (OSError, OverflowError, struct.error):
             return False
-        if not destination or destination.protocol != "UDP" or destination.port not in self.datagram_links:
+        if not destination or destination.protocol != "UDP":
             return False
-        proxy_port, is_cut = self.datagram_links[destination.port]
-        if is_cut():
-            self.redirects[proxy_port] += length
+        drops = next((it for address, it in self.datagram_filters.items() if destination.reaches(address)), None)
+        if drops is None:
+            return False
+        if drops(length):
             seccomp.skip(listener, call, length)
         else:
             seccomp.respond(listener, call)

@@ -9,7 +9,7 @@ capability it needs, how it begins and ends, how it is put into words, and which
 """
 
 from bench.core.faults.base import Assumption, Fault, Target, Trigger
-from bench.core.faults.links import Bandwidth, Cut, Delay, LinkFault, MessageFaults
+from bench.core.faults.links import Bandwidth, Cut, Delay, LinkFault, MessageFaults, PacketLoss
 from bench.core.faults.nodes import (
     ClockDrift,
     ClockJump,
@@ -48,6 +48,7 @@ AnyFault = (
     | Cut
     | Delay
     | Bandwidth
+    | PacketLoss
     | MessageFaults
 )
 
@@ -72,6 +73,7 @@ __all__ = [
     "Move",
     "NoMemory",
     "NodeFault",
+    "PacketLoss",
     "Pause",
     "PowerLoss",
     "Shutdown",

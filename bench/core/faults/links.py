@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Annotated, ClassVar
 
 import msgspec
@@ -30,13 +30,17 @@ class LinkFault(Fault, frozen=True):
         """The fault's share in the state of each link. The effects of overlapping faults add up."""
         raise NotImplementedError
 
+    def count_traffic(self, backend: Backend, links: Sequence[Link]) -> Mapping[Link, int]:
+        """Return for each link a counter that grows with the traffic that the fault affects."""
+        return backend.traffic(links)
+
     def begin(self, backend: Backend, targets: Sequence[Link]) -> Handle:
         effect = self.effect
         backend.link_faults.add(targets, effect)
-        before = backend.traffic(targets)
+        before = self.count_traffic(backend, targets)
 
         def hits(links: Sequence[Link]) -> Hits:
-            sent = sum(count - before[link] for link, count in backend.traffic(links).items())
+            sent = sum(count - before[link] for link, count in self.count_traffic(backend, links).items())
             return Hits(sent, backend.traffic_unit)
 
         return Handle(lambda links: backend.link_faults.remove(links, effect), hits)
@@ -134,6 +138,26 @@ class Bandwidth(_OnLinks, frozen=True, kw_only=True):
     @property
     def effect(self) -> LinkState:
         return LinkState(rate_kib_s=self.rate_kib_s)
+
+
+class PacketLoss(_OnLinks, frozen=True, kw_only=True):
+    """Random loss of the datagrams to UDP ports. TCP is unaffected, as it would retransmit."""
+
+    loss: Annotated[float, msgspec.Meta(gt=0, le=1)]
+
+    NEEDS: ClassVar[tuple[str, ...]] = ("packet_loss",)
+    BEGAN: ClassVar[str] = "had lossy links"
+
+    @property
+    def state(self) -> str:
+        return f"losing {self.loss:.0%} of datagrams"
+
+    @property
+    def effect(self) -> LinkState:
+        return LinkState(loss=self.loss)
+
+    def count_traffic(self, backend: Backend, links: Sequence[Link]) -> Mapping[Link, int]:
+        return backend.dropped_bytes(links)
 
 
 class MessageFaults(LinkFault, frozen=True, kw_only=True):

@@ -24,6 +24,7 @@ from bench.systems.described.http import REDIRECTIONS, SUCCESSFUL, error_in
 from bench.systems.described.queries import Queries
 from bench.systems.described.schema import Action, Description, LeaderAction
 from bench.systems.described.templates import fill, fill_command, fill_table
+from bench.systems.direct_traffic import DirectTraffic
 from bench.systems.program import ProgramProcess
 from bench.systems.protocol import NodePlan
 from bench.systems.sessions import ThreadLocalSession
@@ -104,7 +105,9 @@ class DescribedNode(ProgramProcess):
         plan: NodePlan,
         fields: Fields,
         stream: logging.Handler,
+        traffic: DirectTraffic,
     ) -> None:
+        self._traffic = traffic
         self._folder, self._client, self._plan, self._fields = folder, client, plan, fields
         self._session = ThreadLocalSession()
         self._queries = Queries(QUERY_TIMEOUT_S)
@@ -162,7 +165,7 @@ class DescribedNode(ProgramProcess):
     def invoke(self, function: str, arguments: Sequence[object] = (), timeout_s: float | None = None) -> Any:
         """Call a function of the client file, as `perform` does."""
         if timeout_s is not None:
-            with contextlib.closing(self._connect(timeout_s)) as connection:
+            with self._traffic.action(), contextlib.closing(self._connect(timeout_s)) as connection:
                 return connection.invoke(function, *arguments)
         return self._queries.run(function, lambda: self._query(function, arguments))
 
@@ -172,7 +175,8 @@ class DescribedNode(ProgramProcess):
         except queue.Empty:
             connection = self._connect(QUERY_TIMEOUT_S)
         try:
-            return connection.invoke(function, *arguments)
+            with self._traffic.action():
+                return connection.invoke(function, *arguments)
         finally:
             self._idle.put(connection)
 
@@ -191,7 +195,8 @@ class DescribedNode(ProgramProcess):
         path, body = fill(action.path, fields), fill_table(action.body, fields)
         url = path if "://" in path else f"http://{self._plan.listen}{path}"
         try:
-            response = self._session.requests.request(action.method, url, json=body, timeout=timeout_s)
+            with self._traffic.action():
+                response = self._session.requests.request(action.method, url, json=body, timeout=timeout_s)
         except OSError as error:
             raise CallError(f"{url}: {type(error).__name__}") from error
         # Many systems report "no leader" with an error status.

@@ -9,6 +9,7 @@ from __future__ import annotations
 import itertools
 import re
 import shlex
+from collections import ChainMap
 from collections.abc import Callable, Iterable, Iterator
 from difflib import get_close_matches
 from inspect import get_annotations
@@ -175,6 +176,8 @@ class Description(_Table, frozen=True, kw_only=True):
     env: dict[str, str] = {}
     """Added to the environment of the bench."""
     ports: Ports = msgspec.field(default_factory=lambda: {"client": "clients", "peer": "peers"})
+    fixed_ports: dict[Word, Annotated[int, msgspec.Meta(ge=1024, le=65535)]] = {}
+    """The numbers of those `ports` that must be equal on all nodes. Each node then has its own loopback address."""
     roles: dict[Word, Role] = {}
     """The nodes get their names in this order. With roles, the cluster's size is fixed."""
     files: dict[str, str] = {}
@@ -265,6 +268,11 @@ class Description(_Table, frozen=True, kw_only=True):
         return tables | self.operations
 
     @property
+    def all_ports(self) -> dict[str, str]:
+        """The use of each port, including those of the roles."""
+        return dict(ChainMap(*(role.ports for role in self.roles.values()), self.ports))
+
+    @property
     def helper_ports(self) -> list[str]:
         return [name for name, use in self.ports.items() if use == "helpers"]
 
@@ -287,10 +295,7 @@ class Description(_Table, frozen=True, kw_only=True):
         return [f"{name}{part}" for name in ports for part in ("", ".host", ".port")]
 
     def _template_problems(self) -> Iterator[tuple[str, str]]:
-        ports = dict.fromkeys(
-            name for ports in (self.ports, *(role.ports for role in self.roles.values())) for name in ports
-        )
-        own = [*FIELDS, *self._addresses([*ports, "public"]), *self.options]
+        own = [*FIELDS, *self._addresses([*self.all_ports, "public"]), *self.options]
         known = dict.fromkeys(
             ("command", "join_arguments", "env", "files", "roles", "operations", *ACTIONS), (*own, *LISTS)
         ) | {
@@ -359,6 +364,8 @@ class Description(_Table, frozen=True, kw_only=True):
                 yield name, 'there is no client file; add client = "client.py" at the top'
         if self.roles and not (len(self.node_roles) <= MAX_NODES and any(it.clients for it in self.roles.values())):
             yield "roles", f"they must have at most {MAX_NODES} nodes in all, and clients must connect to one role"
+        for name in self.fixed_ports.keys() - (self.all_ports.keys() - {*self.helper_ports}):
+            yield "fixed_ports", f"no node has a port `{name}`; add it to [ports]"
         for name in self.roles.keys() & {*ROLES, ANY}:
             yield f"roles.{name}", f"the bench has its own meaning for {name}; choose another name"
         for name in self.operations.keys() & {*ACTIONS, *FUNCTIONS, "connect", "close"}:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import itertools
 import re
+from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from typing import Any
 
@@ -15,6 +17,7 @@ from bench.systems.described.node import DescribedNode
 from bench.systems.described.schema import Action
 from bench.systems.protocol import NodePlan
 from faults.errors import UserError
+from faults.links import LOCALHOST
 from faults.unpatched import time
 
 QUERIES = ("leader", "members", "status")
@@ -99,9 +102,12 @@ class StatusReader:
         return max(leaders, key=leaders.__getitem__).name if leaders else None
 
     def nodes_in(self, result: object) -> Iterator[str]:
-        """Yield the nodes whose ID, name or port number occurs in the result of a query."""
+        """Yield the nodes whose ID, name, own host or own port number occurs in the result of a query."""
         text = result.decode(errors="replace") if isinstance(result, bytes) else str(result)
-        peers = self._peers.values()
-        known = {str(address.port): peer.name for peer in peers for address in (*peer.ports.values(), peer.proxy)}
+        owners: dict[str, set[str]] = defaultdict(set)
+        for peer in self._peers.values():
+            for part in itertools.chain(*peer.ports.values(), [peer.proxy.port]):
+                owners[str(part)].add(peer.name)
+        known = {part: names.pop() for part, names in owners.items() if len(names) == 1 and part != LOCALHOST}
         known |= {name: name for name in self._peers} | self._names_by_id
         return (known[word] for word in (text.strip(), *re.findall(r"[\w.-]+", text)) if word in known)

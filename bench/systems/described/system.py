@@ -37,9 +37,10 @@ from bench.systems.described.node import (
     template_fields,
 )
 from bench.systems.described.releases import Release
-from bench.systems.described.schema import ACTIONS, GUARANTEES, Action, Description, Role, decode_inline, locate, read
+from bench.systems.described.schema import ACTIONS, GUARANTEES, Action, Description, decode_inline, locate, read
 from bench.systems.described.status import NUMBERS, StatusReader
 from bench.systems.described.templates import fields_in, fill, fill_command, settings_fields
+from bench.systems.direct_traffic import DirectTraffic
 from bench.systems.http_request import as_bytes
 from bench.systems.protocol import Connection, Launch, NodePlan, System
 from bench.workloads import FUNCTIONS, WORKLOADS, default_workload, supported_workloads
@@ -69,10 +70,9 @@ class DescribedSystem(System):
         self.roles = description.node_roles
         self.without_clients = [node for node, role in self.roles.items() if not description.roles[role].clients]
         self.helper_ports, self.operations = description.helper_ports, list(description.operations)
-        tables: list[Description | Role] = [description, *description.roles.values()]
-        self.udp_ports = [name for table in tables for name, use in table.ports.items() if "udp" in use]
+        self.udp_ports = [name for name, use in description.all_ports.items() if "udp" in use]
         self.patience, self.disk, self.log_patterns = description.patience, description.disk, description.log
-        self.stop_statuses = description.stop_statuses
+        self.stop_statuses, self.fixed_ports = description.stop_statuses, description.fixed_ports
         self.nodes, self.speaks_http = len(self.roles) or description.nodes, description.put is not None
         self.joins_before_start = description.join_arguments is not None
         self._description, self._source = description, source
@@ -81,7 +81,7 @@ class DescribedSystem(System):
         self._picked = picked[-1].removeprefix(PICKS_WORKLOAD) if picked else None
         self.release = Release(description, self._folder, [variant for variant in variants if variant not in picked])
         self.guarantees = dict(self._read_guarantees())
-        self._is_initialised = False
+        self._is_initialised, self._traffic = False, DirectTraffic()
         self._nodes: dict[str, DescribedNode] = {}
         self._peers: dict[str, NodePlan] = {}
         self._releases: dict[str, Release] = {}
@@ -187,6 +187,8 @@ class DescribedSystem(System):
         is_eventual = self.guarantees.get("consistency") == "eventual"
         if need == ("strong_consistency" if is_eventual else "eventual_consistency"):
             return f'the description {"has" if is_eventual else "lacks"} consistency = "eventual"'
+        if need == "packet_loss" and not self.udp_ports:
+            return 'no port is for datagrams; if nodes send any, mark it "peers over udp" in [ports]'
         if need in ONE_GROUP and self._is_sharded:
             return "the system has a leader per shard"
         if self.roles and need in ("identical_nodes", "join", "leave"):
@@ -251,7 +253,9 @@ class DescribedSystem(System):
         try:
             for name, text in description.files.items():
                 follow_version(node.folder / name, fill(text, {**fields, **previous.fields}), fill(text, fields))
-            self._nodes[node.name] = DescribedNode(description, self._folder, self._client, node, fields, stream)
+            self._nodes[node.name] = DescribedNode(
+                description, self._folder, self._client, node, fields, stream, self._traffic
+            )
         except UserError as error:
             raise UserError(self._at("command", str(error))) from None
         self._begin_after_start([node.name] if self._is_initialised else [])
@@ -417,6 +421,9 @@ class DescribedSystem(System):
         except CallError as error:
             return error.response
         return Response(Outcome.OK, result=target if isinstance(request, Transfer) else None)
+
+    def watch_direct_clients(self, addresses: Collection[Address]) -> Collection[Address]:
+        return self._traffic.watch(addresses)
 
     def examples(self, node: NodePlan) -> Sequence[str]:
         commands = [self._curl(node, Put("greeting", "hello"))] if self._description.put else []
