@@ -45,6 +45,8 @@ CLIENTS, MANY_CLIENTS, LONG_INTERVAL = 6, 48, 1000
 """A system that compacts less often than every `LONG_INTERVAL` writes gets many clients."""
 OVERTIME = 3
 """The factor on the time limit for such a system, until the clients have written enough for one round."""
+FIRST_WRITES = 24
+"""No fault comes before these. Faults at the many calls of a start could otherwise prevent every write."""
 NEWEST_READS, OLDER_READS = 30, 18
 REUSED_NAMES, NEW_NAME_SHARE = 128, 0.05
 """Most writes reuse a few names, which keeps the final reads short."""
@@ -127,7 +129,7 @@ class PointSearch:
     def _round(self, up: Sequence[str], behind: Collection[str]) -> bool:
         """Start the nodes, read, write, and kill them. Return whether they served before a fault."""
         backend, self._victim = self._backend, ""
-        self._phases = {node: "behind" if node in behind else "starting" for node in up}
+        self._phases = {node: "behind" if node in behind else "starting" for node in up if self._written}
         after = self._step.kind != "power" and backend.supports("after_file_calls")
         with contextlib.ExitStack() as faults:
 
@@ -184,7 +186,7 @@ class PointSearch:
         goal, progresses = COMPACTIONS_PER_ROUND * self._interval, True
         with self._clients([self._writer(self._texts()) for _ in range(number)], up) as load:
             while progresses and (count := load.acknowledged()) < goal and self._should_continue():
-                if count >= number:  # Now the victim has something to lose.
+                if count >= number and self._written + count >= FIRST_WRITES:  # Now the victim has something to lose.
                     self._phases = dict.fromkeys(up, "serving")
                 progresses = self._wait(lambda: load.acknowledged() > count)
             if self._victim and self._step.kind == "full":
