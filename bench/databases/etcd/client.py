@@ -155,6 +155,9 @@ def status(http: HttpClient, fields: Fields) -> dict[str, object]:
     # Entries that are not applied yet may raise the revision, and an unconfirmed leader may have uncommitted ones.
     behind = int(reported.get("raftAppliedIndex", 0)) < int(reported.get("raftIndex", 0)) or role == "Candidate"
     revision = int(reported["header"].get("revision", 0))
+    # After a snapshot from the leader, the applied index is stale until the next entry (etcd-io/etcd#22529).
+    if behind and role == "Follower" and (newest := newest_revision(fields)):
+        behind, revision = False, newest
     return {
         "leader": [member["peerURLs"] for member in members if member["id"] == leader],
         "role": role,
@@ -169,11 +172,17 @@ def leader_and_term(reported: dict[str, Any]) -> tuple[int, int]:
     return int(reported.get("leader", 0)), int(reported["header"].get("raft_term", 0))
 
 
+def newest_revision(fields: Fields) -> int | None:
+    """Return the revision of a linearizable read, or None if the node does not serve one at once."""
+    with contextlib.suppress(OSError, HTTPException, RejectedError):
+        return int(send_to(fields["client"], "/v3/kv/range", {"key": encode("any")}, "POST", 0.3)["header"]["revision"])
+    return None
+
+
 def is_confirmed(http: HttpClient, fields: Fields, leader: int, term: int) -> bool:
     """Return whether the node leads in this term. A new leader reports the old term until it has applied an entry."""
-    if confirmed_terms.get(fields["folder"]) != term:
+    if confirmed_terms.get(fields["folder"]) != term and newest_revision(fields):
         with contextlib.suppress(OSError, HTTPException, RejectedError):
-            send_to(fields["client"], "/v3/kv/range", {"key": encode("any")}, "POST", timeout_s=0.3)
             if leader_and_term(send(http, "/v3/maintenance/status")) == (leader, term):
                 confirmed_terms[fields["folder"]] = term
     return confirmed_terms.get(fields["folder"]) == term
