@@ -66,7 +66,7 @@ class Membership:
         backend.start(node)
         timeout_s = backend.plan.settings.client_timeout_s * backend.plan.settings.patience
         try:
-            wait_until(lambda: (status := backend.status(node)) and status.leader, "it has a leader", timeout_s)
+            wait_until(lambda: (it := backend.status(node)) and it.leader and node in it.members, "it votes", timeout_s)
         except WaitTimeoutError as error:
             return Response(Outcome.UNKNOWN, f"{node} was added, but {error}")
         self._unconfirmed.discard(node)

@@ -31,7 +31,7 @@ def require(system: str) -> None:
         find_system(system).fetch(print)
     except UserError as error:
         pytest.skip(str(error))
-    if system.partition("@")[0] in ("galera", "patroni") and not os.geteuid():
+    if system.startswith(("galera", "patroni")) and not os.geteuid():
         pytest.skip("this needs a user other than root")
 
 
@@ -41,6 +41,16 @@ def test_a_shipped_system_serves_clients(system: str, tmp_path: Path) -> None:
     require(system)
     name = "power_loss" if find_system(system).why_unsupported("leader") else "three_nodes"
     run = run_scenario(SCENARIOS[name], runs=tmp_path, world="live", system=system)
+    assert run.verdict is Verdict.VALID, explain(run.stored)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("scenario", ["join_and_leave", "leader_leaves"])
+@pytest.mark.parametrize("system", ["consul", "etcd", "mongodb", RELEASES["nats"], "zookeeper"])
+def test_a_shipped_system_serves_while_nodes_join_and_leave(system: str, scenario: str, tmp_path: Path) -> None:
+    require(system)
+    run = run_scenario(SCENARIOS[scenario], runs=tmp_path, world="live", system=system)
     assert run.verdict is Verdict.VALID, explain(run.stored)
 
 

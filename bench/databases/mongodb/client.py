@@ -48,6 +48,24 @@ def leader(mongo: MongoClient) -> object:
     return mongo.admin.command("hello").get("primary")
 
 
+def members(mongo: MongoClient) -> object:
+    return mongo.admin.command("hello").get("hosts", [])
+
+
+def join(mongo: MongoClient, target: dict[str, str], *, stays: bool = True) -> None:
+    config = mongo.admin.command("replSetGetConfig")["config"]
+    others = [member for member in config["members"] if member["host"] != target["client"]]
+    config["members"] = others + [{"_id": int(target["n"]) - 1, "host": target["client"]}] * stays
+    mongo.admin.command("replSetReconfig", config | {"version": config["version"] + 1})
+    assert (target["client"] in members(mongo)) == stays
+
+
+def leave(mongo: MongoClient, target: dict[str, str]) -> None:
+    if leader(mongo) == target["client"]:  # A primary cannot remove itself. Its successor gets the retry.
+        mongo.admin.command("replSetStepDown", 10, secondaryCatchUpPeriodSecs=1)
+    join(mongo, target, stays=False)
+
+
 def transfer(mongo: MongoClient, target: dict[str, str]) -> None:
     with MongoClient(target["client"], directConnection=True, serverSelectionTimeoutMS=500) as successor:
         successor.admin.command("replSetStepUp")

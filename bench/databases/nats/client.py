@@ -5,6 +5,7 @@ import json
 from nats import NATS
 
 END_OF_BATCH, NO_MESSAGE = "204", "404"
+STREAM = {"name": "LOG", "subjects": ["log"], "allow_direct": True}
 
 
 async def connect(host: str, port: int, timeout_s: float) -> NATS:
@@ -14,8 +15,8 @@ async def connect(host: str, port: int, timeout_s: float) -> NATS:
 
 
 async def init(nats: NATS, fields: dict[str, str]) -> None:
-    replicas = len(fields["nodes"].split(","))
-    await nats.jetstream(timeout=1).add_stream(name="LOG", subjects=["log"], num_replicas=replicas, allow_direct=True)
+    await nats.jetstream(timeout=1).add_stream(**STREAM, num_replicas=int(fields["size"]))
+    await place(nats, {*fields["nodes"].split(",")})
 
 
 async def append(nats: NATS, value: str) -> object:
@@ -40,11 +41,23 @@ async def leader(nats: NATS) -> object:
     return (await nats.jetstream().stream_info("LOG")).cluster.leader
 
 
-async def members(nats: NATS) -> object:
-    return (await nats.jetstream().stream_info("LOG")).cluster
+async def members(nats: NATS) -> list[str]:
+    cluster = (await nats.jetstream().stream_info("LOG")).cluster
+    return [cluster.leader, *(replica.name for replica in cluster.replicas or ())]
 
 
-async def leave(nats: NATS, target: dict[str, str], fields: dict[str, str]) -> None:
-    async with await connect("admin:admin@127.0.0.1", int(fields["client.port"]), 1) as admin:
-        reply = await admin.request("$JS.API.SERVER.REMOVE", json.dumps({"peer": target["node"]}).encode(), 2)
-    assert json.loads(reply.data).get("success"), reply.data
+async def place(nats: NATS, servers: set[str]) -> None:
+    """Take a step towards a stream on exactly these servers. NATS chooses each new one, so callers must retry."""
+    if len(await members(nats)) != len(servers):
+        await nats.jetstream().update_stream(**STREAM, num_replicas=len(servers))
+    for unwanted in sorted({*await members(nats)} - servers)[:1]:
+        await nats.request("$JS.API.STREAM.PEER.REMOVE.LOG", json.dumps({"peer": unwanted}).encode(), 2)
+    assert {*await members(nats)} == servers
+
+
+async def join(nats: NATS, target: dict[str, str]) -> None:
+    await place(nats, {*await members(nats), target["node"]})
+
+
+async def leave(nats: NATS, target: dict[str, str]) -> None:
+    await place(nats, {*await members(nats)} - {target["node"]})

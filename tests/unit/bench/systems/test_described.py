@@ -136,7 +136,7 @@ def test_lists_become_several_arguments_or_lines() -> None:
     assert fill("{each:server.{n}={data}}\n${{HOME}}", fields) == "server.1=my data\nserver.2=my data\n${HOME}"
 
 
-@pytest.mark.parametrize("name", sorted(SHIPPED.keys() - {"etcd", "konsul-go", "rabbitmq"}))
+@pytest.mark.parametrize("name", sorted(SHIPPED.keys() - {"etcd", "konsul-go"}))
 def test_a_shipped_description_has_at_most_sixty_lines_or_seventy_with_transactions(name: str) -> None:
     assert find_system(name).name == name
     lines = [line for file in SHIPPED[name].glob("*.*") for line in file.read_text().splitlines() if line]

@@ -1,0 +1,40 @@
+import json
+from pathlib import Path
+from typing import Any
+
+import requests
+
+
+def connect(host: str, port: int, timeout_s: float) -> str:
+    return f"http://{host}:{port}/v1"
+
+
+def call(url: str, method: str, path: str, token: str = "bench", **body: object) -> Any:
+    response = requests.request(method, f"{url}/{path}", json=body, headers={"X-Vault-Token": token}, timeout=60)
+    response.raise_for_status()
+    return response.content and response.json()
+
+
+def init(url: str, fields: dict[str, str]) -> None:
+    if not (keys := Path(fields["shared"], "keys.json")).exists():
+        keys.write_text(json.dumps(call(url, "PUT", "sys/init", secret_shares=1, secret_threshold=1)))
+    started(url, fields)
+    if "kv/" not in call(url, "GET", "sys/mounts", root := json.loads(keys.read_text())["root_token"]):
+        call(url, "POST", "sys/mounts/kv", root, type="kv")
+    call(url, "POST", "sys/storage/raft/autopilot/configuration", root, server_stabilization_time="1s")
+    call(url, "POST", "auth/token/create", root, id="bench")
+
+
+def started(url: str, fields: dict[str, str]) -> None:
+    """Send the key once. A node that gets it again while it joins can stay active after it has lost the leadership."""
+    status, sent = call(url, "GET", "sys/seal-status"), Path(fields["folder"], "joining")
+    if status["sealed"] and not sent.exists():
+        key = json.loads(Path(fields["shared"], "keys.json").read_text())["keys"][0]
+        if (status := call(url, "PUT", "sys/unseal", key=key))["sealed"]:
+            sent.touch()
+    assert not status["sealed"], "still sealed"
+    sent.unlink(missing_ok=True)
+
+
+def ready(url: str) -> bool:
+    return all(it["voter"] for it in call(url, "GET", "sys/storage/raft/configuration")["data"]["config"]["servers"])
