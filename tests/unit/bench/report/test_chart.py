@@ -18,6 +18,7 @@ from bench.core.operations import Operation, Outcome, Response
 from bench.core.timeline import (
     Killed,
     Record,
+    RoleSeen,
     ScenarioEnded,
     ShutDown,
     Started,
@@ -283,3 +284,16 @@ def test_label_that_does_not_fit_is_hidden() -> None:
 def test_an_upgrade_is_marked_on_its_node() -> None:
     result = chart(ShutDown(1, "n1"), VersionSet(2, "n1", "db@2"), ScenarioEnded(3))
     assert [mark.text for mark in lanes(result, Group.NODES)["n1"].marks] == ["was shut down", "was set to run db@2"]
+
+
+def test_a_lane_shows_the_leader_of_a_system_without_terms() -> None:
+    result = chart(RoleSeen(1, "n1", "Leader"), RoleSeen(2, "n1", "Leader", "x"), ScenarioEnded(3))
+    assert spans_of(lanes(result, Group.NODES)["n1"]) == [(1, 2, "leader"), (2, 3, "leader of x")]
+
+
+@pytest.mark.parametrize(("middle", "is_skipped"), [(Response(Outcome.UNKNOWN), True), (OK, False)])
+def test_the_axis_skips_a_long_time_in_which_nothing_succeeds(middle: Response, is_skipped: bool) -> None:
+    history = (put(1), *(put(at_s, middle) for at_s in range(2, 99)), put(99))
+    picture = ET.fromstring(drawn(chart(ScenarioEnded(100), history=history)))
+    widths = [float(rect.attrib["width"]) for rect in picture.iterfind(f".//{SVG}g/{SVG}rect[@class='idle']")]
+    assert [width < 100 for width in widths] == [True] * is_skipped

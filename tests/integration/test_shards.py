@@ -1,0 +1,78 @@
+"""Systems with a leader per shard, and clients that discover the nodes."""
+
+from __future__ import annotations
+
+import contextlib
+import socket
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from bench.cluster import Cluster
+from bench.core.timeline import RoleSeen, select
+from bench.core.verdict import Verdict
+from bench.report.terminal import explain
+from bench.runs.runner import Run, run_scenario
+from bench.scenarios import CLIENT, SCENARIOS, Link, Scenario, put
+
+pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
+
+SYSTEM = """
+command = "{python} -S -m http.server -b 127.0.0.1 {client.port}"
+client = "client.py"
+"""
+SHARDED = """
+import socket
+values = {}
+DEFINITELY_FAILED = (KeyError,)
+def owner(key): return f"n{sum(key.encode()) % 3 + 1}"
+def connect(host, port, timeout_s, fields): return fields["node"], socket.create_connection((host, port))
+def close(db): db[1].close()
+def put(db, key, value): {owner(key): values}[db[0]][key] = value
+def get(db, key, linearizable): return {owner(key): values}[db[0]].get(key)
+def leader(db, key):
+    db[1].send(b".")
+    return owner(key)
+"""
+
+
+def run(folder: Path, play: Callable[[Cluster], None]) -> Run:
+    (folder / "system.toml").write_text(SYSTEM)
+    (folder / "client.py").write_text(SHARDED)
+    scenario = Scenario(name="shards", family="shards", description="", play=play, nodes=3)
+    return run_scenario(scenario, runs=folder / "runs", world="live", system=str(folder))
+
+
+def test_the_leader_is_that_of_the_key_in_use(tmp_path: Path) -> None:
+    def play(cluster: Cluster) -> None:
+        for key, leader in {"c": "n1", "a": "n2", "b": "n3"}.items():
+            assert put(cluster, key, "value") == cluster.resolve("leader") == leader
+        seen = ("n3", "Leader", "b")
+        cluster.wait_until(
+            lambda: seen in [(it.node, it.role, it.key) for it in select(cluster.timeline, RoleSeen)], ""
+        )
+        SCENARIOS["three_nodes"].play(cluster)
+
+    done = run(tmp_path, play)
+    assert done.verdict is Verdict.VALID, explain(done.stored)
+
+
+@pytest.mark.parametrize("maps_addresses", [False, True])
+def test_a_client_that_discovers_a_node_is_a_bypass_unless_it_maps_the_address(
+    maps_addresses: bool, tmp_path: Path
+) -> None:
+    def play(cluster: Cluster) -> None:
+        discovered, link = next(iter(cluster.address_map().items()))
+        put(cluster, "a", "value")
+        with cluster.network.delayed([Link(CLIENT, "n1")], 1), contextlib.ExitStack() as sockets:
+            cluster.statuses()  # The bench's own queries are no bypass.
+            sockets.enter_context(client := socket.create_connection(link if maps_addresses else discovered))
+            client.send(b"a request")
+            assert cluster.client("n1").put("c", "value").ok
+            cluster.network.heal()
+        cluster.recover()
+
+    done = run(tmp_path, play)
+    assert done.verdict is (Verdict.VALID if maps_addresses else Verdict.UNKNOWN), explain(done.stored)
+    assert maps_addresses or "client->n1 was bypassed" in done.decisive.reason
