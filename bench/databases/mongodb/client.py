@@ -57,7 +57,6 @@ def join(mongo: MongoClient, target: dict[str, str], *, stays: bool = True) -> N
     others = [member for member in config["members"] if member["host"] != target["client"]]
     config["members"] = others + [{"_id": int(target["n"]) - 1, "host": target["client"]}] * stays
     mongo.admin.command("replSetReconfig", config | {"version": config["version"] + 1})
-    assert (target["client"] in members(mongo)) == stays
 
 
 def leave(mongo: MongoClient, target: dict[str, str]) -> None:

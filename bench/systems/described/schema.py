@@ -9,7 +9,6 @@ from __future__ import annotations
 import itertools
 import re
 import shlex
-from collections import ChainMap
 from collections.abc import Callable, Iterable, Iterator
 from difflib import get_close_matches
 from inspect import get_annotations
@@ -270,7 +269,8 @@ class Description(_Table, frozen=True, kw_only=True):
     @property
     def all_ports(self) -> dict[str, str]:
         """The use of each port, including those of the roles."""
-        return dict(ChainMap(*(role.ports for role in self.roles.values()), self.ports))
+        tables = self.ports, *(role.ports for role in self.roles.values())
+        return {name: use for ports in tables for name, use in ports.items()}
 
     @property
     def helper_ports(self) -> list[str]:
