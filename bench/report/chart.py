@@ -24,7 +24,7 @@ MAX_MESSAGES = 800
 MAX_TOOLTIP_FAULTS = 5
 MARGIN = 0.2
 """The padding on each side of the violation window, as a fraction of its length."""
-MIN_IDLE_S, MIN_IDLE_SHARE, IDLE_MARGIN_S = 6.0, 0.12, 0.5
+MIN_IDLE_S, MIN_IDLE_SHARE, IDLE_MARGIN_S = 4.0, 0.12, 0.5
 
 
 def chart_of(

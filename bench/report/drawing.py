@@ -213,7 +213,7 @@ class _Drawing:
     def _idle_spans(self) -> Iterator[Span]:
         for since_s, until_s in self.chart.idle:
             length = f"{until_s - since_s:.0f} s"
-            yield Span(since_s, until_s, "idle", f"{length} are skipped, because nothing succeeded or changed", length)
+            yield Span(since_s, until_s, "idle", f"{length} in which nothing succeeded or changed", f"+{length}")
 
     def _lanes(self) -> Iterator[tuple[Lane, int]]:
         return zip(self.chart.lanes, self.tops, strict=True)
