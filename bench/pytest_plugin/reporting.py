@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from bench.checkers.fault_coverage import bypass_reason
 from bench.core.verdict import Finding, Verdict
 from bench.pytest_plugin.options import OPTIONS
 from bench.report import terminal
@@ -47,6 +48,8 @@ def _section(run: store.StoredRun, finding: Finding) -> Iterator[str]:
     violations = [other for other in view.findings if other.verdict is Verdict.INVALID and other != finding]
     yield from terminal.finding(finding, view.evidence)
     yield from (next(terminal.finding(other)) for other in violations)
+    if (bypass := bypass_reason(view.evidence)) and bypass not in finding.reason:
+        yield bypass
     if view.explanation is not None:
         yield terminal.explanation(view.explanation)
     end_s = view.evidence.end_s  # Later lines are about the shutdown.
