@@ -43,6 +43,7 @@ export function draw(element, svg) {
     return a[wanted] + ((value - a[given]) / (b[given] - a[given])) * (b[wanted] - a[wanted]);
   };
   const placeOf = (time) => convert(time, 0, 1), timeOf = (at) => convert(at, 1, 0);
+  const isSkipped = (time) => axis.some(([since], index) => index % 2 && since < time && time < axis[index + 1]?.[0]);
   const pixel = (at) => ((at - view[0]) / (view[1] - view[0])) * plotWidth();
   const instant = (x) => view[0] + (x / plotWidth()) * (view[1] - view[0]);
 
@@ -72,11 +73,9 @@ export function draw(element, svg) {
     const step = [1, 2, 5, 10].map((times) => times * power).find((one) => one >= rough * 0.999);
     const [line, label] = ["path", "text"].map((kind) => plot.querySelector(`.ticks ${kind}`));
     const ticks = [];
-    let lastX = -Infinity;
     for (let index = Math.ceil(timeOf(view[0]) / step); index * step <= timeOf(view[1]); index++) {
       const [a, b] = [line.cloneNode(), label.cloneNode()], x = pixel(placeOf(index * step));
-      if (x - lastX < 60) continue; // Within an idle period.
-      lastX = x;
+      if (isSkipped(index * step)) continue;
       a.setAttribute("d", line.getAttribute("d").replace(/^M\S+/, `M${x}`));
       b.setAttribute("x", x);
       b.textContent = x + 50 > plotWidth() ? "" : `${(index * step).toFixed(decimals(step))} s`;
