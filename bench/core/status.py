@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
-from bench.core.phrases import in_term
+from bench.core.phrases import in_term, listed
 from bench.core.timeline import Status
 
 UNKNOWN_ROLE = "Unknown"
@@ -109,7 +109,9 @@ def divergence(statuses: Iterable[NodeStatus | None]) -> str:
     leader = leader_among(responding)
     if leader is None:
         return "there is no leader after all faults were healed"
-    return f"a member is not at its configured address, or has not applied the whole log of leader {leader.name}"
+    if behind := lagging({status.name: status for status in responding})[1:]:
+        return f"{listed(behind)} did not catch up with leader {leader.name}"
+    return f"a member does not respond at its configured address, or leader {leader.name} has not applied its whole log"
 
 
 def members_of(statuses: Iterable[NodeStatus | None]) -> dict[str, str]:
