@@ -239,7 +239,7 @@ class DescribedNode(ProgramProcess):
                         self.perform(action, timeout_s)
                         self.why_unfinished = ""
                 except (CallError, UserError) as error:
-                    self.why_unfinished = f"the action `started` fails: {error}"
+                    self.why_unfinished = f"{error}, in the action `started`"
                 time.sleep(RETRY_S)
 
         self.why_unfinished = "the action `started` has not returned"

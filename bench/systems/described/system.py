@@ -321,7 +321,7 @@ class DescribedSystem(System):
         self._begin_after_start(self._nodes)
         for node, running in list(self._nodes.items()):
             while running.why_unfinished:
-                yield f"{running.why_unfinished} (on {node})"
+                yield self._at_action("started", f"{running.why_unfinished} (on {node})")
         for node in members if "ready" in self._actions else ():
             yield from iter(partial(self._why_fails, "ready", node, PROBE_TIMEOUT_S), "")
         # Without these probes, a mistake in the description would look like an outage or a loss of data.
