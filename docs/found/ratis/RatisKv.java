@@ -44,7 +44,8 @@ public class RatisKv extends BaseStateMachine {
     SingleFileSnapshotInfo last = storage.loadLatestSnapshot();
     if (last == null) return;
     File file = last.getFile().getPath().toFile();
-    MD5FileUtil.verifySavedMD5(file, last.getFile().getFileDigest());
+    MD5Hash saved = last.getFile().getFileDigest(); // Null after a crash between the rename and the .md5 file.
+    if (saved != null) MD5FileUtil.verifySavedMD5(file, saved);
     try (ObjectInputStream in = new ObjectInputStream(new FileInputStream(file))) {
       items = (Map<String, Item>) in.readObject();
     } catch (ClassNotFoundException e) { throw new IOException(e); }
