@@ -258,11 +258,16 @@ PASSES: Mapping[Reduce, bool] = {
 """The passes in order, each with whether to try other seeds too. That is slow, so only the last pass does it."""
 
 
-def live_passes(case: Case) -> Mapping[Reduce, bool]:
+def live_passes(case: Case, fewest_nodes: int = 1) -> Mapping[Reduce, bool]:
     """Return the passes for live runs, which are too slow for all of `PASSES`. A scenario cannot be reduced."""
+
+    def large_enough(reduce: Reduce) -> Reduce:
+        return lambda larger: (variant for variant in reduce(larger) if len(variant.schedule.nodes) >= fewest_nodes)
+
     if case.scenario or case.has_crash_points:
         return {_fewer_points: False}
-    return dict.fromkeys((_fewer_faults, _earlier_end, _fewer_clients, _fewer_nodes, remove_one), False)
+    passes = _fewer_faults, _earlier_end, _fewer_clients, *map(large_enough, (_fewer_nodes, remove_one))
+    return dict.fromkeys(passes, False)
 
 
 # Helpers

@@ -26,6 +26,7 @@ from bench.search.pool import THIS_PROCESS, Workers, processes
 from bench.search.reductions import live_passes, with_points
 from bench.search.shrink import ShrinkProgress, shrink
 from bench.search.trial import Trial, fails_with_most_seeds, run_trial
+from bench.systems import find_system
 from bench.systems.forkserver import preload
 from faults.processes.lifeline import die_with_parent
 from faults.processes.managed import launch
@@ -159,8 +160,9 @@ class Live(World):
                 if (number + 1) % ATTEMPTS_PER_CASE == 0:
                     yield None
 
+        passes = live_passes(failed.case, find_system(failed.case.system).nodes)
         with self.workers() as workers:
-            yield from shrink(_with_suspects(failed), attempt_each, seeds=(), passes=live_passes(failed.case))
+            yield from shrink(_with_suspects(failed), attempt_each, seeds=(), passes=passes)
 
     def replays(self, case: Case) -> Generator[Trial, None, None]:
         """Yield `REPRODUCTION_TRIES` runs of the case, each as it ends."""
