@@ -59,7 +59,7 @@ class Change(NamedTuple):
 
 def majorities(evidence: Evidence) -> Iterator[Majority]:
     """Yield the healthy majorities in time order, up to the end of the scenario."""
-    end_s, cluster, current = evidence.end_s, _ClusterState(start.node for start in evidence.records(Started)), None
+    end_s, cluster, current = evidence.end_s, _ClusterState(evidence.records(Started)), None
     events = sorted(_events(evidence), key=lambda event: event.at_s)
     for at_s, group in itertools.groupby(events, key=lambda event: event.at_s):
         if at_s > end_s:
@@ -129,8 +129,10 @@ def _unnoticed_exits(evidence: Evidence) -> Iterator[Period]:
 class _ClusterState:
     """The state of nodes, links and membership at one instant."""
 
-    def __init__(self, nodes: Iterable[str]) -> None:
-        self.names = Nodes(nodes)
+    def __init__(self, starts: Iterable[Started]) -> None:
+        roles = {start.node: start.role for start in starts}
+        self.names = Nodes(roles)
+        self._roles = {Nodes(node for node in roles if roles[node] == role) for role in roles.values() if role}
         self._faults = Counter[Target]()
         """The number of active faults by node or link."""
         self._delay_s: dict[Target, float] = {}
@@ -152,7 +154,7 @@ class _ClusterState:
         return False
 
     def majority_of(self, names: Nodes) -> Nodes:
-        """Return the largest healthy, connected subset that is a majority of every configuration.
+        """Return the largest healthy, connected subset that is a majority of every configuration, or of every role.
 
         The result is empty if there is none, or if none of its nodes holds a configuration.
         """
@@ -160,9 +162,12 @@ class _ClusterState:
         voter_sets = {members.voters for members in self._members.values()}
         if not voter_sets:
             return Nodes()
+        disconnected = [Nodes(link) for link in sorted(target for target in faulty if isinstance(target, Link))]
+        if self._roles:
+            group = _connected(names - faulty, disconnected, sum(len(role) // 2 + 1 for role in self._roles))
+            return group if all(2 * len(group & role) > len(role) for role in self._roles) else Nodes()
         # Only voters of every configuration are considered, so size alone decides whether they are a majority.
         quorum = max(map(len, voter_sets)) // 2 + 1
-        disconnected = [Nodes(link) for link in sorted(target for target in faulty if isinstance(target, Link))]
         group = _connected((names & Nodes.intersection(*voter_sets)) - faulty, disconnected, quorum)
         return group if group & self._members.keys() else Nodes()
 

@@ -162,6 +162,9 @@ class VersionRan(NodeRecord, frozen=True):
 class Started(NodeRecord, frozen=True):
     """The start of a node's process, which may take seconds to respond."""
 
+    role: str = ""
+    """The node's role in its description, if nodes differ."""
+
     @property
     def phrase(self) -> str:
         return "started"

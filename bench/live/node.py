@@ -155,7 +155,7 @@ class LiveNode:
         self.may_be_down, self._exited_s, self._may_exit_until_s = False, None, -math.inf
         self._did_not_start = False
         self._check_ports()
-        backend.record(Started(backend.now_s, self.name))
+        backend.record(Started(backend.now_s, self.name, backend.roles.get(self.name, "")))
         self.incarnation = backend.system.start(
             self.plan, backend.plan, peers=backend.node_plans, bootstrap=bootstrap, stream=backend.log
         )

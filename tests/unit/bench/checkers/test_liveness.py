@@ -230,6 +230,14 @@ def test_fault_on_a_role_affects_only_the_node_that_had_it(fault: AnyFault) -> N
     assert check(timeline=[down, *active(fault, 1.0, 26.0, follower="n3")]).verdict is Verdict.INVALID
 
 
+@pytest.mark.parametrize(("paused", "verdict"), [(["n5"], Verdict.INVALID), (["n4", "n5"], Verdict.VALID)])
+def test_only_a_majority_of_each_role_must_serve(paused: list[str], verdict: Verdict) -> None:
+    roles = [Started(0.0, node, "server" if node < "n3" else "witness") for node in FIVE]
+    statuses = [Status(0.1, node, 0.1, "Follower", 1, voters=FIVE) for node in FIVE]
+    pauses = [record for node in paused for record in active(Pause(node), 0.0)]
+    assert check(timeline=[*roles, *statuses, *pauses], traces={}).verdict is verdict
+
+
 def test_faulty_minority_excuses_nothing() -> None:
     finding = check(timeline=[Killed(1.0, "n5"), *active(Cut(links=links("n1->n4")), 1.0)], traces=up(FIVE))
     assert finding.verdict is Verdict.INVALID
