@@ -144,7 +144,7 @@ class Cluster:
     def caught_up(self, node: str) -> bool:
         """Return whether `node` has applied the log up to the leader's commit index."""
         leader, status = self.leader(), self.status(node)
-        return bool(leader and status and status.applied_index >= leader.commit_index)
+        return bool(leader and status and (status.applied_index >= leader.commit_index or not status.has_log))
 
     def is_running(self, node: str) -> bool:
         """Return whether `node` is neither down nor paused."""
@@ -315,9 +315,11 @@ class Cluster:
             return True
 
     def _reaches_majority(self, node: str) -> bool:
-        cut, members = self.backend.blockers().cut, self.backend.alike(node, self.plan.members)
-        running = filter(self.is_running, set(members) - self.backend.damaged)
-        return 2 * sum(Link(node, peer) not in cut and Link(peer, node) not in cut for peer in running) > len(members)
+        """Return whether the node reaches a majority of each role."""
+        backend, members, cut = self.backend, self.plan.members, self.backend.blockers().cut
+        running = filter(self.is_running, set(members) - backend.damaged)
+        reached = [peer for peer in running if Link(node, peer) not in cut and Link(peer, node) not in cut]
+        return all(2 * len(backend.alike(it, reached)) > len(backend.alike(it, members)) for it in members)
 
     # Clients
 

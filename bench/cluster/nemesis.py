@@ -9,7 +9,7 @@ from __future__ import annotations
 import heapq
 import itertools
 import random
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from functools import partial
 
@@ -115,7 +115,9 @@ class Nemesis:
                 return self._running_clients(action)
             case Admin(node=node, request=request):
                 # Leave "leader" unresolved, because the leader may change between retries.
-                target = node if node == "leader" else self._resolve(node)
+                target = (
+                    node if node == "leader" else self._resolve(node, self._backend.with_clients(self._backend.nodes))
+                )
                 until_s = self._began_s + action.at_s + action.for_s
                 return self._backend.requesting(target, self._resolve_request(request), until_s)
             case Write():
@@ -142,8 +144,8 @@ class Nemesis:
         if together[1:] and action is together[0]:
             self._backend.halt([other.node for other in together], spare_helpers=True)
 
-    def _resolve(self, name: str) -> str:
-        """Resolve a role to a node. Picks a random node if there is no leader.
+    def _resolve(self, name: str, among: Sequence[str] = ()) -> str:
+        """Resolve a role to a node. Picks a random node, by default among all, if there is no leader.
 
         Of several leaders, it takes that of the key that was written last.
         """
@@ -152,7 +154,7 @@ class Nemesis:
         if not self._backend.supports("one_leader"):
             writes = (op.request for op in reversed(list(self._backend.history)) if op.request.access is Access.WRITE)
             self._backend.aim_at(next((write.key for write in writes if hasattr(write, "key")), STEP_NAME))
-        leader, nodes = self._backend.leader(), self._backend.nodes
+        leader, nodes = self._backend.leader(), among or self._backend.nodes
         if leader is not None and name == "leader":
             return leader.name
         node = self._rng.choice([other for other in nodes if leader is None or other != leader.name] or nodes)
@@ -201,7 +203,9 @@ class Nemesis:
         deadline_s = backend.now_s + self._timeout_s * self._case.settings.patience
 
         texts = [(STEP_NAME, lambda: f"step-{next(self._step_attempts)}")]
-        writers = [backend.workers([self._writer(texts)], [node], STEP_RATE) for node in backend.nodes]
+        writers = [
+            backend.workers([self._writer(texts)], [node], STEP_RATE) for node in backend.with_clients(backend.nodes)
+        ]
         for writer in writers:
             writer.start(at_once=True)
         while backend.now_s < deadline_s and not any(writer.acknowledged() for writer in writers):

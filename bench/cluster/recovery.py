@@ -165,7 +165,9 @@ class Recovery:
             self._wait_until_served(unserved, rate=FULL_SPEED)
             return
         reads = workload.replica_reads(backend.history)
-        for node in self._cluster.wait_until(backend.leader, "a leader reports its status").members:
+        for node in backend.with_clients(
+            self._cluster.wait_until(backend.leader, "a leader reports its status").members
+        ):
             for read in reads:
                 if node not in backend.damaged:
                     self._wait_until_served([read], node)
@@ -226,7 +228,7 @@ class Recovery:
         backend = self._backend
         reads = [*self._workload.final_reads(backend.history), *self._workload.probes]
         read = next((request for request in reads if request.access is Access.FRESH_READ), None)
-        if read is None or not backend.supports(read.function):
+        if read is None or not all(map(backend.supports, (read.function, "one_leader"))):
             return False
         roles = members_of(backend.statuses().values()) or dict.fromkeys(backend.plan.members, "voter")
         voters = {node for node, role in roles.items() if role == "voter" and not backend.may_be_down(node)}
@@ -289,7 +291,7 @@ def _followers_served(backend: Backend) -> bool:
     faults_s = (began.at_s for began in select(backend.timeline, FaultBegan))
     admin_s = (op.invoked_s for op in backend.history if op.request.access is Access.ADMIN)
     by_key = _responders(backend.history, 0.0, min([*faults_s, *admin_s], default=math.inf))
-    return any(len(list(itertools.groupby(nodes))) > 2 * len(backend.nodes) for nodes in by_key)
+    return sum(len(list(itertools.groupby(nodes))) - 1 for nodes in by_key) >= 2 * len(backend.nodes)
 
 
 def _retry_until_ok(requests: Iterator[Request], attempts: list[Operation]) -> OpGenerator:

@@ -40,7 +40,7 @@ def measure_command(
     Each sample comes from a live cluster of three nodes. Samples alternate between systems. Ctrl-C prints the
     results so far. docs/performance.md defines the measurements.
     """
-    plans = [plan(3, profile=profile, system=find_system(system).name) for system in dict.fromkeys(systems)]
+    plans = [plan(max(3, it.nodes), profile=profile, system=it.name) for it in map(find_system, dict.fromkeys(systems))]
     picture = runs_folder().absolute() / f"measured-{datetime.now(UTC):%Y%m%dT%H%M%SZ}.svg"
     for system in systems:
         server = fetch_programs(system=system)

@@ -228,7 +228,8 @@ def _first_write(cluster: LiveCluster) -> str | None:
     if cluster.why_unsupported("put") is not None:
         return cluster.nodes[0]
     cluster.aim_at(FIRST_WRITE_KEY)
-    candidates = cluster.nodes if cluster.why_unsupported("leader") is not None else [cluster.wait_for_leader()]
+    backend = cluster.backend
+    candidates = [cluster.wait_for_leader()] if backend.supports("leader") else backend.with_clients(cluster.nodes)
     return next(
         (node for node in candidates if cluster.client(node).put(FIRST_WRITE_KEY, "write").outcome is Outcome.OK), None
     )

@@ -211,7 +211,7 @@ class Commands:
 
     def _first_node(self, name: str | None) -> str:
         cluster = self._cluster
-        running = [node for node in cluster.nodes if cluster.is_running(node)]
+        running = [node for node in self._backend.with_clients(cluster.nodes) if cluster.is_running(node)]
         if name is None and not running:
             raise ValueError("no node is running; resume or restart one")
         leader = cluster.leader() if name is None else None

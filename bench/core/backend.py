@@ -250,6 +250,10 @@ class Backend(abc.ABC):
         """Return the members that the nodes report, or else the initial ones."""
         return members_of(self.statuses().values()) or self.plan.members
 
+    def with_clients(self, nodes: Iterable[str]) -> list[str]:
+        """Return those of the nodes to which clients connect."""
+        return [node for node in nodes if node not in self.without_clients]
+
     def alike(self, node: str, among: Iterable[str]) -> list[str]:
         """Return the nodes that have the role of `node`. A majority is one of them."""
         return [other for other in among if self.roles.get(other) == self.roles.get(node)]
@@ -306,7 +310,7 @@ class Backend(abc.ABC):
 
         Unless a response is final, the client moves to the next of `nodes`. Roles are resolved for each request.
         """
-        nodes = [node for node in nodes if node not in self.without_clients] or nodes
+        nodes = self.with_clients(nodes) or nodes
         workers = self._create_workers([(next(self.client_numbers), each) for each in generators], nodes, rate)
         self.all_workers.append(workers)
         return workers

@@ -41,6 +41,11 @@ class NodeStatus:
         object.__setattr__(self, "term", max(self.term or 0, 0))
 
     @property
+    def has_log(self) -> bool:
+        """False for a node of a role that is never queried, such as a Sentinel."""
+        return "applied_index" not in self.inferred
+
+    @property
     def members(self) -> tuple[str, ...]:
         return tuple(self.addresses)
 
@@ -89,7 +94,7 @@ def lagging(statuses: Mapping[str, NodeStatus | None]) -> tuple[str, ...]:
         name: s and (s.leader, s.last_index, s.commit_index, s.applied_index, s.log_digest)
         for name, s in statuses.items()
     }
-    members = [name for name in statuses if name in leader.members]
+    members = [name for name, it in statuses.items() if name in leader.members and (it is None or it.has_log)]
     reference = views[leader.name if leader.name in members or not members else members[0]]
     return (leader.name, *(name for name in members if reference is None or views[name] != reference))
 

@@ -47,6 +47,7 @@ def lay_out(
             dial=dial[node],
             ports=own[node],
             helper_ports=helper_ports,
+            role=system.roles.get(node, ""),
         )
         for node in nodes
     }

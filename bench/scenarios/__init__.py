@@ -102,8 +102,11 @@ WITHOUT_SINGLE_WRITES = (
     *("rolling_upgrade", "full_disk", "failed_fsync", "slow_disk", "damaged_file", "leave_during_partition"),
 )
 """The families whose clients only run the workload's generator."""
-COUNT_MAJORITIES = ("conflicting_tails", "simultaneous_restart", "flapping_network", "leave_during_partition")
-"""The families that assume one majority of all nodes, besides those with more than three."""
+FOR_IDENTICAL_NODES = (
+    *("snapshots", "batches", "conflicting_tails", "simultaneous_restart", "flapping_network"),
+    *("leave_during_partition", "leadership_transfer"),
+)
+"""The modules and families that treat all nodes alike, besides those with more than three."""
 
 
 def _with_usual_needs(member: Scenario, module: str) -> Scenario:
@@ -112,7 +115,7 @@ def _with_usual_needs(member: Scenario, module: str) -> Scenario:
     clients = ["workload"] if member.family in WITHOUT_SINGLE_WRITES else ["workload", "single_writes"]
     if module in ABOUT_KEYS or member.family in ABOUT_KEYS:
         clients = [] if module == "random_faults" else list(PLAIN)
-    counts_nodes = member.nodes > 3 or member.spare or member.family in COUNT_MAJORITIES
+    counts_nodes = member.nodes > 3 or member.spare or {module, member.family} & {*FOR_IDENTICAL_NODES}
     needs = (*member.needs, *clients, *leader, *["identical_nodes"] * bool(counts_nodes))
     return replace(member, needs=tuple(dict.fromkeys(needs)))
 

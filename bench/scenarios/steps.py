@@ -98,7 +98,7 @@ def read_newest(cluster: Cluster, key: str, among: Sequence[str] | None = None) 
     """Return the value of a linearizable read, with retries. If the system reports no leader, try each node."""
     cluster.aim_at(key)
     reads: list[Operation] = []
-    turns = itertools.cycle(among or cluster.nodes)
+    turns = itertools.cycle(cluster.backend.with_clients(among or cluster.nodes))
 
     def try_read() -> bool:
         node = cluster.wait_for_leader(among=among) if cluster.why_unsupported("leader") is None else next(turns)

@@ -1,6 +1,7 @@
 """Detection of clients that reach a node past its client link, as libraries do that discover the nodes.
 
-The bench's own actions take the same way, from the same process. So only the bytes between two actions count.
+The bench's own actions take the same way, from the same process. So a connection counts only if it was not opened
+during an action on that node, and has sent more between such actions than during them.
 """
 
 from __future__ import annotations
@@ -13,6 +14,8 @@ from collections.abc import Collection, Iterator
 from faults.links import Address
 from faults.network.sockets import own_connections
 
+Connection = tuple[Address, int]
+
 
 class DirectTraffic:
     """What this process sends to the nodes' own client ports while their client links are faulty. Thread-safe."""
@@ -20,37 +23,41 @@ class DirectTraffic:
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._watched: Collection[Address] = ()
-        self._actions = 0
-        self._sent = Counter[tuple[Address, int]]()
+        self._actions = Counter[Address]()
+        self._of_actions: set[Connection] = set()
+        self._sent: dict[Connection, int] = {}
         """The bytes of each connection as of the last look."""
-        self._excess = Counter[tuple[Address, int]]()
-        """Its bytes between actions minus those during them. An action's connection may also send heartbeats."""
+        self._excess = Counter[Connection]()
+        """Its bytes between actions minus those during them."""
 
     def watch(self, addresses: Collection[Address]) -> set[Address]:
         """Watch these addresses from now on, and return those of the previous ones to which a client has sent."""
         with self._lock:
             self._look()
-            used = {address for (address, _), excess in self._excess.items() if excess > 0}
+            used = {address for address, _ in (+self._excess).keys() - self._of_actions}
             self._watched = addresses
-            self._look()
+            self._sent = dict(own_connections(addresses) if addresses else ())
             self._excess.clear()
             return used
 
     @contextlib.contextmanager
-    def action(self) -> Iterator[None]:
-        """Attribute the traffic during the block to the bench."""
-        self._count_action(1)
+    def action(self, address: Address) -> Iterator[None]:
+        """Attribute the traffic to this address during the block to the bench."""
+        self._count_action(address, 1)
         try:
             yield
         finally:
-            self._count_action(-1)
+            self._count_action(address, -1)
 
-    def _count_action(self, change: int) -> None:
+    def _count_action(self, address: Address, change: int) -> None:
         with self._lock:
             self._look()
-            self._actions += change
+            self._actions[address] += change
 
     def _look(self) -> None:
         for connection, sent in own_connections(self._watched) if self._watched else ():
-            self._excess[connection] += (sent - self._sent[connection]) * (-1 if self._actions else 1)
+            is_action = self._actions[connection[0]] > 0
+            if is_action and connection not in self._sent:
+                self._of_actions.add(connection)
+            self._excess[connection] += (sent - self._sent.get(connection, 0)) * (-1 if is_action else 1)
             self._sent[connection] = sent

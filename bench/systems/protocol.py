@@ -51,6 +51,7 @@ class NodePlan:
     """The address of each port that the system names."""
     helper_ports: Mapping[str, Address] = field(default_factory=dict)
     """The ports of the cluster's helper programs, which no link leads to."""
+    role: str = ""
     version: System | None = None
     """In a cluster of mixed versions, the adapter whose program the node runs."""
     synced: SyncTracker | None = None
@@ -136,7 +137,7 @@ class System(abc.ABC):
     disk: DiskModel = "ext4"
     """The default for --disk."""
     nodes = 1
-    """The smallest cluster that scenarios and `explore` start, unless --nodes is given."""
+    """The size of the smallest cluster."""
     guarantees: Mapping[str, str] = {}
     """What the system claims, for the checks of some workloads, such as ``{"isolation": "serializable"}``."""
     log_patterns = LogPatterns()

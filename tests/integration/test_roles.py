@@ -16,7 +16,7 @@ from faults.errors import UserError
 
 ROLES = """
 client = "client.py"
-files.peers = "{role} {members:witness} {each server:{node}}"
+files.peers = "{role} {members:witness} {each server:{node}} {each:{role}}"
 
 [roles.server]
 count = 2
@@ -55,7 +55,7 @@ def test_each_role_runs_its_own_command_and_only_servers_get_clients(tmp_path: P
     run = run_scenario(scenario, runs=tmp_path / "runs", world="live", system=describe(tmp_path))
     assert run.verdict is Verdict.VALID, explain(run.stored)
     assert {operation.node for operation in run.stored.evidence().history} == {"n1", "n2"}
-    assert (run.folder / "nodes/n2/peers").read_text() == "server n3/127.0.0.1 n1\nn2"
+    assert (run.folder / "nodes/n2/peers").read_text() == "server n3/127.0.0.1 n1\nn2 server\nserver\nwitness"
 
 
 @pytest.mark.usefixtures("toxiproxy")
@@ -70,6 +70,7 @@ def test_a_size_that_contradicts_the_roles_is_refused_with_their_line(tmp_path: 
         ("{members:witness}", "{members:judge}", r"system\.toml:3: .*no role `judge`; there are server, witness"),
         ("{each server:", "{each judge:", r"system\.toml:3: .*no role `judge`"),
         ('command = "{python} -S -m http.server -b 127.0.0.1 {vote.port}"', "", "there is no `command`"),
+        ('client = "client.py"', 'client = "client.py"\nnodes = 6', r"system\.toml:3: .*roles have 3 nodes, not 6"),
         ("count = 2", "count = 9", "at most 9 nodes"),
     ],
 )

@@ -148,6 +148,11 @@ class PacketLoss(_OnLinks, frozen=True, kw_only=True):
     NEEDS: ClassVar[tuple[str, ...]] = ("packet_loss",)
     BEGAN: ClassVar[str] = "had lossy links"
 
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        if any(CLIENT in link for link in self.links):
+            raise UserError("cannot drop datagrams of clients: client links carry only TCP; name two nodes")
+
     @property
     def state(self) -> str:
         return f"losing {self.loss:.0%} of datagrams"

@@ -210,7 +210,7 @@ class DamagedFile(Stop, frozen=True):
     @contextmanager
     def inject(self, backend: Backend, node: str) -> Iterator[CountHits]:
         damaged = backend.alike(node, sorted(backend.damaged | {node}))
-        if 2 * len(damaged) >= len(members := backend.alike(node, backend.members())):
+        if 2 * len(damaged) >= len(members := backend.alike(node, backend.roles or backend.members())):
             problem = f"{listed(damaged)} would be no minority of {counted(len(members), 'member')}"
             raise UserError(f"cannot damage a file of {node}: {problem}; damage fewer nodes, or use more")
         with super().inject(backend, node):

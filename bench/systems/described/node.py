@@ -48,7 +48,7 @@ def node_fields(node: NodePlan, peers: Mapping[str, NodePlan]) -> dict[str, str]
     addresses = {**node.ports, **node.helper_ports, "public": node.proxy}
     for name, address in addresses.items():
         fields |= {name: str(address), f"{name}.host": address.host, f"{name}.port": str(address.port)}
-    return fields | {"shared": str(node.shared)}
+    return fields | {"shared": str(node.shared), "role": node.role}
 
 
 def template_fields(
@@ -56,7 +56,7 @@ def template_fields(
 ) -> dict[str, str]:
     """Return all template fields of a node, including the `common` ones."""
     roles = description.node_roles
-    fields = {**common, **node_fields(node, peers), "role": roles.get(node.name, "")}
+    fields = {**common, **node_fields(node, peers)}
     for name, peer in peers.items():
         fields |= {f"{field}:{name}": value for field, value in node_fields(peer, peers).items()}
     groups = {"": members} | {f":{role}": [it for it in members if roles.get(it) == role] for role in description.roles}
@@ -165,7 +165,7 @@ class DescribedNode(ProgramProcess):
     def invoke(self, function: str, arguments: Sequence[object] = (), timeout_s: float | None = None) -> Any:
         """Call a function of the client file, as `perform` does."""
         if timeout_s is not None:
-            with self._traffic.action(), contextlib.closing(self._connect(timeout_s)) as connection:
+            with self._traffic.action(self._plan.listen), contextlib.closing(self._connect(timeout_s)) as connection:
                 return connection.invoke(function, *arguments)
         return self._queries.run(function, lambda: self._query(function, arguments))
 
@@ -175,7 +175,7 @@ class DescribedNode(ProgramProcess):
         except queue.Empty:
             connection = self._connect(QUERY_TIMEOUT_S)
         try:
-            with self._traffic.action():
+            with self._traffic.action(self._plan.listen):
                 return connection.invoke(function, *arguments)
         finally:
             self._idle.put(connection)
@@ -195,7 +195,7 @@ class DescribedNode(ProgramProcess):
         path, body = fill(action.path, fields), fill_table(action.body, fields)
         url = path if "://" in path else f"http://{self._plan.listen}{path}"
         try:
-            with self._traffic.action():
+            with self._traffic.action(self._plan.listen):
                 response = self._session.requests.request(action.method, url, json=body, timeout=timeout_s)
         except OSError as error:
             raise CallError(f"{url}: {type(error).__name__}") from error
@@ -247,7 +247,7 @@ class DescribedNode(ProgramProcess):
 
     def why_not_ready(self) -> str:
         if self._has_started:
-            return self.why_unfinished or self.last_query
+            return self.last_query
         if not self._is_polled:
             return f"it has not written {self._started_sign!r}"
         pids = self.process.pids()
@@ -255,11 +255,13 @@ class DescribedNode(ProgramProcess):
         listens = ", ".join(sorted(str(Address(*tcp.laddr)) for tcp in sockets if tcp.laddr)) or "no address"
         return f"nothing responds at {self._started_sign}; it listens at {listens}"
 
-    def drain_log(self) -> None:
-        """Close the idle connections, then drain the node's log."""
+    def close_idle_connections(self) -> None:
         with contextlib.suppress(queue.Empty):
             while True:
                 self._idle.get_nowait().close()
+
+    def drain_log(self) -> None:
+        self.close_idle_connections()
         super().drain_log()
 
 

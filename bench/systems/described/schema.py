@@ -167,7 +167,7 @@ class Description(_Table, frozen=True, kw_only=True):
     command: Command = ""
     """Split by shell rules, but not run by a shell. The programs of a list form one node."""
     nodes: Annotated[int, msgspec.Meta(ge=1, le=MAX_NODES)] = 1
-    """The smallest cluster that scenarios and `explore` start, unless --nodes is given."""
+    """The size of the smallest cluster."""
     join_arguments: str | None = None
     """Set if a node cannot run before it is a member: the arguments that such a node's (first) program also gets."""
     helpers: tuple[str, ...] = ()
@@ -364,6 +364,8 @@ class Description(_Table, frozen=True, kw_only=True):
                 yield name, 'there is no client file; add client = "client.py" at the top'
         if self.roles and not (len(self.node_roles) <= MAX_NODES and any(it.clients for it in self.roles.values())):
             yield "roles", f"they must have at most {MAX_NODES} nodes in all, and clients must connect to one role"
+        if self.roles and self.nodes not in (1, len(self.node_roles)):
+            yield "nodes", f"the roles have {len(self.node_roles)} nodes, not {self.nodes}; remove this key"
         for name in self.fixed_ports.keys() - (self.all_ports.keys() - {*self.helper_ports}):
             yield "fixed_ports", f"no node has a port `{name}`; add it to [ports]"
         for name in self.roles.keys() & {*ROLES, ANY}:

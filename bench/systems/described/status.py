@@ -63,7 +63,7 @@ class StatusReader:
         role = UNKNOWN_ROLE if leader is None else "Leader" if leader == node else "Follower"
         members = sorted(set(self.nodes_in(reported["members"]))) if "members" in reported else default_members
         is_inferred = {"leader": reported.get("leader") is False, "addresses": "members" not in reported}
-        is_inferred["learners"] = "learners" not in reported
+        is_inferred |= {"learners": "learners" not in reported, "applied_index": node in self._unqueried}
         return NodeStatus(
             name=node,
             role=str(reported.get("role") or role).capitalize() if "role" in reported else role,

@@ -267,6 +267,8 @@ class DescribedSystem(System):
     def ports_of(self, node: str, size: int) -> tuple[str, Sequence[str]]:
         if self.roles and size != len(self.roles):
             raise UserError(self._at("roles", f"they have {len(self.roles)} nodes, not {size}; use that number"))
+        if size < self.nodes:
+            raise UserError(self._at("nodes", f"the cluster needs at least {self.nodes} nodes, not {size}; use more"))
         description = self._description.for_node(node)
         ports = dict.fromkeys((description.first_port_for("peers"), *description.ports))
         return description.first_port_for("clients"), [name for name in ports if name not in self.helper_ports]
@@ -311,7 +313,11 @@ class DescribedSystem(System):
         )
 
     def why_not_ready(self, node: NodePlan) -> str:
-        return self._nodes[node.name].why_not_ready() if node.name in self._nodes else ""
+        if (running := self._nodes.get(node.name)) is None:
+            return ""
+        if running.why_unfinished and running.has_started():
+            return self._at_action("started", running.why_unfinished)
+        return running.why_not_ready()
 
     def form_cluster(self) -> Iterator[str]:
         members = [node for node in self._plan.members if node not in self.without_clients]
@@ -423,6 +429,9 @@ class DescribedSystem(System):
         return Response(Outcome.OK, result=target if isinstance(request, Transfer) else None)
 
     def watch_direct_clients(self, addresses: Collection[Address]) -> Collection[Address]:
+        for name, node in list(self._nodes.items()):
+            if self._peers[name].listen in addresses:
+                node.close_idle_connections()  # Their heartbeats would look like a client.
         return self._traffic.watch(addresses)
 
     def examples(self, node: NodePlan) -> Sequence[str]:

@@ -59,7 +59,9 @@ def _expand_each(template: str, fields: Mapping[str, object]) -> str:
     """Turn ``{each:x={n}}`` into the lines ``x={n:n1}``, ``x={n:n2}`` and so on."""
 
     def for_node(text: str, node: str) -> str:
-        return FIELD.sub(lambda match: f"{{{match[1]}:{node}}}" if f"{match[1]}:{node}" in fields else match[0], text)
+        owners = node, fields.get("node")  # A port that only this node has must not pass for the other's.
+        per_node = {name for name in FIELD.findall(text) if any(f"{name}:{owner}" in fields for owner in owners)}
+        return FIELD.sub(lambda match: f"{{{match[1]}:{node}}}" if match[1] in per_node else match[0], text)
 
     def for_nodes(match: re.Match[str]) -> str:
         nodes = _value(f"nodes:{match[1]}", fields) if match[1] else fields.get("nodes", "")
