@@ -129,10 +129,6 @@ class Cluster:
         """Return the leader's status, or None. Of several leaders, the one with the highest term counts."""
         return self.backend.leader()
 
-    def aim_at(self, key: str) -> None:
-        """From now on, "the leader" is that of `key`. This matters only if the system has a leader per shard."""
-        self.backend.aim_at(key)
-
     def role(self, node: str) -> str | None:
         """Return the role that `node` reports, such as ``"Follower"``, or None if it does not respond."""
         return status.role if (status := self.status(node)) else None
@@ -354,10 +350,6 @@ class Cluster:
         """Return the host and port of the client link of `node`, for your own client. See also `record`."""
         return self.backend.client_address(self.resolve(node))
 
-    def address_map(self) -> dict[Address, Address]:
-        """Return the client link for each node's own client address, for a library that discovers the nodes."""
-        return self.backend.address_map()
-
     def start_clients(
         self,
         workload: str | Sequence[OpGenerator] | None = None,
@@ -427,13 +419,21 @@ class Cluster:
             raise
 
     def wait_for_leader(
-        self, *, other_than: str | None = None, among: Sequence[str] | None = None, timeout_s: float = 20.0
+        self,
+        *,
+        other_than: str | None = None,
+        among: Sequence[str] | None = None,
+        key: str = "",
+        timeout_s: float = 20.0,
     ) -> str:
         """Wait up to `timeout_s` for a leader that a majority follows, and return its name.
 
-        The leader must be `other_than` one node, and one of `among`, if these are given.
+        The leader must be `other_than` one node, and one of `among`, if these are given. In a sharded system,
+        "the leader" is from now on that of `key`.
         """
         self.backend.require("leader")
+        if key:
+            self.backend.aim_at(key)
 
         def elected() -> str | None:
             statuses = [status for status in self.statuses().values() if status]

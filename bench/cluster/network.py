@@ -9,7 +9,7 @@ from bench.cluster.injector import Injector
 from bench.core.backend import Backend
 from bench.core.faults import Bandwidth, Cut, Delay, Fault
 from faults import cuts
-from faults.links import Link, LinkState, Mode
+from faults.links import Address, Link, LinkState, Mode
 
 
 class Network:
@@ -49,6 +49,10 @@ class Network:
     def heal(self, links: Collection[Link] | None = None, only: type[Fault] = Fault) -> None:
         """End the faults on `links` (default: all), even those of open blocks. `only` selects one class of them."""
         self._injector.heal(self.state() if links is None else links, lambda fault: isinstance(fault, only))
+
+    def address_map(self) -> dict[Address, Address]:
+        """Return the client link for each node's own client address, for a library that discovers the nodes."""
+        return self._backend.address_map()
 
     def state(self) -> Mapping[Link, LinkState]:
         """Return the combined effect of the active faults on each link."""

@@ -227,7 +227,7 @@ def _first_write(cluster: LiveCluster) -> str | None:
     """
     if cluster.why_unsupported("put") is not None:
         return cluster.nodes[0]
-    cluster.aim_at(FIRST_WRITE_KEY)
+    cluster.backend.aim_at(FIRST_WRITE_KEY)
     backend = cluster.backend
     candidates = [cluster.wait_for_leader()] if backend.supports("leader") else backend.with_clients(cluster.nodes)
     return next(

@@ -203,7 +203,7 @@ class Commands:
 
     def _call(self, node: str | None, request: Get | Put | Delete) -> Operation:
         """Send a request, following redirects. Raises ValueError unless it succeeds."""
-        self._cluster.aim_at(request.key)
+        self._cluster.backend.aim_at(request.key)
         operation = self._cluster.client(self._first_node(node), follow_redirects=True).call(request)
         if operation.outcome is not Outcome.OK:
             raise ValueError(not_served(operation, describe_blockers(self._cluster.backend.blockers())))

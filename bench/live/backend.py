@@ -78,7 +78,7 @@ MAX_OPEN_FILES = 1 << 16
 EXIT_S = 0.1
 """A node's connections break up to this long before its exit shows."""
 DECLARE_FULL_DISK = 'use up --full-disk, or needs=["full_disk"] in a scenario or test'
-STAY_BEHIND = "make the nodes advertise {public}, or give the client's library cluster.address_map()"
+STAY_BEHIND = "make the nodes advertise {public}, or give the client's library cluster.network.address_map()"
 
 
 class LiveBackend(Backend):

@@ -41,8 +41,8 @@ def write(cluster: Cluster, key: str, among: Sequence[str] | None = None) -> str
     names = (f"{key}-{number}" for number in itertools.count())
 
     def attempt() -> str | None:
-        cluster.aim_at(name := next(names))
-        operation = cluster.client(cluster.wait_for_leader(among=among)).call(single_write(cluster, name, "kept"))
+        leader = cluster.wait_for_leader(among=among, key=(name := next(names)))
+        operation = cluster.client(leader).call(single_write(cluster, name, "kept"))
         return operation.node if operation.is_final else None
 
     return cluster.wait_until(attempt, f"a leader acknowledges the write of {key}")
@@ -51,7 +51,7 @@ def write(cluster: Cluster, key: str, among: Sequence[str] | None = None) -> str
 def name_led_by(cluster: Cluster, leader: str, prefix: str) -> str:
     """Return a name for `single_write` that `leader` serves even in a sharded system, and aim at it."""
     for number in range(0 if cluster.backend.supports("one_leader") else MAX_NAMES):
-        cluster.aim_at(name := f"{prefix}-{number}")
+        cluster.backend.aim_at(name := f"{prefix}-{number}")
         if cluster.leads(leader):
             return name
     return prefix
@@ -67,7 +67,7 @@ def single_write(cluster: Cluster, name: str, text: str) -> Request:
 
 def put(cluster: Cluster, key: str, value: str, among: Sequence[str] | None = None) -> str:
     """Set `key` to `value`, retrying until a leader acknowledges, and return that leader."""
-    cluster.aim_at(key)
+    cluster.backend.aim_at(key)
     what = f"a leader acknowledges {key} = {value}"
     return _retry_on_leader(cluster, lambda client: client.put(key, value), what, among).node
 
@@ -96,7 +96,7 @@ def background_requests(cluster: Cluster, requests: Mapping[str, Request]) -> It
 
 def read_newest(cluster: Cluster, key: str, among: Sequence[str] | None = None) -> str | None:
     """Return the value of a linearizable read, with retries. If the system reports no leader, try each node."""
-    cluster.aim_at(key)
+    cluster.backend.aim_at(key)
     reads: list[Operation] = []
     turns = itertools.cycle(cluster.backend.with_clients(among or cluster.nodes))
 
@@ -169,8 +169,8 @@ def repeat_on_new_key(cluster: Cluster, steps: Callable[[Client, str], Sequence[
     keys = (f"key-{number}" for number in itertools.count())
 
     def attempt() -> list[Operation]:
-        cluster.aim_at(key := next(keys))
-        operations = list(steps(cluster.client(cluster.wait_for_leader()), key))
+        key = next(keys)
+        operations = list(steps(cluster.client(cluster.wait_for_leader(key=key)), key))
         return operations if all(operation.is_final for operation in operations) else []
 
     return cluster.wait_until(attempt, "a leader completes all operations")

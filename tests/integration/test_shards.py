@@ -63,7 +63,7 @@ def test_a_client_that_discovers_a_node_is_a_bypass_unless_it_maps_the_address(
     maps_addresses: bool, tmp_path: Path
 ) -> None:
     def play(cluster: Cluster) -> None:
-        discovered, link = next(iter(cluster.address_map().items()))
+        discovered, link = next(iter(cluster.network.address_map().items()))
         put(cluster, "a", "value")
         with cluster.network.delayed([Link(CLIENT, "n1")], 1), contextlib.ExitStack() as sockets:
             cluster.statuses()  # The bench's own queries are no bypass.

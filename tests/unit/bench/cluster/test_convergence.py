@@ -48,4 +48,4 @@ def test_divergence_names_the_cause() -> None:
     other, behind = replace(FOLLOWER, log_digest="cd"), replace(FOLLOWER, applied_index=8)
     assert divergence([LEADER, other, None]) == "different logs are applied up to index 9"
     assert divergence([replace(LEADER, role="Follower"), FOLLOWER]) == "there is no leader after all faults were healed"
-    assert divergence([LEADER, behind]).endswith("has not applied the whole log of leader n1")
+    assert divergence([LEADER, behind]).endswith("n2 did not catch up with leader n1")

@@ -11,7 +11,7 @@ from bench.core.status import NodeStatus, divergence
     ("roles", "reason"),
     [
         (("Follower", "Follower", "Follower"), "there is no leader"),
-        (("Follower", "Leader", "Follower"), "the whole log of leader n2"),
+        (("Follower", "Leader", "Follower"), "leader n2 has not applied its whole log"),
         (("Follower", "Leader", "Leader"), "n2 and n3 both claim to lead"),
         (("Leader", "Leader", "Leader"), "n1, n2 and n3 all claim to lead"),
     ],
