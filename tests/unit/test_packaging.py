@@ -40,7 +40,7 @@ def declared_for(file: Path) -> set[str]:
         case ["tests", *_]:
             more = chain(PYPROJECT["dependency-groups"]["dev"], *extras.values())
         case ["bench", "databases", system, *_]:
-            more = extras.get(system, ())
+            more = extras.get(system.partition("_")[0], ())
         case ["bench", "corpus", "third_party", name]:
             more = extras.get(name.partition("_")[0], ())
         case ["bench", "search", "dask_cluster.py"]:

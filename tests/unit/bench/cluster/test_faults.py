@@ -40,6 +40,7 @@ EXAMPLES: list[AnyFault] = [
     faults.Cut(links=(Link("n1", "n2"),)),
     faults.Delay(targets=("n2",), latency_ms=40, jitter_ms=5),
     faults.Bandwidth(sources=("n1",), rate_kib_s=16),
+    faults.PacketLoss(sources=("n1",), loss=0.3),
     faults.MessageFaults(loss=0.2, duplication=0.1),
 ]
 each_example = pytest.mark.parametrize("fault", EXAMPLES, ids=repr)
