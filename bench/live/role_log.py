@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 from bench.core.timeline import RoleSeen
 from faults.errors import UserError
+from faults.links import CLIENT, UP, Link
 
 if TYPE_CHECKING:
     from bench.live.backend import LiveBackend
@@ -21,17 +22,22 @@ def recording_roles(backend: LiveBackend) -> Iterator[None]:
     """Poll the nodes in a thread until the block ends, and record each change of role."""
     stopping, last = threading.Event(), dict[str, object]()
 
-    def poll() -> None:
+    def poll(node: str) -> None:
+        key = "" if backend.supports("one_leader") else backend.system.key
+        status = backend.system.status(backend.node_plan(node))
+        if status and last.get(node) != (seen := (status.role, key, backend.count_starts(node))):
+            last[node] = seen
+            backend.record(RoleSeen(backend.now_s, node, status.role, key))
+
+    def poll_all() -> None:
         with contextlib.suppress(UserError):  # The run's own queries report a bug in the description.
             while not stopping.wait(POLL_S):
                 for node in filter(backend.is_running, backend.nodes if backend.has_been_ready else ()):
-                    key = "" if backend.supports("one_leader") else backend.system.key
-                    status, incarnation = backend.system.status(backend.node_plan(node)), backend.count_starts(node)
-                    if status and last.get(node) != (seen := (status.role, key, incarnation)) and not stopping.is_set():
-                        last[node] = seen
-                        backend.record(RoleSeen(backend.now_s, node, status.role, key))
+                    # A query could hide a client that bypasses the faulty link: `bench.systems.direct_traffic`.
+                    if backend.link_faults.states[Link(CLIENT, node)] == UP:
+                        poll(node)
 
-    thread = threading.Thread(target=poll, name="roles", daemon=True)
+    thread = threading.Thread(target=poll_all, name="roles", daemon=True)
     thread.start()
     try:
         yield

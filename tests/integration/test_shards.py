@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from bench.cluster import Cluster
-from bench.core.timeline import RoleSeen, select
+from bench.core.timeline import Bypassed, RoleSeen, select
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
 from bench.runs.runner import Run, run_scenario
@@ -66,9 +66,14 @@ def test_a_client_that_discovers_a_node_is_a_bypass_unless_it_maps_the_address(
         discovered, link = next(iter(cluster.network.address_map().items()))
         put(cluster, "a", "value")
         with cluster.network.delayed([Link(CLIENT, "n1")], 1), contextlib.ExitStack() as sockets:
-            cluster.statuses()  # The bench's own queries are no bypass.
-            sockets.enter_context(client := socket.create_connection(link if maps_addresses else discovered))
-            client.send(b"a request")
+
+            def send() -> object:
+                sockets.enter_context(socket.create_connection(link if maps_addresses else discovered)).send(b"get")
+                cluster.statuses()  # The bench's own queries are no bypass.
+                cluster.injector.hits([Link(CLIENT, "n1")])
+                return maps_addresses or any(select(cluster.timeline, Bypassed))
+
+            cluster.wait_until(send, "the bench notices the client")
             assert cluster.client("n1").put("c", "value").ok
             cluster.network.heal()
         cluster.recover()
