@@ -54,6 +54,8 @@ class SyncTracker:
         self._listings: dict[Inode, dict[str, Inode]] = {}
         self._renamed: dict[Inode, str] = {}
         """The latest new name in each folder since the folder's last sync."""
+        self._replacements: set[TrackedFile] = set()
+        """The files that have replaced others by a rename, while the node has synced nothing."""
         self._why_blind = ""
         self._stamps: dict[Path, tuple[int, int, int]] = {}
         """The state of the files when the node last started or exited."""
@@ -102,6 +104,8 @@ class SyncTracker:
         """Record a sync of a file or folder. It may be outside the data folder, because it may move there."""
         with self._lock:
             info = path.stat()
+            while is_budgeted and self._replacements:
+                self.record_sync(self._replacements.pop().path, is_budgeted=False)
             if stat.S_ISDIR(info.st_mode):
                 self._sync_folder(path, inode_of(info))
             elif stat.S_ISREG(info.st_mode):
@@ -145,6 +149,22 @@ class SyncTracker:
                     self._renamed[inode_of(target.parent.stat())] = target.name
                 if not source.resolve().is_relative_to(root):
                     self._sync_each(path for path, info in walk(source).items() if inode_of(info) not in self._files)
+                if is_rename and self.model == "ext4" and source.is_file() and target.is_file():
+                    self._record_replacement(self._track(source, source.stat()), self._track(target, target.stat()))
+
+    def _record_replacement(self, new: TrackedFile, old: TrackedFile) -> None:
+        """Follow ext4's auto_da_alloc: a file that replaces another reaches the disk before the rename does.
+
+        So the name has all of the new content or, as long as the node syncs nothing, the old content.
+        """
+        if not new.has_changed():
+            return
+        if self._has_synced or self._why_unknown(old):
+            self.record_sync(new.path, is_budgeted=False)
+        else:
+            self._memory_bytes += old.memory_bytes - new.memory_bytes
+            new.take_copy_of(old)
+            self._replacements.add(new)
 
     def record_unknown_sync(self, why: str) -> None:
         """Record a sync of an unidentified file. The next power loss leaves all files alone."""
@@ -227,6 +247,7 @@ class SyncTracker:
         file = self._files.pop(inode)
         self._memory_bytes -= file.memory_bytes
         self._behind.discard(file)
+        self._replacements.discard(file)
         self._listings.pop(inode, None)
         os.close(file.descriptor)
 

@@ -67,6 +67,10 @@ class TrackedFile:
             if not ZEROS.startswith(chunk := os.pread(self.descriptor, length, offset)):
                 self._chunks[offset] = chunk
 
+    def take_copy_of(self, other: TrackedFile) -> None:
+        """Count the synced content of the other file as that of this one."""
+        self._size, self._modified_ns, self._chunks = other._size, 0, other._chunks
+
     def has_changed(self) -> bool:
         """Return whether the size or modification time differs from that at the last sync."""
         info = os.fstat(self.descriptor)

@@ -259,6 +259,24 @@ def replace(tracker: SyncTracker, path: Path, content: bytes) -> None:
     new.rename(path)
 
 
+@pytest.mark.parametrize(("syncs", "expected"), [("before", b"new"), ("after", b"new"), ("never", b"old")])
+def test_on_ext4_an_unsynced_replacement_is_whole_or_undone(
+    tracker: SyncTracker, log: Path, syncs: str, expected: bytes
+) -> None:
+    write(log, b"old" * 1000)
+    write(other := log.with_name("other"), b"data")
+    tracker.assume_synced()
+    for moment in "before", "after":
+        if moment == syncs:
+            tracker.record_sync(other)
+        if moment == "before":
+            write(new := log.with_name("new"), b"new" * 2000)
+            tracker.record_new_name(new, log, is_rename=True)
+            new.rename(log)
+    cut_power(tracker, seed=1)
+    assert log.read_bytes() == expected * (1000 if expected == b"old" else 2000)
+
+
 @pytest.mark.parametrize("syncs_folder", [False, True])
 def test_ext4_keeps_a_rename_and_mentions_an_unsynced_one(tracker: SyncTracker, log: Path, syncs_folder: bool) -> None:
     replace(tracker, log, b"new")
