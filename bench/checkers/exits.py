@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from dataclasses import replace
 
@@ -14,6 +15,8 @@ from bench.core.timeline import Exited, ShutDown
 from bench.core.verdict import Finding, Verdict
 
 NO_CRASHES, CLEAN_STOPS = "no_node_crashes", "nodes_stop_cleanly"
+INTERRUPTED = re.compile(r"\bEINTR\b|[Ii]nterrupted system call")
+WHY_INTERRUPTED = "the bench's interception may have caused that EINTR; install signal handlers with SA_RESTART"
 
 
 def crash(exited: Exited) -> Finding:
@@ -35,6 +38,7 @@ def failed_stops(evidence: Evidence) -> Iterator[Finding]:
             yield _excused_hang(hang, evidence)
         elif status := stop.failure_status:
             advice = f"if that is normal, add to the description: stop_statuses = [{status}]"
+            advice = WHY_INTERRUPTED if INTERRUPTED.search(stop.printed) else advice
             yield replace(finding, reason=f"{stop.node} exited with status {status} at a graceful stop; {advice}")
 
 

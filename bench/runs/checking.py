@@ -7,7 +7,6 @@ only in a file that the user passes, so a stored run can never cause code to be 
 from __future__ import annotations
 
 import inspect
-import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 
@@ -25,7 +24,7 @@ from bench.checkers import (
 )
 from bench.checkers.assumptions import NO_INTERFERENCE, PROGRESS, excused
 from bench.checkers.availability import too_few_successes
-from bench.checkers.exits import NO_CRASHES, crash, failed_stops
+from bench.checkers.exits import INTERRUPTED, NO_CRASHES, WHY_INTERRUPTED, crash, failed_stops
 from bench.checkers.fault_coverage import with_power_loss, with_trigger
 from bench.checkers.logs import errors_in_logs
 from bench.cluster.recovery import RECOVERY_CHECKS
@@ -62,8 +61,6 @@ OUTCOME = "outcome"
 """The name of the finding for the scenario's own result."""
 CRASHED = "crashed"
 """The `rule` of the finding for a check that has a bug."""
-INTERRUPTED = re.compile(r"\bEINTR\b|[Ii]nterrupted system call")
-WHY_INTERRUPTED = "the bench's interception may have caused that EINTR; install signal handlers with SA_RESTART"
 DID_NOT_END = Finding(OUTCOME, Verdict.UNKNOWN, "the run did not end")
 
 
