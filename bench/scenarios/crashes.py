@@ -264,10 +264,10 @@ def slow_disks(cluster: Cluster) -> None:
     """The cluster keeps accepting writes while every node's fsync is slow."""
     with verified_writes(cluster) as load:
         write_more(cluster, load)
-        for node in cluster.nodes:
+        for node in (servers := cluster.backend.with_clients(cluster.nodes)):
             cluster.slow_disk(node, latency_ms=150)
         write_more(cluster, load)
-        for node in cluster.nodes:
+        for node in servers:
             cluster.slow_disk(node, latency_ms=0)
 
 
