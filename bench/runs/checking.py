@@ -7,7 +7,7 @@ only in a file that the user passes, so a stored run can never cause code to be 
 from __future__ import annotations
 
 import inspect
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 
 from bench import checkers
@@ -132,6 +132,19 @@ def observations(evidence: Evidence, outcome: Finding = DID_NOT_END) -> tuple[Fi
     return (*others, *failed_stops(evidence), *errors_in_logs(evidence), *too_few_successes(evidence))
 
 
+def other_workloads(evidence: Evidence, names: Collection[str]) -> Iterator[Finding]:
+    """Check the requests of further workloads than the one whose checks are among `names`. Those had no final reads."""
+    checked = [it for it in WORKLOADS.values() if any(check.__name__ in names for check in it.all_checks)]
+    covered = tuple(kind for workload in checked for kind in workload.request_types)
+    unchecked = {type(op.request) for op in evidence.history if checked and not isinstance(op.request, covered)}
+    for workload in WORKLOADS.values():
+        if unchecked.intersection(workload.request_types):
+            unchecked.difference_update(workload.request_types)
+            yield from (run_check(check, evidence) for check in workload.checks)
+            reason = f"clients also ran the workload {workload.name}, which was not checked for lost writes"
+            yield Finding("workload_is_checked", Verdict.UNKNOWN, f"{reason}; pick it with --workload {workload.name}")
+
+
 def run_check(check: Check, evidence: Evidence) -> Finding:
     """Run the check. The finding is UNKNOWN if it raises or times out."""
     name = name_of(check).removeprefix(USER_PREFIX)
@@ -183,7 +196,7 @@ def recheck(run: StoredRun, own: Iterable[Check] = ()) -> Recheck:
     names = run.manifest.checks if was_run else ()
     evidence = run.evidence()
     if stored is None or not stored.all:  # Nothing has checked the run yet.
-        online = (*online, *observations(evidence))
+        online = (*online, *observations(evidence), *other_workloads(evidence, names))
     unused = list(own)
     return Recheck(
         Findings(online=online, offline=tuple(_run_by_name(name, unused, evidence) for name in names)), stored

@@ -240,6 +240,7 @@ def conclude(
     checks = () if outcome.verdict is Verdict.SKIPPED else scenario.checks
     checked = tuple(checking.run_check(check, evidence) for check in checks)
     online = (*skipped, checking.excused_online(outcome, evidence), *checking.observations(evidence, outcome))
+    online += tuple(checking.other_workloads(evidence, set(map(checking.name_of, checks))))
     return replace(_store(recording, Findings(online=online, offline=checked), digest), coverage=coverage_of(evidence))
 
 

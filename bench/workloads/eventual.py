@@ -37,14 +37,20 @@ def _generator(client: int, rng: Random) -> OpGenerator:
 
 
 def _read_until_agreed(history: Sequence[Operation], nodes: Sequence[str]) -> FinalSteps:
-    """Read each key on all nodes until they agree, and have a value if a write was acknowledged."""
-    for key, written in key_histories(Evidence(tuple(history), {}, ())).items():
-        while written.effects:
+    """Read each key on all nodes until they agree, and have a value if a write was acknowledged.
+
+    Then read each key once more, because retries alone would wait for a node that agrees by chance.
+    """
+    keys = {key: it for key, it in key_histories(Evidence(tuple(history), {}, ())).items() if it.effects}
+    for key, written in keys.items():
+        while True:
             reads = []
             for node in nodes:
                 reads.append((yield node, Get(key)))
             if all(read.ok and read.value == reads[0].value for read in reads) and not _is_lost(written, reads):
                 break
+    for key, node in itertools.product(keys, nodes):
+        yield node, Get(key)
 
 
 def _is_lost(history: KeyHistory, reads: Sequence[Operation]) -> bool:

@@ -6,6 +6,7 @@ A dequeue with an unknown outcome may have taken one message. Each such dequeue 
 from __future__ import annotations
 
 import itertools
+import math
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
@@ -74,9 +75,9 @@ class _Messages:
         undelivered = (ops for value, ops in self.enqueues.items() if value not in self.deliveries)
         return [op for ops in undelivered for op in [op for op in ops if op.ok][:1]]
 
-    def unexplained(self) -> list[Operation]:
-        """Return the missing messages that remain if each unknown dequeue took one that was sent before it ended."""
-        ends_s, remaining = sorted(op.completed_s for op in self.unknown), []
+    def unexplained(self, until_s: float = math.inf) -> list[Operation]:
+        """Return the missing messages that remain if each unknown dequeue before `until_s` took an earlier one."""
+        ends_s, remaining = sorted(op.completed_s for op in self.unknown if op.invoked_s < until_s), []
         for op in sorted(self.missing(), key=lambda op: -op.invoked_s):
             if ends_s and op.invoked_s <= ends_s[-1]:
                 ends_s.pop()
@@ -92,7 +93,10 @@ def _generator(client: int, rng: Random) -> OpGenerator:
 
 
 def _drain(history: Sequence[Operation], nodes: Sequence[str]) -> FinalSteps:
-    """Dequeue until the queue is empty and no message is missing. A message may return after its consumer is gone."""
+    """Dequeue until the queue is empty and no message is missing. A message may return after its consumer is gone.
+
+    Then empty the other nodes, which may have brought back old messages.
+    """
     messages, turns = _Messages(history), itertools.cycle(nodes)
     node = next(turns)
     while True:
@@ -100,7 +104,10 @@ def _drain(history: Sequence[Operation], nodes: Sequence[str]) -> FinalSteps:
         if not op.ok:  # Only then, because returning to a node that always fails would excuse every loss.
             node = next(turns)
         elif op.value is None and not messages.unexplained():
-            return
+            break
+    for other in (other for other in nodes if other != node):
+        while (op := (yield other, Dequeue())).ok and op.value is not None:
+            pass
 
 
 @assumes(Assumption.STABLE_STORAGE)
@@ -119,6 +126,11 @@ def no_message_is_lost(evidence: Evidence) -> Finding:
     count = f"{len(missing)} of {total} never dequeued"
     excuse = f"{counted(len(unknown), 'dequeue')} of unknown outcome may have taken one each: "
     excuse += some_of([f"{op.node} from {op.invoked_s:.4f} to {op.completed_s:.4f}" for op in unknown])
+    if empty and not unexplained and messages.unexplained(empty[0].invoked_s):
+        reason = (
+            f"{count}; {excuse}, but the queue was empty before some of them; list their error in DEFINITELY_FAILED"
+        )
+        return Finding(check, Verdict.UNKNOWN, reason)
     if empty and not unexplained:
         return Finding(check, Verdict.VALID, f"{count}, but {excuse}")
     if not empty or empty[-1].invoked_s - empty[0].invoked_s < settling_s(evidence.settings):

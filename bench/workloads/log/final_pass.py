@@ -23,6 +23,8 @@ from bench.workloads.log.requests import Append, Read, appends_by_value, entries
 
 CHECK = "acknowledged_entries_survive"
 MARKER = "end-"
+MAX_LEADER_CHANGES = 50
+"""If the node that serves reads changed more often, followers serve them too."""
 
 
 class FinalPass:
@@ -34,7 +36,9 @@ class FinalPass:
         self.values = defaultdict[str, set[str]](set)
         """The values that each node has returned."""
         self.last_reads: dict[str, Operation] = {}
-        self._served_before = {op.node for op in history if op.ok and isinstance(op.request, Read)}
+        readers = [op.node for op in history if op.ok and isinstance(op.request, Read)]
+        self._served_before = set(readers)
+        self._took_turns = len(list(itertools.groupby(readers))) > MAX_LEADER_CHANGES
 
     def add(self, read: Operation) -> None:
         if start_of(read) <= self.starts[read.node] <= next_start(read):  # Other clients may still be reading.
@@ -46,8 +50,8 @@ class FinalPass:
         return sorted(node for node, values in self.values.items() if self.marker.request.arguments[0] in values)
 
     def behind(self) -> list[str]:
-        """Return the nodes that should still catch up. If only one node serves, the others may refuse by design."""
-        expected = {*self.values, *(self._served_before if len(self.values) > 1 else ())}
+        """Return the nodes that should still catch up. If one node at a time serves, others may refuse by design."""
+        expected = {*self.values, *(self._served_before if len(self.values) > 1 or self._took_turns else ())}
         return sorted(expected.intersection(self.last_reads).difference(self.caught_up()))
 
     def missing(self, node: str) -> list[Operation]:

@@ -112,8 +112,8 @@ class _Analysis:
         self.found: dict[str, tuple[int, Anomaly]] = {}
         """The first anomaly of each name, with the weakest level that forbids it."""
         self.writers: dict[Atom, dict[Atom, int]] = defaultdict(dict)
-        self.intermediate: set[tuple[Atom, Atom]] = set()
-        """The appends after which their transaction appended to the same key again."""
+        self.intermediate: dict[Atom, dict[Atom, Atom]] = defaultdict(dict)
+        """By key, each element after which its transaction appended another, with that other one."""
         self.reads: dict[Atom, list[tuple[int, tuple[Atom, ...]]]] = defaultdict(list)
         self.updaters: dict[tuple[Atom, tuple[Atom, ...]], tuple[int, Append]] = {}
         """The first transaction that read a version and then appended to it."""
@@ -147,7 +147,7 @@ class _Analysis:
                 if step.element in writers:
                     raise UserError(f"line {self.history[t].source}: a second {step}; append each element once")
                 if key in last:
-                    self.intermediate.add((key, last[key]))
+                    self.intermediate[key][last[key]] = step.element
                 writers[step.element], last[key] = t, step.element
 
     def _index_reads(self, t: int, steps: Steps) -> None:
@@ -196,6 +196,10 @@ class _Analysis:
                 break
         if len(set(order)) < len(order):
             faults.append(("duplicate elements", f"with {Counter(order).most_common(1)[0][0]} more than once", reader))
+        for earlier, later in self.intermediate[key].items():
+            if later in order and earlier not in order[: order.index(later)]:
+                t = writers[later]
+                faults.append(("incompatible order", f"but {_name(t)} appended {earlier} before {later}", t))
         for element in order:
             if (t := writers.get(element, -1)) < 0:
                 faults.append(("garbage read", f"but no transaction appended {element}", reader))
@@ -217,7 +221,7 @@ class _Analysis:
         for t, elements in reads:
             if elements and (writer := chain[len(elements) - 1]) != t:
                 pairs.append((writer, t))
-                if (key, elements[-1]) in self.intermediate:
+                if elements[-1] in self.intermediate[key]:
                     summary = f"{_name(t)} {Read(key, elements)}, before {_name(writer)}'s last append to it"
                     self._report(COMMITTED, "G1b", summary, writer, t)
             if len(elements) < len(chain):

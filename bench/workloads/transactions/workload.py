@@ -6,7 +6,7 @@ import hashlib
 import itertools
 import random
 from collections import Counter
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
 from typing import Any, ClassVar
 
@@ -19,7 +19,7 @@ from bench.core.faults import Assumption
 from bench.core.operations import Access, Operation, Outcome, Request, Response
 from bench.core.phrases import counted
 from bench.core.verdict import Finding, Verdict
-from bench.core.workload import OpGenerator, Workload
+from bench.core.workload import FinalSteps, OpGenerator, Workload
 from bench.workloads.transactions.checker import LEVELS, Append, Atom, Read, Steps, Transaction, check_transactions
 
 ACTIVE_KEYS, MAX_STEPS, MAX_LENGTH = 4, 4, 24
@@ -105,6 +105,19 @@ def _final_reads(history: Iterable[Operation]) -> list[FinalRead]:
     return [FinalRead(reads[at : at + KEYS_PER_READ]) for at in range(0, len(reads), KEYS_PER_READ)]
 
 
+def _read_until_complete(history: Sequence[Operation], nodes: Sequence[str]) -> FinalSteps:
+    """Repeat the final reads until they show every committed append. Most levels allow an old snapshot."""
+    committed = (op.request for op in history if op.ok and isinstance(op.request, Transact))
+    missing = {step for request in committed for step in request.steps if isinstance(step, Append)}
+    requests = _final_reads(history)
+    while requests:
+        for request, node in itertools.product(requests, nodes):
+            reads = (step for step in request.with_results((yield node, request)) if isinstance(step, Read))
+            missing -= {Append(read.key, element) for read in reads for element in read.elements or ()}
+        keys = {step.key for step in missing}
+        requests = [request for request in requests if any(step.key in keys for step in request.steps)]
+
+
 def transactions_in(history: Iterable[Operation]) -> list[Transaction]:
     """Return the transactions of a run. A scenario may retry a write, which hides the order of its key's versions."""
     sent = [(op, op.request.with_results(op)) for op in history if isinstance(op.request, Transact)]
@@ -165,6 +178,7 @@ TRANSACTIONS = Workload(
     generator=generator,
     needs=("transact",),
     final_reads=_final_reads,
+    drain=_read_until_complete,
     write=_write,
     checks=(transactions_are_isolated,),
     final_checks=(committed_appends_survive,),

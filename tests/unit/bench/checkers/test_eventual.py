@@ -84,10 +84,10 @@ def test_an_eventual_store_gets_nothing_that_needs_strong_consistency(is_eventua
     assert families & {"kill_leader", *strong} == {"kill_leader", *(() if is_eventual else strong)}
 
 
-def test_the_final_reads_repeat_until_all_nodes_have_the_write() -> None:
+def test_the_final_reads_repeat_until_all_nodes_have_the_write_and_once_more() -> None:
     assert EVENTUAL.drain is not None
     steps = EVENTUAL.drain([A], ["n1", "n2"])
-    *responses, last = *reads(2, None, None), *reads(3, "a", None), *reads(4, "a", "a")
-    assert [next(steps), *map(steps.send, responses)] == [("n1", Get("x")), ("n2", Get("x"))] * 3
+    *responses, last = *reads(2, None, None), *reads(3, "a", None), *reads(4, "a", "a"), *reads(5, "a", "a")
+    assert [next(steps), *map(steps.send, responses)] == [("n1", Get("x")), ("n2", Get("x"))] * 4
     with pytest.raises(StopIteration):
         steps.send(last)

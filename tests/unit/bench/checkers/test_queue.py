@@ -9,6 +9,7 @@ import pytest
 
 from bench.core.operations import Operation, Outcome, Response
 from bench.core.verdict import Verdict
+from bench.runs.checking import other_workloads
 from bench.workloads.queue import (
     QUEUE,
     Dequeue,
@@ -52,6 +53,7 @@ DRAINED = (got(10, None), got(30, None))
         ([sent(1, "a"), sent(2, "b"), unknown(3), *DRAINED], "INVALID", "only 1 dequeue of unknown outcome"),
         ([sent(1, "a"), unknown(2), sent(3, "b"), unknown(4), *DRAINED], "VALID", "2 dequeues of unknown outcome"),
         ([unknown(1), sent(2, "a"), *DRAINED], "UNKNOWN", "after the client gave up"),
+        ([sent(1, "a"), *DRAINED, unknown(20)], "UNKNOWN", "the queue was empty before some of them"),
     ],
 )
 def test_an_acknowledged_message_must_be_dequeued(history: list[Operation], verdict: str, text: str) -> None:
@@ -96,13 +98,22 @@ def test_a_message_that_was_enqueued_again_may_be_delivered_again() -> None:
     assert no_message_is_duplicated(replace(evidence, guarantees={"delivery": "exactly-once"})).verdict is Verdict.VALID
 
 
-def test_the_drain_leaves_a_failing_node_and_waits_for_a_missing_message() -> None:
+def test_the_drain_leaves_a_failing_node_and_waits_for_a_missing_message_and_empties_the_others() -> None:
     assert QUEUE.drain is not None
     steps = QUEUE.drain([sent(1, "a"), sent(2, "b")], ["n1", "n2"])
     responses = [operation(3, Dequeue(), REFUSED), got(4, "a"), got(5, None), got(6, "b")]
     assert [node for node, _ in (next(steps), *map(steps.send, responses))] == ["n1", "n2", "n2", "n2", "n2"]
+    assert [steps.send(response)[0] for response in (got(7, None), got(8, "a", "n1"))] == ["n1", "n1"]
     with pytest.raises(StopIteration):
-        steps.send(got(7, None))
+        steps.send(got(9, None, "n1"))
+
+
+@pytest.mark.parametrize(
+    ("checks", "verdicts"),
+    [(["linearizable"], ["INVALID", "VALID", "UNKNOWN"]), (["no_message_is_lost"], []), (["own:check"], [])],
+)
+def test_a_queue_beside_the_default_workload_is_checked_too(checks: list[str], verdicts: list[str]) -> None:
+    assert [finding.verdict for finding in other_workloads(as_evidence([got(1, "junk")]), checks)] == verdicts
 
 
 def test_a_client_sends_no_dequeue_during_an_outage() -> None:

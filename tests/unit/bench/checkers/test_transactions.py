@@ -53,6 +53,7 @@ ANOMALIES = [  # The name, the weakest level that forbids it, a history, and its
     ("future read", COMMITTED, "x=1 x+1", "x+1 x=1"),
     ("duplicate elements", COMMITTED, "x+1, x=11", "x+1, x=1 x=1"),
     ("incompatible order", COMMITTED, "x+1, x+2, x=12, x=2", "x+1, x+2, x=12, x=1"),
+    ("incompatible order", COMMITTED, "x+1 x+2, x+3, x=213", "x+1 x+2, x+3, x=123"),
     ("internal", SNAPSHOT, "x+1 x=", "x= x+1"),
     ("lost update", SNAPSHOT, "x= x+1, x= x+2", "x= x+1, x=1 x+2"),
     ("G-single", SNAPSHOT, "x+1 y+1, x=1 y=", "x+1 y+1, x=1 y=1"),
