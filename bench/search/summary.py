@@ -79,6 +79,7 @@ def summarise(search: Search, seconds: float) -> Summary:
         for kind, played in coverage.played.most_common()
     ]
     more = "continue past violations with --keep-going" if failed and not search.campaign else "raise --for"
+    reached = "no case with a verdict got there" if search.total.unknown else "the search did not get there"
     return Summary(
         system=search.space.system,
         verdict=search.verdict,
@@ -93,9 +94,7 @@ def summarise(search: Search, seconds: float) -> Summary:
         violations=tuple(
             Violation(str(run.fingerprint), run.decisive.reason, str(run.stored.report)) for run in failed
         ),
-        not_tested=_grouped(
-            _gaps(search.space, coverage, search.kinds["scenario"], f"the search did not get there; {more}")
-        ),
+        not_tested=_grouped(_gaps(search.space, coverage, search.kinds["scenario"], f"{reached}; {more}")),
     )
 
 
