@@ -41,7 +41,7 @@ from bench.report import terminal
 from bench.runs.runner import Run, run_scenario
 from bench.scenarios import SCENARIOS, Scenario
 from bench.scenarios.files import select_scenarios
-from bench.systems import BUILT_IN
+from bench.systems import BUILT_IN, find_system
 from faults.disk.data_loss import DiskModel
 
 MAX_LISTED = 20
@@ -116,6 +116,8 @@ def run_command(
     """
     _reject_conflicting_options(world, seed, seeds, limit, keep, as_json)
     require_simulatable(world, system)
+    if nodes is not None:
+        find_system(system or BUILT_IN).check_size(nodes)
     chosen_seeds = parse_seeds("0" if seed is None else seed) if seeds is None else select_seeds(seeds)
     with stdout_for_json(as_json) as stdout:
         chosen = [_require_size(scenario, nodes) for scenario in select_scenarios(scenarios)]

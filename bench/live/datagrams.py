@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import random
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Collection, Iterable
 from functools import partial
 
 from bench.systems.protocol import NodePlan
 from faults.active import ActiveFaults
-from faults.links import Address, Link, LinkState
+from faults.links import Link, LinkState
+from faults.syscalls.interceptor import DatagramFilters
 
 
 class Datagrams:
@@ -19,8 +20,8 @@ class Datagrams:
         self._faults, self._udp_ports, self._rng = faults, udp_ports, random.Random(f"{seed}/datagrams")
         self.dropped_bytes: Counter[Link] = Counter()
 
-    def filters_of(self, node: str, nodes: Iterable[NodePlan]) -> dict[Address, Callable[[int], bool]]:
-        """Return the `SyscallInterceptor.datagram_filters` of a node."""
+    def filters_of(self, node: str, nodes: Iterable[NodePlan]) -> DatagramFilters:
+        """Return the filters for the interceptor of `node`."""
         return {
             address: partial(self._drops, Link(node, peer.name))
             for peer in nodes

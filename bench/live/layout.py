@@ -15,10 +15,11 @@ CLIENT_BASE, RAFT_BASE, HTTP_BASE, LINK_BASE, API_BASE = 8500, 7001, 18500, 1700
 def lay_out(
     nodes: Sequence[str], system: System, ports: Ports, files: RunFiles
 ) -> tuple[dict[str, NodePlan], list[Route]]:
-    """Return the plan of each node, and the routes of all links."""
+    """Return the plan of each node, and the routes of all links. Raises UserError."""
+    system.check_size(len(nodes))
     client_port, peer_ports, own = dict[str, str](), dict[str, Sequence[str]](), dict[str, dict[str, Address]]()
     for node in nodes:
-        client_port[node], peer_ports[node] = system.ports_of(node, len(nodes))
+        client_port[node], peer_ports[node] = system.ports_of(node)
         bases = dict.fromkeys(peer_ports[node], RAFT_BASE) | {client_port[node]: HTTP_BASE}
         own[node] = {name: ports.first_free(base) for name, base in bases.items()}
     helper_ports = {name: ports.first_free(RAFT_BASE) for name in system.helper_ports}

@@ -156,13 +156,14 @@ class LiveNode:
         self._did_not_start = False
         self._check_ports()
         backend.record(Started(backend.now_s, self.name, backend.roles.get(self.name, "")))
+        filters = backend.datagrams.filters_of(self.name, backend.node_plans.values())
+        self.plan = replace(self.plan, datagram_filters=filters)
         self.incarnation = backend.system.start(
             self.plan, backend.plan, peers=backend.node_plans, bootstrap=bootstrap, stream=backend.log
         )
         if interceptor := self.incarnation.process.interceptor:
             interceptor.hits = self.disk.hits
             interceptor.before_connect = backend.network.open_if_listening
-            interceptor.datagram_filters = backend.datagrams.filters_of(self.name, backend.node_plans.values())
             apply_disk_faults(interceptor, HEALTHY, self.faults)
         launch, last = backend.system.launch(self.plan), self._footprint
         if launch and (last is None or last.version != launch.version):

@@ -85,6 +85,7 @@ class SearchSpace(NamedTuple):
             adapter = find_system(system)
             if reason := adapter.why_unsupported("workload"):
                 raise UserError(f"there is nothing to check: {reason}")
+            adapter.check_size(nodes or adapter.nodes)
             nodes = nodes or len(adapter.roles) or None
             most_nodes = nodes or max(LARGE_CLUSTER, adapter.nodes)
             nodes, clients, patience = nodes or max(3, adapter.nodes), clients or CLIENTS, patience or adapter.patience

@@ -27,7 +27,7 @@ from faults.processes import managed
 from faults.processes.managed import ManagedProcess
 from faults.syscalls.breakpoints import FileWatcher
 from faults.syscalls.full_disk import DiskSpace
-from faults.syscalls.interceptor import SyscallInterceptor
+from faults.syscalls.interceptor import DatagramFilters, SyscallInterceptor
 
 
 @dataclass(frozen=True)
@@ -57,6 +57,7 @@ class NodePlan:
     synced: SyncTracker | None = None
     """The tracker of `data`, for the node's syscall interceptor."""
     watcher: FileWatcher | None = None
+    datagram_filters: DatagramFilters | None = None
     disk_can_fill: bool = False
     """Whether to intercept the node's writes. Only a full disk needs that, and it slows the node down."""
 
@@ -72,7 +73,7 @@ class NodePlan:
     def interceptor(self, dial: Mapping[Address, Address], log_files: Sequence[str] = ()) -> SyscallInterceptor:
         """Return the interceptor for an incarnation. `log_files` are wildcards within the node's folder."""
         space = DiskSpace(self.data, [self.folder / pattern for pattern in log_files]) if self.disk_can_fill else None
-        return SyscallInterceptor(dial, self.synced, space, self.watcher)
+        return SyscallInterceptor(dial, self.synced, space, self.watcher, self.datagram_filters)
 
 
 class Launch(NamedTuple):
@@ -188,11 +189,11 @@ class System(abc.ABC):
         """Describe the start of a node that has just started, or return None if the system has no versions."""
         return None
 
-    def ports_of(self, node: str, size: int) -> tuple[str, Sequence[str]]:
-        """Return the names of the node's client port, and of the ports to which links lead, `NodePlan.peer` first.
+    def check_size(self, size: int) -> None:  # noqa: B027
+        """Raise UserError if the system cannot have this many nodes."""
 
-        Raises UserError if the system cannot have `size` nodes.
-        """
+    def ports_of(self, node: str) -> tuple[str, Sequence[str]]:
+        """Return the names of the node's client port, and of the ports to which links lead, `NodePlan.peer` first."""
         return "client", ("peer",)
 
     def running_helpers(self, node: NodePlan) -> AbstractContextManager[Callable[[], Iterable[str]]]:

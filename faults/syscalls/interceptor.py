@@ -18,7 +18,7 @@ Limits
 ------
 * io_uring would bypass the interceptor, so it is refused. Programs that require it, such as TigerBeetle, cannot run.
 * Connected UDP sockets, `sendmmsg`, Unix sockets and TCP Fast Open bypass the links. The destination of
-  `sendmsg` with MSG_NOSIGNAL is not noted.
+  `sendmsg` with MSG_NOSIGNAL is noted only if there are datagram filters.
 * O_SYNC and O_DSYNC writes, `sync` and `syncfs` are never delayed or failed. `faults.disk.power_loss` does track them.
 * 32-bit programs are not intercepted.
 * setuid programs such as `sudo` and `ping` gain no privileges.
@@ -56,25 +56,27 @@ MAX_SOCKADDR_BYTES = 110
 """sizeof(struct sockaddr_un)."""
 MESSAGE_HEADER, MAX_MESSAGES = struct.Struct("=QI52x"), 1024
 """A `struct mmsghdr`, which starts with the pointer to its address and that address's length."""
+DatagramFilters = Mapping[Address, Callable[[int], bool]]
+"""For each UDP port of a peer, a function that gets a datagram's length and returns whether to drop it."""
 
 
 class InterceptorInstaller:
     """The child's side of a `SyscallInterceptor`."""
 
-    def __init__(self, bench: socket.socket, *, allocations: bool) -> None:
-        self._bench, self._allocations = bench, allocations
+    def __init__(self, bench: socket.socket, *, allocations: bool, datagrams: bool) -> None:
+        self._bench, self._allocations, self._datagrams = bench, allocations, datagrams
 
     def install(self) -> None:
         """Install the filter on this process and send its listener to the bench. Exit on failure."""
         with self._bench:
             try:
-                listener = seccomp.install(allocations=self._allocations)
+                listener = seccomp.install(allocations=self._allocations, datagrams=self._datagrams)
             except OSError as error:
                 self._bench.sendall(str(error.strerror).encode())
                 sys.exit(1)
-            # Without the flag, this call would wait for the listener that it sends.
+            # Without the flags, this call would wait for the listener that it sends.
             rights = socket.SOL_SOCKET, socket.SCM_RIGHTS, struct.pack("i", listener)
-            self._bench.sendmsg([b"entered"], [rights], socket.MSG_NOSIGNAL)
+            self._bench.sendmsg([b"entered"], [rights], socket.MSG_NOSIGNAL | socket.MSG_EOR)
             os.close(listener)
 
 
@@ -92,7 +94,9 @@ class SyscallInterceptor:
         synced: SyncTracker | None = None,
         space: DiskSpace | None = None,
         watcher: FileWatcher | None = None,
+        datagram_filters: DatagramFilters | None = None,
     ) -> None:
+        self._datagram_filters = datagram_filters or {}
         self.space = space
         self.hits: Counter[str] = Counter()
         """The number of calls that the disk has made `slow`, `failed`, or refused because it was `full`."""
@@ -105,8 +109,6 @@ class SyscallInterceptor:
         self.install_error: str | None = None
         self.redirects: Counter[int] = Counter()
         """The number of redirected connections, per proxy port."""
-        self.datagram_filters: Mapping[Address, Callable[[int], bool]] = {}
-        """For each UDP port of a peer, a function that gets a datagram's length and returns whether to drop it."""
         self.destinations: set[Endpoint] = set()
         """The destinations of connections and datagrams, after redirection. Another thread may remove them."""
         self._dial = dict(dial)
@@ -128,7 +130,9 @@ class SyscallInterceptor:
         self._recorder = SyncRecorder(self._synced) if self._synced else None
         self._thread.start()
         try:
-            yield InterceptorInstaller(self._child_socket, allocations=self.space is not None)
+            yield InterceptorInstaller(
+                self._child_socket, allocations=self.space is not None, datagrams=bool(self._datagram_filters)
+            )
         except BaseException:
             self.close()
             raise
@@ -189,7 +193,7 @@ class SyscallInterceptor:
             seccomp.respond(listener, call, errno.ENOSPC)
         elif not seccomp.is_always_intercepted(call):
             seccomp.respond(listener, call)
-        elif call.name in ("sendto", "sendmsg") and self.datagram_filters and self._carries_datagram(listener, call):
+        elif call.name in ("sendto", "sendmsg") and self._datagram_filters and self._carries_datagram(listener, call):
             pass
         elif call.name in ADDRESSED_CALLS:
             seccomp.respond(listener, call, self._handle_addresses(listener, call))
@@ -213,7 +217,7 @@ class SyscallInterceptor:
             return False
         if not destination or destination.protocol != "UDP":
             return False
-        drops = next((it for address, it in self.datagram_filters.items() if destination.reaches(address)), None)
+        drops = next((it for address, it in self._datagram_filters.items() if destination.reaches(address)), None)
         if drops is None:
             return False
         if drops(length):

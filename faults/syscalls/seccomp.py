@@ -125,7 +125,7 @@ class _Program(ctypes.Structure):
     _fields_ = (("length", ctypes.c_ushort), ("instructions", ctypes.c_char_p))
 
 
-def build_filter(*, allocations: bool = False) -> bytes:
+def build_filter(*, allocations: bool = False, datagrams: bool = False) -> bytes:
     """Return the BPF filter. It allows all calls made for another architecture."""
     audit_arch, _, names = ARCHITECTURES[platform.machine()]
     steps = [(LOAD, 0, 0, NUMBER_OFFSET), (JUMP_IF_EQUAL, 0, 1, IO_URING_SETUP), (RETURN, 0, 0, REFUSE)]
@@ -138,8 +138,9 @@ def build_filter(*, allocations: bool = False) -> bytes:
             flag_test = [(LOAD, 0, 0, ARGUMENTS_OFFSET + 8 * argument), (JUMP_IF_ANY, 0, 1, flags)]
             decision = [*flag_test, *decision, (RETURN, 0, 0, ALLOW)]
         if name == "sendmsg":
-            # A filter cannot read the address. This flag marks the writes to streams, which must stay fast.
-            stream_test = [(LOAD, 0, 0, ARGUMENTS_OFFSET + 16), (JUMP_IF_ANY, 1, 0, socket.MSG_NOSIGNAL)]
+            # A filter cannot read the address. MSG_NOSIGNAL marks the writes to streams, which must stay fast.
+            exempt = socket.MSG_EOR if datagrams else socket.MSG_NOSIGNAL
+            stream_test = [(LOAD, 0, 0, ARGUMENTS_OFFSET + 16), (JUMP_IF_ANY, 1, 0, exempt)]
             decision = [*stream_test, *decision, (RETURN, 0, 0, ALLOW)]
         if name in COMMAND_CONDITIONS:
             tests = [
@@ -157,15 +158,15 @@ def is_always_intercepted(call: Call) -> bool:
     return call.name in CALLS and (not flags or bool(call.arguments[argument] & flags))
 
 
-def install(*, allocations: bool = False) -> int:
+def install(*, allocations: bool = False, datagrams: bool = False) -> int:
     """Install the filter permanently on this thread and its future children, with or without `ALLOCATING_CALLS`.
 
-    Return the listener descriptor. Raises OSError.
+    With `datagrams`, it also stops `sendmsg` with MSG_NOSIGNAL. Return the listener descriptor. Raises OSError.
     """
     libc = ctypes.CDLL(None, use_errno=True)
     if libc.prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) != 0:
         raise OSError(ctypes.get_errno(), "prctl(PR_SET_NO_NEW_PRIVS) failed")
-    code = build_filter(allocations=allocations)
+    code = build_filter(allocations=allocations, datagrams=datagrams)
     program = _Program(len(code) // INSTRUCTION.size, code)
     _, seccomp, _ = ARCHITECTURES[platform.machine()]
     flags = NEW_LISTENER | WAIT_KILLABLE * can_stop_after_call()

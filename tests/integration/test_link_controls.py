@@ -163,7 +163,7 @@ print("listening", flush=True)
 for turn in range(10**9):
     for peer in peers:
         to = ("127.0.0.1", int(peer.rpartition(":")[2]))
-        assert (udp.sendto(b"beat", to) if turn % 2 else udp.sendmsg([b"be", b"at"], [], 0, to)) == 4
+        assert (udp.sendto(b"beat", to) if turn % 2 else udp.sendmsg([b"be", b"at"], [], socket.MSG_NOSIGNAL, to)) == 4
     time.sleep(0.02)
     with contextlib.suppress(BlockingIOError):
         while udp.recv(9):

@@ -61,7 +61,10 @@ def test_each_role_runs_its_own_command_and_only_servers_get_clients(tmp_path: P
 @pytest.mark.usefixtures("toxiproxy")
 def test_a_size_that_contradicts_the_roles_is_refused_with_their_line(tmp_path: Path) -> None:
     run = run_scenario(SCENARIOS["kill_leader"], runs=tmp_path, world="live", system=describe(tmp_path), nodes=5)
-    assert (run.verdict, "system.toml:5: they have 3 nodes, not 5" in run.decisive.reason) == (Verdict.UNKNOWN, True)
+    assert (run.verdict, "system.toml:5: the roles have 3 nodes, not 5" in run.decisive.reason) == (
+        Verdict.UNKNOWN,
+        True,
+    )
 
 
 @pytest.mark.parametrize(

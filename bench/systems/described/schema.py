@@ -150,7 +150,7 @@ Ports = dict[Word, Literal["clients", "peers", "clients and peers", "peers over 
 class Role(_Table, frozen=True, kw_only=True):
     """Nodes that differ from the others. Its tables add to those of the description, and its texts replace them."""
 
-    count: Annotated[int, msgspec.Meta(ge=1, le=MAX_NODES)]
+    count: int
     clients: bool = True
     """Whether clients connect to these nodes. Only those that they do get the actions, apart from `started`."""
     command: Command = ""
@@ -362,8 +362,11 @@ class Description(_Table, frozen=True, kw_only=True):
                 yield name, "set one of path, command and client"
             if action.client and not self.client:
                 yield name, 'there is no client file; add client = "client.py" at the top'
-        if self.roles and not (len(self.node_roles) <= MAX_NODES and any(it.clients for it in self.roles.values())):
-            yield "roles", f"they must have at most {MAX_NODES} nodes in all, and clients must connect to one role"
+        for name, role in self.roles.items():
+            if role.count < 1 or sum(it.count for it in self.roles.values()) > MAX_NODES:
+                yield f"roles.{name}.count", f"give each role a node, and all roles at most {MAX_NODES} nodes"
+        if self.roles and not any(role.clients for role in self.roles.values()):
+            yield "roles", "clients connect to no role; remove one `clients = false`"
         if self.roles and self.nodes not in (1, len(self.node_roles)):
             yield "nodes", f"the roles have {len(self.node_roles)} nodes, not {self.nodes}; remove this key"
         for name in self.fixed_ports.keys() - (self.all_ports.keys() - {*self.helper_ports}):
@@ -409,7 +412,7 @@ def locate(file: Path, problem: str) -> str:
     """
     location, quoted = re.match(r"at ([\w.]+)", problem), re.search(r"\{[\w.:-]+\}|(?<=[`'])[^`' ]+(?=[`'])", problem)
     keys = location[1].split(".") if location else []
-    patterns = [rf"(?m)^[ \t]*\[*{key} *[]=.]|[{{,] *{key} *=" for key in keys]
+    patterns = [rf"(?m)^[ \t]*\[*(\w+\.)*{key} *[]=.]|[{{,] *{key} *=" for key in keys]
     if quoted and "Expected" not in problem:
         patterns.append(rf"(?m)^[^#\n]*(?<!\w){re.escape(quoted[0])}" + r" *[]=]" * ("unknown field" in problem))
     with file.open("rb") as stream:

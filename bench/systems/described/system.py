@@ -264,11 +264,13 @@ class DescribedSystem(System):
     def commands_of(self, node: str) -> list[str]:
         return self._description.for_node(node).commands if self.roles else self.release.commands
 
-    def ports_of(self, node: str, size: int) -> tuple[str, Sequence[str]]:
+    def check_size(self, size: int) -> None:
         if self.roles and size != len(self.roles):
-            raise UserError(self._at("roles", f"they have {len(self.roles)} nodes, not {size}; use that number"))
+            raise UserError(self._at("roles", f"the roles have {len(self.roles)} nodes, not {size}; use that number"))
         if size < self.nodes:
             raise UserError(self._at("nodes", f"the cluster needs at least {self.nodes} nodes, not {size}; use more"))
+
+    def ports_of(self, node: str) -> tuple[str, Sequence[str]]:
         description = self._description.for_node(node)
         ports = dict.fromkeys((description.first_port_for("peers"), *description.ports))
         return description.first_port_for("clients"), [name for name in ports if name not in self.helper_ports]
@@ -390,7 +392,12 @@ class DescribedSystem(System):
             return self._at_action("leader", problem)
         if all(statuses.values()) and leader_among(statuses.values()):
             return ""
-        node = min(statuses, key=lambda node: statuses[node] is not None)
+        if named := {status.leader for status in statuses.values() if status} & {*self.without_clients}:
+            problem = (
+                f"`leader` names {named.pop()}, to which no client connects; remove it, and aim faults at the role"
+            )
+            raise UserError(self._at_action("leader", problem))
+        node = min(statuses, key=lambda node: (statuses[node] is not None, node in self.without_clients))
         return self._at_action(
             "status" if "status" in self._actions else "leader", f"{self._nodes[node].last_query} (on {node})"
         )
