@@ -279,9 +279,12 @@ class SyscallInterceptor:
                 seccomp.respond(listener, call, errno.EIO)
                 return
         if self.fails_next and (not self._recorder or self._recorder.record_failure(call)):
-            # An interrupted fsync is restarted, so the failure stays pending.
-            self.fails_next = not seccomp.respond(listener, call, errno.EIO)
-            self.hits["failed"] += not self.fails_next
+            # Count first: a client can see the failure, and end the fault, before this thread runs again.
+            self.fails_next = False
+            self.hits["failed"] += 1
+            if not seccomp.respond(listener, call, errno.EIO):  # An interrupted fsync is restarted.
+                self.fails_next = True
+                self.hits["failed"] -= 1
         else:
             self.hits["slow"] += self.extra_s > 0
             self._delayed[call.thread] = (self._fsync_deadline_s(call), call)
