@@ -34,9 +34,7 @@ def why_unsupported_here(need: str, system: str) -> str | None:
 def unsupported_live(system: str) -> frozenset[str]:
     """Return the capabilities that live clusters of `system` lack on every machine. Raises UserError."""
     adapter = find_system(system)
-    lacking = set(filter(adapter.why_unsupported, (*CAPABILITIES, *FUNCTIONS)))
-    # Random schedules crash and cut off spare nodes, which presumes that they run.
-    return frozenset(UNSUPPORTED) | lacking | ({"join"} if "running_spares" in lacking else set())
+    return frozenset(UNSUPPORTED).union(filter(adapter.why_unsupported, (*CAPABILITIES, *FUNCTIONS)))
 
 
 def unsupported_here(system: str) -> frozenset[str]:

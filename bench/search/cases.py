@@ -128,7 +128,9 @@ class SearchSpace(NamedTuple):
                 settings = msgspec.structs.replace(settings_of(seed), client_timeout_s=8.0)
                 schedule = _schedule(self.nodes, faults)
                 case = Case(schedule=schedule, settings=settings, seed=seed, workload="keys", rate_per_s=10.0)
-        return _adapt_to_third_party(case.without(self.without), self.without, self.workloads).on(self.system)
+        # Random schedules crash and cut off spare nodes, which presumes that they run. Scenarios can still join them.
+        without = self.without | {"join"} if "running_spares" in self.without else self.without
+        return _adapt_to_third_party(case.without(without), without, self.workloads).on(self.system)
 
     def _random(self, seed: int, nodes: int) -> Case:
         case, more = case_of(seed, nodes, self.flaw, self.length_s), list[AnyAction]()

@@ -8,6 +8,7 @@ import pytest
 
 from bench.core.case import Case
 from bench.core.schedule import CrashPoints
+from bench.core.verdict import Visibility
 from bench.scenarios import SCENARIOS
 from bench.search.campaign import BASIC_FAULTS, Exploration
 from bench.search.cases import SearchSpace
@@ -31,6 +32,12 @@ def test_every_scenario_that_applies_is_played_once_and_no_other() -> None:
     assert set(played.values()) == {1}
     assert {name for name in played if not SPACE.without.isdisjoint(SCENARIOS[name].needs)} == set()
     assert {"power_loss", "split_brain[two_halves-nothing_in-hold]"} <= played.keys()
+
+
+def test_only_scenarios_join_a_node_that_cannot_run_before_it_is_a_member() -> None:
+    played = cases(SearchSpace.of("live", "etcd", Visibility.BLACK_BOX, None, None, None, None, None), 150)
+    assert "join_and_leave" in {case.scenario for case in played}
+    assert not any("join" in fault.all_needs for case in played for fault in case.schedule.faults)
 
 
 def test_some_random_schedules_have_five_nodes_unless_the_size_is_given() -> None:
