@@ -231,9 +231,10 @@ class Status(NodeRecord, frozen=True):
 
 
 class RoleSeen(NodeRecord, frozen=True):
-    """A new role of a node that reports no terms. In a sharded system, it is the role for `key`."""
+    """A new role of a node that writes no trace. In a sharded system, it is the role for `key`."""
 
     role: str
+    term: int = 0
     key: str = ""
 
 

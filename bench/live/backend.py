@@ -51,7 +51,7 @@ from bench.live.monitoring import monitoring
 from bench.live.node import LiveNode
 from bench.live.poll_pace import PollPace
 from bench.live.ports import Ports
-from bench.live.role_log import recording_roles
+from bench.live.role_log import RoleLog
 from bench.live.startup import await_healthy_nodes, form_cluster
 from bench.live.starvation import StarvationMeter
 from bench.live.state_digests import StateDigests
@@ -104,7 +104,7 @@ class LiveBackend(Backend):
         self.membership, self.exits, self._triggers = Membership(self), Exits(self), Triggers(self)
         self._last_scan: Future[frozenset[Link]] | None = None
         self._digests = StateDigests(lambda node, index: self.system.digest(self.node_plan(node), index))
-        self._pace = PollPace()
+        self._pace, self._role_log = PollPace(), RoleLog(self)
         self._starvation = StarvationMeter(self._pids)
 
     @contextlib.contextmanager
@@ -145,8 +145,7 @@ class LiveBackend(Backend):
             exits.enter_context(
                 contextlib.closing(Watchdog(lambda: self._maintain(proxies), self._on_failure, self.recording.folder))
             )
-            if self.supports("leader") and not self.supports("terms"):
-                exits.enter_context(recording_roles(self))
+            exits.enter_context(self._role_log.polling())
             self._monitoring = exits.enter_context(contextlib.ExitStack())
             yield
 
@@ -204,6 +203,7 @@ class LiveBackend(Backend):
         status = self.system.status(self.node_plan(node)) if self.is_running(node) else None
         if status is not None:
             self._open_links(node)
+            self._role_log.note(status, self.processes[node].incarnation)
         return status
 
     def aim_at(self, key: str) -> None:

@@ -1,4 +1,4 @@
-"""The roles of nodes that report no terms. Only the pages use them, because no check can order such leaders."""
+"""The roles of third-party nodes over time, for the pages. No check reads them."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ import threading
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
+from bench.core.status import NodeStatus
 from bench.core.timeline import RoleSeen
 from faults.errors import UserError
 from faults.links import CLIENT, UP, Link
@@ -17,30 +18,38 @@ if TYPE_CHECKING:
 POLL_S = 0.5
 
 
-@contextlib.contextmanager
-def recording_roles(backend: LiveBackend) -> Iterator[None]:
-    """Poll the nodes in a thread until the block ends, and record each change of role."""
-    stopping, last = threading.Event(), dict[str, object]()
+class RoleLog:
+    """Records each change of role that a status shows, unless the nodes write traces."""
 
-    def poll(node: str) -> None:
-        key = "" if backend.supports("one_leader") else backend.system.key
-        status = backend.system.status(backend.node_plan(node))
-        if status and last.get(node) != (seen := (status.role, key, backend.count_starts(node))):
-            last[node] = seen
-            backend.record(RoleSeen(backend.now_s, node, status.role, key))
+    def __init__(self, backend: LiveBackend) -> None:
+        self._backend = backend
+        self._is_needed = backend.supports("leader") and not backend.supports("traces")
+        self._last: dict[str, object] = {}
 
-    def poll_all() -> None:
+    def note(self, status: NodeStatus, incarnation: object) -> None:
+        backend = self._backend
+        seen = status.role, status.term, "" if backend.supports("one_leader") else backend.system.key
+        if self._is_needed and self._last.get(status.name) != (seen, incarnation):
+            self._last[status.name] = seen, incarnation
+            backend.record(RoleSeen(backend.now_s, status.name, *seen))
+
+    @contextlib.contextmanager
+    def polling(self) -> Iterator[None]:
+        """Poll the nodes in a thread until the block ends. Nodes that report terms are polled for the checks."""
+        stopping = threading.Event()
+        thread = threading.Thread(target=self._poll, args=[stopping], name="roles", daemon=True)
+        thread.start()
+        try:
+            yield
+        finally:
+            stopping.set()
+            thread.join()
+
+    def _poll(self, stopping: threading.Event) -> None:
+        backend = self._backend
         with contextlib.suppress(UserError):  # The run's own queries report a bug in the description.
-            while not stopping.wait(POLL_S):
-                for node in filter(backend.is_running, backend.nodes if backend.has_been_ready else ()):
+            while self._is_needed and not backend.supports("terms") and not stopping.wait(POLL_S):
+                for node in backend.nodes if backend.has_been_ready else ():
                     # A query could hide a client that bypasses the faulty link: `bench.systems.direct_traffic`.
                     if backend.link_faults.states[Link(CLIENT, node)] == UP:
-                        poll(node)
-
-    thread = threading.Thread(target=poll_all, name="roles", daemon=True)
-    thread.start()
-    try:
-        yield
-    finally:
-        stopping.set()
-        thread.join()
+                        backend.status(node)

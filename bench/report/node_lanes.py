@@ -75,7 +75,9 @@ def lane(node: str, evidence: Evidence, faults: Sequence[Span], from_s: float, t
         if status.node == node and not trace
     ]
     reported += [
-        _RoleChange(seen.at_s, seen.role, 0, f"reported the role {seen.role}", seen.key * (seen.role == "Leader"))
+        _RoleChange(
+            seen.at_s, seen.role, seen.term, f"reported the role {seen.role}", seen.key * (seen.role == "Leader")
+        )
         for seen in evidence.records(RoleSeen)
         if seen.node == node
     ]

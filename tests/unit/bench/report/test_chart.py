@@ -287,7 +287,7 @@ def test_an_upgrade_is_marked_on_its_node() -> None:
 
 
 def test_a_lane_shows_the_leader_of_a_system_without_terms() -> None:
-    result = chart(RoleSeen(1, "n1", "Leader"), RoleSeen(2, "n1", "Leader", "x"), ScenarioEnded(3))
+    result = chart(RoleSeen(1, "n1", "Leader"), RoleSeen(2, "n1", "Leader", key="x"), ScenarioEnded(3))
     assert spans_of(lanes(result, Group.NODES)["n1"]) == [(1, 2, "leader"), (2, 3, "leader of x")]
 
 
