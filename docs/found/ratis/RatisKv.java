@@ -89,7 +89,7 @@ public class RatisKv extends BaseStateMachine {
     RaftServerConfigKeys.setStorageDir(p, List.of(new File(a[3])));
     GrpcConfigKeys.Server.setHost(p, "127.0.0.1");
     GrpcConfigKeys.Server.setPort(p, Integer.parseInt(self.getAddress().split(":")[1]));
-    for (String s : System.getProperty("ratis", "").split(",")) if (!s.isEmpty()) p.set(s.split("=")[0], s.split("=")[1]);
+    for (String key : System.getProperties().stringPropertyNames()) if (key.startsWith("raft.")) p.set(key, System.getProperty(key));
     RaftServer server = RaftServer.newBuilder().setGroup(group).setProperties(p).setServerId(me)
         .setStateMachine(new RatisKv()).setOption(RaftStorage.StartupOption.RECOVER).build();
     server.start();
