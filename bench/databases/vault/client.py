@@ -26,9 +26,9 @@ def init(url: str, fields: dict[str, str]) -> None:
 
 
 def started(url: str, fields: dict[str, str]) -> None:
-    """Send the key once. A node that gets it again while it joins can stay active after it has lost the leadership."""
+    """Unseal the node. One that is joining must get the key only once: see docs/found/vault_unseal.md."""
     status, sent = call(url, "GET", "sys/seal-status"), Path(fields["folder"], "joining")
-    if status["sealed"] and not sent.exists():
+    if status["sealed"] and (fields["unseal"] == "repeat" or not sent.exists()):
         key = json.loads(Path(fields["shared"], "keys.json").read_text())["keys"][0]
         if (status := call(url, "PUT", "sys/unseal", key=key))["sealed"]:
             sent.touch()
