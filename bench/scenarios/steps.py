@@ -22,6 +22,8 @@ from bench.workloads import default_workload, needs_of
 DEFAULT_WRITES = 30
 """Default for `write_more`: enough that several writes are in flight when a fault starts."""
 MAX_NAMES = 100
+EXIT_S = 3.0
+"""The time for a node to exit after a call has failed. Every write meanwhile lengthens the final reads."""
 
 
 def _retry_on_leader(
@@ -149,8 +151,10 @@ def inject_until_exit(cluster: Cluster, fault: FullDisk | FailedFsync | NoMemory
     A node that keeps running is killed. That is no violation: a correct node may serve reads and reject writes.
     """
     node = str(*cluster.begin(fault))
+    what = f"{node} stops because it is {fault.state}"
     try:
-        cluster.wait_until(lambda: not cluster.is_running(node), f"{node} stops because it is {fault.state}")
+        cluster.wait_until(lambda: not cluster.is_running(node) or cluster.injector.hits([node]), what)
+        cluster.wait_until(lambda: not cluster.is_running(node), what, 20 if isinstance(fault, NoMemory) else EXIT_S)
     except WaitTimeoutError:
         cluster.annotate(f"{node} kept running although it was {fault.state}, and was killed")
         cluster.kill(node)
