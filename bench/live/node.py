@@ -238,9 +238,11 @@ class LiveNode:
         backend, incarnation = self._backend, self.incarnation
         fsync_kill_ended = self.killed_during_fsync and (state.down or not state.fsync_callbacks)
         may_exit_ended = previous.may_stop_node and not state.may_stop_node
+        has_exited = self.has_exited
+        has_exited_late = has_exited and self.has_exited_late  # Once it is reaped, `Exits` cannot restart it.
         if incarnation is not None:
             apply_disk_faults(incarnation.process.interceptor, previous, state)
-            if state.down or fsync_kill_ended or self.has_exited:
+            if state.down or fsync_kill_ended or has_exited:
                 self.kill_or_reap(may_exit=previous.may_stop_node)
             else:
                 # If the node crashes right now, the crash is detected when the fault ends.
@@ -249,7 +251,7 @@ class LiveNode:
             self._may_exit_until_s = backend.now_s + AFTERMATH_S * backend.plan.settings.patience
         if fsync_kill_ended:
             self.killed_during_fsync = False
-        if fsync_kill_ended or may_exit_ended or not previous.may_start:
+        if fsync_kill_ended or may_exit_ended or has_exited_late or not previous.may_start:
             backend.start(self.name)
 
     def _change_process(self, incarnation: RunningNode, previous: NodeState, state: NodeState) -> None:

@@ -8,6 +8,7 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
+import psutil
 import pytest
 
 from bench.cluster import Cluster
@@ -28,6 +29,8 @@ from bench.core.faults import (
     SlowDisk,
 )
 from bench.core.verdict import Verdict
+from bench.live.backend import LiveCluster
+from bench.live.waiting import wait_until
 from bench.report.terminal import explain
 from bench.runs.runner import Run, run_scenario
 from bench.scenarios import Scenario
@@ -224,3 +227,16 @@ def test_a_fault_that_changed_nothing_is_unknown(fault: AnyFault, words: str, tm
     run = run_store(tmp_path, partial(restart_after, fault), "{folder}")
     assert run.verdict is Verdict.UNKNOWN, explain(run.stored)
     assert words in run.decisive.reason
+
+
+def test_a_node_that_exits_just_after_a_disk_fault_is_restarted_even_if_the_next_fault_meets_it(tmp_path: Path) -> None:
+    def play(cluster: Cluster) -> None:
+        assert isinstance(cluster, LiveCluster)
+        with cluster.inject(FailedFsync("n1")):
+            pass
+        psutil.Process(cluster.backend.processes["n1"].pid).terminate()
+        wait_until(lambda: not cluster.is_running("n1"), "n1 exits", 20)
+        cluster.begin(SlowDisk("n1", 1))
+
+    run = run_store(tmp_path, play, "{data}")
+    assert run.verdict is not Verdict.INVALID, explain(run.stored)
