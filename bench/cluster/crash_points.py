@@ -10,8 +10,8 @@ Random kills almost never fall between two steps of a compaction. This search wo
 The nodes that were down are behind, so elections, log truncation and snapshot transfers happen by themselves.
 
 A point is a call in one of three phases, such as ``serving: rename snap/*.tmp snap/*.snap``. A node is `starting` until
-the cluster serves again, or `behind` if it was down in the last round: a received snapshot often has the same names as
-the node's own.
+the cluster serves again. One that was down in the last round is `behind` from its first response until then: it may
+receive a snapshot, often under the same names as its own.
 """
 
 from __future__ import annotations
@@ -80,6 +80,7 @@ class PointSearch:
         self._down: set[str] = set()
         self._phases: dict[str, str] = {}
         """The phase of each node that is watched."""
+        self._behind: Collection[str] = ()
         self._point = self._shape = self._victim = ""
 
     def play(self) -> None:
@@ -129,7 +130,7 @@ class PointSearch:
     def _round(self, up: Sequence[str], behind: Collection[str]) -> bool:
         """Start the nodes, read, write, and kill them. Return whether they served before a fault."""
         backend, self._victim = self._backend, ""
-        self._phases = {node: "behind" if node in behind else "starting" for node in up if self._written}
+        self._phases, self._behind = dict.fromkeys(up if self._written else (), "starting"), behind
         after = self._step.kind != "power" and backend.supports("after_file_calls")
         with contextlib.ExitStack() as faults:
 
@@ -216,6 +217,9 @@ class PointSearch:
         while not self._victim and backend.now_s < deadline_s:
             if condition():
                 return True
+            for node in self._behind:
+                if self._phases.get(node) == "starting" and backend.status(node):
+                    self._phases[node] = "behind"
             backend.pass_time(backend.now_s + POLL_S)
             if backend.violation is not None:
                 raise backend.violation

@@ -30,7 +30,8 @@ FIRST_FAMILIES = (
     *("staggered_return", "full_disk", "clock_jumps", "graceful_rolling_restart", "failed_fsync", "rolling_upgrade"),
 )
 """The families with which each kind of fault gets its first turn."""
-PHASES = (("serving: *",), ("starting: *", "behind: *"))
+PHASES = {"serving: *": 40.0, "behind: *": 100.0, "starting: *": 40.0}
+"""The time for each phase of the crash points. A node that is behind needs a restart and an election per point."""
 LATER_SHARE, LATER_EVERY = 0.3, 3
 """After the first pass, crash points take every third turn, and a random share of the points: a case that tries all
 of them never gets past the first few dozen."""
@@ -61,7 +62,11 @@ def scenarios_for(without: frozenset[str], most_nodes: int) -> list[Scenario]:
 
 
 def _crash_points(without: frozenset[str]) -> Iterator[CrashPoints | None]:
-    steps = [CrashPoints(kind=kind, points=points) for points in PHASES for kind in ("kill", "power", "full")]
+    steps = [
+        CrashPoints(kind=kind, points=(phase,), limit_s=limit_s)
+        for phase, limit_s in PHASES.items()
+        for kind in ("kill", "power", "full")
+    ]
     yield from (steps := [step for step in steps if without.isdisjoint(step.needs)])
     for step in itertools.cycle(steps):
         yield from (*[None] * (LATER_EVERY - 1), CrashPoints(kind=step.kind, share=LATER_SHARE))
