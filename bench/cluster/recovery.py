@@ -16,7 +16,7 @@ from bench.core.errors import ViolationError
 from bench.core.operations import Access, Join, Operation, Request
 from bench.core.phrases import describe_request, listed
 from bench.core.status import divergence, have_converged, lagging, leader_among, members_of
-from bench.core.timeline import Converged, FaultBegan, FaultEnded, select
+from bench.core.timeline import Converged, FaultBegan, FaultEnded, Killed, select
 from bench.core.verdict import Verdict
 from bench.core.workload import FULL_SPEED, FinalSteps, OpGenerator, Rate, Workload
 from bench.workloads import default_workload
@@ -287,11 +287,11 @@ def _responders(history: Iterable[Operation], since_s: float, until_s: float = m
 
 
 def _followers_served(backend: Backend) -> bool:
-    """Return whether nodes took turns at reads before any fault, more often than changes of the leader explain."""
-    faults_s = (began.at_s for began in select(backend.timeline, FaultBegan))
+    """Return whether nodes took turns at one key before any fault, more often than changes of the leader explain."""
+    faults_s = (record.at_s for record in backend.timeline if isinstance(record, FaultBegan | Killed))
     admin_s = (op.invoked_s for op in backend.history if op.request.access is Access.ADMIN)
     by_key = _responders(backend.history, 0.0, min([*faults_s, *admin_s], default=math.inf))
-    return sum(len(list(itertools.groupby(nodes))) - 1 for nodes in by_key) >= 2 * len(backend.nodes)
+    return any(len(list(itertools.groupby(nodes))) > 2 * len(backend.nodes) for nodes in by_key)
 
 
 def _retry_until_ok(requests: Iterator[Request], attempts: list[Operation]) -> OpGenerator:

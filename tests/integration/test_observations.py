@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import math
 import os
 import signal
@@ -92,3 +93,16 @@ def test_every_member_must_serve_or_redirect(
 
     run = run_store(tmp_path, play, "{data}", nodes=3)
     assert (run.verdict, words in run.decisive.reason) == (verdict, True), explain(run.stored)
+
+
+def test_a_change_of_the_leader_does_not_show_that_followers_serve(tmp_path: Path) -> None:
+    def play(cluster: Cluster) -> None:
+        assert isinstance(cluster, LiveCluster)
+        write(cluster, *"abcdefgh")
+        for node, key in itertools.product(("n2", "n1"), "abcdefgh"):
+            cluster.client(node).get(key, consistent=True)
+        for node in ("n2", "n3"):
+            (cluster.backend.node_plan(node).folder / "refuse").write_text("503")
+
+    run = run_store(tmp_path, play, "{data}", nodes=3)
+    assert run.verdict is Verdict.VALID, explain(run.stored)
