@@ -9,7 +9,9 @@ PAST_THE_END = (KafkaError._PARTITION_EOF, KafkaError._AUTO_OFFSET_RESET)  # noq
 
 def connect(host: str, port: int, timeout_s: float, fields: dict[str, str]) -> Client:
     common = {"bootstrap.servers": f"{host}:{port}", "log_level": 0}
-    writes = {"acks": fields["acks"], "retries": 0, "linger.ms": 0, "message.timeout.ms": int(timeout_s * 1000)}
+    writes = {"acks": fields["acks"], "linger.ms": 0, "message.timeout.ms": int(timeout_s * 1000)}
+    # Even with retries=0, a change of the leader duplicated an entry. Idempotence needs acks=all.
+    writes |= {"enable.idempotence": True} if fields["acks"] == "all" else {"retries": 0}
     reads = {"group.id": "unused", "enable.auto.commit": False, "auto.offset.reset": "error", "fetch.wait.max.ms": 20}
     return Producer(common | writes), Consumer(common | reads | {"enable.partition.eof": True})
 
