@@ -25,6 +25,7 @@ from fnmatch import fnmatchcase
 
 from bench.cluster.cluster import Cluster
 from bench.cluster.compaction import Texts
+from bench.cluster.recovery import Recovery
 from bench.core.backend import Watch, Workers
 from bench.core.evidence import Evidence
 from bench.core.faults import AnyFault, Crash, FullDisk, PowerLoss, Trigger
@@ -87,6 +88,9 @@ class PointSearch:
         """Play rounds until none finds a new point, or the time is up. Raises ViolationError if a node crashes."""
         members = list(self._cluster.plan.members)
         up, behind, quiet = self._bare_majority(members), list[str](), 0
+        # A node that has never served could be a witness, so the recovery would excuse it if a crash breaks it.
+        reads = [probe for probe in self._workload.probes if probe.access is Access.FRESH_READ]
+        Recovery(self._cluster).read_everywhere(reads[:1])
         try:
             while quiet < QUIET_ROUNDS and self._should_continue():
                 served = self._round(up, behind)
