@@ -62,9 +62,8 @@ def parse_response(description: Description, request: Request, status: int, cont
     if isinstance(template, CasRequest) and status in template.mismatch:
         return Response(Outcome.FAILED, MISMATCH)
     if status not in (template.ok_statuses or SUCCESSFUL):
-        if status in REDIRECTIONS:
-            return Response(Outcome.FAILED, f"status {status}", redirect_to="another node")
-        return Response(Outcome.FAILED if status in template.failed_statuses else Outcome.UNKNOWN, f"status {status}")
+        outcome = Outcome.FAILED if status in (template.failed_statuses or REDIRECTIONS) else Outcome.UNKNOWN
+        return Response(outcome, f"status {status}", redirect_to="another node" if status in REDIRECTIONS else "")
     if problem := error_in(content, template.error):
         return Response(Outcome.UNKNOWN, f"status {status}, {problem}")
     try:

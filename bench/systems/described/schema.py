@@ -68,7 +68,7 @@ class RequestSpec(_Table, frozen=True, kw_only=True):
     ok_statuses: Statuses = ()
     """Statuses that mean success. Default: 200 to 299."""
     failed_statuses: Statuses = ()
-    """Statuses that mean definite failure, in addition to redirects. All others mean UNKNOWN."""
+    """Statuses that mean definite failure. Default: redirects. All others mean UNKNOWN."""
     error: str = ""
     """The JSON path of an error. If it has a value, the outcome is UNKNOWN despite a successful status."""
     index: JsonPath = ""
