@@ -1,7 +1,5 @@
 from __future__ import annotations
 
-from pathlib import Path
-
 import msgspec
 import pytest
 from click.testing import CliRunner
@@ -14,8 +12,9 @@ from node import flaws
 
 
 def test_third_party_cases_name_their_systems() -> None:
-    cases = [case_file.load(file) for file in (Path(corpus.__file__).parent / "third_party").glob("*.json")]
-    assert {case.system for case in cases} == {"etcd@3.5.2", "galera", "konsul-go", "pysyncobj@0.3.17", "redis"}
+    bugs = [bug for bug in corpus.THIRD_PARTY_BUGS.values() if bug.file.suffix == ".json"]
+    assert bugs
+    assert [case_file.load(bug.file).system for bug in bugs] == [bug.affected for bug in bugs]
 
 
 def test_bug_is_explained_and_compared_with_correct_node() -> None:
