@@ -96,6 +96,16 @@ def write_during(fault: AnyFault, cluster: Cluster) -> None:
         cluster.begin(PowerLoss(("n1",)))
 
 
+def write_without_memory(cluster: Cluster) -> None:
+    write(cluster, "a")
+    with cluster.inject(NoMemory("n1")):
+        # The store may lack even the memory for the request's thread, until an earlier thread has ended.
+        cluster.wait_until(
+            lambda: cluster.client("n1").put("b", "value").ok or not cluster.is_running("n1"), "a result"
+        )
+        cluster.begin(PowerLoss(("n1",)))
+
+
 def damage(kind: Damage, cluster: Cluster) -> None:
     for number in range(30):
         cluster.client("n1").put(f"key-{number}", "v" * 2000)
@@ -166,7 +176,7 @@ CONTROLS = {
     "graceful stop": Control(graceful_stop, "stop_hangs", "n1 did not exit at SIGTERM"),
     "full disk": Control(write_to_full_disk, "ignores_full_disk", "get of b"),
     "slow disk": Control(partial(write_during, SlowDisk("n1", 3000)), "impatient_sync", "get of b"),
-    "out of memory": Control(partial(write_during, NoMemory("n1")), "ignores_no_memory", "get of b"),
+    "out of memory": Control(write_without_memory, "ignores_no_memory", "get of b"),
     "flipped bit": Control(partial(damage, Damage.FLIP), "no_checksum", "key-", nodes=3),
     "zeroed block": Control(partial(damage, Damage.ZERO), "skips_bad_records", "key-", nodes=3),
     "truncated file": Control(partial(damage, Damage.TRUNCATE), "no_catch_up", "key-", nodes=3),
