@@ -39,7 +39,9 @@ def blackhole(cluster: Cluster) -> None:
 
 
 def refusal(cluster: Cluster) -> None:
+    cluster.client("n2").get("a")  # Opens a connection, as the bench's probe does if n1 is slow to start.
     with cluster.inject(Cut(sources=("n1",), mode=Mode.REFUSE)):
+        cluster.client("n2").get("a")  # Meets the reset of that connection, so that the next request is refused.
         cluster.client("n1").put("a", "left")
         cluster.client("n2").put("a", "right")
         cluster.client("n1").get("a", consistent=True)
