@@ -27,6 +27,7 @@ class RoleLog:
         self._last: dict[str, object] = {}
 
     def note(self, status: NodeStatus, incarnation: object) -> None:
+        """Record the node's role if it has changed, or if the node has restarted."""
         backend = self._backend
         seen = status.role, status.term, "" if backend.supports("one_leader") else backend.system.key
         if self._is_needed and self._last.get(status.name) != (seen, incarnation):

@@ -113,7 +113,7 @@ class _Analysis:
         """The first anomaly of each name, with the weakest level that forbids it."""
         self.writers: dict[Atom, dict[Atom, int]] = defaultdict(dict)
         self.intermediate: dict[Atom, dict[Atom, Atom]] = defaultdict(dict)
-        """By key, each element after which its transaction appended another, with that other one."""
+        """For each key, a map from an element to a later append of the same transaction. Reveals G1b."""
         self.reads: dict[Atom, list[tuple[int, tuple[Atom, ...]]]] = defaultdict(list)
         self.updaters: dict[tuple[Atom, tuple[Atom, ...]], tuple[int, Append]] = {}
         """The first transaction that read a version and then appended to it."""
