@@ -160,7 +160,8 @@ class ManagedProcess:
     def paused(self) -> bool:
         """Whether the program is stopped, by `pause` or by a signal from elsewhere."""
         state = proc.state(self.pid) if self.alive else None
-        return state == proc.STOPPED or (self._is_paused and state == proc.DISK_SLEEP)
+        # A program that was paused during an fsync first finishes that call, and runs in the kernel to do so.
+        return state == proc.STOPPED or (self._is_paused and state in (proc.DISK_SLEEP, proc.RUNNABLE))
 
     def pids(self) -> list[int]:
         """Return the program and all its descendants, parents first."""
@@ -179,7 +180,7 @@ class ManagedProcess:
         self._wait(None)
 
     def pause(self) -> None:
-        """Send SIGSTOP and wait until all processes have stopped. Raises ProcessLookupError."""
+        """Send SIGSTOP and wait until no process runs any more of its code. Raises ProcessLookupError."""
         deadline = time.monotonic() + STOP_DEADLINE_S
         halted: list[int] = []
         # Until a process has stopped it can fork, so the list has to be the same twice.

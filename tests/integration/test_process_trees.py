@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import os
 import signal
 import socket
@@ -22,7 +21,7 @@ from bench.live.bypasses import Bypasses
 from bench.live.waiting import wait_until
 from bench.systems import command_system_name
 from faults.links import Address, Link, Route
-from faults.processes import supervisor
+from faults.processes import proc, supervisor
 from faults.processes.managed import ManagedProcess, launch_program, run_program
 from tests.docs import ROOT
 from tests.integration.live import find_by_env, has_exited, unopened
@@ -98,8 +97,8 @@ def wait_for_writes(workdir: Path) -> None:
 def test_pause_and_resume_reach_all_processes(node: ManagedProcess, workdir: Path) -> None:
     wait_for_writes(workdir)
     node.pause()
-    assert database(workdir).status() == psutil.STATUS_STOPPED
     assert node.paused
+    wait_until(lambda: database(workdir).status() == psutil.STATUS_STOPPED, "the database stops after its fsync")
     node.resume()
     wait_for_writes(workdir)
 
@@ -147,14 +146,13 @@ def test_a_stop_request_that_ends_the_script_leaves_its_server_time(workdir: Pat
 
 
 def test_a_script_that_forks_all_the_time_can_be_paused(workdir: Path) -> None:
-    node = shell("while :; do /bin/true; (/bin/true &); done", workdir)
+    node = shell("while :; do /bin/true; (sleep 1000 & kill $!); done", workdir)
     try:
         for _ in range(30):
             node.pause()
             assert node.paused
-            for pid in node.pids():
-                with contextlib.suppress(psutil.NoSuchProcess):  # It had exited before the pause, and is now reaped.
-                    assert psutil.Process(pid).status() != psutil.STATUS_RUNNING
+            # After vfork, a parent waits for its stopped child as if for the disk.
+            wait_until(lambda: {*map(proc.state, node.pids())} <= {*proc.HALTED, proc.DISK_SLEEP}, "all have stopped")
             node.resume()
     finally:
         node.kill()
@@ -215,7 +213,8 @@ def test_halt_stops_the_young_processes_of_all_nodes(workdir: Path, toxiproxy: P
     ):
         cluster.backend.halt(cluster.nodes)
         scripts = [psutil.Process(cluster.backend.processes[node].pid) for node in cluster.nodes]
-        assert [child.status() for script in scripts for child in script.children()] == [psutil.STATUS_STOPPED] * 2
+        children = [child for script in scripts for child in script.children()]
+        wait_until(lambda: [child.status() for child in children] == [psutil.STATUS_STOPPED] * 2, "both have stopped")
 
 
 def test_a_launch_does_not_run_the_main_script_again(workdir: Path) -> None:
