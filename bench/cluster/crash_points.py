@@ -18,6 +18,7 @@ from __future__ import annotations
 
 import contextlib
 import itertools
+import math
 import random
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Sequence
@@ -188,11 +189,12 @@ class PointSearch:
     def _write(self, up: Sequence[str]) -> bool:
         """Write until a fault, or for some compactions. Return False if the nodes stop serving without a fault."""
         number = MANY_CLIENTS if self._interval > LONG_INTERVAL else CLIENTS
-        goal, progresses = COMPACTIONS_PER_ROUND * self._interval, True
+        goal, progresses = math.inf, True
         with self._clients([self._writer(self._texts()) for _ in range(number)], up) as load:
             while progresses and (count := load.acknowledged()) < goal and self._should_continue():
                 if count >= number and self._written + count >= FIRST_WRITES:  # Now the victim has something to lose.
                     self._phases = dict.fromkeys(up, "serving")
+                    goal = min(goal, count + COMPACTIONS_PER_ROUND * self._interval)
                 progresses = self._wait(lambda: load.acknowledged() > count)
             if self._victim and self._step.kind == "full":
                 self._backend.pass_time(self._cluster.now_s + FULL_DISK_S)

@@ -10,7 +10,7 @@ from bench.cluster import Cluster
 from bench.core.case import Case
 from bench.core.faults import Crash, Pause, Trigger
 from bench.core.schedule import CrashPoints, Schedule
-from bench.core.timeline import Killed, PointsSearched, select
+from bench.core.timeline import Killed, PointsSearched, Triggered, select
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
 from bench.runs.runner import Run, run_case
@@ -94,3 +94,5 @@ def test_the_corrected_store_passes_at_each_crash_point(tmp_path: Path) -> None:
     assert run.verdict is Verdict.VALID, explain(run.stored)
     (searched,) = run.stored.evidence().records(PointsSearched)
     assert {"serving: create new", "serving: rename new log"} <= searched.tried.keys()
+    first = next(record for record in run.stored.evidence().timeline if isinstance(record, Triggered | Killed))
+    assert isinstance(first, Triggered), "the first round ended before it watched any call"
