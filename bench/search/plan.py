@@ -28,6 +28,7 @@ LENGTH = 400
 FIRST_FAMILIES = (
     *("power_loss", "stale_and_linearizable_reads", "kill_leader", "paused_leader_reads", "conflicting_tails"),
     *("staggered_return", "full_disk", "clock_jumps", "graceful_rolling_restart", "failed_fsync", "rolling_upgrade"),
+    *("damaged_file", "slow_disk"),
 )
 """The families with which each kind of fault gets its first turn."""
 PHASES = {"serving: *": 40.0, "behind: *": 100.0, "starting: *": 40.0}

@@ -27,6 +27,11 @@ def test_the_first_ten_cases_have_every_kind(first_seed: int) -> None:
     assert {case.kind for case in first} == {"scenario", "crash-point run", "sequence", "random schedule"}
 
 
+def test_each_kind_of_disk_fault_has_a_scenario_among_the_first_cases() -> None:
+    needs = {need for case in cases(SPACE, 24) if case.scenario for need in SCENARIOS[case.scenario].needs}
+    assert {"power_loss", "full_disk", "failed_fsync", "damaged_files", "slow_disk"} <= needs
+
+
 def test_every_scenario_that_applies_is_played_once_and_no_other() -> None:
     played = Counter(case.scenario for case in cases(SPACE, 300) if case.scenario)
     assert set(played.values()) == {1}
