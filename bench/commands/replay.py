@@ -113,6 +113,9 @@ def _replay_bug(name: str, system: str | None, patience: float | None, tries: in
             print_run(out, run, run.stored.case())
         print_lines(out, f"{run.verdict:8}{run.seconds:5.1f} s  {name} on {version}")
         done.append((version, run))
+    counts = Counter((version, run.verdict) for version, run in done)
+    for (version, verdict), count in counts.items() if tries > 1 else ():
+        print_lines(out, f"{count} of {tries} {verdict} on {version}")
     if wants_json:
         click.echo(json.dumps([{**as_json(run), "system": version} for version, run in done], indent=2))
     return worst(run.verdict for _, run in done)
