@@ -168,7 +168,6 @@ class GetAll(_OnKeys, frozen=True, gc=False):
         return Response(Outcome.OK, result={_require(key, str): _require(value, str) for key, value in pairs})
 
 
-ReadRequest = Get | GetAll
 REQUEST_TYPES = (Put, Get, Cas, Delete, SetAll, DeleteAll, GetAll)
 
 
