@@ -202,7 +202,7 @@ class LiveBackend(Backend):
     def status(self, node: str) -> NodeStatus | None:
         status = self.system.status(self.node_plan(node)) if self.is_running(node) else None
         if status is not None:
-            self._open_links(node)
+            self.network.open_links_to(node)
             self._role_log.note(status, self.processes[node].incarnation)
         return status
 
@@ -211,14 +211,9 @@ class LiveBackend(Backend):
 
     def responds(self, node: str) -> bool:
         if is_ready := self.processes[node].is_ready():
-            self._open_links(node)
+            self.network.open_links_to(node)
             self.processes[node].watch()
         return is_ready or node in self.membership.waiting
-
-    def _open_links(self, node: str) -> None:
-        """Open the links to a node that just responded, without waiting for the watchdog."""
-        if self.network.is_closed(node):
-            self.network.sync_with_nodes()
 
     def poll_statuses(self) -> None:
         """Record the nodes' statuses and, if the system reports them, their state digests, unless too recent."""

@@ -119,9 +119,11 @@ class ToxiproxyNetwork:
             with contextlib.suppress(ToxiproxyError):  # The next poll reports it.
                 self.sync_with_nodes()
 
-    def is_closed(self, node: str) -> bool:
-        """Return whether links to the node are closed because it was not listening at the last poll."""
-        return any(route.link.target == node for route in self._closed)
+    def open_links_to(self, node: str) -> None:
+        """Open the links to a node that has just responded, without waiting for the next poll."""
+        with self.faults.lock:  # A poll in another thread may have seen the node, and not have opened them yet.
+            if any(route.link.target == node for route in self._closed):
+                self.sync_with_nodes()
 
     def _poll_nodes(self) -> bool:
         """Record which nodes are down or not yet listening. Return whether that changed."""

@@ -11,6 +11,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager
 from pathlib import Path
 from types import SimpleNamespace
@@ -461,6 +462,29 @@ def test_link_refuses_until_the_started_node_listens(toxiproxy: Path, tmp_path: 
             proxy.network.proxies.sync_with_nodes()
             with socket.create_connection(starting.listen), node.accept()[0]:
                 pass
+
+
+def test_opening_the_links_to_a_node_waits_for_a_poll_that_is_under_way(
+    proxy: EchoProxy, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    proxies, call, has_polled, may_open = proxy.network.proxies, proxy.server.call, threading.Event(), threading.Event()
+
+    def late_call(request: Callable[[], object]) -> object:
+        has_polled.set()
+        may_open.wait(SILENCE_S)
+        return call(request)
+
+    proxy.network.down.append("b")
+    proxies.sync_with_nodes()
+    proxy.network.down.clear()
+    monkeypatch.setattr(proxy.server, "call", late_call)
+    with ThreadPoolExecutor(1) as watchdog:
+        watchdog.submit(proxies.sync_with_nodes)
+        assert has_polled.wait(20)
+        proxies.open_links_to("b")
+        with proxy.connect() as connection:
+            assert echoes(connection)
+        may_open.set()
 
 
 @pytest.mark.parametrize("mode", [Mode.BLACKHOLE, Mode.HOLD])
