@@ -20,5 +20,5 @@ jobs:
       - uses: actions/cache@v4
         with:
           path: ~/.cache/raft-bench
-          key: raft-bench-${{ hashFiles('faults/install.py') }}
+          key: raft-bench-${{ hashFiles('faults/install/download.py') }}
       - run: .ci/run
