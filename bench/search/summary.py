@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping
 import msgspec
 
 from bench.core.coverage import Coverage
+from bench.core.phrases import counted
 from bench.core.seeds import count
 from bench.core.verdict import Verdict
 from bench.live.capabilities import why_unsupported_here
@@ -107,9 +108,9 @@ def _gaps(space: SearchSpace, coverage: Coverage, scenarios: int, not_reached: s
     others = {it.checks: it.name for it in reversed(supported_workloads(system)) if it.name not in space.workloads}
     yield from ((f"the workload {name}", "search again with --workload NAME") for name in others.values())
     if space.has_plan and (left := len(scenarios_for(space.without, space.most_nodes)) - scenarios) > 0:
-        yield f"{left} more scenarios", not_reached
+        yield counted(left, "more scenario"), not_reached
     if "file_calls" not in space.without and (left := len(coverage.points_seen - coverage.points_tried)):
-        yield f"{left} more crash points", not_reached
+        yield counted(left, "more crash point"), not_reached
     if system.compacts_after(space.case_of(space.first_seed).plan) is None:
         yield "compactions, perhaps", "make the system compact early, and add compacts_after = 100 to the description"
     if coverage.hit["power_loss"] and (space.disk or system.disk) != "posix":
