@@ -229,7 +229,7 @@ def damaged_file(cluster: Cluster, damage: Damage) -> None:
             for node in cluster.nodes:  # The victim may become leader.
                 if node != victim and cluster.is_running(victim):
                     cluster.restart(node)
-        if not cluster.is_running(victim):
+        if cluster.status(victim) is None:  # It has exited, or hangs.
             return
 
 
