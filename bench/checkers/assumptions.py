@@ -22,7 +22,7 @@ from bench.core.evidence import Evidence
 from bench.core.faults import Assumption, LinkFault
 from bench.core.operations import removals
 from bench.core.periods import fault_periods
-from bench.core.timeline import BenchFailed, Exited, FaultBegan, FileDamaged, NeedsOperator, PortTaken, Started
+from bench.core.timeline import BenchFailed, Evicted, Exited, FaultBegan, FileDamaged, NeedsOperator, PortTaken, Started
 from bench.core.verdict import Check, Finding, Verdict
 
 AFTERMATH_S = 5.0
@@ -107,6 +107,7 @@ def lapses(evidence: Evidence) -> Iterator[Lapse]:
     yield from _hung_clients(evidence)
     yield from _of_faults(evidence)
     yield from _of_damage(evidence)
+    yield from _of_evictions(evidence)
     for logged in evidence.records(NeedsOperator):
         reason = f"{logged.node} may need an operator: it logged {logged.line!r}"
         yield Lapse(Assumption.NO_OPERATOR, logged.node, logged.at_s - AFTERMATH_S, math.inf, reason)
@@ -155,6 +156,15 @@ def _of_damage(evidence: Evidence) -> Iterator[Lapse]:
         if objects := objects_at_risk(evidence, damage):
             reason += f" while recent writes may have depended on it; let a write succeed before {node} starts again"
             yield Lapse(Assumption.STABLE_STORAGE, None, since_s, math.inf, reason, objects)
+
+
+def _of_evictions(evidence: Evidence) -> Iterator[Lapse]:
+    """Some systems remove a member that stays unreachable. That changes which nodes are a majority."""
+    changes = list(evidence.records(Evicted))
+    for gone in (it for it in changes if not it.is_back):
+        back_s = min((it.at_s for it in changes if it.node == gone.node and it.at_s > gone.at_s), default=math.inf)
+        reason = f"at {gone.at_s:.4f} {gone.node} {gone.phrase}; turn off the removal of unreachable members"
+        yield Lapse(Assumption.NO_EVICTION, gone.node, gone.at_s, back_s, reason)
 
 
 def _bypasses(evidence: Evidence) -> Iterator[Lapse]:

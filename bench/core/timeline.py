@@ -238,6 +238,16 @@ class RoleSeen(NodeRecord, frozen=True):
     key: str = ""
 
 
+class Evicted(NodeRecord, frozen=True):
+    """A leader's first status without a member that no request has removed, or its first status with that member."""
+
+    is_back: bool = False
+
+    @property
+    def phrase(self) -> str:
+        return "was a member again" if self.is_back else "had been removed by the cluster itself"
+
+
 class StateDigest(NodeRecord, frozen=True):
     """The digest of a node's state at a log index, for systems that can hash a past state."""
 
@@ -364,6 +374,7 @@ AnyRecord = (
     | Exited
     | Status
     | RoleSeen
+    | Evicted
     | StateDigest
     | Converged
     | LoggedError

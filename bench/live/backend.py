@@ -204,6 +204,7 @@ class LiveBackend(Backend):
         if status is not None:
             self.network.open_links_to(node)
             self._role_log.note(status, self.processes[node].incarnation)
+            self.membership.note(status)
         return status
 
     def aim_at(self, key: str) -> None:

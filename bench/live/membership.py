@@ -12,7 +12,8 @@ from typing import TYPE_CHECKING
 
 from bench.core.errors import WaitTimeoutError
 from bench.core.operations import Join, Leave, Outcome, Request, Response, removals
-from bench.core.timeline import Remark
+from bench.core.status import NodeStatus
+from bench.core.timeline import Evicted, Remark
 from bench.live.waiting import wait_until
 from bench.systems import BUILT_IN
 
@@ -31,6 +32,7 @@ class Membership:
         """The nodes that were added on an empty disk, and so take no part in bootstrapping."""
         self._unconfirmed = set(self.waiting)
         self._wiped: set[str] = set()
+        self._evicted: set[str] = set()
 
     def is_outside(self, node: str) -> bool:
         """Return whether the node may not be a member, in a system that lets such a node exit."""
@@ -38,6 +40,15 @@ class Membership:
         history = () if backend.plan.system == BUILT_IN else backend.history
         is_removed = any(name == node and backend.now_s < until_s for name, _, until_s in removals(history))
         return is_removed or node in self._unconfirmed
+
+    def note(self, status: NodeStatus) -> None:
+        """Record the members that a third-party leader has removed without a request, and their return."""
+        backend = self._backend
+        if status.role == "Leader" and backend.has_been_ready and backend.plan.system != BUILT_IN:
+            missing = (node for node in backend.with_clients(backend.plan.members) if node not in status.members)
+            previous, self._evicted = self._evicted, {node for node in missing if not self.is_outside(node)}
+            for node in sorted(previous ^ self._evicted):
+                backend.record(Evicted(backend.now_s, node, is_back=node in previous))
 
     def call(self, request: Request, send: Callable[[Request], Response]) -> Response:
         """Send a request, with the further steps that a join needs."""

@@ -116,7 +116,7 @@ def excused_online(finding: Finding, evidence: Evidence) -> Finding:
     """Apply the assumptions of a finding that arose during the run: a crash, a missed deadline or an invariant."""
     if finding.verdict is Verdict.INVALID and INTERRUPTED.search(" ".join((finding.reason, *finding.details))):
         return replace(finding, verdict=Verdict.UNKNOWN, reason=f"{finding.reason}; but {WHY_INTERRUPTED}")
-    assumed = [] if finding.check == OUTCOME else [Assumption.STABLE_STORAGE]
+    assumed = [Assumption.NO_EVICTION if finding.check == OUTCOME else Assumption.STABLE_STORAGE]
     if finding.check == NO_CRASHES:
         assumed += [Assumption.WORKING_BENCH, Assumption.NO_OPERATOR]
     elif finding.check in (OUTCOME, *RECOVERY_CHECKS):

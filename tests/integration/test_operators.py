@@ -11,6 +11,7 @@ import pytest
 from bench.cluster import Cluster
 from bench.core.operations import Perform
 from bench.core.schedule import Admin
+from bench.core.timeline import Evicted, select
 from bench.core.verdict import Verdict, Visibility
 from bench.report.terminal import explain
 from bench.runs.runner import Run, run_scenario
@@ -34,14 +35,14 @@ def get(db, key, linearizable): return (db[1] / key).read_text() if (db[1] / key
 WITH_HELPER = 'ports = { client = "clients", peer = "peers", mapper = "helpers" }\nhelpers = ["%s"]'
 
 
-def run(folder: Path, play: Callable[[Cluster], object], more: str = "") -> Run:
+def run(folder: Path, play: Callable[[Cluster], object], more: str = "", functions: str = "") -> Run:
     def play_and_write(cluster: Cluster) -> None:
         play(cluster)
         assert cluster.client("n2").put("a", "value").ok
         cluster.recover()
 
     (folder / "system.toml").write_text(SEALED + more)
-    (folder / "client.py").write_text(CLIENT)
+    (folder / "client.py").write_text(CLIENT + functions)
     scenario = Scenario(name="sealed", family="sealed", description="", play=play_and_write, nodes=2)
     return run_scenario(scenario, runs=folder / "runs", world="live", system=str(folder))
 
@@ -77,3 +78,28 @@ def test_random_schedules_contain_the_operations(tmp_path: Path) -> None:
     (tmp_path / "client.py").write_text(CLIENT)
     case = SearchSpace.of("live", str(tmp_path), Visibility.BLACK_BOX, None, None, 9.0, None, None).case_of(0)
     assert Perform("compact") in [action.request for action in case.schedule.faults if isinstance(action, Admin)]
+
+
+EVICTING = """
+def leader(db): return "n1"
+def members(db): return ["n1"] if (db[1] / "evicted").exists() else ["n1", "n2"]
+"""
+
+
+@pytest.mark.usefixtures("toxiproxy")
+@pytest.mark.parametrize(("is_back", "verdict"), [(False, Verdict.UNKNOWN), (True, Verdict.INVALID)])
+def test_a_failed_scenario_is_excused_only_while_a_member_is_evicted(
+    is_back: bool, verdict: Verdict, tmp_path: Path
+) -> None:
+    def play(cluster: Cluster) -> None:
+        (shared,) = tmp_path.glob("runs/*/*/shared")
+        (shared / "evicted").touch()
+        cluster.wait_until(lambda: any(select(cluster.timeline, Evicted)), "the leader has removed n2")
+        if is_back:
+            (shared / "evicted").unlink()
+            cluster.wait_until(lambda: any(it.is_back for it in select(cluster.timeline, Evicted)), "n2 is back")
+        raise AssertionError("a minority acknowledged a write")
+
+    done = run(tmp_path, play, functions=EVICTING)
+    assert done.verdict is verdict, explain(done.stored)
+    assert ("n2 had been removed by the cluster itself" in done.decisive.reason) != is_back

@@ -42,6 +42,7 @@ class Assumption(StrEnum):
     BOUNDED_DRIFT = "bounded clock drift"
     STEADY_WALL_CLOCK = "a steady wall clock"
     MEMBERSHIP = "that the node is a member"
+    NO_EVICTION = "that only requests remove members"
     NO_OPERATOR = "that no operator is needed"
     WORKING_BENCH = "that the bench works"
     CPU_FOR_MAJORITY = "that the leader and a majority get a core"
