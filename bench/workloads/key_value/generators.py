@@ -27,7 +27,7 @@ PER_KEY = 40
 """The number of steps after which a client moves to a new list, counter or set, to bound their size."""
 GROUPS, KEYS_PER_GROUP = 8, 16
 """Each `bulk` client cycles through its groups of keys, writing one group per batch."""
-LIST, COUNTER, SET = "work.list", "work.counter", "work.set"
+LIST, COUNTER, SET = "work_list", "work_counter", "work_set"
 """Key prefixes by which `bench.workloads.key_value.totals` recognizes lists, counters and sets."""
 
 

@@ -43,7 +43,7 @@ def totals_add_up(evidence: Evidence) -> Finding:
         for rule in RULES[_kind_of(history)]:
             for reason, operations in rule(history):
                 return replace(violation(CHECK, reason, *operations), at_s=max(op.completed_s for op in operations))
-    kinds = Counter(_kind_of(history).removeprefix("work.") for history in histories)
+    kinds = Counter(_kind_of(history).removeprefix("work_") for history in histories)
     changes = sum(len(history.acknowledged) for history in histories)
     summary = ", ".join(counted(count, kind) for kind, count in kinds.items())
     return Finding(CHECK, Verdict.VALID, f"{summary}, with {counted(changes, 'acknowledged change')}")
