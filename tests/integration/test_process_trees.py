@@ -146,9 +146,10 @@ def test_a_stop_request_that_ends_the_script_leaves_its_server_time(workdir: Pat
 
 
 def test_a_script_that_forks_all_the_time_can_be_paused(workdir: Path) -> None:
-    node = shell("while :; do /bin/true; (sleep 1000 & kill $!); done", workdir)
+    node = shell("while :; do sleep 1000 & kill $previous; previous=$!; /bin/true; done", workdir)
     try:
         for _ in range(30):
+            wait_until(lambda: len(node.pids()) > 2, "the script is forking")
             node.pause()
             assert node.paused
             # After vfork, a parent waits for its stopped child as if for the disk.
