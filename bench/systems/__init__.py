@@ -58,12 +58,12 @@ def find_system(name: str) -> System:
     kind, variants = _parse(versions_of(name)[0])
     if kind == COMMAND:
         system = _create("described.system:inline_system", "@".join(variants))
-    elif kind == BUILT_IN:
-        system = _create("konsul:KonsulSystem", "@".join(variants))
+    elif kind == BUILT_IN and not variants:
+        system = _create("konsul:KonsulSystem")
     elif kind in SHIPPED or is_path(kind):
         system = _create("described.system:load_system", SHIPPED.get(kind, Path(kind)), *variants)
     else:
-        raise UserError(f"there is no system {kind!r}; use {', '.join(NAMES)}, a *.toml file, or a folder")
+        raise UserError(f"there is no system {name!r}; use {', '.join(NAMES)}, a *.toml file, or a folder")
     system.name = absolute_name(name)
     return system
 

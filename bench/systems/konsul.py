@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-from collections import Counter
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
@@ -17,31 +16,23 @@ from bench.systems.module import NodeProcess
 from bench.systems.protocol import NodePlan, System
 from bench.systems.sessions import HttpConnection, ThreadLocalSession
 from bench.workloads.key_value.requests import Put
-from faults.errors import UserError
 from faults.links import Address
 from faults.network.http_client import HttpResponse
 from faults.processes import syscall_probe
 
 MODULE = "node"
 STATUS_TIMEOUT_S = 1.0
-INTERCEPTED = "intercepted"
 
 
 class KonsulSystem(System):
-    """The bundled node, which by default dials its links directly.
-
-    In variant ``intercepted``, the syscall interceptor redirects its connections. An unknown variant raises UserError.
-    """
+    """The bundled node, which dials its links directly."""
 
     name = "konsul"
     both_ways = False
     speaks_http = True
 
-    def __init__(self, variant: str = "") -> None:
+    def __init__(self) -> None:
         self._session = ThreadLocalSession()
-        if variant not in ("", INTERCEPTED):
-            raise UserError(f"konsul has no variant {variant}; use {INTERCEPTED}")
-        self._redirected = variant == INTERCEPTED
 
     def why_unsupported(self, need: str) -> str | None:
         return konsul_http.why_no_function(need)
@@ -54,16 +45,10 @@ class KonsulSystem(System):
     def start(
         self, node: NodePlan, cluster: Plan, *, peers: Mapping[str, NodePlan], bootstrap: bool, stream: logging.Handler
     ) -> NodeProcess:
-        reason = syscall_probe.why_unavailable()
-        if reason is not None and self._redirected:
-            raise UserError(f"cannot intercept the system calls of {self.name}: {reason}; use konsul")
         # Only the first member bootstraps. The others receive the configuration from it.
         bootstrap = bootstrap and node.name == cluster.members[0]
         env = environment(node, cluster, [peers[member] for member in cluster.members] if bootstrap else [])
-        if self._redirected:
-            del env["KONSUL_RAFT_DIAL"]
-        dial = node.dial if self._redirected else {}
-        interceptor = None if reason is not None else node.interceptor(dial)
+        interceptor = None if syscall_probe.why_unavailable() else node.interceptor({})
         return NodeProcess(
             MODULE, node.name, env=env, folder=node.folder, stream=stream, zero_s=node.zero_s, interceptor=interceptor
         )
@@ -114,17 +99,7 @@ class KonsulSystem(System):
 
     def messages_sent(self, node: NodePlan) -> Mapping[Address, int] | None:
         body = self._read_status(node)
-        if body is None:
-            return None
-        sent = {Address.parse(to): count for to, count in body.stats.messages_sent.items()}
-        if not self._redirected:
-            return sent
-        # Match by port, which is unique per node: the node may have dialled any alias of the host.
-        listeners = {peer.port: listener for peer, listener in node.dial.items()}
-        counts: Counter[Address] = Counter()
-        for to, count in sent.items():
-            counts[listeners.get(to.port, to)] += count
-        return counts
+        return None if body is None else {Address.parse(to): count for to, count in body.stats.messages_sent.items()}
 
     # Data files
 

@@ -7,7 +7,6 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from pathlib import Path
 
-import msgspec
 import pytest
 
 from bench.checkers import faults_hit
@@ -31,12 +30,9 @@ from tests.integration.live import unopened
 PLAN = Plan(nodes=("ada", "bo", "cy"), members=("ada", "bo", "cy"))
 
 
-@pytest.fixture(params=["konsul", "konsul@intercepted"])
-def cluster(request: pytest.FixtureRequest, tmp_path: Path, toxiproxy: Path) -> Iterator[LiveCluster]:
-    """Start nodes that either dial their links or are redirected to them by the syscall interceptor."""
-    if request.param == "konsul@intercepted":
-        request.getfixturevalue("interceptor")
-    with unopened(msgspec.structs.replace(PLAN, system=request.param), tmp_path, toxiproxy) as live, live:
+@pytest.fixture
+def cluster(tmp_path: Path, toxiproxy: Path) -> Iterator[LiveCluster]:
+    with unopened(PLAN, tmp_path, toxiproxy) as live, live:
         yield live
 
 

@@ -31,7 +31,6 @@ from bench.systems.protocol import NodePlan
 from bench.workloads.key_value.durability import acknowledged_writes_survive
 from bench.workloads.key_value.generators import distinct_writes
 from bench.workloads.key_value.requests import Freshness, Get, Put
-from faults.errors import UserError
 from faults.links import CLIENT, UP, Address, Link, peer_links
 from faults.network.toxiproxy import ToxiproxyError
 from faults.processes import syscall_probe
@@ -189,10 +188,6 @@ def test_without_the_interceptor_only_features_that_need_it_are_rejected(
         write(cluster, "k")
         with pytest.raises(UnsupportedError, match="the kernel is too old"):
             cluster.slow_disk("n1", 10)
-    with unopened(plan(1, system="konsul@intercepted"), tmp_path / "led", toxiproxy) as cluster:
-        with pytest.raises(UserError, match=r"the kernel is too old; use konsul"), cluster:
-            pytest.fail("it has started")
-        assert cluster.backend.processes["n1"].pid is None
 
 
 # Node faults
