@@ -14,9 +14,8 @@ from bench.core.schedule import AnyAction, CrashPoints, Schedule
 from bench.core.verdict import Visibility
 from bench.live.capabilities import unsupported_here, unsupported_live
 from bench.scenarios import Scenario
-from bench.search.kill_loops import CLIENTS, kill_loop_case
 from bench.search.plan import plan_for
-from bench.search.sequences import disk_faults, extra_faults
+from bench.search.sequences import disk_faults, extra_faults, kill_loop
 from bench.systems import BUILT_IN, find_system
 from bench.workloads import default_workload, supported_workloads
 from faults.disk.data_loss import DiskModel
@@ -28,7 +27,7 @@ WORKLOADS = (("mixed", 6), ("register", 3), ("batches", 2), ("append", 2), ("cou
 """Workloads and their weights."""
 RATES_PER_S = (None, None, 2.0, 10.0)
 """Choices for `Case.rate_per_s`."""
-LARGE_CLUSTER = 5
+LARGE_CLUSTER, MAX_CLIENTS = 5, 24
 CRASH_POINTS = Settings(
     snapshot_threshold=100, snapshot_interval_s=0.3, trailing_logs=20, client_timeout_s=2.0
 ).with_profile("low-latency")
@@ -88,7 +87,8 @@ class SearchSpace(NamedTuple):
             adapter.check_size(nodes or adapter.nodes)
             nodes = nodes or len(adapter.roles) or None
             most_nodes = nodes or max(LARGE_CLUSTER, adapter.nodes)
-            nodes, clients, patience = nodes or max(3, adapter.nodes), clients or CLIENTS, patience or adapter.patience
+            nodes, patience = nodes or max(3, adapter.nodes), patience or adapter.patience
+            clients = clients or MAX_CLIENTS
         space = cls(nodes or 5, flaw, length_s, visibility, without, system, clients, patience or 1.0, world)
         if system == BUILT_IN:
             return space
@@ -111,6 +111,7 @@ class SearchSpace(NamedTuple):
         if self.system == BUILT_IN:
             return self._random(seed, self.nodes).without(self.without)
         plan = plan_for(self.without, self.most_nodes) if self.has_plan else ("random",)
+        names = _schedule(self.nodes, ()).nodes
         match entry := plan[(seed - self.first_seed) % len(plan)]:
             case Scenario():
                 schedule = _schedule(min(max(self.nodes, entry.nodes), self.most_nodes), ())
@@ -119,11 +120,12 @@ class SearchSpace(NamedTuple):
             case CrashPoints():
                 case = Case(schedule=_schedule(self.nodes, [entry]), settings=CRASH_POINTS, seed=seed, workload="keys")
             case "kill loop":
-                case = kill_loop_case(seed, self.nodes, self.length_s, workload="bulk")
+                schedule = _schedule(self.nodes, kill_loop(random.Random(f"{seed}/kill-loop"), names))
+                case = Case(schedule=schedule, seed=seed, workload="bulk", rate_per_s=1000.0, retries=False)
             case str():
                 case = self._random(seed, self.most_nodes if entry == "large random" else self.nodes)
             case _:
-                faults = entry(random.Random(f"{seed}/third-party"), _schedule(self.nodes, ()).nodes)
+                faults = entry(random.Random(f"{seed}/third-party"), names)
                 # Pending writes outlast the partition, and each key is written once, so that every loss shows.
                 settings = msgspec.structs.replace(settings_of(seed), client_timeout_s=8.0)
                 schedule = _schedule(self.nodes, faults)

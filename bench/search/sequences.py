@@ -85,6 +85,19 @@ def snapshot_on_slow_links(rng: random.Random, nodes: Sequence[str]) -> Faults:
     yield Crash(at_s=round(rng.uniform(3, 6), 3), for_s=1, node=rng.choice((lagging, "leader")))
 
 
+def kill_loop(rng: random.Random, nodes: Sequence[str]) -> Faults:
+    """Kill one node again and again under full load, while it catches up on a slightly slow disk.
+
+    A kill exposes a bug in the storage only if the node has writes in progress, which is most likely then.
+    """
+    victim, at_s = rng.choice(nodes), 1.0
+    yield Clients(at_s=0, for_s=30, number=24)
+    yield SlowDisk(at_s=0.5, for_s=29.5, node=victim, latency_ms=10)
+    while at_s < 29:
+        yield Crash(at_s=round(at_s, 3), for_s=(down_s := round(rng.uniform(0.3, 1), 3)), node=victim)
+        at_s += down_s + rng.uniform(0.8, 1.5)
+
+
 SEQUENCES: Sequence[FaultSequence] = (
     compaction_during_partition,
     restarts_during_compaction,
