@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import contextlib
-import os
 import random
+import stat
 from collections import Counter
 from collections.abc import Iterable
 from pathlib import Path
@@ -12,6 +11,7 @@ from pathlib import Path
 from bench.core.faults.base import Hits
 from faults.disk.damage import Damaged, damage_file
 from faults.disk.data_loss import DataLoss
+from faults.disk.folder_trees import walk
 from faults.disk.power_loss import SyncTracker
 from faults.nodes import Damage, NodeState
 from faults.processes import managed
@@ -58,17 +58,11 @@ class Disk:
 
     def size_bytes(self) -> int:
         """Return the size of the data. The node may be running."""
-        total = 0
-        for folder, _, names in os.walk(self._data):
-            for name in names:
-                with contextlib.suppress(FileNotFoundError):
-                    total += Path(folder, name).stat().st_size
-        return total
+        return sum(info.st_size for info in walk(self._data).values() if stat.S_ISREG(info.st_mode))
 
     def state(self) -> object:
         """Return the size and the time of the last write of each file. A backup keeps both."""
-        files = {path: path.stat() for path in self._data.rglob("*") if path.is_file()}
-        return {path: (stat.st_size, stat.st_mtime_ns) for path, stat in files.items()}
+        return {path: (it.st_size, it.st_mtime_ns) for path, it in walk(self._data).items() if stat.S_ISREG(it.st_mode)}
 
     def wipe(self) -> None:
         managed.wipe(self._data, self._root)

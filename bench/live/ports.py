@@ -19,6 +19,7 @@ import psutil
 from bench import PROGRAM
 from faults.errors import UserError
 from faults.links import Address
+from faults.network.listening import is_listening
 from faults.unpatched import time
 
 HOST = "127.0.0.1"
@@ -56,10 +57,11 @@ class Ports:
 @contextlib.contextmanager
 def _reserve(port: int) -> Iterator[None]:
     """Hold the port until the block ends. Raises OSError if it is taken."""
-    with _new_claim() as claim:
+    with _new_claim() as claim, socket.socket() as bound:
         claim.bind(f"\0raft-bench-port-{port}" if claim.family == socket.AF_UNIX else (HOST, port))
-        with _bind(Address(HOST, port)):
-            yield
+        bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        bound.bind((HOST, port))
+        yield
 
 
 def _new_claim() -> socket.socket:
@@ -72,34 +74,14 @@ def _new_claim() -> socket.socket:
     return socket.socket(type=socket.SOCK_DGRAM)
 
 
-def _bind(address: Address) -> socket.socket:
-    """Return a socket that is bound but not listening. Raises OSError if another socket listens there."""
-    bound = socket.socket()
-    try:
-        bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        bound.bind(address)
-    except OSError:
-        bound.close()
-        raise
-    return bound
-
-
 def listening_program(address: Address) -> str | None:
     """Wait up to `CLOSING_S` for a reserved port to become free. Return the program that still listens, or None."""
     deadline_s = time.monotonic() + CLOSING_S
-    while _is_taken(address):
+    while is_listening(address):
         if time.monotonic() > deadline_s:
             return _name_of_listener(address.port)
         time.sleep(POLL_S)
     return None
-
-
-def _is_taken(address: Address) -> bool:
-    try:
-        _bind(address).close()
-    except OSError:
-        return True
-    return False
 
 
 def _name_of_listener(port: int) -> str:

@@ -6,9 +6,8 @@ library also stores the server address on a class, so a lock guards each call.
 
 from __future__ import annotations
 
-import contextlib
 import threading
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable
 from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
@@ -18,7 +17,6 @@ from toxiproxy import Toxiproxy
 from toxiproxy.api import APIConsumer
 
 from faults.errors import UserError
-from faults.install.download import describe_sources, find_server
 from faults.links import Address, Route
 from faults.network.batched_http import NO_RESPONSE, Requests
 from faults.network.listening import DiscardServer, is_listening
@@ -26,8 +24,6 @@ from faults.network.sockets import open_sockets
 from faults.processes.managed import ManagedProcess, launch_program
 from faults.processes.private_api import replace
 from faults.unpatched import time
-
-__all__ = ["ToxiproxyError", "ToxiproxyServer", "describe_sources", "find_server"]
 
 START_DEADLINE_S = 15.0
 
@@ -132,7 +128,8 @@ class ToxiproxyServer:
             raise ToxiproxyError(f"Toxiproxy at {self._api} has ended with exit status {self._process.exit_code}")
         if self.is_suspended():
             raise ToxiproxyError(f"Toxiproxy at {self._api} does not respond: its process is suspended")
-        with self._select_server():
+        with _ADDRESS_LOCK:
+            Toxiproxy().update_api_consumer(*self._api)
             try:
                 return request()
             except NO_RESPONSE as error:
@@ -191,9 +188,3 @@ class ToxiproxyServer:
 
     def _listens(self, process: ManagedProcess) -> bool:
         return any(local[1:] == self._api and not remote for _, local, remote in open_sockets([process.pid], ["TCP"]))
-
-    @contextlib.contextmanager
-    def _select_server(self) -> Iterator[None]:
-        with _ADDRESS_LOCK:
-            Toxiproxy().update_api_consumer(*self._api)
-            yield
