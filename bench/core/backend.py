@@ -24,7 +24,7 @@ from bench.core.history import History, HistoryRecord
 from bench.core.operations import Operation, Request
 from bench.core.phrases import Blockers, no_node_has_role
 from bench.core.status import UNKNOWN_ROLE, NodeStatus, leader_among, members_of
-from bench.core.timeline import Killed, Record, Started, Status, select
+from bench.core.timeline import Record, Started, Status, select
 from bench.core.workload import FULL_SPEED, OpGenerator, Rate, Workload, until_done
 from faults.active import ActiveFaults
 from faults.disk.file_calls import FileCall
@@ -350,8 +350,8 @@ class Backend(abc.ABC):
         """Return for each link between nodes a counter that grows with each message sent, delivered or not."""
 
     @abc.abstractmethod
-    def killed_during_fsync(self, node: str) -> AbstractContextManager[None]:
-        """Kill the node during its next fsync, leaving a torn write, and keep it down until the block ends."""
+    def killed_during_fsync(self, node: str) -> AbstractContextManager[Callable[[], bool]]:
+        """Keep the node down from its next fsync until the block ends. The block's value returns whether that came."""
 
     def halt(self, nodes: Collection[str], *, spare_helpers: bool = False) -> None:  # noqa: B027
         """Freeze nodes that are about to be killed, so that they die at one instant although each kill takes time.
@@ -369,10 +369,6 @@ class Backend(abc.ABC):
     def count_starts(self, node: str | None = None, since: int = 0) -> int:
         """Count the starts of one or all nodes, from a position in the timeline on."""
         return sum(node in (None, start.node) for start in select(self.timeline[since:], Started))
-
-    def was_killed_during_fsync(self, node: str, since: int) -> bool:
-        """Return whether the timeline has such a kill from the position `since` on."""
-        return any(kill.node == node and kill.during_fsync for kill in select(self.timeline[since:], Killed))
 
     def data_state(self, node: str) -> object:
         """Return a value that changes with the data of a node that is down, or None if there is no such value."""

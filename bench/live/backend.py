@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import logging
 import random
+import threading
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import replace
@@ -15,7 +16,7 @@ from bench.cluster import Cluster
 from bench.core.backend import Backend, Watch, Workers
 from bench.core.case import Plan
 from bench.core.errors import ViolationError, WaitTimeoutError
-from bench.core.faults.base import Hits
+from bench.core.faults.base import Hits, Trigger
 from bench.core.operations import Access, Operation, Request
 from bench.core.status import NodeStatus, to_record
 from bench.core.timeline import (
@@ -360,7 +361,7 @@ class LiveBackend(Backend):
     # Starting and stopping
 
     def start(self, node: str) -> None:
-        if not self.processes[node].killed_during_fsync and self.membership.prepare_start(node):
+        if self.membership.prepare_start(node):
             super().start(node)
 
     def _start(self, node: str, *, bootstrap: bool) -> None:
@@ -439,8 +440,16 @@ class LiveBackend(Backend):
     def dropped_bytes(self, links: Collection[Link]) -> Mapping[Link, int]:
         return {link: self.datagrams.dropped_bytes[link] for link in links}
 
-    def killed_during_fsync(self, node: str) -> contextlib.AbstractContextManager[None]:
-        return self.node_faults.applied([node], NodeState(fsync_callbacks=(self.processes[node].kill_during_fsync,)))
+    @contextlib.contextmanager
+    def killed_during_fsync(self, node: str) -> Iterator[Callable[[], bool]]:
+        def kill(name: str) -> None:
+            killed.set()
+            down.enter_context(self.node_faults.applied([name], DOWN))
+
+        trigger, killed = Trigger("sync"), threading.Event()
+        watch = Watch(trigger, lambda name, event: name == node and trigger.matches(event), kill)
+        with contextlib.ExitStack() as down, self.watching(watch, ()):
+            yield killed.is_set
 
     def watching(self, watch: Watch, needs: Collection[str]) -> contextlib.AbstractContextManager[None]:
         return self._triggers.armed(watch, needs)

@@ -19,7 +19,7 @@ from faults.syscalls.interceptor import SyscallInterceptor
 
 
 def apply_disk_faults(interceptor: SyscallInterceptor | None, previous: NodeState, state: NodeState) -> None:
-    """Fill the disk, or make fsync stall, fail or kill the node, as `state` requires."""
+    """Fill the disk, or make fsync stall or fail, as `state` requires."""
     if interceptor is None:
         return
     if interceptor.space is not None:
@@ -27,8 +27,6 @@ def apply_disk_faults(interceptor: SyscallInterceptor | None, previous: NodeStat
     interceptor.extra_s = state.disk_latency_ms / 1000
     if state.fsync_fails != previous.fsync_fails:
         interceptor.fails_next = state.fsync_fails
-    if state.fsync_callbacks != previous.fsync_callbacks:
-        interceptor.kill_during_next_fsync(state.at_next_fsync)
 
 
 def power_loss_hits(node: str, loss: DataLoss, *, is_unused: bool) -> Hits:

@@ -41,8 +41,7 @@ class Exits:
     def without_cause(self) -> list[str]:
         """Return the nodes that have exited, are not reaped yet, and have no fault that may end their process."""
         exited = (node for node in self._backend.processes.values() if node.has_exited and not node.has_exited_late)
-        unaffected = (node for node in exited if node.faults.may_start and not node.faults.may_stop_node)
-        return [node.name for node in unaffected if not node.killed_during_fsync]
+        return [node.name for node in exited if node.faults.may_start and not node.faults.may_stop_node]
 
     def raise_crash(self, nodes: Iterable[str]) -> None:
         """Reap the nodes, and raise ViolationError for the first crash since the last call."""
@@ -66,8 +65,7 @@ class Exits:
     def announcements(self) -> Iterator[str]:
         """Describe each exit since the last call that the bench did not cause. Reaps nothing."""
         with self._backend.node_faults.lock:  # The bench holds it from its own kill until it has reaped the node.
-            nodes = self._backend.processes.values()
-            exited = {it.name: it.incarnation for it in nodes if it.has_exited and not it.killed_during_fsync}
+            exited = {name: node.incarnation for name, node in self._backend.processes.items() if node.has_exited}
         for name, incarnation in exited.items():
             if incarnation is not None and self._announced.get(name) is not incarnation:
                 self._announced[name] = incarnation

@@ -53,8 +53,6 @@ class LiveNode:
         """The latest process, until it is reaped."""
         self.may_be_down = False
         """Whether an exit is no violation until the next start: the node lacked a port, or exited while removed."""
-        self.killed_during_fsync = False
-        """If so, the node stays down until that fault ends."""
         self._backend = backend
         self._did_not_start = False
         """Whether a DidNotStartError has already reported the exit."""
@@ -236,22 +234,19 @@ class LiveNode:
     def enforce(self, previous: NodeState, state: NodeState) -> None:
         """Apply a change in the node's active faults."""
         backend, incarnation = self._backend, self.incarnation
-        fsync_kill_ended = self.killed_during_fsync and (state.down or not state.fsync_callbacks)
         may_exit_ended = previous.may_stop_node and not state.may_stop_node
         has_exited = self.has_exited
         has_exited_late = has_exited and self.has_exited_late  # Once it is reaped, `Exits` cannot restart it.
         if incarnation is not None:
             apply_disk_faults(incarnation.process.interceptor, previous, state)
-            if state.down or fsync_kill_ended or has_exited:
+            if state.down or has_exited:
                 self.kill_or_reap(may_exit=previous.may_stop_node)
             else:
                 # If the node crashes right now, the crash is detected when the fault ends.
                 self._change_process(incarnation, previous, state)
         if may_exit_ended:
             self._may_exit_until_s = backend.now_s + AFTERMATH_S * backend.plan.settings.patience
-        if fsync_kill_ended:
-            self.killed_during_fsync = False
-        if fsync_kill_ended or may_exit_ended or has_exited_late or not previous.may_start:
+        if may_exit_ended or has_exited_late or not previous.may_start:
             backend.start(self.name)
 
     def _change_process(self, incarnation: RunningNode, previous: NodeState, state: NodeState) -> None:
@@ -298,10 +293,3 @@ class LiveNode:
             advice = "run a 64-bit program that is dumpable and not setuid"
             return f"the clock jump did not reach a process of {self.name}: {failures[pid]}; {advice}"
         return ""
-
-    def kill_during_fsync(self) -> None:
-        """Kill the node's processes from the interceptor's thread, unless another fault has just done so."""
-        if (incarnation := self.incarnation) and incarnation.process.alive:
-            self.killed_during_fsync = True
-            self._backend.record(Killed(self._backend.now_s, self.name, during_fsync=True))
-            incarnation.process.kill_processes()

@@ -195,11 +195,13 @@ class SimulatedBackend(Backend):
         return {link: self.world.network.links[link].attempted for link in links if link.source != CLIENT}
 
     @contextlib.contextmanager
-    def killed_during_fsync(self, node: str) -> Iterator[None]:
+    def killed_during_fsync(self, node: str) -> Iterator[Callable[[], bool]]:
         simulated = self._node(node)
-        pending, crashed = ExitStack(), ExitStack()
+        pending, crashed, killed = ExitStack(), ExitStack(), False
 
         def crash_torn() -> None:
+            nonlocal killed
+            killed = True
             pending.close()
             simulated.crash(torn=True)
             self.record(Killed(self.now_s, node, during_fsync=True))
@@ -208,7 +210,7 @@ class SimulatedBackend(Backend):
         simulated.disk.transactional = False
         with crashed, pending:
             pending.enter_context(self.node_faults.applied([node], NodeState(fsync_callbacks=(crash_torn,))))
-            yield
+            yield lambda: killed
 
     @contextlib.contextmanager
     def moved(self, node: str) -> Iterator[None]:

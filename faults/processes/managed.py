@@ -170,14 +170,9 @@ class ManagedProcess:
 
     def kill(self) -> None:
         """Send SIGKILL to all processes, wait until they are gone, and close the interceptor."""
-        self.kill_processes()
-        self.join()
-
-    def kill_processes(self) -> None:
-        """Do what `kill` does, but leave the interceptor open, so that its own thread can call this."""
         with contextlib.suppress(OSError):  # The socket is closed once the processes are gone.
             self._control.shutdown(socket.SHUT_WR)
-        self._wait(None)
+        self.join()
 
     def pause(self) -> None:
         """Send SIGSTOP and wait until no process runs any more of its code. Raises ProcessLookupError."""

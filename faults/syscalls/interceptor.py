@@ -116,8 +116,6 @@ class SyscallInterceptor:
         self._recorder: SyncRecorder | None = None
         self._bench_socket, self._child_socket = socket.socketpair()
         self._thread = threading.Thread(target=self._serve, name="interceptor", daemon=True)
-        self._on_next_fsync: Callable[[], None] | None = None
-        self._kill_lock = threading.Lock()
         self._delayed: dict[int, tuple[float, Call]] = {}
         """The deadline and call of each thread's delayed fsync."""
         self._watcher = watcher
@@ -262,22 +260,7 @@ class SyscallInterceptor:
 
     # Fsync
 
-    def kill_during_next_fsync(self, kill: Callable[[], None] | None) -> None:
-        """Call `kill` at the start of the next fsync, when the data is written but not durable.
-
-        Replaces the previous callback. Once this method returns, that callback has either finished or will never run.
-        """
-        with self._kill_lock:
-            self._on_next_fsync = kill
-
     def _handle_fsync(self, listener: int, call: Call) -> None:
-        with self._kill_lock:
-            kill, self._on_next_fsync = self._on_next_fsync, None
-            if kill is not None:
-                kill()
-                # The kill may not have taken effect yet, so keep the kernel from running the fsync.
-                seccomp.respond(listener, call, errno.EIO)
-                return
         if self.fails_next and (not self._recorder or self._recorder.record_failure(call)):
             # Count first: a client can see the failure, and end the fault, before this thread runs again.
             self.fails_next = False

@@ -190,9 +190,9 @@ def test_connections_of_all_processes_are_scanned_for_bypasses(node: ManagedProc
 @pytest.mark.usefixtures("interceptor")
 @pytest.mark.parametrize("how", ["a script", "a script in another session"])
 def test_kill_during_fsync_ends_all_processes(workdir: Path, toxiproxy: Path, how: str) -> None:
-    (workdir / "start.sh").write_text(STARTED_BY[how])
+    (workdir / "start.sh").write_text(f"ln -s $1/log log; shift; {STARTED_BY[how]}")
     with (
-        unopened(plan(1, system=command_system_name("sh start.sh", "saved")), workdir, toxiproxy) as cluster,
+        unopened(plan(1, system=command_system_name("sh start.sh {data}", "saved")), workdir, toxiproxy) as cluster,
         cluster,
     ):
         incarnation, log = cluster.backend.processes["n1"].incarnation, workdir / "log"

@@ -6,11 +6,9 @@ import contextlib
 import errno
 import os
 import random
-import signal
 import socket
 import sys
 from collections.abc import Iterator
-from concurrent.futures import Future
 from pathlib import Path
 from typing import Any
 
@@ -298,17 +296,6 @@ def test_fsync_fails_once(launcher: Launcher, tmp_path: Path) -> None:
     interceptor = SyscallInterceptor({})
     interceptor.fails_next = True
     assert launcher.run(interceptor, WRITES + TWICE, tmp_path / "file") == ["EIO", "saved"]
-
-
-def test_kill_during_fsync_comes_before_the_call_returns(launcher: Launcher, tmp_path: Path) -> None:
-    interceptor = SyscallInterceptor({})
-    pid = Future[int]()  # The program may reach its fsync before `start` returns.
-    interceptor.kill_during_next_fsync(lambda: os.kill(pid.result(20), signal.SIGKILL))
-    process = launcher.start(interceptor, WRITES + TWICE, tmp_path / "file")
-    pid.set_result(process.pid)
-    process.join(20)
-    assert (process.exit_code, launcher.output()) == (-signal.SIGKILL, [])
-    assert (tmp_path / "file").read_bytes() == b"x"
 
 
 def test_hanging_fsync_blocks_only_its_thread(launcher: Launcher, link: socket.socket, tmp_path: Path) -> None:

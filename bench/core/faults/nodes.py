@@ -91,9 +91,13 @@ class Crash(Stop, frozen=True):
 
     @contextmanager
     def inject(self, backend: Backend, node: str) -> Iterator[CountHits | None]:
-        since, missed = len(backend.timeline), f"{node} was not killed: it {DiskFault.ADVICE}"
-        with backend.killed_during_fsync(node) if self.during_fsync else super().inject(backend, node) as count_hits:
-            yield count_hits or (lambda: _on_node("" if backend.was_killed_during_fsync(node, since) else missed))
+        missed = f"{node} was not killed: it made no fsync in {{data}} meanwhile; keep its files there, and write more"
+        if self.during_fsync:
+            with backend.killed_during_fsync(node) as was_killed:
+                yield lambda: _on_node("" if was_killed() else missed)
+        else:
+            with super().inject(backend, node) as count_hits:
+                yield count_hits
 
 
 class Shutdown(Stop, frozen=True):
