@@ -48,6 +48,7 @@ from bench.core.status import NodeStatus, leader_among
 from bench.core.timeline import Remark
 from bench.core.workload import FULL_SPEED, OpGenerator, Rate
 from bench.workloads import default_workload, find_workload, make_generator, needs_of
+from faults.errors import UserError
 from faults.links import CLIENT, UP, Address, Link
 
 T = TypeVar("T")
@@ -462,11 +463,14 @@ class Cluster:
         """Wait up to `timeout_s` until a fault has affected a message on one of `links` (default: all between nodes).
 
         A fault that affects no message tests nothing, and a short cut can fall between two elections. Raises ValueError
-        if none of the links is faulty.
+        if none of the links is faulty, and UserError on timeout: a fault that misses is no violation.
         """
         states = self.network.state()
         faulty = sorted(link for link in links or states if states.get(link, UP) != UP and CLIENT not in link)
         if not faulty:
             raise ValueError("no link between nodes is faulty; inject a fault before waiting for it to hit")
         what = f"a message hits a faulty link: {', '.join(map(str, faulty))}"
-        self.wait_until(lambda: self.injector.hits(faulty), what, timeout_s)
+        try:
+            self.wait_until(lambda: self.injector.hits(faulty), what, timeout_s)
+        except WaitTimeoutError as error:
+            raise UserError(f"{str(error).partition('. ')[0]}; write meanwhile, or cut both directions") from error

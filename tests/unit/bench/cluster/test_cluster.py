@@ -19,6 +19,7 @@ from bench.core.timeline import Remark, select
 from bench.scenarios.steps import followers
 from bench.simulated.backend import SimulatedBackend, SimulatedCluster
 from faults.cuts import between
+from faults.errors import UserError
 from faults.links import CLIENT, Link
 
 PUBLIC = {name: member for name, member in inspect.getmembers(Cluster) if not name.startswith("_")}
@@ -79,7 +80,7 @@ def test_wait_until_faults_hit_requires_traffic() -> None:
         silent, used = sorted(between(*others)), [Link(leader, peer) for peer in others]
         with cluster.network.delayed(silent, 1), cluster.network.delayed(used, 1):
             assert not cluster.injector.hits([*silent, *used])
-            with pytest.raises(WaitTimeoutError, match=f"a message hits a faulty link: {silent[0]}"):
+            with pytest.raises(UserError, match=f"a message hits a faulty link: {silent[0]}"):
                 cluster.wait_until_faults_hit(silent, timeout_s=5)
             cluster.wait_until_faults_hit(timeout_s=5)
             assert all(cluster.injector.hits([link]) for link in used)
