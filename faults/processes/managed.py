@@ -46,7 +46,8 @@ CONTEXT = multiprocessing.get_context("forkserver")
 SPAWN_LOCK = threading.RLock()
 """Held during a start, so that no other child inherits the new child's descriptors."""
 
-STOP_DEADLINE_S = 5.0
+STOP_DEADLINE_S = 10.0
+"""As in `docker stop`. etcd's leader waits up to 7 s for a successor."""
 POLL_S = 0.001
 HELPER_AGE_S = 2.0
 DEFAULT_OPEN_FILES = 1024
