@@ -93,7 +93,8 @@ def coverage_of(evidence: Evidence) -> Coverage:
     """Count the run's faults, crash points and operations. An operator's request counts as a fault."""
     faults = [(fault.kind, hits.missed if hits else "") for fault, hits in _hits(evidence)]
     faults += [("upgrades", "") for ran in evidence.records(VersionRan) if ran.changes]
-    requests = {(op.client, op.request): op for op in evidence.history if op.request.access is Access.ADMIN}
+    admin = (op for op in evidence.history if op.request.access is Access.ADMIN)
+    requests = {op.request: op for op in sorted(admin, key=lambda op: op.ok)}  # Retries count once.
     faults += [(op.request.function, "" if op.ok else f"it was refused: {op.reason}") for op in requests.values()]
     searches = list(evidence.records(PointsSearched))
     return Coverage(

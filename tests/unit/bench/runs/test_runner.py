@@ -279,6 +279,20 @@ def test_waiting_in_vain_for_a_fault_to_hit_is_unknown(tmp_path: Path) -> None:
     assert "a message hits a faulty link" in result.decisive.reason
 
 
+def test_the_retries_of_an_operators_request_count_as_one_fault(tmp_path: Path) -> None:
+    def play(cluster: Cluster) -> None:
+        leader = cluster.wait_for_leader()
+        follower = next(node for node in cluster.nodes if node != leader)
+        assert [cluster.client(node).leave(follower).ok for node in (follower, leader, follower)] == [
+            False,
+            True,
+            False,
+        ]
+
+    coverage = run(doomed(play), tmp_path).coverage
+    assert (coverage.played["leave"], coverage.hit["leave"]) == (1, 1)
+
+
 def test_operations_after_the_run_are_not_recorded(tmp_path: Path) -> None:
     leaked: list[Cluster] = []
 
