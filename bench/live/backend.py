@@ -434,8 +434,8 @@ class LiveBackend(Backend):
     def traffic(self, links: Collection[Link]) -> Mapping[Link, int]:
         if any(link.source == CLIENT for link in links):  # A fault counts its traffic when it begins and ends.
             self._scan_client_links()
-        dropped = self.dropped_bytes(links)
-        return {link: sent + dropped[link] for link, sent in self.message_counts.totals(links).items()}
+        dropped, returned = self.dropped_bytes(links), self.network.returned_bytes(links)
+        return {link: sent + dropped[link] + returned[link] for link, sent in self.message_counts.totals(links).items()}
 
     def dropped_bytes(self, links: Collection[Link]) -> Mapping[Link, int]:
         return {link: self.datagrams.dropped_bytes[link] for link in links}

@@ -7,12 +7,13 @@ during an action on that node, and has sent more between such actions than durin
 from __future__ import annotations
 
 import contextlib
+import os
 import threading
 from collections import Counter
 from collections.abc import Collection, Iterator
 
 from faults.links import Address
-from faults.network.sockets import own_connections
+from faults.network.sockets import connections
 
 Connection = tuple[Address, int]
 
@@ -36,7 +37,7 @@ class DirectTraffic:
             self._look()
             used = {address for address, _ in (+self._excess).keys() - self._of_actions}
             self._watched = addresses
-            self._sent = dict(own_connections(addresses) if addresses else ())
+            self._sent = dict(connections(os.getpid(), addresses) if addresses else ())
             self._excess.clear()
             return used
 
@@ -55,7 +56,7 @@ class DirectTraffic:
             self._actions[address] += change
 
     def _look(self) -> None:
-        for connection, sent in own_connections(self._watched) if self._watched else ():
+        for connection, sent in connections(os.getpid(), self._watched) if self._watched else ():
             is_action = self._actions[connection[0]] > 0
             if is_action and connection not in self._sent:
                 self._of_actions.add(connection)

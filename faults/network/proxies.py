@@ -11,6 +11,7 @@ state is read back from Toxiproxy, which may have failed to apply a change.
 from __future__ import annotations
 
 import contextlib
+from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import replace
 from functools import partial
@@ -19,8 +20,9 @@ from typing import TypeVar
 from toxiproxy.proxy import Proxy
 
 from faults.active import ActiveFaults
-from faults.links import UP, Link, LinkState, Mode, Route
+from faults.links import CLIENT, UP, Link, LinkState, Mode, Route
 from faults.network.listening import is_listening
+from faults.network.sockets import RECEIVED, connections
 from faults.network.toxics import (
     CLEAR,
     REFUSED,
@@ -74,6 +76,7 @@ class ToxiproxyNetwork:
         self._discarded = frozenset[Route]()
         """Closed routes that blackhole or hold traffic, and therefore point to the discard server."""
         self._applied = self._streams()
+        self._returned: dict[Link, dict[object, int]] = defaultdict(dict)
 
     def state(self) -> Mapping[Link, LinkState]:
         """Return each link's desired state if its proxies are as configured, else the state of one that differs.
@@ -87,6 +90,19 @@ class ToxiproxyNetwork:
                 **self.faults.states,
                 **{route.link: new for route, new in actual.items() if new != self._applied[route].up},
             }
+
+    def returned_bytes(self, links: Collection[Link]) -> Mapping[Link, int]:
+        """Return counters of the bytes that nodes have sent on connections that their peers opened.
+
+        No socket shows which peer that was. So they count only if `links` has all links of the node, and for the first.
+        """
+        of_clients = {route.upstream for route in self._routes if route.link.source == CLIENT}
+        for node in {link.source for link in links} - {CLIENT} if self._both_ways else ():
+            own = sorted(link for link in self.faults.states if link.source == node)
+            if set(own) <= set(links) and (pid := self._server.pid):
+                ports = {route.upstream for route in self._routes if route.link.target == node} - of_clients
+                self._returned[own[0]].update(connections(pid, ports, RECEIVED))
+        return {link: sum(self._returned[link].copy().values()) for link in links}
 
     def _streams(self) -> dict[Route, Streams]:
         """Return the desired state of both streams of each proxy."""

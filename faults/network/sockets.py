@@ -28,8 +28,8 @@ TIME_WAIT = 1 << 6
 SOCKET = struct.Struct("=B3x2s2s16s16s28xI")
 """A socket's family, local and remote port, local and remote host, and inode."""
 TCP_INFO, ATTRIBUTES_OFFSET = 2, 72
-BYTES_SENT_OFFSET = 200
-"""The offset of `tcpi_bytes_sent` (Linux 4.19 or newer)."""
+SENT, RECEIVED = 200, 128
+"""The offsets of `tcpi_bytes_sent` (Linux 4.19 or newer) and `tcpi_bytes_received`."""
 RECV_BYTES = 1 << 16
 HOST_SLICE: Mapping[int, slice] = {socket.AF_INET: slice(4, 8), socket.AF_INET6: slice(8, 24)}
 """The position of the host in a sockaddr. The port is always at offset 2."""
@@ -111,13 +111,13 @@ def open_sockets(pids: Iterable[int], protocols: Collection[str]) -> Iterator[tu
                     yield owner, local, remote if protocol == "TCP" and remote.port else None
 
 
-def own_connections(addresses: Collection[Address]) -> Iterator[tuple[tuple[Address, int], int]]:
-    """Yield ((address, inode), bytes sent) for each open connection of this process to one of the addresses."""
-    files = _open_files([os.getpid()])
+def connections(pid: int, to: Collection[Address], counter: int = SENT) -> Iterator[tuple[tuple[Address, int], int]]:
+    """Yield ((address, inode), bytes) for each open connection of a process to one of the addresses."""
+    files = _open_files([pid])
     for message in _tcp_sockets(OPEN_STATES, WITH_TCP_INFO):
         if f"socket:[{_inode(message)}]" in files:
-            for address in filter(_ends(message)[1].reaches, addresses):
-                yield (address, _inode(message)), _bytes_sent(message)
+            for address in filter(_ends(message)[1].reaches, to):
+                yield (address, _inode(message)), _read_counter(message, counter)
 
 
 def _open_files(pids: Iterable[int]) -> dict[str, int]:
@@ -143,7 +143,7 @@ class SentBytesCounter:
         """Return the bytes sent per listener. Misses bytes sent between the last call and a connection's close."""
         for message in _tcp_sockets(OPEN_STATES, WITH_TCP_INFO):
             if listener := self._listeners.get(int.from_bytes(message[6:8])):
-                self._connections[message[44:52]] = (listener, _bytes_sent(message))
+                self._connections[message[44:52]] = (listener, _read_counter(message, SENT))
         total: Counter[Address] = Counter()
         for listener, sent in list(self._connections.values()):  # Another thread may be counting.
             total[listener] += sent
@@ -182,13 +182,12 @@ def _ends(message: bytes) -> list[Endpoint]:
     return [_ip_endpoint("TCP", ends[2 + i][:size], int.from_bytes(ends[i])) for i in (0, 1)]
 
 
-def _bytes_sent(message: bytes) -> int:
+def _read_counter(message: bytes, counter: int) -> int:
     offset = ATTRIBUTES_OFFSET
     while offset < len(message):
         length, kind = struct.unpack_from("=HH", message, offset)
-        if kind == TCP_INFO and length >= 4 + BYTES_SENT_OFFSET + 8:
-            (sent,) = struct.unpack_from("=Q", message, offset + 4 + BYTES_SENT_OFFSET)
-            return int(sent)
+        if kind == TCP_INFO and length >= 4 + counter + 8:
+            return int(struct.unpack_from("=Q", message, offset + 4 + counter)[0])
         offset += _aligned(length)
     return 0
 

@@ -27,6 +27,7 @@ from bench.core.faults import Bandwidth, Cut, Delay
 from bench.core.faults.base import Hits
 from bench.core.timeline import FaultBegan, FaultEnded, Record
 from bench.live.ports import Ports
+from bench.live.waiting import wait_until
 from faults.links import Address, Link, LinkState, Mode, Route
 from faults.network.proxies import ToxiproxyNetwork
 from faults.network.toxiproxy import ToxiproxyError, ToxiproxyServer
@@ -209,6 +210,20 @@ def test_cut_affects_one_direction_of_a_shared_connection(
                     connection.recv(1)
             connection.settimeout(5)
             assert connection.recv(5) == (b"heard" if mode is Mode.HOLD else b"")
+
+
+def test_bytes_on_a_connection_that_the_peer_opened_count_only_for_all_links_of_their_sender(
+    toxiproxy: Path, tmp_path: Path, ports: Ports
+) -> None:
+    backs = [Route(Link("b", peer), ports.first_free(BASE + 50), Address("127.0.0.1", 9)) for peer in "ac"]
+    links = [route.link for route in backs]
+    with contextlib.closing(EchoProxy(toxiproxy, tmp_path, ports, *backs)) as proxy, proxy.connect() as connection:
+        network = ProxiedNetwork(proxy.server, [proxy.route, *backs], both_ways=True)
+        assert echoes(connection)
+        assert sum(network.proxies.returned_bytes(links[:1]).values()) == 0
+        with network.cutting(links):
+            connection.sendall(b"heard")
+            wait_until(lambda: sum(network.proxies.returned_bytes(links).values()) == len(b"?heard"), "the echo counts")
 
 
 @pytest.mark.parametrize("mode", list(Mode))
