@@ -107,27 +107,18 @@ def coverage_of(evidence: Evidence) -> Coverage:
     )
 
 
-def with_power_loss(finding: Finding, evidence: Evidence) -> Finding:
-    """Add to a violation what the latest power loss before it had discarded, because that is its likely cause."""
-    until_s = math.inf if finding.at_s is None else finding.at_s
-    earlier = [it for it in evidence.records(UnsyncedDataLost) if it.at_s <= until_s]
-    losses = [it for it in earlier if it.loss.lost_bytes or it.loss.undone]
-    if finding.verdict is not Verdict.INVALID or not losses:
+def with_causes(finding: Finding, evidence: Evidence) -> Finding:
+    """Add to a violation its likely causes: the latest trigger before it, and what the latest power loss discarded."""
+    if finding.verdict is not Verdict.INVALID:
         return finding
-    named = finding.nodes or finding.reason.split()
-    last = ([it for it in losses if it.node in named] or losses)[-1]
-    return replace(finding, reason=f"{finding.reason}; in the power loss at {last.at_s:.4f} {last.node} {last.phrase}")
-
-
-def with_trigger(finding: Finding, evidence: Evidence) -> Finding:
-    """Add to a violation the file call or log line at which the latest fault before it began."""
-    earlier = [it for it in evidence.records(Triggered) if finding.at_s is None or it.at_s <= finding.at_s]
-    if finding.verdict is not Verdict.INVALID or not earlier:
-        return finding
-    last = earlier[-1]
-    return replace(
-        finding, reason=f"{finding.reason}; a fault began at {last.at_s:.4f}, when {last.node} {last.phrase}"
-    )
+    until_s, reason = math.inf if finding.at_s is None else finding.at_s, finding.reason
+    for fired in [it for it in evidence.records(Triggered) if it.at_s <= until_s][-1:]:
+        reason += f"; a fault began at {fired.at_s:.4f}, when {fired.node} {fired.phrase}"
+    earlier = (it for it in evidence.records(UnsyncedDataLost) if it.at_s <= until_s)
+    losses, named = [it for it in earlier if it.loss.lost_bytes or it.loss.undone], finding.nodes or reason.split()
+    for last in ([it for it in losses if it.node in named] or losses)[-1:]:
+        reason += f"; in the power loss at {last.at_s:.4f} {last.node} {last.phrase}"
+    return replace(finding, reason=reason)
 
 
 def bypass_reason(evidence: Evidence) -> str | None:

@@ -44,19 +44,15 @@ class Workers(Protocol):
     @property
     def idle(self) -> bool:
         """Whether the last requests have completed, after `stop`."""
-        ...
 
     def acknowledged(self) -> int:
         """Return the number of acknowledged writes and admin requests. Re-raises the exception that ended a client."""
-        ...
 
     def start(self, *, at_once: bool = False) -> None:
         """Start sending requests, after an initial pause unless `at_once` is set."""
-        ...
 
     def stop(self) -> None:
         """Stop sending requests, without blocking. Requests in flight still complete."""
-        ...
 
 
 class Monitor(Protocol):
@@ -64,7 +60,6 @@ class Monitor(Protocol):
 
     def fires(self, name: str) -> bool:
         """Return whether the named alert is firing for any node."""
-        ...
 
 
 @dataclass(frozen=True, eq=False)

@@ -25,7 +25,7 @@ from bench.checkers import (
 from bench.checkers.assumptions import NO_INTERFERENCE, PROGRESS, excused
 from bench.checkers.availability import too_few_successes
 from bench.checkers.exits import INTERRUPTED, NO_CRASHES, WHY_INTERRUPTED, crash, failed_stops
-from bench.checkers.fault_coverage import with_power_loss, with_trigger
+from bench.checkers.fault_coverage import with_causes
 from bench.checkers.logs import errors_in_logs
 from bench.cluster.recovery import RECOVERY_CHECKS
 from bench.core.case import Case
@@ -121,7 +121,7 @@ def excused_online(finding: Finding, evidence: Evidence) -> Finding:
         assumed += [Assumption.WORKING_BENCH, Assumption.NO_OPERATOR]
     elif finding.check in (OUTCOME, *RECOVERY_CHECKS):
         assumed += NO_INTERFERENCE if finding.since_s is None else (*PROGRESS, Assumption.CPU_FOR_ALL)
-    return _with_causes(excused(finding, evidence, assumed), evidence)
+    return with_causes(excused(finding, evidence, assumed), evidence)
 
 
 def observations(evidence: Evidence, outcome: Finding = DID_NOT_END) -> tuple[Finding, ...]:
@@ -164,11 +164,7 @@ def run_check(check: Check, evidence: Evidence) -> Finding:
     if name_of(check).startswith(USER_PREFIX):
         # A user check's assumptions are unknown, so any interference by the bench may have caused its violation.
         finding = excused(finding, evidence, [Assumption.WORKING_BENCH])
-    return replace(_with_causes(finding, evidence), detected_by=CHECK_VISIBILITY.get(check))
-
-
-def _with_causes(finding: Finding, evidence: Evidence) -> Finding:
-    return with_power_loss(with_trigger(finding, evidence), evidence)
+    return replace(with_causes(finding, evidence), detected_by=CHECK_VISIBILITY.get(check))
 
 
 @dataclass(frozen=True)

@@ -128,11 +128,8 @@ def verified_writes(cluster: Cluster) -> Iterator[Workers]:
 def wait_until_deposed(cluster: Cluster, leader: str) -> None:
     """Wait until `leader` steps down or is replaced. Without a lease it may keep reporting itself leader."""
 
-    def deposed() -> bool:
-        current = cluster.leader()
-        return current is None or current.name != leader
-
-    cluster.wait_until(deposed, f"{leader} steps down or is replaced")
+    what = f"{leader} steps down or is replaced"
+    cluster.wait_until(lambda: (current := cluster.leader()) is None or current.name != leader, what)
 
 
 def write_more(cluster: Cluster, load: Workers, count: int = DEFAULT_WRITES) -> None:

@@ -99,12 +99,9 @@ class Simulated(World):
         return run_trial(case, self.visibility)
 
     def workers(self, tasks_per_worker: int = 1) -> AbstractContextManager[Workers]:
-        jobs = self.worker_count
-        return (
-            nullcontext(THIS_PROCESS)
-            if jobs == 1
-            else processes(jobs, die_with_parent, lambda: jobs * tasks_per_worker)
-        )
+        if (jobs := self.worker_count) == 1:
+            return nullcontext(THIS_PROCESS)
+        return processes(jobs, die_with_parent, lambda: jobs * tasks_per_worker)
 
     def reproduce(self, case: Case) -> Iterator[Trial]:
         yield Trial.of(case, self.record(case))

@@ -94,15 +94,12 @@ class RunningNode(Protocol):
 
     def dump_stacks(self) -> None:
         """Make the node print its stacks, to diagnose a hang."""
-        ...
 
     def printed(self) -> str:
         """Return this incarnation's output."""
-        ...
 
     def drain_log(self) -> None:
         """Collect the rest of the log once the process is dead."""
-        ...
 
 
 class Connection(Protocol):
@@ -110,7 +107,6 @@ class Connection(Protocol):
 
     def call(self, request: Request) -> Response:
         """Send a request. Node and network failures never raise; an uncertain outcome is UNKNOWN."""
-        ...
 
     def close(self) -> None: ...
 

@@ -151,11 +151,8 @@ def _toxics(streams: Streams) -> dict[str, dict[str, Any]]:
             attributes = {"latency": state.latency_ms, "jitter": state.jitter_ms}
             by_name[f"delay_{stream}"] = {"type": "latency", "stream": stream, "attributes": attributes}
         if state.rate_kib_s is not None:
-            by_name[f"limit_{stream}"] = {
-                "type": "bandwidth",
-                "stream": stream,
-                "attributes": {"rate": state.rate_kib_s},
-            }
+            attributes = {"rate": state.rate_kib_s}
+            by_name[f"limit_{stream}"] = {"type": "bandwidth", "stream": stream, "attributes": attributes}
     return by_name
 
 
