@@ -96,9 +96,10 @@ def membership_churn(cluster: Cluster) -> None:
     for node in spare:
         add_member(cluster, node)
     cluster.wait_until_converged()
-    memberships = {status.members for node in cluster.nodes if (status := cluster.status(node)) is not None}
-    assert len(memberships) == 1, f"the nodes disagree on the membership: {memberships}"
-    assert set(memberships.pop()) == set(cluster.nodes)
+    cluster.wait_until(
+        lambda: all(status and {*status.members} == {*cluster.nodes} for status in cluster.statuses().values()),
+        "every node lists all nodes as members",
+    )
     read_back(cluster)
 
 

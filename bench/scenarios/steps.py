@@ -226,6 +226,7 @@ def followers(cluster: Cluster, leader: str) -> list[str]:
 def add_member(cluster: Cluster, node: str) -> None:
     """Add the node, retrying until it is a voter."""
     _retry_on_leader(cluster, lambda client: client.join(node), f"{node} has joined")
+    cluster.wait_until(lambda: node in members(cluster), f"{node} is a member")  # Some systems promote it later.
 
 
 def remove_member(cluster: Cluster, node: str) -> None:

@@ -16,6 +16,7 @@ from bench.core.verdict import Verdict, Visibility
 from bench.report.terminal import explain
 from bench.runs.runner import Run, run_scenario
 from bench.scenarios import Scenario
+from bench.scenarios.steps import add_member, members
 from bench.search.cases import SearchSpace
 
 SEALED = """
@@ -103,3 +104,23 @@ def test_a_failed_scenario_is_excused_only_while_a_member_is_evicted(
     done = run(tmp_path, play, functions=EVICTING)
     assert done.verdict is verdict, explain(done.stored)
     assert ("n2 had been removed by the cluster itself" in done.decisive.reason) != is_back
+
+
+PROMOTING_LATE = """
+polls = []
+def leader(db): return "n1"
+def join(db, target): polls.append(0)
+def members(db):
+    polls.extend([0] * bool(polls))
+    return ["n1", "n2"] if len(polls) > 20 else ["n1"]
+"""
+
+
+@pytest.mark.usefixtures("toxiproxy")
+def test_adding_a_member_waits_for_a_promotion_after_the_response(tmp_path: Path) -> None:
+    def play(cluster: Cluster) -> None:
+        add_member(cluster, "n2")
+        assert "n2" in members(cluster)
+
+    done = run(tmp_path, play, functions=PROMOTING_LATE)
+    assert done.findings[0].verdict is Verdict.VALID, explain(done.stored)
