@@ -14,7 +14,8 @@ from node import flaws
 def test_third_party_cases_name_their_systems() -> None:
     bugs = [bug for bug in corpus.THIRD_PARTY_BUGS.values() if bug.file.suffix == ".json"]
     assert bugs
-    assert [case_file.load(bug.file).system for bug in bugs] == [bug.affected for bug in bugs]
+    releases = ["@".join(part for part in bug.affected.split("@") if "=" not in part) for bug in bugs]
+    assert [case_file.load(bug.file).system for bug in bugs] == releases  # A case cannot name an option.
 
 
 def test_bug_is_explained_and_compared_with_correct_node() -> None:
