@@ -47,7 +47,7 @@ SPAWN_LOCK = threading.RLock()
 """Held during a start, so that no other child inherits the new child's descriptors."""
 
 STOP_DEADLINE_S = 10.0
-"""As in `docker stop`. etcd's leader waits up to 7 s for a successor."""
+"""The time for a graceful stop or a pause. A leader of etcd can take 7 s to stop."""
 POLL_S = 0.001
 HELPER_AGE_S = 2.0
 DEFAULT_OPEN_FILES = 1024
