@@ -517,8 +517,8 @@ def test_bad_input_exits_with_2_and_one_line(terminal: Terminal, arguments: list
     ("command", "variable", "value"),
     [
         ("up 1", "BENCH_RUNS", "/proc/x"),
-        ("up 1", "BENCH_STATE_DIR", "/proc/x"),
-        ("run three_nodes", "BENCH_RUNS", "/etc/hostname"),
+        pytest.param("up 1", "BENCH_STATE_DIR", "/proc/x", marks=pytest.mark.long),
+        pytest.param("run three_nodes", "BENCH_RUNS", "/etc/hostname", marks=pytest.mark.long),
         ("run three_nodes --keep", "BENCH_STATE_DIR", "/proc/x"),
     ],
 )

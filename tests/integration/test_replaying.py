@@ -80,7 +80,7 @@ def test_each_try_reports_why_its_cluster_did_not_start(tmp_path: Path) -> None:
     assert len(re.findall("UNKNOWN +[0-9].* did not start on", output)) == 2, output
 
 
-@pytest.mark.parametrize(("options", "cases"), [((), 1), (("--keep-going",), 2)])
+@pytest.mark.parametrize(("options", "cases"), [((), 1), pytest.param(("--keep-going",), 2, marks=pytest.mark.long)])
 def test_live_search_stops_at_a_violation_unless_it_keeps_going(
     options: tuple[str, ...], cases: int, toxiproxy: Path, tmp_path: Path, interceptor: None
 ) -> None:

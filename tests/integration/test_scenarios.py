@@ -1,6 +1,6 @@
 """The built-in scenarios on real processes, as `python -m bench run` plays them.
 
-The unit tests play every member of every family in virtual time. Here the large families are sampled; --long plays all.
+The unit tests play them in virtual time. This is a sample; --long plays all.
 """
 
 from __future__ import annotations
@@ -18,27 +18,17 @@ from bench.scenarios import SCENARIOS
 from tests.marks import long_except
 
 SAMPLE = (
-    # Every pair of shape, direction and mode occurs once.
+    # Every shape, direction and mode occurs once.
     "split_brain[leader_alone-both_ways-blackhole]",
-    "split_brain[leader_alone-nothing_in-refuse]",
-    "split_brain[leader_alone-nothing_out-hold]",
-    "split_brain[two_halves-both_ways-refuse]",
     "split_brain[two_halves-nothing_in-hold]",
-    "split_brain[two_halves-nothing_out-blackhole]",
-    "split_brain[leader_with_minority-both_ways-hold]",
-    "split_brain[leader_with_minority-nothing_in-blackhole]",
     "split_brain[leader_with_minority-nothing_out-refuse]",
-    # The user's scenarios, and the main kinds of fault. The unit tests play the scenarios in the simulator.
+    # The user's scenarios, and the main kinds of fault. The other disk faults have their controls in test_controls.py.
     "three_nodes",
     "kill_leader",
-    "faults_at_random[mixed]",
     "join_and_leave",
     "snapshot_is_installed[wiped]",
     "paused_leader_reads",
     "power_loss",
-    "full_disk[leader]",
-    "failed_fsync[follower]",
-    "slow_disk[follower]",
     "clock_jumps",
 )
 

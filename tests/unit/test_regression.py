@@ -44,7 +44,7 @@ def compare(request: pytest.FixtureRequest) -> Compare:
 
 
 @pytest.mark.parametrize("nodes", [3, 5])
-@pytest.mark.parametrize("seed", long_except(range(4), range(150)))
+@pytest.mark.parametrize("seed", long_except(range(2), range(150)))
 def test_a_seed_has_its_recorded_digest(nodes: int, seed: int, compare: Compare) -> None:
     trial = run_trial(SearchSpace(nodes).case_of(seed))
     assert trial.violation is None

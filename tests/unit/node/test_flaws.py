@@ -1,6 +1,7 @@
 from __future__ import annotations
 
 import inspect
+import re
 from pathlib import Path
 
 import pytest
@@ -39,13 +40,9 @@ def test_no_flaw_loads_default_parts() -> None:
 
 def test_nothing_imports_a_flaw() -> None:
     root = Path(__file__).parents[3]
-    importing = [
-        str(file)
-        for package in ("node", "faults", "bench")
-        for file in (root / package).rglob("*.py")
-        if any(f"node.flaws.{name}" in file.read_text() for name in flaws.names())
-    ]
-    assert importing == []
+    flaw = re.compile(rf"node\.flaws\.({'|'.join(flaws.names())})")
+    files = [file for package in ("node", "faults", "bench") for file in (root / package).rglob("*.py")]
+    assert [file for file in files if flaw.search(file.read_text())] == []
 
 
 def test_unknown_flaw_error_lists_names() -> None:

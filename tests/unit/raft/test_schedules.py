@@ -16,7 +16,7 @@ TINY = FlowLimits(entries_per_message=3, entries_in_flight=8, snapshot_chunk_byt
 """Small enough that every limit is reached."""
 
 
-@pytest.mark.parametrize("seed", long_except(range(12), range(60)))
+@pytest.mark.parametrize("seed", long_except(range(6), range(60)))
 def test_random_schedules_preserve_safety(seed: int) -> None:
     """Figure 3: election safety, log matching, state machine safety; and one leader at any instant."""
     dice = random.Random(seed)

@@ -77,10 +77,10 @@ def check(*calls: Call, model: Model = register, budget: Budget | None = None) -
 # Against brute force
 
 
-@pytest.mark.parametrize("seed", long_except([0], range(4)))
+@pytest.mark.parametrize("seed", long_except([0], range(12)))
 def test_both_searches_agree_with_brute_force(seed: int) -> None:
     """They also agree on the first call that cannot be linearized."""
-    result = compare(2100, seed)
+    result = compare(700, seed)
     assert {(kind, legal) for kind in FUNCTIONS for legal in (True, False)} == set(result)
 
 

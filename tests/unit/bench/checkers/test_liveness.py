@@ -57,6 +57,7 @@ from bench.workloads.key_value.requests import Freshness, Get, Put
 from faults.links import CLIENT, Link, peer_links
 from node.flaws import Parts, load
 from node.raft import Raft
+from tests.marks import long_except
 from tests.unit.bench.records import active, in_order, links
 
 OK = Response(Outcome.OK)
@@ -445,7 +446,7 @@ def test_cluster_that_never_elects_is_detected() -> None:
     assert check_case(0, "stuck_terms").verdict is Verdict.INVALID
 
 
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", long_except(range(2), range(5)))
 def test_correct_nodes_pass_under_random_faults(seed: int) -> None:
     assert check_case(seed).verdict is Verdict.VALID
 

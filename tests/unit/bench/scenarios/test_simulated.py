@@ -28,14 +28,17 @@ from bench.workloads.key_value.durability import acknowledged_writes_survive
 from node import flaws
 from node.machine.kv import KeyValueStore, Result
 from node.raft import Entry
+from tests.marks import long_except
 
 SEED = 1
 """One seed per scenario keeps the suite fast; `python -m bench run --world simulated --seeds 0-99` tries more."""
+SAMPLE = {name for name in SCENARIOS if not name.startswith("faults_at_random")} - {"ten_thousand_keys"}
+"""The tests of the search and of the checkers play random faults too."""
 
 
-@pytest.mark.parametrize("scenario", SCENARIOS.values(), ids=SCENARIOS.keys())
-def test_scenario_is_valid(scenario: Scenario, tmp_path: Path) -> None:
-    finished = run_scenario(scenario, runs=tmp_path, world="simulated", seed=SEED)
+@pytest.mark.parametrize("name", long_except(SAMPLE, SCENARIOS))
+def test_scenario_is_valid(name: str, tmp_path: Path) -> None:
+    finished = run_scenario(SCENARIOS[name], runs=tmp_path, world="simulated", seed=SEED)
     assert finished.verdict in (Verdict.VALID, Verdict.SKIPPED), explain(finished.stored)
     assert recheck(read(finished.folder)).agrees
 

@@ -41,6 +41,7 @@ from node.machine.kv import Command, Decision, KeyValueStore, Result, Session
 from node.machine.state_machine import FrozenState, StateMachine
 from node.raft import Role
 from node.server import Read
+from tests.marks import long_except
 
 NODES = ("n1", "n2", "n3")
 
@@ -507,7 +508,7 @@ def test_clients_are_limited_and_patience_stretches_the_schedule() -> None:
     assert adapted.case_of(1).settings.patience == 3
 
 
-@pytest.mark.parametrize("number", range(len(SEQUENCES)))
+@pytest.mark.parametrize("number", long_except([0], range(len(SEQUENCES))))
 def test_a_sequence_passes_on_the_correct_node(number: int) -> None:
     cases = map(SearchSpace(3, system="etcd").case_of, range(100))
     assert run_trial([case for case in cases if case.kind == "sequence"][number].on("konsul")).violation is None
