@@ -108,9 +108,7 @@ def lapses(evidence: Evidence) -> Iterator[Lapse]:
     yield from _of_faults(evidence)
     yield from _of_damage(evidence)
     yield from _of_evictions(evidence)
-    for logged in evidence.records(NeedsOperator):
-        reason = f"{logged.node} may need an operator: it logged {logged.line!r}"
-        yield Lapse(Assumption.NO_OPERATOR, logged.node, logged.at_s - AFTERMATH_S, math.inf, reason)
+    yield from _of_operators(evidence)
     for node, since_s, until_s in removals(evidence.history):
         yield Lapse(Assumption.MEMBERSHIP, node, since_s, until_s, f"{node} may have been removed at {since_s:.4f}")
 
@@ -165,6 +163,15 @@ def _of_evictions(evidence: Evidence) -> Iterator[Lapse]:
         back_s = min((it.at_s for it in changes if it.node == gone.node and it.at_s > gone.at_s), default=math.inf)
         reason = f"at {gone.at_s:.4f} {gone.node} {gone.phrase}; turn off the removal of unreachable members"
         yield Lapse(Assumption.NO_EVICTION, gone.node, gone.at_s, back_s, reason)
+
+
+def _of_operators(evidence: Evidence) -> Iterator[Lapse]:
+    """A node that asks for an operator may stay unavailable, until it logs that it has recovered."""
+    lines = list(evidence.records(NeedsOperator))
+    for asked in (it for it in lines if not it.has_recovered):
+        until_s = min((it.at_s for it in lines if it.node == asked.node and it.at_s > asked.at_s), default=math.inf)
+        reason = f"{asked.node} may need an operator: it logged {asked.line!r}"
+        yield Lapse(Assumption.NO_OPERATOR, asked.node, asked.at_s - AFTERMATH_S, until_s, reason)
 
 
 def _bypasses(evidence: Evidence) -> Iterator[Lapse]:

@@ -85,11 +85,13 @@ class LogPatterns(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     unknown: tuple[str, ...] = ()
     needs_operator: tuple[str, ...] = ()
     """Lines after which a node may, by design, exit or stay unavailable until an operator steps in."""
+    recovered: tuple[str, ...] = ()
+    """Lines after which the node no longer needs an operator."""
     files: tuple[str, ...] = ()
     """Log files to read besides a described node's output: paths or wildcards, relative to its folder."""
 
     def __post_init__(self) -> None:
-        for pattern in (*self.ignore, *self.invalid, *self.unknown, *self.needs_operator):
+        for pattern in (*self.ignore, *self.invalid, *self.unknown, *self.needs_operator, *self.recovered):
             try:
                 re.compile(pattern)
             except re.error as error:
@@ -111,6 +113,9 @@ class LogPatterns(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     def asks_for_operator(self, line: str) -> bool:
         return _search(self.needs_operator, line) is not None
+
+    def shows_recovery(self, line: str) -> bool:
+        return _search(self.recovered, line) is not None
 
 
 def _search(patterns: Iterable[str], *texts: str) -> re.Match[str] | None:

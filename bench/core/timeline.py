@@ -290,7 +290,9 @@ class LoggedError(Logged, frozen=True):
 
 
 class NeedsOperator(Logged, frozen=True):
-    """A line by which a node announces that it may not recover by itself."""
+    """A line by which a node announces that it may not recover by itself, or that it has."""
+
+    has_recovered: bool = False
 
 
 # The bench itself

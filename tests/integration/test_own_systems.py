@@ -23,7 +23,7 @@ from bench.core.errors import DidNotStartError, ViolationError, WaitTimeoutError
 from bench.core.faults import Crash, FullDisk, PowerLoss
 from bench.core.operations import Operation, Outcome
 from bench.core.schedule import Clients, Schedule, Write
-from bench.core.timeline import LoggedError, select
+from bench.core.timeline import LoggedError, NeedsOperator, select
 from bench.core.verdict import Verdict, Visibility, first_violation
 from bench.report.run_view import view_of
 from bench.report.terminal import explain
@@ -321,9 +321,11 @@ def test_a_node_may_exit_after_asking_for_an_operator(
     pattern: str, verdict: Verdict, tmp_path: Path, toxiproxy: Path
 ) -> None:
     shutil.copy(TOYS / "register.py", tmp_path)
-    (tmp_path / "once.sh").write_text('mkdir "$1/started" || { echo call an operator; exit 3; }; shift; exec "$@"')
+    give_up = "echo call an operator; echo never mind; echo call an operator; exit 3"
+    (tmp_path / "once.sh").write_text(f'mkdir "$1/started" || {{ {give_up}; }}; shift; exec "$@"')
     description = (TOYS / "register.toml").read_text().replace('command = "', 'command = "sh once.sh {data} ')
-    (tmp_path / "system.toml").write_text(f'log.needs_operator = ["{pattern}"]\n{description}')
+    patterns = f'log = {{ needs_operator = ["{pattern}"], recovered = ["never mind"] }}'
+    (tmp_path / "system.toml").write_text(f"{patterns}\n{description}")
     faults = (Crash(at_s=0, for_s=0.1, node="n1"),)
     schedule = Schedule(nodes=("n1", "n2", "n3"), members=("n1", "n2", "n3"), length_s=1, faults=faults)
     case = Case(schedule=schedule, workload="keys", retries=False, system=str(tmp_path))
@@ -331,6 +333,8 @@ def test_a_node_may_exit_after_asking_for_an_operator(
     assert [found.verdict for found in run.findings if found.check == "no_node_crashes"] == [verdict], explain(
         run.stored
     )
+    recoveries = [logged.has_recovered for logged in run.stored.evidence().records(NeedsOperator)]
+    assert recoveries[:3] == ([False, True, False] if verdict is Verdict.UNKNOWN else [])
 
 
 def test_a_node_with_huge_output_does_not_block_the_start(here: Path, toxiproxy: Path) -> None:

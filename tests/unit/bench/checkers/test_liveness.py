@@ -209,6 +209,12 @@ def test_an_outage_is_unknown_if_a_node_asked_for_an_operator() -> None:
     assert "n2 may need an operator: it logged 'restart required'" in finding.reason
 
 
+@pytest.mark.parametrize(("node", "verdict"), [("n2", Verdict.INVALID), ("n3", Verdict.UNKNOWN)])
+def test_only_its_own_recovery_ends_a_nodes_need_for_an_operator(node: str, verdict: Verdict) -> None:
+    timeline = [NeedsOperator(1.0, "n2", "restart required"), NeedsOperator(2.0, node, "ready", has_recovered=True)]
+    assert check(timeline=timeline).verdict is verdict
+
+
 @pytest.mark.parametrize("why", HEALED)
 def test_healed_fault_excuses_nothing(why: str) -> None:
     started = up(n1=[event_at(3.0, "start")])
