@@ -101,11 +101,13 @@ def _assert_monotonic_reads(cluster: Cluster, load: Workers, seen: dict[str, int
     """Read the counter repeatedly on every node. `seen` holds each node's last value."""
     clients = {node: cluster.client(node) for node in cluster.nodes}
     for _ in range(READ_ROUNDS):
-        for node, client in clients.items():
+        for node, client in list(clients.items()):
             read = client.get("x")
             if read.outcome is Outcome.OK:
                 assert int(read.value or 0) >= seen[node], f"{node} read {read.value} after {seen[node]}"
                 seen[node] = int(read.value or 0)
+            elif read.outcome is Outcome.UNKNOWN:
+                del clients[node]  # A node that is cut off would cost a timeout in every round.
         # The counter is at least the number of acknowledged writes.
         acknowledged = load.acknowledged()
         newest = int(read_newest(cluster, "x") or 0)
