@@ -38,7 +38,7 @@ class FaultRow(msgspec.Struct, frozen=True):
     played: int
     hit: int
     found: tuple[str, ...]
-    """The violations in whose smallest case this kind of fault had begun."""
+    """The violations in whose smallest case this kind of fault hit."""
 
 
 class Violation(msgspec.Struct, frozen=True):
@@ -75,7 +75,7 @@ def summarise(search: Search, seconds: float) -> Summary:
             kind.replace("_", " "),
             played,
             coverage.hit[kind],
-            tuple(str(run.fingerprint) for run in failed if run.coverage.played[kind]),
+            tuple(str(run.fingerprint) for run in failed if run.coverage.hit[kind]),
         )
         for kind, played in coverage.played.most_common()
     ]
