@@ -71,6 +71,8 @@ class LoopbackServer:
             app, map=self._sockets, sockets=[listener], threads=THREADS, ident=None, asyncore_use_poll=True
         )
         self._thread = threading.Thread(target=self._server.run, name="control", daemon=True)
+        self._waking = threading.Lock()
+        """Held while `stop` writes to the loop's pipe. A loop that is already awake would close the pipe too early."""
 
     def start(self) -> None:
         self._thread.start()
@@ -79,7 +81,8 @@ class LoopbackServer:
         # Stop the worker threads first: they wake the loop through a pipe that closes with it.
         self._server.task_dispatcher.shutdown()
         # Only the loop's own thread may close its sockets.
-        self._server.trigger.pull_trigger(self._close)
+        with self._waking:
+            self._server.trigger.pull_trigger(self._close)
         self._thread.join()
 
     def _close(self) -> None:
@@ -87,7 +90,8 @@ class LoopbackServer:
         for connection in list(self._sockets.values()):
             if connection.writable():
                 connection.handle_write()
-        wasyncore.close_all(self._sockets, ignore_all=True)
+        with self._waking:
+            wasyncore.close_all(self._sockets, ignore_all=True)
 
 
 def control_app(token: str, commands: Mapping[str, Command], *blueprints: Blueprint) -> Flask:

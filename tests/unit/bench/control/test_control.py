@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
+import threading
 from collections.abc import Callable
 from typing import Any
 from unittest.mock import MagicMock
@@ -234,3 +235,20 @@ def test_warnings_are_printed_to_stderr(monkeypatch: pytest.MonkeyPatch, capsys:
     monkeypatch.setattr(HttpClient, "request", lambda *_, **__: response)
     assert send_command("default", "kill", node="n1") == {"node": "n1"}
     assert capsys.readouterr().err == "bench: it had to be started again\n"
+
+
+def test_the_server_stops_cleanly_if_its_loop_is_already_awake(monkeypatch: pytest.MonkeyPatch) -> None:
+    earlier, write = set(threading.enumerate()), os.write
+    server = LoopbackServer(control_app("token", {}))
+    server.start()
+    (loop,) = (thread for thread in set(threading.enumerate()) - earlier if thread.name == "control")
+
+    def write_after_another_wakeup(pipe: int, data: bytes) -> int:
+        write(pipe, data)
+        loop.join(0.2)
+        return write(pipe, data)
+
+    with monkeypatch.context() as patched:
+        patched.setattr(os, "write", write_after_another_wakeup)
+        server.stop()
+    assert not loop.is_alive()
