@@ -115,6 +115,7 @@ def flapping_network(cluster: Cluster) -> None:
         for node in [*cluster.nodes, *cluster.nodes]:
             with cluster.network.isolated(node):
                 write_more(cluster, load, 10)
+                cluster.wait_until_faults_hit()
             write_more(cluster, load, 10)
 
 
@@ -158,6 +159,7 @@ def lagging_follower(
     with verified_writes(cluster) as load:
         with degrade(cluster, links):
             write_more(cluster, load, 5 * DEFAULT_WRITES)
+            cluster.wait_until_faults_hit()
         cluster.wait_until(partial(cluster.caught_up, follower), f"{follower} has caught up", nodes=[follower])
 
 
