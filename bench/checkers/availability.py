@@ -59,7 +59,7 @@ def too_few_successes(evidence: Evidence) -> list[Finding]:
         served = len(operations) - errors.total()
         if served < ENOUGH_OPERATIONS <= len(operations) and served < ENOUGH_SHARE * len(operations):
             reason = f"only {served} of {counted(len(operations), noun)} succeeded, so little was checked (most common "
-            reason += f"error: {errors.most_common(1)[0][0]}); check the client, or allow more time without faults"
+            reason += f"error: {errors.most_common(1)[0][0]}); check the client, or slow the schedule with --patience"
             return [Finding("enough_operations_succeed", Verdict.UNKNOWN, reason)]
     return []
 
