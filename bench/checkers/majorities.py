@@ -19,7 +19,7 @@ from typing import NamedTuple
 from bench.core.evidence import Evidence
 from bench.core.faults import Move, Target
 from bench.core.periods import DECIMALS, Period, disturbances
-from bench.core.timeline import Exited, FileDamaged, Started, Status
+from bench.core.timeline import Exited, FileDamaged, ShutDown, Started, Status
 from faults.links import CLIENT, Link
 
 Nodes = frozenset[str]
@@ -93,7 +93,7 @@ def _events(evidence: Evidence) -> Iterator[Change | Members]:
     ]
     statuses = [] if traced else list(evidence.records(Status))
     damaged = (Period(damage.at_s, math.inf, damage.node) for damage in evidence.records(FileDamaged))
-    for period in (*disturbances(evidence), *damaged, *_startups(evidence, statuses), *_unnoticed_exits(evidence)):
+    for period in (*disturbances(evidence), *damaged, *_startups(evidence, statuses), *_exits(evidence)):
         yield Change(period.since_s, period.target, True, period.fault.delay_s if period.fault else 0.0)
         if not isinstance(period.fault, Move):  # No record shows when a moved node is reachable again.
             yield Change(period.until_s, period.target, False)
@@ -118,8 +118,9 @@ def _startups(evidence: Evidence, statuses: Sequence[Status]) -> Iterator[Period
     yield from (Period(0.0, at_s, node) for node, at_s in first_s.items())
 
 
-def _unnoticed_exits(evidence: Evidence) -> Iterator[Period]:
-    """Yield the time from a node's last sign of life until the bench noticed its exit."""
+def _exits(evidence: Evidence) -> Iterator[Period]:
+    """Yield the time from a node's SIGTERM, or its last sign of life, until the bench noticed its exit."""
+    yield from (Period(it.since_s, it.at_s, it.node) for it in evidence.records(ShutDown) if it.since_s)
     for exited in evidence.records(Exited):
         alive_s = [it.at_s for it in evidence.timeline if isinstance(it, Started | Status) and it.node == exited.node]
         alive_s += [record["at_s"] for record in evidence.traces.get(exited.node, ())]

@@ -168,6 +168,7 @@ EXCUSES: dict[str, list[Record]] = {
     "down": [Killed(1.0, "n1"), Killed(1.0, "n2")],
     "dead": [Exited(29.0, "n1", 1), Exited(29.0, "n2", 1)],
     "shut down": [ShutDown(1.0, "n1"), ShutDown(1.0, "n2")],
+    "shutting down": [Killed(1.0, "n1"), ShutDown(29.0, "n2", forced=True, since_s=1.0)],
     "never started again": [Killed(1.0, "n1"), Killed(1.0, "n2"), Started(2.0, "n1"), Started(2.0, "n2")],
     "paused": on_two(Pause),
     "full disk": on_two(FullDisk),
