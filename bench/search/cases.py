@@ -10,7 +10,7 @@ import msgspec
 
 from bench.core.case import PROFILES, Case, Settings
 from bench.core.random_schedules import generate
-from bench.core.schedule import AnyAction, CrashPoints, Schedule
+from bench.core.schedule import AnyAction, Clients, CrashPoints, Schedule
 from bench.core.verdict import Visibility
 from bench.live.capabilities import unsupported_here, unsupported_live
 from bench.scenarios import Scenario
@@ -31,6 +31,7 @@ LARGE_CLUSTER, MAX_CLIENTS = 5, 24
 CRASH_POINTS = Settings(
     snapshot_threshold=100, snapshot_interval_s=0.3, trailing_logs=20, client_timeout_s=2.0
 ).with_profile("low-latency")
+WARM_UP = Clients(at_s=0, for_s=2, number=12)
 RETRY_PROBABILITY = 0.75
 MIN_CLIENT_TIMEOUT_S = 2.0
 """For third-party systems, whose clients may need several round trips and an fsync to connect."""
@@ -141,7 +142,16 @@ class SearchSpace(NamedTuple):
         if self.system != BUILT_IN:
             more += extra_faults(random.Random(f"{seed}/third-party"), case.schedule.length_s, self.operations)
         faults = _in_order((*case.schedule.faults, *more)) if more else case.schedule.faults
-        return msgspec.structs.replace(case, schedule=msgspec.structs.replace(case.schedule, faults=faults))
+        schedule = msgspec.structs.replace(case.schedule, faults=faults)
+        return msgspec.structs.replace(case, schedule=_warmed_up(schedule) if self.has_plan else schedule)
+
+
+def _warmed_up(schedule: Schedule) -> Schedule:
+    """Write before the faults begin, unless they aim at the cluster's start. Few writes succeed between them."""
+    if any(fault.at_s == 0 and not isinstance(fault, Clients) for fault in schedule.faults):
+        return schedule
+    later = (msgspec.structs.replace(it, at_s=round(it.at_s + WARM_UP.for_s, 6)) for it in schedule.faults)
+    return msgspec.structs.replace(schedule, length_s=schedule.length_s + WARM_UP.for_s, faults=(WARM_UP, *later))
 
 
 def _schedule(nodes: int, faults: Iterable[AnyAction]) -> Schedule:

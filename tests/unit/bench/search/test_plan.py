@@ -7,7 +7,7 @@ from collections import Counter
 import pytest
 
 from bench.core.case import Case
-from bench.core.schedule import CrashPoints
+from bench.core.schedule import Clients, CrashPoints
 from bench.core.verdict import Visibility
 from bench.scenarios import SCENARIOS
 from bench.search.campaign import BASIC_FAULTS, Exploration
@@ -25,6 +25,13 @@ def cases(space: SearchSpace, number: int) -> list[Case]:
 def test_the_first_ten_cases_have_every_kind(first_seed: int) -> None:
     first = cases(SPACE._replace(first_seed=first_seed), 10)
     assert {case.kind for case in first} == {"scenario", "crash-point run", "sequence", "random schedule"}
+
+
+def test_a_random_schedule_writes_first_unless_its_faults_aim_at_the_start() -> None:
+    schedules = [it.schedule for it in cases(SPACE, 200) if it.kind == "random schedule" and it.workload != "bulk"]
+    first_s = [min(it.at_s for it in schedule.faults if not isinstance(it, Clients)) for schedule in schedules]
+    assert 0 in first_s
+    assert min(at_s for at_s in first_s if at_s) >= 2
 
 
 def test_each_kind_of_disk_fault_has_a_scenario_among_the_first_cases() -> None:
