@@ -20,7 +20,7 @@ def isolate(node: str, nodes: Iterable[str]) -> frozenset[Link]:
 
 
 def split(*groups: Collection[str]) -> frozenset[Link]:
-    """Return all links between different groups. Raises ValueError if a node is in two groups."""
+    """Return all links between different groups. Other nodes are bridges. Raises ValueError if a node is in two."""
     names = list(itertools.chain.from_iterable(groups))
     duplicates = sorted({node for node in names if names.count(node) > 1})
     if duplicates:
@@ -42,13 +42,6 @@ def one_way(sources: Collection[str], targets: Collection[str]) -> frozenset[Lin
     if both:
         raise ValueError(f"{', '.join(both)} cannot be cut off from itself")
     return frozenset(Link(source, target) for source in sources for target in targets)
-
-
-def bridge(left: Collection[str], middle: str, right: Collection[str]) -> frozenset[Link]:
-    """Return the links to cut so that only `middle` reaches both sides."""
-    if middle in left or middle in right:
-        raise ValueError(f"{middle} is the bridge and cannot be on a side")
-    return split(left, right)
 
 
 def majorities_ring(nodes: Sequence[str]) -> frozenset[Link]:

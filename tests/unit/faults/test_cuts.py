@@ -4,7 +4,7 @@ import itertools
 
 import pytest
 
-from faults.cuts import between, bridge, isolate, majorities_ring, one_way, split
+from faults.cuts import between, isolate, majorities_ring, one_way, split
 from faults.links import CLIENT, Address, Link, client_links, peer_links
 
 FIVE = ["n1", "n2", "n3", "n4", "n5"]
@@ -32,8 +32,8 @@ def test_split_cuts_only_between_groups() -> None:
     assert seen_by("n4", cut) == {"n3", "n4", "n5"}
 
 
-def test_only_bridge_reaches_both_sides() -> None:
-    cut = bridge(["n1", "n2"], "n3", ["n4", "n5"])
+def test_a_node_on_neither_side_reaches_both() -> None:
+    cut = split(["n1", "n2"], ["n4", "n5"])
     assert seen_by("n3", cut) == set(FIVE)
     assert seen_by("n1", cut) == {"n1", "n2", "n3"}
 

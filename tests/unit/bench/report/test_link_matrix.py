@@ -9,7 +9,7 @@ from collections.abc import Collection
 import pytest
 
 from bench.report.link_matrix import groups_of, link_label, summarize_links
-from faults.cuts import between, bridge, isolate, majorities_ring, one_way, split
+from faults.cuts import between, isolate, majorities_ring, one_way, split
 from faults.links import CLIENT, Link, LinkState, Mode, client_links, peer_links
 
 FIVE = ("n1", "n2", "n3", "n4", "n5")
@@ -57,7 +57,7 @@ def test_groups_match_the_cut_links_exactly() -> None:
         between("n1", "n2"),
         one_way(["n1"], FIVE[1:]),
         isolate("n3", FIVE) - {Link("n1", "n3")},
-        bridge(FIVE[:2], "n3", FIVE[3:]),
+        split(FIVE[:2], FIVE[3:]),
         majorities_ring(FIVE),
         frozenset(client_links(FIVE)),
     ],
