@@ -41,7 +41,7 @@ def leadership_transfer_is_prompt(evidence: Evidence) -> Finding:
     A pre-vote by the target shows that it waited for a timeout.
     """
     periods = sorted(leaderships(evidence))
-    transfers = [(node, record) for node, trace in evidence.traces.items() for record in trace if _is_transfer(record)]
+    transfers = [(node, it) for node, trace in evidence.traces.items() for it in trace if it["event"] == "transfer"]
     for node, record in transfers:
         successor = next((period for period in periods if period.term > record["term"]), None)
         reason = f"{node} handed over to {record['to']} at {record['at_s']:.4f}, "
@@ -98,10 +98,6 @@ def _step_downs(trace: Iterable[TraceRecord]) -> Iterator[TraceRecord]:
     for previous, current in itertools.pairwise(transitions):
         if previous.get("role") == "Leader" and current["event"] == "role":
             yield current
-
-
-def _is_transfer(record: TraceRecord) -> bool:
-    return bool(record["event"] == "transfer")
 
 
 def _started_pre_vote(trace: Iterable[TraceRecord], since_s: float, until_s: float) -> bool:

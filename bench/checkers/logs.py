@@ -111,11 +111,8 @@ class LogPatterns(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
                 return None if _search(self.ignore, text, line) else LogMatch(verdict, match)
         return None
 
-    def asks_for_operator(self, line: str) -> bool:
-        return _search(self.needs_operator, line) is not None
-
-    def shows_recovery(self, line: str) -> bool:
-        return _search(self.recovered, line) is not None
+    def changes_need_for_operator(self, line: str, *, has_asked: bool) -> bool:
+        return _search(self.recovered if has_asked else self.needs_operator, line) is not None
 
 
 def _search(patterns: Iterable[str], *texts: str) -> re.Match[str] | None:

@@ -311,10 +311,10 @@ class LiveBackend(Backend):
         if node in self.nodes:
             self._errors.scan(node, line)
             self._triggers.on_event(node, line)
-        patterns, is_waiting = self.system.log_patterns, node in self._need_operator
-        if self._is_formed and (patterns.shows_recovery(line) if is_waiting else patterns.asks_for_operator(line)):
+        has_asked = node in self._need_operator
+        if self._is_formed and self.system.log_patterns.changes_need_for_operator(line, has_asked=has_asked):
             self._need_operator ^= {node}
-            self.record(NeedsOperator(self.now_s, node, line[:300], has_recovered=is_waiting))
+            self.record(NeedsOperator(self.now_s, node, line[:300], has_recovered=has_asked))
         return True
 
     def _on_toxiproxy_restart(self, why: str) -> None:

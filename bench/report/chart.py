@@ -36,12 +36,11 @@ def chart_of(
     final_burst_s: tuple[float, float] | None = None,
     from_s: float = 0.0,
     now_s: float | None = None,
-    max_operations: int = MAX_OPERATIONS,
 ) -> Chart:
     """Build the chart for the evidence since `from_s`.
 
     `messages` are the messages between nodes, if known. `final_burst_s` is the period that led to the first violation.
-    `now_s` is the current time of a run in progress. `max_operations` limits the operations drawn individually.
+    `now_s` is the current time of a run in progress.
     """
     violations = [finding for finding in findings if finding.verdict is Verdict.INVALID]
     pins = [
@@ -53,7 +52,7 @@ def chart_of(
     spans = itertools.chain(*faults.values(), *(lane.spans for lane in member_lanes))
     instants = sorted([pin.at_s for pin in pins] or {span.from_s for span in spans})
     clients = Clients(evidence, violations, from_s, to_s)
-    selected = closest([op.invoked_s for op in clients.background], instants, max_operations)
+    selected = closest([op.invoked_s for op in clients.background], instants, MAX_OPERATIONS)
     sent = messages or tuple(node_lanes.votes(evidence.traces))
     drawn = closest([message.sent_s for message in sent], instants, MAX_MESSAGES)
     lanes = (*member_lanes, *node_lanes.link_lanes(faults), *clients.lanes(selected))
