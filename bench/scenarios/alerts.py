@@ -5,7 +5,7 @@ from __future__ import annotations
 from bench.checkers import SAFETY
 from bench.cluster import Cluster
 from bench.scenarios.registry import scenario
-from bench.scenarios.steps import followers
+from bench.scenarios.steps import followers, write
 
 SPEEDUP = 20
 """Divisor for Prometheus durations: 30 s become 1.5 s, and scrapes run every 0.75 s."""
@@ -16,7 +16,7 @@ ALERT_TIMEOUT_S = 60.0
 def alert_no_leader(cluster: Cluster) -> None:
     """KonsulNoLeader fires while a majority is down and resolves once a leader is elected."""
     monitor = cluster.monitor(SPEEDUP)
-    victims = followers(cluster, cluster.wait_for_leader())
+    victims = followers(cluster, write(cluster, "before"))
     for node in victims:
         cluster.kill(node)
     cluster.wait_until(lambda: monitor.fires("KonsulNoLeader"), "the alert fires", ALERT_TIMEOUT_S)
