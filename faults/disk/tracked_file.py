@@ -88,32 +88,33 @@ class TrackedFile:
         """Return to the copy, except for the sectors that `tear` selects. Return the number of bytes lost."""
         size, changed = os.fstat(self.descriptor).st_size, self._changed_sectors()
         # No file system mixes the content from before a truncation with the content after it.
-        kept = set(tear(list(changed)) if tear and size >= self._size else ())
+        kept = set(tear(changed) if tear and size >= self._size else ())
         new_size = size if keep_size else max([self._size, *(min(size, offset + SECTOR_BYTES) for offset in kept)])
-        lost = {offset: count for offset, count in changed.items() if offset not in kept and offset < new_size}
+        lost, overwritten = [offset for offset in changed if offset not in kept and offset < new_size], 0
         if lost or new_size != size:
             with writable(self.path), self.path.open("r+b", buffering=0) as file:
+                for offset in lost:
+                    old = self._synced(offset, min(SECTOR_BYTES, new_size - offset))
+                    new = os.pread(self.descriptor, max(0, min(len(old), size - offset)), offset)
+                    overwritten += _count_differences(new, old[: len(new)])
+                    os.pwrite(file.fileno(), old, offset)
                 if new_size != size:
                     file.truncate(new_size)
-                for offset in lost:
-                    os.pwrite(file.fileno(), self._synced(offset, min(SECTOR_BYTES, new_size - offset)), offset)
-        return abs(size - new_size) + sum(lost.values())
+        return abs(size - new_size) + overwritten
 
     def _synced(self, offset: int, length: int) -> bytes:
         start = offset % CHUNK_BYTES
         return self._chunks.get(offset - start, b"")[start : start + length].ljust(length, b"\0")
 
-    def _changed_sectors(self) -> dict[int, int]:
-        """Return the offset of each sector that differs from the copy, with its number of overwritten bytes."""
-        size, changed = os.fstat(self.descriptor).st_size, {}
+    def _changed_sectors(self) -> list[int]:
+        """Return the offset of each sector that differs from the copy."""
+        size, changed = os.fstat(self.descriptor).st_size, []
         for base in sorted({*self._chunks, *data_spans(self.descriptor, size)}):
-            new, old = os.pread(self.descriptor, CHUNK_BYTES, base), self._synced(base, CHUNK_BYTES)
-            padded = new.ljust(CHUNK_BYTES, b"\0")
-            for start in range(0, CHUNK_BYTES, SECTOR_BYTES) if padded != old else ():
-                end = start + SECTOR_BYTES
-                if padded[start:end] != old[start:end]:
-                    common = slice(start, max(0, min(end, len(new), self._size - base)))
-                    changed[base + start] = _count_differences(new[common], old[common])
+            new = os.pread(self.descriptor, CHUNK_BYTES, base).ljust(CHUNK_BYTES, b"\0")
+            old = self._synced(base, CHUNK_BYTES)
+            for start in range(0, CHUNK_BYTES, SECTOR_BYTES) if new != old else ():
+                if new[start : start + SECTOR_BYTES] != old[start : start + SECTOR_BYTES]:
+                    changed.append(base + start)
         return changed
 
 
