@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import fcntl
 import gc
 import os
 import signal
 import sys
+from collections.abc import Generator
 
 import pytest
 
@@ -33,6 +35,16 @@ def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
     """Use one worker per core for unit tests, and two for integration tests, which wait half of the time."""
     only_unit = all("tests/unit" in argument for argument in config.args)
     return min(MAX_WORKERS, (os.cpu_count() or 1) * (1 if only_unit else 2))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report(collector: pytest.Collector) -> Generator[None, object, object]:
+    """Import a test file in one worker at a time. In a fresh clone, each worker would otherwise compile it."""
+    if not isinstance(collector, pytest.Module):
+        return (yield)
+    with collector.path.open() as file:
+        fcntl.flock(file, fcntl.LOCK_EX)
+        return (yield)
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
