@@ -376,7 +376,10 @@ def test_cluster_starts_without_prometheus(terminal: Terminal) -> None:
     assert terminal.status()["prometheus"] is None
 
 
-@pytest.mark.parametrize(("number", "message"), [("INT", "ended by Ctrl-C"), ("TERM", "ended by SIGTERM")])
+@pytest.mark.parametrize(
+    ("number", "message"),
+    [pytest.param("INT", "ended by Ctrl-C", marks=pytest.mark.long), ("TERM", "ended by SIGTERM")],
+)
 def test_signal_stops_cluster_and_stores_run(terminal: Terminal, number: str, message: str) -> None:
     """Terminals and some CI servers signal the whole process group. The bench must still stop the nodes itself."""
     with terminal.start("up", "3") as bench:
@@ -425,6 +428,7 @@ def test_control_token_is_private_and_required(shared: Terminal) -> None:
     assert shared.run("status").returncode == 0
 
 
+@pytest.mark.long
 def test_clusters_with_different_names_run_together(up: Terminal) -> None:
     assert up.run("up", "1", "--detach", "--name", "other").returncode == 0
     first, other = up.status(), json.loads(up.run("status", "--json", "--name", "other").stdout)

@@ -54,6 +54,7 @@ def test_a_shipped_system_serves_while_nodes_join_and_leave(system: str, scenari
     assert run.verdict is Verdict.VALID, explain(run.stored)
 
 
+@pytest.mark.long
 def test_a_watch_of_etcd_is_read_as_a_log(tmp_path: Path) -> None:
     require("etcd")
     run = run_scenario(SCENARIOS["kill_leader"], runs=tmp_path, world="live", system="etcd@workload=log")

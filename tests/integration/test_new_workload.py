@@ -75,7 +75,9 @@ def describe(folder: Path, shared_by: str) -> Path:
 
 
 @pytest.mark.usefixtures("toxiproxy")
-@pytest.mark.parametrize(("shared_by", "verdict"), [("'all nodes'", "VALID"), ("port", "INVALID")])
+@pytest.mark.parametrize(
+    ("shared_by", "verdict"), [pytest.param("'all nodes'", "VALID", marks=pytest.mark.long), ("port", "INVALID")]
+)
 def test_a_case_is_checked_by_its_workload(copy: Path, tmp_path: Path, shared_by: str, verdict: str) -> None:
     nodes, faults = ("n1", "n2"), (Write(at_s=0), Read(at_s=0), Clients(at_s=0, for_s=0.5, number=2))
     schedule = Schedule(nodes=nodes, members=nodes, length_s=0.5, faults=faults)

@@ -68,6 +68,7 @@ def test_signal_stops_all_clusters_and_reports_finished_tries(
     assert not psutil.wait_procs(started, timeout=30)[1], "nothing is left running"
 
 
+@pytest.mark.long
 def test_each_try_reports_why_its_cluster_did_not_start(tmp_path: Path) -> None:
     broken_toxiproxy = tmp_path / "toxiproxy-server"
     broken_toxiproxy.write_text('#!/bin/sh\n[ "$1" = -version ] && echo toxiproxy-server version 9\n')
@@ -93,6 +94,7 @@ def test_live_search_stops_at_a_violation_unless_it_keeps_going(
     assert (explore.returncode, len(json.loads(output.splitlines()[-1])["failed"])) == (1, cases), output
 
 
+@pytest.mark.long
 def test_live_search_gives_up_if_no_cluster_starts(toxiproxy: Path, tmp_path: Path, interceptor: None) -> None:
     description = tmp_path / "exits.toml"
     description.write_text(FORGETFUL.read_text().replace("{python}", "false"))

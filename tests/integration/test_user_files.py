@@ -159,7 +159,7 @@ def test_keep_leaves_failed_cluster_running_until_down(kept: Kept) -> None:
     ("number", "status", "text"),
     [
         ("INT", 1, "1 of 2 VALID"),
-        ("TERM", 143, "INVALID; evidence in"),
+        pytest.param("TERM", 143, "INVALID; evidence in", marks=pytest.mark.long),
         pytest.param("HUP", 129, "INVALID; ", marks=pytest.mark.long),
     ],
 )

@@ -591,6 +591,7 @@ def test_empty_history_is_unknown() -> None:
     assert check().verdict is Verdict.UNKNOWN
 
 
+@pytest.mark.long
 def test_log_order_decides_despite_many_unknown_writes() -> None:
     """Two minutes of faults leave hundreds of unknown writes, too many for either search."""
     case = msgspec.structs.replace(case_of(3, 5, length_s=120), workload="mixed", retries=False)

@@ -302,7 +302,7 @@ def expected(*kinds: str) -> tuple[bool, float, bool, float]:
     return not STOPS & set(kinds), 0.05 * kinds.count("slow disk"), "full disk" in kinds, rate
 
 
-@pytest.mark.parametrize("first", long_except(["pause", "slow disk"], ON_NODES))
+@pytest.mark.parametrize("first", long_except(["pause"], ON_NODES))
 @pytest.mark.parametrize("second", ON_NODES)
 @pytest.mark.parametrize("over", ENDS_FIRST)
 def test_node_faults_end_independently(first: str, second: str, over: str) -> None:
