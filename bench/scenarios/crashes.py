@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 
 from bench.checkers import SAFETY
 from bench.cluster import Cluster
-from bench.core.errors import DidNotStartError
+from bench.core.backend import Workers
+from bench.core.errors import DidNotStartError, WaitTimeoutError
 from bench.core.faults import Damage, DamagedFile, FailedFsync, FullDisk, NoMemory
 from bench.core.operations import Outcome
 from bench.core.workload import OpGenerator
@@ -254,7 +255,7 @@ def slow_disk(cluster: Cluster, victim_of: Callable[[Cluster], str]) -> None:
     with verified_writes(cluster) as load:
         write_more(cluster, load)
         victim = cluster.slow_disk(victim_of(cluster), latency_ms=150)
-        write_more(cluster, load)
+        _write_until_synced(cluster, load, [victim])
         cluster.slow_disk(victim, latency_ms=0)
         cluster.wait_until(partial(cluster.caught_up, victim), f"{victim} has caught up", nodes=[victim])
 
@@ -266,9 +267,15 @@ def slow_disks(cluster: Cluster) -> None:
         write_more(cluster, load)
         for node in (servers := cluster.backend.with_clients(cluster.nodes)):
             cluster.slow_disk(node, latency_ms=150)
-        write_more(cluster, load)
+        _write_until_synced(cluster, load, servers)
         for node in servers:
             cluster.slow_disk(node, latency_ms=0)
+
+
+def _write_until_synced(cluster: Cluster, load: Workers, nodes: Sequence[str]) -> None:
+    write_more(cluster, load)
+    with suppress(WaitTimeoutError):  # Some systems sync once a second. If one never does, the fault has missed.
+        cluster.wait_until(lambda: all(cluster.injector.hits([node]) for node in nodes), "an fsync of each node", 2)
 
 
 def stays_hung(cluster: Cluster, node: str) -> None:
