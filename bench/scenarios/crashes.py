@@ -12,7 +12,6 @@ from bench.cluster import Cluster
 from bench.core.backend import Workers
 from bench.core.errors import DidNotStartError, WaitTimeoutError
 from bench.core.faults import Damage, DamagedFile, FailedFsync, FullDisk, NoMemory
-from bench.core.operations import Outcome
 from bench.core.workload import OpGenerator
 from bench.scenarios.registry import scenario
 from bench.scenarios.steps import (
@@ -78,6 +77,12 @@ def staggered_return(cluster: Cluster) -> None:
         cluster.recover()
 
 
+def _assert_no_write_succeeds(cluster: Cluster) -> None:
+    for node in filter(cluster.is_running, cluster.nodes):
+        attempt = cluster.client(node).call(single_write(cluster, f"alone-{node}", "lost"))
+        assert not attempt.ok, "a minority acknowledged a write"
+
+
 def all_nodes(cluster: Cluster) -> list[str]:
     return list(cluster.nodes)
 
@@ -97,17 +102,11 @@ def simultaneous_restart(cluster: Cluster, victims_of: Callable[[Cluster], list[
     """With all nodes or all followers down, no write is acknowledged, and earlier writes survive."""
     with verified_writes(cluster) as load:
         write_more(cluster, load)
-        victims = victims_of(cluster)
-        for node in victims:
+        for node in victims_of(cluster):
             cluster.kill(node)
         if cluster.why_unsupported("lease") is None:
             cluster.wait_until(lambda: cluster.leader() is None, "no node leads without a majority")
-        attempts = [
-            cluster.client(node).call(single_write(cluster, f"alone-{node}", "lost"))
-            for node in cluster.nodes
-            if node not in victims
-        ]
-        assert not [put for put in attempts if put.outcome is Outcome.OK], "a minority acknowledged a write"
+        _assert_no_write_succeeds(cluster)
         cluster.restart_killed()
         write_more(cluster, load)
 
@@ -132,9 +131,7 @@ def cascading_failures(cluster: Cluster) -> None:
             killed.append(cluster.kill(cluster.wait_for_leader()))
         write_more(cluster, load)
         last = cluster.kill(cluster.wait_for_leader())
-        rest = [node for node in cluster.nodes if node not in (*killed, last)]
-        attempts = [cluster.client(node).call(single_write(cluster, f"alone-{node}", "lost")) for node in rest]
-        assert not [put for put in attempts if put.outcome is Outcome.OK], "a minority acknowledged a write"
+        _assert_no_write_succeeds(cluster)
         cluster.restart(last)
         write_more(cluster, load)
         for node in killed:

@@ -127,7 +127,6 @@ def verified_writes(cluster: Cluster) -> Iterator[Workers]:
 
 def wait_until_deposed(cluster: Cluster, leader: str) -> None:
     """Wait until `leader` steps down or is replaced. Without a lease it may keep reporting itself leader."""
-
     what = f"{leader} steps down or is replaced"
     cluster.wait_until(lambda: (current := cluster.leader()) is None or current.name != leader, what)
 
