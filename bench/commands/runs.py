@@ -104,15 +104,11 @@ def _table(runs: tuple[StoredRun, ...]) -> Table:
     for run in runs:
         verdict = run.manifest.verdict
         colour = VERDICT_COLOURS[verdict] if verdict is not None else "dim"
-        outcome = f"[{colour}]{verdict or _state_label(run)}[/]"
+        outcome = f"[{colour}]{verdict or ('-' if run.state is RunState.ENDED else run.state)}[/]"
         outcome += " (shrunk)" if (run.folder / store.SMALLEST).exists() else ""
         cells = (escape(printable(text)) for text in (run.id, run.manifest.name, run.manifest.world))
         table.add_row(*cells, outcome, _age(run.manifest.began), decimal(run.size_bytes))
     return table
-
-
-def _state_label(run: StoredRun) -> str:
-    return "-" if run.state is RunState.ENDED else run.state
 
 
 def _as_json(run: StoredRun) -> dict[str, object]:

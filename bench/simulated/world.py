@@ -39,7 +39,7 @@ class VirtualWorld(Environment):
         self.history = history or History()
         self.nodes = {name: SimulatedNode(name, self) for name in names}
         receivers = {name: node.receive for name, node in self.nodes.items()}
-        self.network.deliver_to({CLIENT: self._receive_response} | receivers)
+        self.network.deliver_to({CLIENT: lambda call_and_response: self._settle(*call_and_response)} | receivers)
         self.network.report_closes_to(receivers)
 
     def initial_configuration(self, members: Iterable[str]) -> Configuration:
@@ -70,9 +70,6 @@ class VirtualWorld(Environment):
         self._outstanding[id(call)] = call
         self.network.from_node[CLIENT][node].send(call)
         self.engine.after(self.settings.client_timeout_s, self._time_out, call)
-
-    def _receive_response(self, item: tuple[ClientCall, Response]) -> None:
-        self._settle(*item)
 
     def _time_out(self, call: ClientCall) -> None:
         self._settle(call, requests.NO_RESPONSE)
