@@ -75,45 +75,44 @@ def reads_never_go_back(cluster: Cluster) -> None:
     This shows that nodes apply writes in log order across partitions and leader changes.
     """
     cluster.wait_until_converged()
-    seen = dict.fromkeys(cluster.nodes, 0)
-    with cluster.run_clients([_counter_writes("x")]) as load:
+    seen, unknown = dict.fromkeys(cluster.nodes, 0), set[int]()
+    with cluster.run_clients([_counter_writes("x", unknown)]) as load:
+        assert_monotonic_reads = partial(_assert_monotonic_reads, cluster, load, seen, unknown)
         write_more(cluster, load)
-        _assert_monotonic_reads(cluster, load, seen)
+        assert_monotonic_reads()
         leader = cluster.wait_for_leader()
         others = followers(cluster, leader)
         with cluster.network.partitioned([others[0]], [leader, *others[1:]]):
             write_more(cluster, load)
-            _assert_monotonic_reads(cluster, load, seen)
+            assert_monotonic_reads()
         with cluster.network.partitioned([leader], others):
             write_more(cluster, load)
-            _assert_monotonic_reads(cluster, load, seen)
-        _assert_monotonic_reads(cluster, load, seen)
+            assert_monotonic_reads()
+        assert_monotonic_reads()
     cluster.wait_until_converged()
-    _assert_monotonic_reads(cluster, load, seen)
+    assert_monotonic_reads()
 
 
-def _counter_writes(key: str) -> OpGenerator:
+def _counter_writes(key: str, unknown: set[int]) -> OpGenerator:
     for count in itertools.count(1):
-        yield Put(key, str(count))
+        if (yield Put(key, str(count))).outcome is Outcome.UNKNOWN:
+            unknown.add(count)
 
 
-def _assert_monotonic_reads(cluster: Cluster, load: Workers, seen: dict[str, int]) -> None:
-    """Read the counter repeatedly on every node. `seen` holds each node's last value."""
+def _assert_monotonic_reads(cluster: Cluster, load: Workers, seen: dict[str, int], unknown: set[int]) -> None:
+    """Read the counter on every node. `seen` has each node's last value. An `unknown` write may take effect late."""
     clients = {node: cluster.client(node) for node in cluster.nodes}
     for _ in range(READ_ROUNDS):
         for node, client in list(clients.items()):
             read = client.get("x")
-            if read.outcome is Outcome.OK:
-                assert int(read.value or 0) >= seen[node], f"{node} read {read.value} after {seen[node]}"
-                seen[node] = int(read.value or 0)
+            if read.ok and (value := int(read.value or 0)) not in unknown:
+                assert value >= seen[node], f"{node} read {value} after {seen[node]}"
+                seen[node] = value
             elif read.outcome is Outcome.UNKNOWN:
                 del clients[node]  # A node that is cut off would cost a timeout in every round.
-        # The counter is at least the number of acknowledged writes.
-        acknowledged = load.acknowledged()
-        newest = int(read_newest(cluster, "x") or 0)
-        assert newest >= acknowledged, (
-            f"a linearizable read returned {newest}, but {acknowledged} writes had been acknowledged"
-        )
+        writes = load.acknowledged()
+        value = int(read_newest(cluster, "x") or 0)
+        assert value >= writes or value in unknown, f"a linearizable read returned {value} after {writes} writes"
 
 
 @scenario(nodes=3, checks=[*SAFETY, *CONSISTENCY], needs=["cas", "delete"])

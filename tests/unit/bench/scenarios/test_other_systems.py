@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
@@ -9,10 +10,12 @@ import msgspec
 import pytest
 
 from bench.cluster import Cluster
+from bench.core.backend import Workers
 from bench.core.faults import FullDisk
 from bench.core.operations import Operation, Outcome, Request, Response
 from bench.core.status import NodeStatus
 from bench.core.timeline import Remark, select
+from bench.core.workload import OpGenerator
 from bench.scenarios import SCENARIOS
 from bench.scenarios.steps import inject_until_exit
 from bench.simulated.backend import SimulatedBackend, SimulatedCluster
@@ -48,6 +51,25 @@ class LosingReads(SimulatedBackend):
         return done
 
 
+class DelayingWrite(SimulatedBackend):
+    """A cluster in which a client's second write times out, and takes effect after its first 30 successes."""
+
+    def workers(self, generators: Sequence[OpGenerator], *arguments: Any, **more: Any) -> Workers:
+        def delay(writes: OpGenerator) -> OpGenerator:
+            done = yield next(writes)
+            late = writes.send(done)
+            done = msgspec.structs.replace(done, request=late, response=Response(Outcome.UNKNOWN, "ReadTimeout"))
+            for _ in range(29):
+                done = yield writes.send(done)
+            yield late
+            for _ in range(10):
+                yield Get("x")
+            while True:
+                done = yield writes.send(done)
+
+        return super().workers(list(map(delay, generators)), *arguments, **more)
+
+
 class WithoutLeases(SimulatedBackend):
     """A leader reports itself leader until it hears of a later term."""
 
@@ -72,6 +94,7 @@ class WithoutLeases(SimulatedBackend):
     [
         *((RefusingReads, name) for name in names("stale_and_linearizable_reads", "paused_leader_reads")),
         *((LosingReads, name) for name in names("stale_and_linearizable_reads", "reads_never_go_back")),
+        (DelayingWrite, "reads_never_go_back"),
         *((WithoutLeases, name) for name in names("split_brain", "simultaneous_restart", "conflicting_tails")),
     ],
 )
