@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable
 from dataclasses import replace
 from typing import Any
 
@@ -54,7 +54,7 @@ class LosingReads(SimulatedBackend):
 class DelayingWrite(SimulatedBackend):
     """A cluster in which a client's second write times out, and takes effect after its first 30 successes."""
 
-    def workers(self, generators: Sequence[OpGenerator], *arguments: Any, **more: Any) -> Workers:
+    def workers(self, generators: Iterable[OpGenerator], *arguments: Any, **more: Any) -> Workers:
         def delay(writes: OpGenerator) -> OpGenerator:
             done = yield next(writes)
             late = writes.send(done)
