@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.scenarios import crashes
+from bench.scenarios import partitions
 from bench.user_code.asserts import compile_with_asserts, rewrite_asserts_in
 
 SOURCE = "def fails():\n    led = 'n1'\n    assert led in ('n9',), 'somebody else leads'\n"
@@ -38,7 +38,7 @@ def test_rewriting_ignores_cached_bytecode(tmp_path: Path, monkeypatch: pytest.M
 
 
 def test_built_in_scenarios_are_rewritten() -> None:
-    code = compile(Path(crashes.__file__).read_text(), "plain", "exec")
-    (plain,) = [constant for constant in code.co_consts if getattr(constant, "co_name", "") == "simultaneous_restart"]
-    explained = crashes.simultaneous_restart.__code__
+    code = compile(Path(partitions.__file__).read_text(), "plain", "exec")
+    (plain,) = [constant for constant in code.co_consts if getattr(constant, "co_name", "") == "split_brain"]
+    explained = partitions.split_brain.__code__
     assert len(explained.co_names) > len(plain.co_names), "nothing tells of the values that an assertion compares"
