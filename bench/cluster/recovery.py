@@ -16,7 +16,7 @@ from bench.core.errors import ViolationError
 from bench.core.operations import Access, Join, Operation, Request
 from bench.core.phrases import describe_request, listed
 from bench.core.status import divergence, have_converged, lagging, leader_among, members_of
-from bench.core.timeline import Converged, FaultBegan, FaultEnded, Killed, select
+from bench.core.timeline import Converged, Evicted, FaultBegan, FaultEnded, Killed, select
 from bench.core.verdict import Verdict
 from bench.core.workload import FULL_SPEED, FinalSteps, OpGenerator, Rate, Workload
 from bench.workloads import default_workload
@@ -104,6 +104,8 @@ class Recovery:
         """Return whether the deadline has passed, even without the nodes that have a damaged file."""
         if self._backend.now_s >= self._deadline_s:
             for node in filter(self._backend.is_running, sorted(self._backend.damaged)):
+                reads = self._workload.final_reads(self._backend.history)
+                all(op.ok for op in map(self._cluster.client(node).call, reads))  # What it serves must be right.
                 self._cluster.annotate(f"the recovery stalled, and continues without {node}, which has a damaged file")
                 self._cluster.kill(node)
                 self._extend_deadline()
@@ -164,6 +166,8 @@ class Recovery:
             self._extend_deadline()
             self._wait_until_served(unserved, rate=FULL_SPEED)
             return
+        if any(select(backend.timeline, Evicted)):  # A node that is no longer a member may still serve.
+            self.read_everywhere(workload.final_reads(backend.history))
         reads = workload.replica_reads(backend.history)
         for node in backend.with_clients(
             self._cluster.wait_until(backend.leader, "a leader reports its status").members

@@ -9,6 +9,8 @@ import psutil
 import pytest
 
 from bench.cluster import Cluster
+from bench.cluster.recovery import Recovery
+from bench.core.faults import Damage, DamagedFile
 from bench.core.operations import Perform
 from bench.core.schedule import Admin
 from bench.core.timeline import Evicted, select
@@ -36,7 +38,7 @@ def get(db, key, linearizable): return (db[1] / key).read_text() if (db[1] / key
 WITH_HELPER = 'ports = { client = "clients", peer = "peers", mapper = "helpers" }\nhelpers = ["%s"]'
 
 
-def run(folder: Path, play: Callable[[Cluster], object], more: str = "", functions: str = "") -> Run:
+def run(folder: Path, play: Callable[[Cluster], object], more: str = "", functions: str = "", nodes: int = 2) -> Run:
     def play_and_write(cluster: Cluster) -> None:
         play(cluster)
         assert cluster.client("n2").put("a", "value").ok
@@ -44,7 +46,7 @@ def run(folder: Path, play: Callable[[Cluster], object], more: str = "", functio
 
     (folder / "system.toml").write_text(SEALED + more)
     (folder / "client.py").write_text(CLIENT + functions)
-    scenario = Scenario(name="sealed", family="sealed", description="", play=play_and_write, nodes=2)
+    scenario = Scenario(name="sealed", family="sealed", description="", play=play_and_write, nodes=nodes)
     return run_scenario(scenario, runs=folder / "runs", world="live", system=str(folder))
 
 
@@ -104,6 +106,40 @@ def test_a_failed_scenario_is_excused_only_while_a_member_is_evicted(
     done = run(tmp_path, play, functions=EVICTING)
     assert done.verdict is verdict, explain(done.stored)
     assert ("n2 had been removed by the cluster itself" in done.decisive.reason) != is_back
+
+
+ASTRAY = """
+def is_astray(db): return db[0].parent.name == "n2" and (db[1] / "astray").exists()
+def get(db, key, linearizable, get=get): return "garbage" if is_astray(db) else get(db, key, linearizable)
+def status(db):
+    members = %s if (db[1] / "astray").exists() else ["n1", "n2", "n3"]
+    return {"leader": None if is_astray(db) else "n1", "members": members, "index": 1}
+"""
+STATUS = """
+[status]
+leader = "leader"
+members = "members"
+last_index = "index"
+commit_index = "index"
+applied_index = "index"
+"""
+
+
+@pytest.mark.usefixtures("toxiproxy")
+@pytest.mark.parametrize("why", ["evicted", "damaged"])
+def test_a_node_that_the_recovery_leaves_behind_must_not_serve_wrong_data(why: str, tmp_path: Path) -> None:
+    def play(cluster: Cluster) -> None:
+        assert cluster.client("n1").put("a", "value").ok
+        (astray := next(tmp_path.glob("runs/*/*/shared")) / "astray").touch()
+        if why == "damaged":
+            cluster.begin(DamagedFile("n2", Damage.FLIP, "open"))
+            Recovery(cluster, timeout_s=1).run()
+            astray.unlink()
+
+    members = ["n1", "n3"] if why == "evicted" else ["n1", "n2", "n3"]
+    done = run(tmp_path, play, STATUS, ASTRAY % members, nodes=3)
+    assert done.verdict is Verdict.INVALID, explain(done.stored)
+    assert "garbage" in explain(done.stored)
 
 
 PROMOTING_LATE = """
