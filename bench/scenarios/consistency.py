@@ -75,7 +75,7 @@ def reads_never_go_back(cluster: Cluster) -> None:
     This shows that nodes apply writes in log order across partitions and leader changes.
     """
     cluster.wait_until_converged()
-    seen, unknown = dict.fromkeys(cluster.nodes, 0), set[int]()
+    seen, unknown = {node: [0] for node in cluster.backend.with_clients(cluster.nodes)}, set[int]()
     with cluster.run_clients([_counter_writes("x", unknown)]) as load:
         assert_monotonic_reads = partial(_assert_monotonic_reads, cluster, load, seen, unknown)
         write_more(cluster, load)
@@ -99,15 +99,18 @@ def _counter_writes(key: str, unknown: set[int]) -> OpGenerator:
             unknown.add(count)
 
 
-def _assert_monotonic_reads(cluster: Cluster, load: Workers, seen: dict[str, int], unknown: set[int]) -> None:
-    """Read the counter on every node. `seen` has each node's last value. An `unknown` write may take effect late."""
-    clients = {node: cluster.client(node) for node in cluster.nodes}
+def _assert_monotonic_reads(cluster: Cluster, load: Workers, seen: dict[str, list[int]], unknown: set[int]) -> None:
+    """Read the counter on every node. `seen` has each node's values. An `unknown` write may take effect late, once."""
+    clients = {node: cluster.client(node) for node in seen}
+    for client in clients.values():
+        client.get("x", consistent=True)
     for _ in range(READ_ROUNDS):
         for node, client in list(clients.items()):
             read = client.get("x")
-            if read.ok and (value := int(read.value or 0)) not in unknown:
-                assert value >= seen[node], f"{node} read {value} after {seen[node]}"
-                seen[node] = value
+            if read.ok and (value := int(read.value or 0)) != seen[node][-1]:
+                is_next = value not in seen[node] if value in unknown else value > max({*seen[node]} - unknown)
+                assert is_next, f"{node} read {value} after {seen[node][-3:]}"
+                seen[node].append(value)
             elif read.outcome is Outcome.UNKNOWN:
                 del clients[node]  # A node that is cut off would cost a timeout in every round.
         writes = load.acknowledged()

@@ -12,6 +12,7 @@ from bench.cluster import Cluster
 from bench.core.backend import Workers
 from bench.core.errors import DidNotStartError, WaitTimeoutError
 from bench.core.faults import Damage, DamagedFile, FailedFsync, FullDisk, NoMemory
+from bench.core.operations import Access
 from bench.core.workload import OpGenerator
 from bench.scenarios.registry import scenario
 from bench.scenarios.steps import (
@@ -78,9 +79,12 @@ def staggered_return(cluster: Cluster) -> None:
 
 
 def _assert_no_write_succeeds(cluster: Cluster) -> None:
+    """Write on each node. The writes that other clients send meanwhile must not succeed either."""
+    since_s = cluster.now_s
     for node in filter(cluster.is_running, cluster.nodes):
-        attempt = cluster.client(node).call(single_write(cluster, f"alone-{node}", "lost"))
-        assert not attempt.ok, "a minority acknowledged a write"
+        cluster.client(node).call(single_write(cluster, f"alone-{node}", "lost"))
+    acknowledged = (op for op in cluster.history if op.ok and op.request.access is Access.WRITE)
+    assert all(op.invoked_s < since_s for op in acknowledged), "a minority acknowledged a write"
 
 
 def all_nodes(cluster: Cluster) -> list[str]:

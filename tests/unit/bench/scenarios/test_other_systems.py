@@ -1,4 +1,4 @@
-"""Scenarios must pass on correct systems that behave differently from the bundled node."""
+"""Scenarios must pass on correct systems that behave differently from the bundled node, and fail on buggy ones."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from bench.core.workload import OpGenerator
 from bench.scenarios import SCENARIOS
 from bench.scenarios.steps import inject_until_exit
 from bench.simulated.backend import SimulatedBackend, SimulatedCluster
-from bench.workloads.key_value.requests import Freshness, Get
+from bench.workloads.key_value.requests import Freshness, Get, Put
 
 
 def names(*families: str) -> list[str]:
@@ -101,6 +101,43 @@ class WithoutLeases(SimulatedBackend):
 def test_correct_system_with_different_behaviour_passes(kind: type[SimulatedBackend], name: str) -> None:
     scenario = SCENARIOS[name]
     with Cluster(kind(scenario.plan(seed=1))) as cluster:
+        scenario.play(cluster)
+
+
+class RepeatingWrite(DelayingWrite):
+    """A cluster in which every fifth plain read returns the write that timed out."""
+
+    reads = 0
+
+    def call(self, client: int, node: str, request: Request) -> Operation:
+        done = super().call(client, node, request)
+        if request == Get("x"):
+            self.reads += 1
+            if self.reads % 5 == 0:
+                return msgspec.structs.replace(done, response=Response(Outcome.OK, result="2"))
+        return done
+
+
+class TrustingOldClients(WithoutLeases):
+    """A leader without followers refuses new clients, and acknowledges the writes of those that it knows."""
+
+    def call(self, client: int, node: str, request: Request) -> Operation:
+        if len(self.blockers().down) == 2:
+            number = self.history.invoked(0, node, Put("old", "1"), self.now_s)
+            self.history.completed(number, Response(Outcome.OK), self.now_s)
+        return super().call(client, node, request)
+
+
+@pytest.mark.parametrize(
+    ("kind", "name", "symptom"),
+    [
+        (RepeatingWrite, "reads_never_go_back", "read 2 after"),
+        (TrustingOldClients, "simultaneous_restart[all_followers]", "a minority acknowledged a write"),
+    ],
+)
+def test_buggy_system_fails(kind: type[SimulatedBackend], name: str, symptom: str) -> None:
+    scenario = SCENARIOS[name]
+    with pytest.raises(AssertionError, match=symptom), Cluster(kind(scenario.plan(seed=1))) as cluster:
         scenario.play(cluster)
 
 
