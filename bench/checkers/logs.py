@@ -130,8 +130,10 @@ def errors_in_logs(evidence: Evidence) -> list[Finding]:
             reason += f"; if that is harmless, add to the description: log.ignore = {entry}"
         verdict = Verdict.INVALID if error.is_violation else Verdict.UNKNOWN
         finding = Finding(CHECK, verdict, reason, error.at_s, nodes=(error.node,))
-        if error.is_memory_bug or not find_lapse(finding, evidence, EXPECTED_WITHOUT):
-            findings.setdefault((error.node, verdict), excused(finding, evidence, [Assumption.WORKING_BENCH]))
+        lapse = None if error.is_memory_bug else find_lapse(finding, evidence, EXPECTED_WITHOUT)
+        if lapse is None or lapse.objects:  # Another node's damage is only a possible cause.
+            assumed = lapse.assumption if lapse else Assumption.WORKING_BENCH
+            findings.setdefault((error.node, verdict), excused(finding, evidence, [assumed]))
             message = VOLATILE.sub("#", error.line)
             lines[error.node, verdict].setdefault(message, f"then at {error.at_s:.4f}: {error.line}")
     return [replace(first, details=tuple(lines[key].values())[1:MAX_SHOWN_LINES]) for key, first in findings.items()]

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from bench.checkers.damage import objects_at_risk
+from bench.checkers.logs import errors_in_logs
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome, Response
-from bench.core.timeline import FileDamaged, Killed, Record, Started
+from bench.core.timeline import FileDamaged, Killed, LoggedError, Record, Started
+from bench.core.verdict import Verdict
 from bench.workloads.key_value.requests import Get, Put
 
 DAMAGE = FileDamaged(20.0, "n1", "log", 0, 1)
@@ -42,3 +44,9 @@ def test_write_that_the_other_nodes_kept_is_not_at_risk() -> None:
 
 def test_value_that_no_client_wrote_is_never_excused() -> None:
     assert not at_risk(get("n1", "recent", "valuf"))
+
+
+def test_panic_of_another_node_is_unknown_while_writes_are_at_risk() -> None:
+    panics = (LoggedError(500.0, node, "panic: index out of range", True, False, "") for node in ("n1", "n3"))
+    evidence = Evidence((put("recent", 19.5),), {}, (Killed(20.0, "n1"), DAMAGE, Started(22.0, "n1"), *panics))
+    assert [(it.nodes, it.verdict) for it in errors_in_logs(evidence)] == [(("n3",), Verdict.UNKNOWN)]
