@@ -23,6 +23,8 @@ from bench.core.timeline import Exited, FileDamaged, ShutDown, Started, Status
 from faults.links import CLIENT, Link
 
 Nodes = frozenset[str]
+DYING_S = 5.0
+"""The time, times the patience, for which a node without signs of life counts as down before it exits."""
 
 
 class Majority(NamedTuple):
@@ -124,7 +126,8 @@ def _exits(evidence: Evidence) -> Iterator[Period]:
     for exited in evidence.records(Exited):
         alive_s = [it.at_s for it in evidence.timeline if isinstance(it, Started | Status) and it.node == exited.node]
         alive_s += [record["at_s"] for record in evidence.traces.get(exited.node, ())]
-        yield Period(max((at_s for at_s in alive_s if at_s <= exited.at_s), default=0.0), exited.at_s, exited.node)
+        alive_s += [0.0, exited.at_s - DYING_S * evidence.settings.patience]
+        yield Period(max(at_s for at_s in alive_s if at_s <= exited.at_s), exited.at_s, exited.node)
 
 
 class _ClusterState:

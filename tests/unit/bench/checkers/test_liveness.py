@@ -166,7 +166,7 @@ def on_two(fault: Callable[[str], AnyFault], until_s: float = math.inf) -> list[
 PAIRS = links("n1->n2", "n2->n3", "n3->n1")
 EXCUSES: dict[str, list[Record]] = {
     "down": [Killed(1.0, "n1"), Killed(1.0, "n2")],
-    "dead": [Exited(29.0, "n1", 1), Exited(29.0, "n2", 1)],
+    "dead": [Exited(14.0, "n1", 1), Exited(14.0, "n2", 1)],
     "shut down": [ShutDown(1.0, "n1"), ShutDown(1.0, "n2")],
     "shutting down": [Killed(1.0, "n1"), ShutDown(29.0, "n2", forced=True, since_s=1.0)],
     "never started again": [Killed(1.0, "n1"), Killed(1.0, "n2"), Started(2.0, "n1"), Started(2.0, "n2")],
@@ -202,6 +202,10 @@ HEALED: dict[str, list[Record]] = {
     "delay": active(Delay(links=PAIRS, latency_ms=20, jitter_ms=10), 1.0, 2.0),
     "failed fsync": on_two(FailedFsync, 2.0),
 }
+
+
+def test_an_exit_does_not_excuse_an_outage_long_before_it() -> None:
+    assert check(timeline=[Exited(29.0, "n1", 1), Exited(29.0, "n2", 1)]).verdict is Verdict.INVALID
 
 
 def test_an_outage_is_unknown_if_a_node_asked_for_an_operator() -> None:
