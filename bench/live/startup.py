@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from bench.core.backend import UP_DEADLINE_S
@@ -40,8 +41,11 @@ def await_healthy_nodes(backend: LiveBackend) -> None:
     """
     if backend.blockers().cut:
         return
-    healthy = [node for node, state in backend.node_faults.states.items() if state == HEALTHY]
-    backend.wait_until(lambda: all(map(backend.responds, healthy)), "every node responds", UP_DEADLINE_S)
+
+    def healthy() -> Iterator[str]:  # A trigger can hit a node at any moment of its start.
+        return (node for node in backend.nodes if backend.node_faults.states[node] == HEALTHY)
+
+    backend.wait_until(lambda: all(map(backend.responds, healthy())), "every node responds", UP_DEADLINE_S)
     # An open port is not enough: a node that never reports a status has not started or has a faulty adapter.
-    if len(healthy) == len(backend.nodes) and not backend.membership.waiting:
-        backend.wait_until(lambda: all(backend.statuses().values()), "every node reports its status", UP_DEADLINE_S)
+    if {*healthy()} == {*backend.nodes} and not backend.membership.waiting:
+        backend.wait_until(lambda: all(map(backend.status, healthy())), "every node reports its status", UP_DEADLINE_S)

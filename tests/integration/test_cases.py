@@ -91,3 +91,10 @@ def test_a_node_that_exits_at_its_restart_ends_the_case_with_its_last_output(tmp
     with (out := Console(width=200)).capture() as printed:
         print_run(out, run, case)
     assert re.search(r"(?s)raft.db is damaged.*n1 was killed.*n1 started.*n1 exited with status 2", printed.get())
+
+
+@pytest.mark.usefixtures("interceptor")
+def test_a_node_can_be_killed_during_the_first_fsync_of_its_life(tmp_path: Path) -> None:
+    case = case_of(Crash("n1", during_fsync=True, for_s=1), Clients(for_s=2, number=2), length_s=2)
+    run = run_from_file(case, "live", tmp_path)
+    assert (run.coverage.hit["crash_during_fsync"], run.verdict) == (1, Verdict.VALID), explain(run.stored)
