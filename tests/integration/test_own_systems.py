@@ -425,12 +425,15 @@ def test_errors_are_found_in_log_files_and_long_lines(tmp_path: Path, toxiproxy:
 # What the system reports
 
 
-def register_with(folder: Path, leader: str) -> str:
-    """Return the toy register, with this expression as the result of its function `leader`."""
+def register_with(folder: Path, leader: str, action: str = "leader") -> str:
+    """Return the toy register, with this expression as the result of its function `leader` or `status`."""
     shutil.copy(TOYS / "register.py", folder)
-    functions = f"def connect(host, port, timeout_s, fields): return fields['node']\ndef leader(node): return {leader}"
+    functions = (
+        f"def connect(host, port, timeout_s, fields): return fields['node']\ndef {action}(node): return {leader}"
+    )
+    table = "status.leader = 'leader'\n" if action == "status" else ""
     (folder / "client.py").write_text(functions)
-    (folder / "system.toml").write_text(f"client = 'client.py'\n{(TOYS / 'register.toml').read_text()}")
+    (folder / "system.toml").write_text(f"client = 'client.py'\n{table}{(TOYS / 'register.toml').read_text()}")
     return str(folder)
 
 
@@ -452,10 +455,12 @@ def test_status_of_a_bare_command_has_no_url_member_or_leader(tmp_path: Path, to
     assert (status["reports_leader"], row["member"], row["http"], row["address"]) == (False, None, None, address)
 
 
-def test_several_leaders_before_any_fault_keep_the_cluster_from_forming(tmp_path: Path, toxiproxy: Path) -> None:
-    system = register_with(
-        tmp_path, "node == 'n1' or (Path(__file__).parent / 'sharded').exists()\nfrom pathlib import Path"
-    )
+@pytest.mark.parametrize("action", ["leader", "status"])
+def test_several_leaders_before_any_fault_keep_the_cluster_from_forming(
+    action: str, tmp_path: Path, toxiproxy: Path
+) -> None:
+    leader = "node if __import__('os').path.exists(f'{__file__}.sharded') else 'n1'"
+    system = register_with(tmp_path, leader if action == "leader" else f"{{'leader': {leader}}}", action)
     with unopened(plan(2, system=system), tmp_path, toxiproxy) as found, found:
-        (tmp_path / "sharded").touch()
+        (tmp_path / "client.py.sharded").touch()
         assert "n1, n2 all lead before any fault; if the system is sharded" in next(found.backend.system.form_cluster())

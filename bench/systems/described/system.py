@@ -383,24 +383,23 @@ class DescribedSystem(System):
         return self._at_action(request.function, f"{request.function} {wrong_value}")
 
     def _why_no_leader(self) -> str:
+        action = "status" if "status" in self._actions else "leader"
         statuses = {node: self.status(self._peers[node]) for node in self._plan.members}
         leaders = [node for node, status in statuses.items() if status and status.role == "Leader"]
         if len(leaders) > 1 and self.why_unsupported("terms") is not None:
             problem = (
                 f"{', '.join(leaders)} all lead before any fault; if the system is sharded, let `leader` take a key"
             )
-            return self._at_action("leader", problem)
+            return self._at_action(action, problem)
         if all(statuses.values()) and leader_among(statuses.values()):
             return ""
         if named := {status.leader for status in statuses.values() if status} & {*self.without_clients}:
             problem = (
                 f"`leader` names {named.pop()}, to which no client connects; remove it, and aim faults at the role"
             )
-            raise UserError(self._at_action("leader", problem))
+            raise UserError(self._at_action(action, problem))
         node = min(statuses, key=lambda node: (statuses[node] is not None, node in self.without_clients))
-        return self._at_action(
-            "status" if "status" in self._actions else "leader", f"{self._nodes[node].last_query} (on {node})"
-        )
+        return self._at_action(action, f"{self._nodes[node].last_query} (on {node})")
 
     def _at_action(self, name: str, problem: str) -> str:
         """Prefix a problem with the position of the table or function, unless it has one."""
