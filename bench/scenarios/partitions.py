@@ -80,7 +80,7 @@ def split_brain(
                 wait_until_deposed(cluster, old)
             if others_have_majority:
                 write(cluster, "meanwhile", among=list(other_side))
-            minority = _without_majority(cluster, leader_side, other_side)
+            minority = [it for side in (leader_side, other_side) for it in side if len(side) * 2 <= len(cluster.nodes)]
             late = {node: single_write(cluster, f"late-{node}", "lost") for node in minority}
             with background_requests(cluster, late) as late_writes:
                 # A leader that has just stepped down sends nothing, so the cut may see no traffic until an election.
@@ -90,10 +90,6 @@ def split_brain(
     cluster.wait_until_converged()
     write(cluster, "after")
     cluster.recover()
-
-
-def _without_majority(cluster: Cluster, leader_side: Side, other_side: Side) -> list[str]:
-    return [node for side in (leader_side, other_side) for node in side if len(side) * 2 <= len(cluster.nodes)]
 
 
 @scenario(nodes=5, checks=[*SAFETY, *CLIENTS])
