@@ -32,6 +32,8 @@ class Span(NamedTuple):
 
     first: int
     last: float
+    overwritten_s: float = 0.0
+    """When the write after `last` was invoked. It bounds no earlier read: after a data loss it may reuse an index."""
 
 
 UNBOUNDED = Span(0, math.inf)
@@ -137,17 +139,17 @@ def _bounded_reads(evidence: Evidence, *kinds: type[Get | GetAll]) -> Iterator[B
         if read.ok and isinstance(read.request, kinds):
             values = {read.request.key: read.value} if isinstance(read.request, Get) else read.values
             bounds = {key: spans[key].get(values.get(key), UNBOUNDED) for key in read.request.objects}
-            firsts, lasts = zip(UNBOUNDED, *bounds.values(), strict=True)
-            yield BoundedRead(read, bounds, max(firsts), min(lasts))
+            last = min((it.last for it in bounds.values() if it.overwritten_s <= read.completed_s), default=math.inf)
+            yield BoundedRead(read, bounds, max((it.first for it in bounds.values()), default=0), last)
 
 
 def _spans(history: KeyHistory) -> dict[str | None, Span]:
     """Return the span of each value that has bounds. None stands for the missing key."""
-    written = sorted(effect.log_index for effect in history.acknowledged if effect.log_index is not None)
+    written = sorted((it.log_index, it.write.invoked_s) for it in history.acknowledged if it.log_index is not None)
 
     def span_from(index: int) -> Span:
-        place = bisect.bisect_right(written, index)
-        return Span(index, written[place] - 1 if place < len(written) else math.inf)
+        place = bisect.bisect_right(written, (index, math.inf))
+        return Span(index, written[place][0] - 1, written[place][1]) if place < len(written) else Span(index, math.inf)
 
     spans: dict[str | None, Span] = {} if None in history.effects else {None: span_from(0)}
     for value, effects in history.effects.items():

@@ -106,6 +106,11 @@ def test_whole_stale_batch_is_valid(values: dict[str, str | None]) -> None:
     assert batch_reads_are_atomic(as_evidence([*BATCHES, read_all(3, values)])).verdict is Verdict.VALID
 
 
+def test_later_write_that_reuses_an_index_does_not_blame_a_read() -> None:
+    history = [BATCHES[0], done(2, Put("x", "b"), 6), read_all(3, {"x": "b", "y": "a"}), done(4, Put("y", "c"), 6)]
+    assert batch_reads_are_atomic(as_evidence(history)).verdict is Verdict.VALID
+
+
 def test_possible_deletion_explains_a_partial_batch() -> None:
     maybe = operation(2.5, DeleteAll((Item("x"),)), LOST)
     assert (
