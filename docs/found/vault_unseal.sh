@@ -1,5 +1,6 @@
 #!/bin/bash
 # A Vault node stays active after it has lost the leadership. `vault_unseal.sh once` unseals each node once, and passes.
+# `vault_unseal.sh pause` also unseals once, and reads from a deposed node just as it resumes.
 # Needs vault, curl and jq, and the ports 29001 to 29013.
 set -eu
 data=$(mktemp -d) token=none pids=()
@@ -35,9 +36,22 @@ call 1 sys/unseal "$key" >/dev/null
 await call 1 sys/mounts/kv '{"type": "kv"}'
 for n in 2 3; do
     await holds $n sys/seal-status .initialized
-    if [ "${1:-}" = once ]; then call $n sys/unseal "$key" >/dev/null; else await holds $n sys/unseal '.sealed == false' "$key"; fi
+    if [ $# = 1 ]; then call $n sys/unseal "$key" >/dev/null; else await holds $n sys/unseal '.sealed == false' "$key"; fi
 done
 await holds 1 sys/storage/raft/configuration '.data.config.servers | map(select(.voter)) | length == 3'
+
+if [ "${1:-}" = pause ]; then
+    for round in 1 2 3; do
+        put 1 1 2 3
+        deposed=$active
+        kill -STOP "${pids[deposed]}"
+        put 2 $(seq 3 | grep -v "$deposed")
+        (sleep 0.5 && kill -CONT "${pids[deposed]}") &
+        echo "round $round: n$active has acknowledged x = 2; then n$deposed returns x = $(call "$deposed" kv/x | jq .data.v)"
+        sleep 5
+    done
+    exit
+fi
 
 # Let n2 or n3 win the leadership, and lose it again.
 kill -STOP "${pids[1]}"
