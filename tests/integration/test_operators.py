@@ -111,6 +111,7 @@ def test_a_failed_scenario_is_excused_only_while_a_member_is_evicted(
 ASTRAY = """
 def is_astray(db): return db[0].parent.name == "n2" and (db[1] / "astray").exists()
 def get(db, key, linearizable, get=get): return "garbage" if is_astray(db) else get(db, key, linearizable)
+def get_all(db, keys): return {key: value for key in keys if (value := get(db, key, False)) is not None}
 def status(db):
     members = %s if (db[1] / "astray").exists() else ["n1", "n2", "n3"]
     return {"leader": None if is_astray(db) else "n1", "members": members, "index": 1}
