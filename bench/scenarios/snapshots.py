@@ -35,7 +35,7 @@ def snapshots_under_writes(cluster: Cluster) -> None:
     cluster.recover()
 
 
-@scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["snapshot"])
+@scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["snapshot", "snapshot_index"])
 def manual_snapshot(cluster: Cluster) -> None:
     """Nodes take snapshots on request under load, and lose no write when all are then killed at once."""
     with cluster.run_clients() as load:
@@ -80,7 +80,7 @@ def isolated(cluster: Cluster) -> Iterator[str]:
     checks=[*SAFETY, *CLIENTS],
     each={"behind": [joined, wiped, isolated]},
     spare=1,
-    needs=["join", "snapshot", "set_all"],
+    needs=["join", "snapshot", "snapshot_index", "set_all"],
     settings=MANUAL_SNAPSHOTS,
 )
 def snapshot_is_installed(cluster: Cluster, behind: Callable[[Cluster], AbstractContextManager[str]]) -> None:
@@ -104,7 +104,7 @@ def snapshot_is_installed(cluster: Cluster, behind: Callable[[Cluster], Abstract
 @scenario(
     nodes=3,
     checks=[*SAFETY, *CLIENTS],
-    needs=["snapshot", "snapshot_files", "damaged_files"],
+    needs=["snapshot", "snapshot_index", "snapshot_files", "damaged_files"],
     settings=MANUAL_SNAPSHOTS,
 )
 def damaged_snapshot(cluster: Cluster) -> None:
