@@ -205,7 +205,17 @@ def damage_command(node: str, damage: str, file: str, name: str) -> None:
     click.echo(f"{response['damaged']}, and is down")
 
 
-@click.command("clock", context_settings={"ignore_unknown_options": True}, epilog=f"Example: {PROGRAM} clock n2 +1h")
+class _WithNegativeArguments(click.Command):
+    """A command that takes arguments such as -1h, which click would read as the options -1 and -h."""
+
+    ignore_unknown_options = True
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        ctx.help_option_names = ["--help"]
+        return super().parse_args(ctx, ["--help" if word == "-h" else word for word in args])
+
+
+@click.command("clock", cls=_WithNegativeArguments, epilog=f"Example: {PROGRAM} clock n2 +1h")
 @click.argument("node")
 @click.argument("offset", type=Milliseconds(signed=True))
 @trigger_options
