@@ -1,8 +1,7 @@
 """A local test bench for Raft and other replicated systems.
 
 A run opens a cluster, executes a scenario (a Python function) or a case (a fault schedule and a workload), and checks
-the evidence. Its verdict is VALID, INVALID or UNKNOWN, with exit status 0, 1 or 2. A run that the cluster does not
-support is SKIPPED, with exit status 0.
+the evidence. `bench.core.verdict.Verdict` lists the results.
 
 * `core`: the cluster interface, operations, cases, evidence and verdicts. Start reading here.
 * `live`, `simulated`: clusters of real processes, and clusters in virtual time.

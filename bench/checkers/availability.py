@@ -1,4 +1,4 @@
-"""Write outages, and the faults that were active during them."""
+"""The gaps between acknowledged writes, and whether enough operations succeeded to prove anything."""
 
 from __future__ import annotations
 
@@ -11,15 +11,11 @@ from typing import NamedTuple
 
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation
-from bench.core.periods import active_faults
-from bench.core.phrases import SLOW_S, counted
+from bench.core.phrases import counted
 from bench.core.verdict import Finding, Verdict
 
-CHECK = "availability"
 MAX_RETRY_DELAY_S = 1.0
 """The longest pause after a failed write that still counts as part of an outage. Workload clients pause less."""
-MAX_OTHER_GAPS = 3
-MAX_FAULTS_SHOWN = 2
 ENOUGH_OPERATIONS, ENOUGH_SHARE = 20, 0.05
 """Either suffices. A share alone would depend on how fast requests fail during an outage."""
 
@@ -33,21 +29,6 @@ class Gap(NamedTuple):
     @property
     def until_s(self) -> float:
         return self.since_s + self.lasted_s
-
-
-def availability(evidence: Evidence) -> Finding:
-    """Report the longest write outage and the faults active during it.
-
-    The verdict is always VALID, because enough faults justify an outage of any length.
-    """
-    gaps = gaps_of(evidence)
-    if not gaps:
-        return Finding(CHECK, Verdict.VALID, "no write was attempted")
-    others = [gap for gap in gaps[1 : MAX_OTHER_GAPS + 1] if gap.lasted_s >= SLOW_S]
-    details = tuple(f"then {_describe(gap, evidence)}" for gap in others)
-    served = any(operation.request.access is Access.WRITE and operation.is_final for operation in evidence.history)
-    prefix = "" if served else "no write was ever acknowledged; "
-    return Finding(CHECK, Verdict.VALID, f"{prefix}longest {_describe(gaps[0], evidence)}", details=details)
 
 
 def too_few_successes(evidence: Evidence) -> list[Finding]:
@@ -73,13 +54,6 @@ def gaps_of(evidence: Evidence) -> list[Gap]:
         if operation.request.access is Access.WRITE and operation.invoked_s <= end_s
     ]
     return sorted(_gaps(writes, end_s), key=lambda gap: (-gap.lasted_s, gap.since_s))
-
-
-def _describe(gap: Gap, evidence: Evidence) -> str:
-    faults = active_faults(evidence, gap.since_s, gap.until_s)
-    more = [f"and {counted(len(faults) - MAX_FAULTS_SHOWN, 'more fault')}"] if len(faults) > MAX_FAULTS_SHOWN else []
-    active = ", ".join([*faults[:MAX_FAULTS_SHOWN], *more]) or "with no active fault"
-    return f"{gap.lasted_s:.2f} s without an acknowledgement, from {gap.since_s:.3f}, {active}"
 
 
 def _gaps(writes: list[Operation], end_s: float) -> Iterator[Gap]:

@@ -7,34 +7,32 @@ import math
 from collections import Counter
 from collections.abc import Iterable, Iterator
 
-from bench.checkers.assumptions import assumes
+from bench.checkers.clocks import drift_bounded_until_s
 from bench.checkers.leaderships import leaderships
 from bench.core.evidence import Evidence, TraceRecord
-from bench.core.faults import Assumption
 from bench.core.phrases import counted
 from bench.core.verdict import Finding, Verdict
 
 
-@assumes(Assumption.STABLE_STORAGE, Assumption.BOUNDED_DRIFT)
 def one_leader_at_a_time(evidence: Evidence) -> Finding:
     """Check that two nodes never report themselves leader at once: `sum(konsul_raft_is_leader) <= 1`."""
+    bounded_s = drift_bounded_until_s(evidence)
     # A lease starts with the vote requests, so a slow candidate can win with an expired lease and never lead.
     periods = sorted(period for period in leaderships(evidence) if period.since_s < period.until_s)
     for earlier, later in itertools.pairwise(periods):
         # The list is sorted by start, so it is enough to compare neighbours.
-        if later.since_s < earlier.until_s and later.node != earlier.node:
+        if later.since_s < min(earlier.until_s, bounded_s) and later.node != earlier.node:
             # The later leadership may end first.
             overlap_s = min(earlier.until_s, later.until_s) - later.since_s
             lasted = f"for {1000 * overlap_s:.0f} ms" if math.isfinite(overlap_s) else "until the end"
             reason = f"two leaders at once {lasted}: {earlier}; {later}"
             nodes, terms = (later.node, earlier.node), (later.term, earlier.term)
             return Finding("one_leader_at_a_time", Verdict.INVALID, reason, later.since_s, nodes=nodes, terms=terms)
-    return _valid_if_leader_seen(
-        "one_leader_at_a_time", len(periods), f"{counted(len(periods), 'leadership')}, no two at once"
+    return _passed(
+        "one_leader_at_a_time", len(periods), f"{counted(len(periods), 'leadership')}, no two at once", bounded_s
     )
 
 
-@assumes(Assumption.WORKING_BENCH)
 def leadership_transfer_is_prompt(evidence: Evidence) -> Finding:
     """Check that the target of each transfer leads the next term without an election timeout (thesis 3.10).
 
@@ -64,7 +62,6 @@ def leadership_transfer_is_prompt(evidence: Evidence) -> Finding:
     )
 
 
-@assumes(Assumption.BOUNDED_DRIFT)
 def no_disruptive_elections(evidence: Evidence) -> Finding:
     """Check that no higher term deposed a leader while its lease was valid (thesis 4.2.3, 9.6).
 
@@ -72,20 +69,20 @@ def no_disruptive_elections(evidence: Evidence) -> Finding:
     leader whose lease has expired may be replaced.
     """
     check = "no_disruptive_elections"
-    causes = Counter[str]()
+    causes, bounded_s = Counter[str](), drift_bounded_until_s(evidence)
     for node, trace in evidence.traces.items():
         for end in _step_downs(trace):
             cause = end.get("cause")
             if cause is None:
                 return Finding(check, Verdict.UNKNOWN, f"{node}'s trace does not record why it stepped down")
-            if cause == "higher term":
+            if cause == "higher term" and end["at_s"] < bounded_s:
                 by, term, at_s = end["by"], end["term"], end["at_s"]
                 reason = f"{by} deposed {node} with term {term} at {at_s:.4f}, while a majority followed it"
                 return Finding(check, Verdict.INVALID, reason, at_s, nodes=(node, by), terms=(term,))
             causes[cause] += 1
     ended = "".join(f", {count} ended by {cause}" for cause, count in sorted(causes.items()))
     elections = sum(map(_count_elections_won, evidence.traces.values()))
-    return _valid_if_leader_seen(check, elections, f"{counted(elections, 'leadership')}, none disrupted{ended}")
+    return _passed(check, elections, f"{counted(elections, 'leadership')}, none disrupted{ended}", bounded_s)
 
 
 def _count_elections_won(trace: Iterable[TraceRecord]) -> int:
@@ -105,7 +102,9 @@ def _started_pre_vote(trace: Iterable[TraceRecord], since_s: float, until_s: flo
     return any(record["role"] == "PreCandidate" for record in roles)
 
 
-def _valid_if_leader_seen(check: str, count: int, reason: str) -> Finding:
+def _passed(check: str, count: int, reason: str, bounded_s: float) -> Finding:
+    if math.isfinite(bounded_s):
+        return Finding(check, Verdict.SKIPPED, f"from {bounded_s:.4f} clocks drifted more than leases tolerate")
     if not count:
         return Finding(check, Verdict.UNKNOWN, "no trace shows a leader, so nothing was checked")
     return Finding(check, Verdict.VALID, reason)

@@ -6,7 +6,6 @@ import math
 from bisect import bisect_left
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator
-from dataclasses import replace
 
 from bench.core.coverage import Coverage
 from bench.core.evidence import Evidence
@@ -16,13 +15,15 @@ from bench.core.operations import Access, Operation, Outcome
 from bench.core.periods import Period, fault_periods
 from bench.core.phrases import counted, links, listed
 from bench.core.timeline import (
+    BenchFailed,
     Bypassed,
+    Exited,
     FaultArmed,
     FaultBegan,
     FaultEnded,
     PointsSearched,
+    PortTaken,
     Started,
-    Triggered,
     UnsyncedDataLost,
     VersionRan,
     VersionSet,
@@ -56,6 +57,8 @@ def _check_hits(check: str, evidence: Evidence, *, allows_chance: bool) -> Findi
             reason = f"no node reached the crash point {searched.named[0]!r}; the details list those that nodes reached"
             return Finding(check, Verdict.UNKNOWN, reason, details=searched.seen)
     each = list(_hits(evidence))
+    if not each:
+        return Finding(check, Verdict.SKIPPED, "no fault was injected")
     have_hit = [fault for fault, hits in each if hits is None or not hits.missed]
     amounts = Counter[str]()
     for fault, hits in ((fault, hits) for fault, hits in each if hits):
@@ -66,7 +69,7 @@ def _check_hits(check: str, evidence: Evidence, *, allows_chance: bool) -> Findi
         if hits.unit != NODE:
             amounts[hits.unit] += hits.amount
     affected = f" affected {listed([counted(amount, unit) for unit, amount in amounts.items()])}" if amounts else ""
-    reason = f"{counted(len(each), 'fault')}{affected}" if each else "no fault was injected"
+    reason = f"{counted(len(each), 'fault')}{affected}"
     losses = tuple(dict.fromkeys(f"{loss.node} {loss.phrase}" for loss in evidence.records(UnsyncedDataLost)))
     return Finding(check, Verdict.VALID, "; ".join((reason, *losses[:MAX_LOSSES_SHOWN])), details=losses)
 
@@ -107,18 +110,17 @@ def coverage_of(evidence: Evidence) -> Coverage:
     )
 
 
-def with_causes(finding: Finding, evidence: Evidence) -> Finding:
-    """Add to a violation its likely causes: the latest trigger before it, and what the latest power loss discarded."""
-    if finding.verdict is not Verdict.INVALID:
-        return finding
-    until_s, reason = math.inf if finding.at_s is None else finding.at_s, finding.reason
-    for fired in [it for it in evidence.records(Triggered) if it.at_s <= until_s][-1:]:
-        reason += f"; a fault began at {fired.at_s:.4f}, when {fired.node} {fired.phrase}"
-    earlier = (it for it in evidence.records(UnsyncedDataLost) if it.at_s <= until_s)
-    losses, named = [it for it in earlier if it.loss.lost_bytes or it.loss.undone], finding.nodes or reason.split()
-    for last in ([it for it in losses if it.node in named] or losses)[-1:]:
-        reason += f"; in the power loss at {last.at_s:.4f} {last.node} {last.phrase}"
-    return replace(finding, reason=reason)
+def no_bench_failure(evidence: Evidence) -> Finding:
+    """Check that the bench caused no fault that the run did not ask for."""
+    for record in evidence.timeline:
+        if isinstance(record, BenchFailed):
+            return Finding("no_bench_failure", Verdict.UNKNOWN, f"at {record.at_s:.4f} {record.detail}")
+        if isinstance(record, PortTaken):
+            reason = f"{record.node} started at {record.at_s:.4f}, but its port {record.address} was in use by "
+            reason += f"{record.program}; stop that program, and run this again"
+            printed = next((exited.printed for exited in evidence.records(Exited) if exited.node == record.node), "")
+            return Finding("no_bench_failure", Verdict.UNKNOWN, reason, details=tuple(printed.splitlines()))
+    return Finding("no_bench_failure", Verdict.VALID, "the bench caused no unintended faults")
 
 
 def bypass_reason(evidence: Evidence) -> str | None:

@@ -1,87 +1,115 @@
-"""Liveness: a healthy majority elects a leader and serves clients in time.
+"""OUTAGE: a healthy majority served nothing for a deadline, or the cluster did not recover from its faults.
 
-Faults can make elections and requests fail. The check therefore applies only to a majority that stays healthy past
-the deadline (see `majorities`), and never to a single request. Followers only redirect, so only requests to the
-leader count.
+Faults can make any single request fail, so progress is due only from a majority that stays healthy past the deadline
+(see `majorities`). The history shows an outage if clients kept trying, and tried every node of that majority again
+after the deadline. Traces also show one without clients.
 """
 
 from __future__ import annotations
 
 import bisect
 import itertools
+import math
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
-from bench.checkers.assumptions import PROGRESS, excused
-from bench.checkers.leaderships import Leadership, leaderships, reported_leaderships
+from bench.checkers.availability import MAX_RETRY_DELAY_S, gaps_of
+from bench.checkers.circumstances import announcements, recent_faults, with_suggestion
+from bench.checkers.leaderships import Leadership, leaderships
 from bench.checkers.majorities import Majority, majorities
 from bench.core.case import Settings
 from bench.core.evidence import Evidence
-from bench.core.faults import Assumption
+from bench.core.expected import FAULT_KINDS, Expected
+from bench.core.faults import Bandwidth, ClockDrift, ClockJump, Delay, MessageFaults, PacketLoss, SlowDisk
 from bench.core.listing import line
-from bench.core.operations import Access, Operation, Outcome
+from bench.core.operations import Access, Operation
+from bench.core.periods import fault_periods
 from bench.core.phrases import counted
-from bench.core.timeline import FaultEnded, Started, Status
-from bench.core.verdict import Finding, Verdict, cite
+from bench.core.timeline import FaultEnded, RecoveryEnded, Remedy, Started
+from bench.core.verdict import Finding, Verdict, cite, passed
+from faults.links import CLIENT
 
-CHECK = "healthy_majority_is_available"
+CHECK, RECOVERY = "healthy_majority_is_available", "service_recovers"
 DEADLINE_TIMEOUTS = 10
 """The deadline for electing a leader or serving a client, in election timeouts."""
 MIN_DEADLINE_S = 5.0
 """A busy machine or a real disk can stall this long, however short the timeouts are."""
-MIN_UNSERVED = 3
-MAX_SHOWN = 5
 KINDS = (Access.WRITE, Access.FRESH_READ)
 """The kinds of request that must make progress."""
-ASSUMES = (*PROGRESS, Assumption.STABLE_STORAGE)
+SLOWING = Delay | Bandwidth | PacketLoss | MessageFaults | SlowDisk | ClockJump | ClockDrift
+"""The faults under which a correct leader may stay in office, and yet respond after its clients have given up."""
+REMEDIES: dict[Remedy | None, tuple[str, str]] = {
+    "longer wait": ("late", "served only after {:.0f} s"),
+    "restart": ("only after a restart", "served only after a restart of all nodes, {:.0f} s after the faults"),
+    "none": ("never", "not back in service after {:.0f} s and a restart of all nodes"),
+}
+"""The kind of outage and its phrase, by the step of the recovery that helped."""
 
-Outage = tuple[Finding, float]
-"""The finding for the first missed deadline, and the end of the outage."""
+
+class Outage(NamedTuple):
+    finding: Finding
+    lasted_s: float
+    """Infinite if it did not end by itself."""
 
 
 def healthy_majority_is_available(evidence: Evidence) -> Finding:
-    """Check that a healthy majority has a leader that serves some writes and fresh reads within the deadline."""
+    """Check that a healthy majority has a leader, and serves some writes and fresh reads, within the deadline."""
     deadline_s = liveness_deadline_s(evidence.settings)
     healthy = [majority for majority in majorities(evidence) if majority.lasted_s > deadline_s]
-    if not any(evidence.traces.values()) and not any(evidence.records(Status)):
-        return Finding(CHECK, Verdict.VALID, "nothing to check: no trace or polled status shows the members")
-    if not healthy:
-        return Finding(
-            CHECK, Verdict.VALID, f"nothing to check: no majority was healthy for more than {deadline_s:g} s"
-        )
-    traced = sorted(part for leadership in leaderships(evidence) for part in _leased_intervals(leadership, evidence))
-    leaders = traced or sorted(reported_leaderships(evidence.records(Status)))
-    requests = [_collect_requests(kind, evidence.history, leaders) for kind in KINDS]
-    # A busy leader may miss status polls, but a served request proves that there is a leader.
-    served = [] if traced else [Leadership(at_s, at_s, "", 0) for group in requests for at_s in group.served_s]
-    findings = []
+    is_traced = any(record["event"] == "membership" for trace in evidence.traces.values() for record in trace)
+    outages, unserved, examined_s = list[Outage](), list[Outage | None](), 0.0
     for majority in healthy:
-        leaderless = _find_leaderless(majority, sorted([*leaders, *served]), deadline_s)
-        for outage, until_s in itertools.chain(leaderless, _find_outages(majority, requests, deadline_s)):
-            findings.append(_excused_throughout(outage, until_s, evidence))
-            if findings[-1].verdict is Verdict.INVALID:
-                return findings[-1]
-    if findings:
-        return findings[0]
-    lasted_s = sum(majority.lasted_s for majority in healthy)
-    operations = [operation for operation in evidence.history if operation.request.access in KINDS]
-    had_requests = any(
-        operation.invoked_s < majority.until_s and majority.since_s < operation.completed_s
-        for operation in operations
-        for majority in healthy
-    )
-    outcome = f"waited {deadline_s:g} s for a response" if had_requests else "sent a write or a fresh read"
-    reason = f"a majority was healthy for {lasted_s:.1f} s, and no client {outcome}"
-    return Finding(CHECK, Verdict.VALID, reason)
+        loaded = [part for part in _under_load(majority, evidence) if part.lasted_s > deadline_s]
+        outages += _find_leaderless(majority, evidence, deadline_s) if is_traced else ()
+        unserved += (it for part in loaded for kind in KINDS for it in _find_unserved(part, kind, evidence, deadline_s))
+        examined_s += majority.lasted_s if is_traced else sum(part.lasted_s for part in loaded)
+    outages += filter(None, unserved)
+    # One outage gives one finding, and that of a stalled recovery also says what ended it.
+    stalled = [it for it in evidence.records(RecoveryEnded) if it.remedy in REMEDIES]
+    own = [it for it in outages if not any(end.since_s <= (it.finding.at_s or 0) <= end.at_s for end in stalled)]
+    gap = "".join(f"; writes waited up to {gap.lasted_s:.2f} s" for gap in gaps_of(evidence)[:1])
+    reason = f"no outage of {deadline_s:g} s in {examined_s:.1f} s with a healthy majority{gap}"
+    why_not = f"no majority was healthy{'' if is_traced else ' and under load'} for {deadline_s:g} s{gap}"
+    if outages:
+        examined_s, why_not = 0, f"each outage is expected, or reported by {RECOVERY}"
+    elif unserved:
+        examined_s, why_not = 0, f"requests failed for {deadline_s:g} s, but not every healthy node was tried{gap}"
+    return first_unexpected(own, evidence, passed(CHECK, examined_s > 0, reason, why_not))
 
 
-def _excused_throughout(outage: Finding, until_s: float, evidence: Evidence) -> Finding:
-    """Return the first missed deadline of an outage that has no excuse, or else the first excused one."""
-    first_s, deadline_s = outage.since_s or 0.0, liveness_deadline_s(evidence.settings)
-    starts_s = (first_s + number * deadline_s for number in range(max(1, int((until_s - first_s) / deadline_s))))
-    missed = [excused(replace(outage, since_s=at_s, at_s=at_s + deadline_s), evidence, ASSUMES) for at_s in starts_s]
-    return next((finding for finding in missed if finding.verdict is Verdict.INVALID), missed[0])
+def service_recovers(evidence: Evidence) -> Finding:
+    """Check that all members converge and serve within the deadline, once the faults are healed."""
+    recoveries, outages, expected = list(evidence.records(RecoveryEnded)), [], []
+    for ended, stall in ((it, it.stall) for it in recoveries if it.stall):
+        if ended.remedy == "without damaged nodes":
+            expected.append("a node with a damaged file that does not return to service")
+        if ended.remedy not in REMEDIES:
+            continue
+        lasted_s, (kind, result) = ended.at_s - ended.since_s, REMEDIES[ended.remedy]
+        reason = f"{result.format(lasted_s)}: {stall.reason}"
+        finding = Finding(RECOVERY, Verdict.OUTAGE, reason, stall.at_s, stall.details, rule=kind)
+        finding = replace(finding, nodes=stall.nodes, since_s=ended.since_s)
+        outages.append(Outage(finding, lasted_s if ended.remedy == "longer wait" else math.inf))
+    in_time = [it.at_s - it.since_s for it in recoveries if it.stall is None]
+    reason = f"the healed cluster converged and served within {max(in_time, default=0):.1f} s"
+    otherwise = passed(RECOVERY, len(in_time), reason, "no recovery ended with all nodes in time")
+    return first_unexpected(outages, evidence, replace(otherwise, expected=tuple(expected)))
+
+
+def first_unexpected(outages: Iterable[Outage], evidence: Evidence, otherwise: Finding) -> Finding:
+    """Return the first outage that the description does not expect, or `otherwise`, with the matches of the others."""
+    expected, unexpected = list(otherwise.expected), []
+    for finding, lasted_s in outages:
+        interval = finding.since_s or 0.0, finding.at_s or 0.0
+        faults = [fault.kind for fault, _ in recent_faults(evidence, (), *interval) if fault.kind in FAULT_KINDS]
+        entries = (it for it in evidence.expected or () if it.outage == "any" or lasted_s <= (it.outage or 0))
+        if entry := next((it for it in entries if it.applies(faults, announcements(evidence, (), *interval))), None):
+            expected.append(str(entry))
+            continue
+        limit_s: Literal["any"] | int = "any" if math.isinf(lasted_s) else 10 * math.ceil(1.2 * lasted_s / 10)
+        unexpected.append(with_suggestion(finding, evidence, Expected(outage=limit_s, fault=next(iter(faults), ""))))
+    return replace(next(iter(unexpected), otherwise), expected=tuple(expected))
 
 
 def liveness_deadline_s(settings: Settings) -> float:
@@ -116,73 +144,52 @@ def _leased_intervals(leadership: Leadership, evidence: Evidence) -> Iterator[Le
         yield leadership
 
 
-def _find_leaderless(majority: Majority, leaders: Iterable[Leadership], deadline_s: float) -> Iterator[Outage]:
+def _find_leaderless(majority: Majority, evidence: Evidence, deadline_s: float) -> Iterator[Outage]:
     """Find the leaderless intervals longer than the deadline. A leaseholder outside the majority counts as a leader."""
+    leaders = sorted(part for leadership in leaderships(evidence) for part in _leased_intervals(leadership, evidence))
     since_s = majority.since_s
     for leadership in (*leaders, None):
         until_s = majority.until_s if leadership is None else min(leadership.since_s, majority.until_s)
         if until_s - since_s > deadline_s:
-            outage = f"there was no leader from {since_s:.4f} to {until_s:.4f}"
-            reason = f"{_describe(majority)} since {majority.since_s:.4f}, but {outage}"
-            nodes = tuple(sorted(majority.nodes))
-            yield Finding(CHECK, Verdict.INVALID, reason, since_s + deadline_s, nodes=nodes, since_s=since_s), until_s
+            yield _outage(majority._replace(since_s=since_s, until_s=until_s), "had no leader", deadline_s)
         since_s = since_s if leadership is None else max(since_s, leadership.until_s)
 
 
-def _describe(majority: Majority) -> str:
-    return f"{', '.join(sorted(majority.nodes))} were up and connected"
+def _under_load(majority: Majority, evidence: Evidence) -> Iterator[Majority]:
+    """Yield the parts of the interval in which clients kept sending, and no fault slowed or cut off a leader."""
+    faults = (it for it in fault_periods(evidence.timeline) if isinstance(it.fault, SLOWING) or CLIENT in it.nodes)
+    breaks = [(it.since_s, it.until_s + it.fault.delay_s) for it in faults if it.fault]
+    busy_until_s = -math.inf
+    for invoked_s, completed_s in sorted((op.invoked_s, op.completed_s) for op in evidence.history):
+        breaks += [(busy_until_s, invoked_s)] if invoked_s > busy_until_s + MAX_RETRY_DELAY_S else []
+        busy_until_s = max(busy_until_s, completed_s)
+    since_s = majority.since_s
+    for began_s, ended_s in sorted([*breaks, (busy_until_s, math.inf)]):
+        if since_s < (until_s := min(began_s, majority.until_s)):
+            yield majority._replace(since_s=since_s, until_s=until_s)
+        since_s = max(since_s, ended_s)
 
 
-class Unserved(NamedTuple):
-    """An attempt that was sent to the leader and not served."""
-
-    at_s: float
-    node: str
-    operation: Operation
-
-
-class Requests(NamedTuple):
-    """The served and unserved requests of one kind, in time order."""
-
-    kind: Access
-    served_s: list[float]
-    unserved: list[Unserved]
-
-
-def _collect_requests(kind: Access, history: Iterable[Operation], leaders: Sequence[Leadership]) -> Requests:
-    operations = [operation for operation in history if operation.request.access is kind]
-    served_s = sorted(operation.completed_s for operation in operations if operation.is_final)
-    unserved = itertools.chain.from_iterable(_unserved_attempts(operation, leaders) for operation in operations)
-    return Requests(kind, served_s, sorted(unserved, key=lambda attempt: attempt.at_s))
+def _find_unserved(majority: Majority, kind: Access, evidence: Evidence, deadline_s: float) -> Iterator[Outage | None]:
+    """Find the intervals in which no node served a request of this kind. Yield None unless each one was tried."""
+    operations = [op for op in evidence.history if op.request.access is kind]
+    served_s = [*sorted(op.completed_s for op in operations if op.is_final), math.inf]
+    failed = [(at_s, node, op) for op in operations for node, at_s in op.attempts[: -1 if op.is_final else None]]
+    failed = sorted((it for it in failed if majority.since_s <= it[0] < majority.until_s), key=lambda it: it[0])
+    with_clients = majority.nodes - {start.node for start in evidence.records(Started) if not start.has_clients}
+    for position, group in itertools.groupby(failed, key=lambda attempt: bisect.bisect(served_s, attempt[0])):
+        streak = [attempt for attempt in group if attempt[1] in with_clients]
+        overdue = {node: op for at_s, node, op in streak if at_s >= streak[0][0] + deadline_s}
+        if streak and overdue.keys() == with_clients:
+            interval = majority._replace(since_s=streak[0][0], until_s=min(served_s[position], majority.until_s))
+            problem = f"served none of {counted(len(streak), kind.value)}"
+            yield _outage(interval, problem, deadline_s, [overdue[node] for node in sorted(overdue)])
+        elif overdue:
+            yield None
 
 
-def _unserved_attempts(operation: Operation, leaders: Sequence[Leadership]) -> Iterator[Unserved]:
-    """Yield the unserved attempts. A rejection without retries does not count: the request may be invalid."""
-    if operation.is_final or (operation.outcome is Outcome.FAILED and not operation.tries):
-        return
-    for node, at_s in operation.attempts:
-        if any(leadership.node == node and leadership.since_s <= at_s < leadership.until_s for leadership in leaders):
-            yield Unserved(at_s, node, operation)
-
-
-def _find_outages(majority: Majority, requests: Iterable[Requests], deadline_s: float) -> Iterator[Outage]:
-    for kind, served_s, unserved in requests:
-        relevant = [
-            attempt
-            for attempt in unserved
-            if majority.since_s <= attempt.at_s < majority.until_s and attempt.node in majority.client_reachable
-        ]
-        for _, group in itertools.groupby(relevant, key=lambda attempt: bisect.bisect(served_s, attempt.at_s)):
-            streak = list(group)
-            lasted_s = streak[-1].at_s - streak[0].at_s
-            if len(streak) >= MIN_UNSERVED and lasted_s > deadline_s:
-                yield _outage_finding(majority, kind, streak, streak[0].at_s + deadline_s), streak[-1].at_s
-
-
-def _outage_finding(majority: Majority, kind: Access, streak: Sequence[Unserved], at_s: float) -> Finding:
-    from_to = f"from {streak[0].at_s:.4f} to {streak[-1].at_s:.4f}"
-    problem = f"the leader served none of {counted(len(streak), kind.value)} sent {from_to}"
-    failed = [attempt.operation for attempt in streak[:MAX_SHOWN]]
-    shown, cited = tuple(map(line, failed)), cite(failed)
-    reason, nodes = f"{_describe(majority)} since {majority.since_s:.4f}, and {problem}", tuple(sorted(majority.nodes))
-    return Finding(CHECK, Verdict.INVALID, reason, at_s, shown, nodes=nodes, since_s=streak[0].at_s, operations=cited)
+def _outage(majority: Majority, problem: str, deadline_s: float, failed: Sequence[Operation] = ()) -> Outage:
+    nodes, since_s = tuple(sorted(majority.nodes)), majority.since_s
+    reason = f"{', '.join(nodes)} were up and connected, but {problem} for {majority.lasted_s:.1f} s from {since_s:.4f}"
+    finding = Finding(CHECK, Verdict.OUTAGE, reason, since_s + deadline_s, tuple(dict.fromkeys(map(line, failed))))
+    return Outage(replace(finding, nodes=nodes, since_s=since_s, operations=cite(failed)), majority.lasted_s)

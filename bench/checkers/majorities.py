@@ -5,7 +5,7 @@ have no fault. An interval starts only after the delays from earlier faults have
 
 Any node's configuration, even a down node's, may be the committed one, so the healthy nodes must be a majority of
 each. An interval lasts while a subset of its nodes remains such a majority. A membership
-change starts a new interval.
+change starts a new interval. If no node reports the members, they are the nodes that were started.
 """
 
 from __future__ import annotations
@@ -13,14 +13,14 @@ from __future__ import annotations
 import itertools
 import math
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from bench.core.evidence import Evidence
 from bench.core.faults import Move, Target
 from bench.core.periods import DECIMALS, Period, disturbances
-from bench.core.timeline import Exited, FileDamaged, ShutDown, Started, Status
-from faults.links import CLIENT, Link
+from bench.core.timeline import Exited, FileDamaged, Ready, ShutDown, Started, Status
+from faults.links import Link
 
 Nodes = frozenset[str]
 DYING_S = 5.0
@@ -32,8 +32,6 @@ class Majority(NamedTuple):
     until_s: float
     nodes: Nodes
     """The nodes that were healthy throughout."""
-    client_reachable: Nodes
-    """The subset that clients could reach throughout."""
 
     @property
     def lasted_s(self) -> float:
@@ -61,7 +59,7 @@ class Change(NamedTuple):
 
 def majorities(evidence: Evidence) -> Iterator[Majority]:
     """Yield the healthy majorities in time order, up to the end of the scenario."""
-    end_s, cluster, current = evidence.end_s, _ClusterState(evidence.records(Started)), None
+    end_s, cluster, current = evidence.end_s, _ClusterState(evidence), None
     events = sorted(_events(evidence), key=lambda event: event.at_s)
     for at_s, group in itertools.groupby(events, key=lambda event: event.at_s):
         if at_s > end_s:
@@ -72,16 +70,12 @@ def majorities(evidence: Evidence) -> Iterator[Majority]:
         disturbed = {event.target for event in simultaneous if isinstance(event, Change) and event.begins}
         remaining = cluster.majority_of(current.nodes - disturbed) if current is not None and not changed else Nodes()
         if current is not None and remaining:
-            current = current._replace(
-                nodes=remaining, client_reachable=cluster.client_reachable(current.client_reachable & remaining)
-            )
+            current = current._replace(nodes=remaining)
             continue
         if current is not None:
             yield current._replace(until_s=at_s)
         nodes = cluster.majority_of(cluster.names)
-        current = (
-            Majority(cluster.settled_s(nodes, at_s), end_s, nodes, cluster.client_reachable(nodes)) if nodes else None
-        )
+        current = Majority(cluster.settled_s(nodes, at_s), end_s, nodes) if nodes else None
     if current is not None:
         yield current
 
@@ -93,30 +87,34 @@ def _events(evidence: Evidence) -> Iterator[Change | Members]:
         for record in trace
         if record["event"] == "membership"
     ]
-    statuses = [] if traced else list(evidence.records(Status))
+    statuses = [] if traced else [status for status in evidence.records(Status) if status.voters]
     damaged = (Period(damage.at_s, math.inf, damage.node) for damage in evidence.records(FileDamaged))
-    for period in (*disturbances(evidence), *damaged, *_startups(evidence, statuses), *_exits(evidence)):
+    for period in (*disturbances(evidence), *damaged, *_startups(evidence), *_exits(evidence)):
         yield Change(period.since_s, period.target, True, period.fault.delay_s if period.fault else 0.0)
         if not isinstance(period.fault, Move):  # No record shows when a moved node is reachable again.
             yield Change(period.until_s, period.target, False)
     yield from traced
     yield from (Members(status.at_s, status.node, Nodes(status.voters), Nodes(status.learners)) for status in statuses)
+    if not traced and not statuses:
+        started = Nodes(start.node for start in evidence.records(Started))
+        yield from (Members(0.0, node, started, Nodes()) for node in started)
 
 
-def _startups(evidence: Evidence, statuses: Sequence[Status]) -> Iterator[Period]:
+def _startups(evidence: Evidence) -> Iterator[Period]:
     """Yield the time before each node's first start, and from each start until it is ready. A JVM can take 10 s.
 
-    A node is ready once it has traced its start or, without traces, reported its status.
+    A node is ready once it has traced its start or, without traces, once it has had its time to start.
     """
     first_s: dict[str, float] = {}
+    ready_s = next((ready.at_s for ready in evidence.records(Ready)), 0.0)
     traced_s = {node: [it["at_s"] for it in trace if it["event"] == "start"] for node, trace in evidence.traces.items()}
     for start in evidence.records(Started):
         first_s.setdefault(start.node, start.at_s)
         if traced_s.get(start.node):
             later_s = (at_s for at_s in traced_s[start.node] if round(at_s - start.at_s, DECIMALS) >= 0)
             yield Period(start.at_s, max(start.at_s, next(later_s, math.inf)), start.node)
-        elif ready_s := next((it.at_s for it in statuses if it.node == start.node and it.at_s > start.at_s), None):
-            yield Period(start.at_s, ready_s, start.node)
+        else:
+            yield Period(start.at_s, ready_s if start.at_s <= ready_s else start.at_s + evidence.restart_s, start.node)
     yield from (Period(0.0, at_s, node) for node, at_s in first_s.items())
 
 
@@ -133,8 +131,9 @@ def _exits(evidence: Evidence) -> Iterator[Period]:
 class _ClusterState:
     """The state of nodes, links and membership at one instant."""
 
-    def __init__(self, starts: Iterable[Started]) -> None:
-        roles = {start.node: start.role for start in starts}
+    def __init__(self, evidence: Evidence) -> None:
+        roles = {start.node: start.role for start in evidence.records(Started)}
+        self._is_sharded = any(status.key for status in evidence.records(Status))
         self.names = Nodes(roles)
         self._roles = {Nodes(node for node in roles if roles[node] == role) for role in roles.values() if role}
         self._faults = Counter[Target]()
@@ -167,6 +166,8 @@ class _ClusterState:
         if not voter_sets:
             return Nodes()
         disconnected = [Nodes(link) for link in sorted(target for target in faulty if isinstance(target, Link))]
+        if self._is_sharded:  # Any two nodes may be the replicas of one shard.
+            return _connected(names - faulty, disconnected, max(2, len(self.names) - 1))
         if self._roles:
             group = _connected(names - faulty, disconnected, sum(len(role) // 2 + 1 for role in self._roles))
             return group if all(2 * len(group & role) > len(role) for role in self._roles) else Nodes()
@@ -181,9 +182,6 @@ class _ClusterState:
             target for target in self._settled_s if nodes >= {*(target if isinstance(target, Link) else [target])}
         ]
         return max([at_s, *(self._settled_s[target] for target in within)])
-
-    def client_reachable(self, nodes: Nodes) -> Nodes:
-        return Nodes(node for node in nodes if not self._faults[Link(CLIENT, node)])
 
 
 def _connected(nodes: Nodes, disconnected: Iterable[Nodes], quorum: int) -> Nodes:

@@ -11,19 +11,18 @@ from __future__ import annotations
 import itertools
 from collections.abc import Iterable, Iterator, Sequence
 
-from bench.checkers.assumptions import assumes
 from bench.checkers.clocks import drift_bounded_until_s
 from bench.checkers.leaderships import reported_leaderships
 from bench.core.evidence import Evidence
-from bench.core.faults import Assumption
+from bench.core.faults import DamagedFile, DiskLoss
+from bench.core.operations import Join
 from bench.core.phrases import counted, in_term
-from bench.core.timeline import FileDamaged, Record, StateDigest, Status
-from bench.core.verdict import Finding, Verdict
+from bench.core.timeline import FaultBegan, Started, StateDigest, Status
+from bench.core.verdict import Finding, Verdict, passed
 
 CHECK = "statuses_are_consistent"
 
 
-@assumes(Assumption.STABLE_STORAGE)
 def statuses_are_consistent(evidence: Evidence) -> Finding:
     """Check that digests match at each index, terms never decrease, and no term or instant has two leaders."""
     statuses = list(evidence.records(Status))
@@ -36,14 +35,14 @@ def statuses_are_consistent(evidence: Evidence) -> Finding:
     violations = (
         _digests_agree(digests),
         _one_leader_per_term(statuses),
-        _terms_never_decrease(evidence.timeline),
+        _terms_never_decrease(evidence),
         _one_leader_at_a_time(with_safe_leases),
     )
     for violation in itertools.chain(*violations):
         return violation
-    if not statuses:
-        return Finding(CHECK, Verdict.VALID, "no node status was polled")
-    return Finding(CHECK, Verdict.VALID, f"{counted(len(statuses), 'status report')}, all consistent")
+    counts = {"term": len(list(_with_a_term(statuses))), "digest": len(digests) - len({index for index, _ in digests})}
+    compared = " and ".join(counted(count, noun) for noun, count in counts.items() if count)
+    return passed(CHECK, sum(counts.values()), f"{compared} compared", "no polled status has a term or a digest")
 
 
 def _violation(reason: str, record: Status | StateDigest, *others: str, indexes: tuple[int, ...] = ()) -> Finding:
@@ -72,19 +71,34 @@ def _one_leader_per_term(statuses: Sequence[Status]) -> Iterator[Finding]:
             yield _violation(reason, record, leader[record.term])
 
 
-def _terms_never_decrease(timeline: Iterable[Record]) -> Iterator[Finding]:
-    """Check that terms never decrease: a node persists its term before reporting it (Raft, Figure 2)."""
-    last: dict[str, Status] = {}
-    for record in timeline:
-        if isinstance(record, FileDamaged):  # The term may have been at the lost end of the file.
-            last.pop(record.node, None)
-        if not isinstance(record, Status) or record.term is None:
-            continue
-        previous = last.get(record.node, record)
-        if (record.term or 0) < (previous.term or 0):
-            earlier = f"reported at {previous.at_s:.4f} that it was in term {previous.term}"
-            yield _violation(f"{record.node} {earlier}, and then in term {record.term}", record)
-        last[record.node] = record
+def _terms_never_decrease(evidence: Evidence) -> Iterator[Finding]:
+    """Check that terms never decrease (Raft, Figure 2).
+
+    Only the bundled node is known to persist a term before it reports it. Any other node must keep through a restart
+    the terms in which it has led. A node that has lost its data starts anew.
+    """
+    highest: dict[str, Status] = {}
+    persisted: dict[str, Status] = {}
+    joins = [(op, op.request.node) for op in evidence.history if isinstance(op.request, Join)]
+    has_lost_data = set[object]()
+    for record in evidence.timeline:
+        if isinstance(record, FaultBegan) and isinstance(record.fault, DiskLoss | DamagedFile):
+            has_lost_data.update(record.targets)
+        elif isinstance(record, Started):
+            node = record.node
+            is_joining = any(it == node and op.invoked_s <= record.at_s for op, it in joins) and not evidence.leases
+            if node in has_lost_data or is_joining:  # Some systems add a member only with an empty disk.
+                persisted.pop(node, None)
+            has_lost_data.discard(node)
+            highest.pop(node, None)
+        elif isinstance(record, Status) and record.term is not None:
+            previous = highest.get(record.node) or persisted.get(record.node, record)
+            if record.term >= (previous.term or 0):
+                highest[record.node] = record
+                persisted |= {record.node: record} if evidence.leases or record.role == "Leader" else {}
+            elif previous.at_s <= record.since_s:  # Concurrent polls can overtake each other.
+                earlier = f"reported at {previous.at_s:.4f} that it was in term {previous.term}"
+                yield _violation(f"{record.node} {earlier}, and then in term {record.term}", record)
 
 
 def _with_a_term(statuses: Iterable[Status]) -> Iterator[Status]:

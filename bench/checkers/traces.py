@@ -11,12 +11,11 @@ from dataclasses import replace
 from operator import itemgetter
 from typing import NamedTuple
 
-from bench.checkers.assumptions import assumes
 from bench.checkers.trace_rules import RULES, Rule
 from bench.checkers.trace_state import LEADER, START_AFTER_LOSS, UPDATES, ClusterState, NodeState
 from bench.core.events import phrase, raw
 from bench.core.evidence import Evidence, TraceRecord
-from bench.core.faults import Assumption, ClockDrift
+from bench.core.faults import ClockDrift, DiskLoss
 from bench.core.phrases import counted
 from bench.core.timeline import FaultBegan, FileDamaged
 from bench.core.verdict import Finding, Verdict
@@ -97,7 +96,6 @@ class TraceChecker:
         self.states.pop(node, None)
 
 
-@assumes(Assumption.STABLE_STORAGE)
 def traces_follow_raft(evidence: Evidence) -> Finding:
     """Check that Raft allows every traced transition (Figures 2 and 4, thesis 4), and report the first violation."""
     for node, trace in evidence.traces.items():
@@ -140,7 +138,7 @@ def in_order(traces: Mapping[str, tuple[TraceRecord, ...]]) -> list[TimedRecord]
 def _mark_data_losses(evidence: Evidence) -> Mapping[str, tuple[TraceRecord, ...]]:
     """Mark each start that follows a loss of persisted state, so that the checker treats the node as new."""
     traces = dict(evidence.traces)
-    losses = (began for began in evidence.records(FaultBegan) if began.fault.REMOVES is Assumption.STABLE_STORAGE)
+    losses = (began for began in evidence.records(FaultBegan) if isinstance(began.fault, DiskLoss))
     damages = ((damage.node, damage.at_s) for damage in evidence.records(FileDamaged))
     for node, down_s in (*damages, *((str(node), loss.at_s) for loss in losses for node in loss.targets)):
         trace = traces.get(node, ())

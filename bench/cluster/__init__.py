@@ -3,7 +3,7 @@
 * `cluster`: `Cluster`, which scenarios, pytest and the control API use. `network` and `client` are parts of it.
 * `injector`: the start and end of every fault, and their records.
 * `nemesis`: the runner of a case's schedule. `compaction` is one of its steps.
-* `recovery`: the end of every test: heal, restart, converge, final reads.
+* `recovery`: the ending of every run: heal, wait, wait longer, restart all nodes. `final_reads`: its reads.
 """
 
 from bench.cluster.client import Client

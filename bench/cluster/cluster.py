@@ -23,9 +23,10 @@ from functools import partial
 from typing import Any, Self, TypeVar
 
 from bench.cluster.client import Client, Recorded, recording
+from bench.cluster.final_reads import has_converged
 from bench.cluster.injector import Injector
 from bench.cluster.network import Network
-from bench.cluster.recovery import Recovery, has_converged
+from bench.cluster.recovery import Recovery
 from bench.core.backend import UP_DEADLINE_S, Backend, Monitor, Workers
 from bench.core.errors import DidNotStartError, NoSuchNodeError, WaitTimeoutError
 from bench.core.faults import (
@@ -264,9 +265,10 @@ class Cluster:
     def recover(self) -> None:
         """Stop background clients, heal all faults, wait for convergence, and read back every acknowledged write.
 
-        The durability check needs these reads. Raises ViolationError if a node has crashed or the cluster stalls.
+        Every run ends like this, so only a test that continues afterwards needs the call. If the cluster stalls, this
+        waits longer and then restarts all nodes, and the run is an OUTAGE.
         """
-        Recovery(self).run()
+        Recovery(self.backend, self.injector).run()
 
     def _resolve_alive(self, node: str) -> str:
         node = self.resolve(node)
@@ -395,29 +397,13 @@ class Cluster:
 
     # Waiting
 
-    def wait_until(
-        self,
-        condition: Callable[[], T | None],
-        what: str,
-        timeout_s: float = 20.0,
-        *,
-        nodes: Sequence[str] | None = None,
-    ) -> T:
+    def wait_until(self, condition: Callable[[], T | None], what: str, timeout_s: float = 20.0) -> T:
         """Return the first truthy value of `condition`. After `timeout_s`, raise a WaitTimeoutError with `what`.
 
-        `nodes` are those that the condition needs besides the leader and a majority; by default, all. Trouble on one
-        other node, such as a clock jump, then does not excuse a timeout.
+        The time counts from when restarted nodes should be up. A node's crash ends the wait with NodeCrashedError.
         """
         self.injector.keep_on_failure.run_deferred()
-        began_s = self.now_s
-        try:
-            return self.backend.wait_until(condition, what, timeout_s)
-        except WaitTimeoutError as error:
-            if error.since_s is None and not isinstance(error, DidNotStartError):
-                error.since_s = began_s
-                if nodes is not None and not any(self.backend.blockers()) and (leader := self.leader()):
-                    error.nodes = tuple(dict.fromkeys((*nodes, leader.name)))
-            raise
+        return self.backend.wait_until(condition, what, timeout_s)
 
     def wait_for_leader(
         self,

@@ -26,14 +26,13 @@ from fnmatch import fnmatchcase
 
 from bench.cluster.cluster import Cluster
 from bench.cluster.compaction import Texts
-from bench.cluster.recovery import Recovery
+from bench.cluster.final_reads import recovery_timeout_s
+from bench.cluster.recovery import has_lost_a_write
 from bench.core.backend import Watch, Workers
-from bench.core.evidence import Evidence
 from bench.core.faults import AnyFault, Crash, FullDisk, PowerLoss, Trigger
 from bench.core.operations import Access, Request
 from bench.core.schedule import CrashPoints
 from bench.core.timeline import PointsSearched
-from bench.core.verdict import Verdict
 from bench.core.workload import OpGenerator, Rate, Workload
 from faults.disk.file_calls import FileCall
 from faults.nodes import DOWN
@@ -59,19 +58,13 @@ RATE = Rate(0.002)
 
 
 class PointSearch:
-    """One `CrashPoints` step. `writer` creates a client, and the cluster must make progress every `timeout_s`."""
+    """One `CrashPoints` step. `writer` creates a client."""
 
     def __init__(
-        self,
-        cluster: Cluster,
-        step: CrashPoints,
-        workload: Workload,
-        writer: Callable[[Texts], OpGenerator],
-        timeout_s: float,
+        self, cluster: Cluster, step: CrashPoints, workload: Workload, writer: Callable[[Texts], OpGenerator]
     ) -> None:
         self._cluster, self._backend, self._step = cluster, cluster.backend, step
         self._workload, self._writer = workload, writer
-        self._timeout_s = timeout_s * cluster.plan.settings.patience
         self._rng = random.Random(f"{cluster.plan.seed}/crash points")
         self._interval = self._backend.compacts_after() or GUESSED_INTERVAL
         self._began_s = cluster.now_s
@@ -86,16 +79,14 @@ class PointSearch:
         self._point = self._shape = self._victim = ""
 
     def play(self) -> None:
-        """Play rounds until none finds a new point, or the time is up. Raises ViolationError if a node crashes."""
+        """Play rounds until none finds a new point, or the time is up."""
         members = list(self._cluster.plan.members)
         up, behind, quiet = self._bare_majority(members), list[str](), 0
-        # A node that has never served could be a witness, so the recovery would excuse it if a crash breaks it.
-        reads = [probe for probe in self._workload.probes if probe.access is Access.FRESH_READ]
-        Recovery(self._cluster).read_everywhere(reads[:1])
         try:
             while quiet < QUIET_ROUNDS and self._should_continue():
                 served = self._round(up, behind)
-                if self._has_lost_a_write():
+                # Workloads without a read of one name can decide only at the end of the run.
+                if self._workload.read and has_lost_a_write(self._backend, self._workload):
                     return
                 quiet = 0 if self._victim else quiet + 1
                 if served:  # Otherwise the same nodes start again, because another would hide what the victim has lost.
@@ -104,7 +95,7 @@ class PointSearch:
                 elif not self._victim:
                     self._cluster.annotate(f"{', '.join(up)} did not serve; starting all nodes")
                     if len(up) == len(members):
-                        return  # The recovery decides whether that is a violation.
+                        return  # The recovery shows whether they ever do.
                     up = members
             self._set_down(set(members) - set(up))
             self._victim = ""
@@ -125,12 +116,6 @@ class PointSearch:
     def _should_continue(self) -> bool:
         factor = OVERTIME if self._interval > max(LONG_INTERVAL, self._written / COMPACTIONS_PER_ROUND) else 1
         return self._cluster.now_s < self._began_s + factor * self._step.limit_s
-
-    def _has_lost_a_write(self) -> bool:
-        """Return whether the reads so far show a loss. Further rounds would only delay the verdict."""
-        evidence = Evidence(tuple(self._backend.history), {}, ())
-        checks = self._workload.final_checks if self._workload.read else ()  # Others need the end of the run.
-        return any(check(evidence).verdict is Verdict.INVALID for check in checks)
 
     def _round(self, up: Sequence[str], behind: Collection[str]) -> bool:
         """Start the nodes, read, write, and kill them. Return whether they served before a fault."""
@@ -218,8 +203,8 @@ class PointSearch:
             workers.stop()
 
     def _wait(self, condition: Callable[[], bool]) -> bool:
-        """Wait for the condition, and return False at a fault or at the deadline. Raises ViolationError."""
-        backend, deadline_s = self._backend, self._cluster.now_s + self._timeout_s
+        """Wait for the condition, and return False at a fault, at the deadline, or if a node keeps crashing."""
+        backend, deadline_s = self._backend, self._backend.deadline_s(recovery_timeout_s(self._backend))
         while not self._victim and backend.now_s < deadline_s:
             if condition():
                 return True
@@ -227,8 +212,10 @@ class PointSearch:
                 if self._phases.get(node) == "starting" and backend.status(node):
                     self._phases[node] = "behind"
             backend.pass_time(backend.now_s + POLL_S)
-            if backend.violation is not None:
-                raise backend.violation
+            if any(
+                backend.node_faults.states[node].may_start and not backend.may_be_down(node) for node in backend.reap()
+            ):
+                break
         return False
 
 

@@ -102,6 +102,7 @@ class Injector:
     def end_scenario(self) -> None:
         """Record the end of the scenario, and the hits of the faults that are still active."""
         backend = self._backend
+        backend.reap()
         for injection in list(self._injections):
             if hits := injection.handle.hits(injection.targets):
                 backend.record(FaultEnded(backend.now_s, injection.number, (), hits))

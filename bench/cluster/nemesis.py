@@ -1,4 +1,4 @@
-"""The nemesis, which plays a case's schedule on a live or simulated cluster and then waits for recovery.
+"""The nemesis, which plays a case's schedule on a live or simulated cluster.
 
 Actions run sequentially. A slow one, such as killing a process, delays the following ones; the timeline has the actual
 times.
@@ -18,9 +18,10 @@ import msgspec
 from bench.cluster.cluster import Cluster
 from bench.cluster.compaction import Texts, fill_log
 from bench.cluster.crash_points import PointSearch
-from bench.cluster.recovery import Recovery
+from bench.cluster.final_reads import FinalReads
+from bench.cluster.recovery import await_write
 from bench.core.case import Case
-from bench.core.faults import Crash
+from bench.core.faults import Crash, DamagedFile
 from bench.core.faults.base import ROLES
 from bench.core.operations import Access, Join, Leave, Request, Transfer
 from bench.core.phrases import describe_target
@@ -30,12 +31,8 @@ from bench.workloads import find_workload, make_generator
 
 PAUSE_S = 0.25
 """Default pause between a response and the next request: about ten operations a second from three clients."""
-RESTART_TIME_FACTOR = 2
-"""Time allowed for a restart, as a multiple of the cluster's initial startup time."""
 STATUS_POLL_S = 0.1
-RECOVERY_TIMEOUTS = 20
-"""After the last fault, the cluster has this many election timeouts to converge or serve the next request."""
-STEP_NAME, STEP_RATE = "step", Rate(0.05)
+STEP_NAME = "step"
 
 
 class Nemesis:
@@ -52,17 +49,14 @@ class Nemesis:
         self._tiebreaker = itertools.count()
         self._client_numbers = itertools.count()
         self._step_attempts = itertools.count()
-        self._timeout_s = RECOVERY_TIMEOUTS * case.settings.election_timeout_s
         self._began_s = 0.0
         """The cluster's time at schedule time 0."""
-        self._startup_s = 0.0
-        """The nodes' initial startup time, which does not count as schedule time."""
 
     def play(self) -> None:
-        """Start the nodes, run the schedule, and recover. Raises ViolationError."""
+        """Start the nodes and run the schedule. A live node that crashes is restarted. Raises ViolationError."""
         schedule = self._case.schedule
         self._began_s = self._backend.now_s
-        with ExitStack() as active:
+        with self._backend.supervised(), ExitStack() as active:
             for action in schedule.faults:
                 self._at(action.at_s, partial(self._begin, action, active))
             if self._backend.supports("bootstrap_faults") and not any(isinstance(a, Step) for a in schedule.faults):
@@ -71,7 +65,6 @@ class Nemesis:
                 self._start_all()
             self._at(STATUS_POLL_S, partial(self._poll_statuses, STATUS_POLL_S))
             self._pass_time(schedule.length_s)
-        Recovery(self._cluster, self._timeout_s, self._workload).run(RESTART_TIME_FACTOR * self._startup_s)
 
     # Time
 
@@ -97,8 +90,7 @@ class Nemesis:
     def _start_all(self) -> None:
         for node in dict.fromkeys((*self._backend.plan.members, *self._backend.nodes)):
             self._backend.start(node)
-        self._startup_s = self._backend.await_started()
-        self._began_s += self._startup_s
+        self._began_s += self._backend.await_started()
 
     # Actions
 
@@ -121,19 +113,35 @@ class Nemesis:
                 until_s = self._began_s + action.at_s + action.for_s
                 return self._backend.requesting(target, self._resolve_request(request), until_s)
             case Write():
-                self._write_once()
+                texts = [(STEP_NAME, lambda: f"step-{next(self._step_attempts)}")]
+                await_write(self._backend, partial(self._writer, texts))
             case Read():
                 read = self._workload.read
                 reads = [read(STEP_NAME)] if read else self._workload.final_reads(self._backend.history)
-                Recovery(self._cluster).read_everywhere(reads)
+                FinalReads(self._backend).read_everywhere(reads)
             case FillLog(margin=margin):
                 fill_log(self._cluster, margin, self._random("fill"), self._writer)
             case CrashPoints():
-                PointSearch(self._cluster, action, self._workload, self._writer, self._timeout_s).play()
+                PointSearch(self._cluster, action, self._workload, self._writer).play()
+            case DamagedFile(on=None):
+                return self._damaged(action)
             case fault:
                 self._halt_simultaneous_crashes(fault)
                 return self._cluster.injector.during(fault, self._resolve)
         return nullcontext()
+
+    @contextmanager
+    def _damaged(self, fault: DamagedFile) -> Iterator[None]:
+        """Keep the node down until the recovery, unless the others commit a write without it during the fault.
+
+        It may have lost the end of its log, and could otherwise elect a leader that lacks acknowledged writes.
+        """
+        targets = self._cluster.begin(msgspec.structs.replace(fault, node=self._resolve(fault.node)))
+        since_s = self._backend.now_s
+        yield
+        later = (op for op in self._backend.history if op.invoked_s >= since_s)
+        if any(op.ok and op.request.access is Access.WRITE for op in later):
+            self._cluster.injector.heal(targets, lambda it: isinstance(it, DamagedFile))
 
     def _halt_simultaneous_crashes(self, action: AnyAction) -> None:
         """At the first of several crashes at one time, freeze all their nodes."""
@@ -197,21 +205,6 @@ class Nemesis:
                     pass
 
         return writes(self._workload.write) if self._workload.write else self._new_client(retries=False)
-
-    def _write_once(self) -> None:
-        backend = self._backend
-        deadline_s = backend.now_s + self._timeout_s * self._case.settings.patience
-
-        texts = [(STEP_NAME, lambda: f"step-{next(self._step_attempts)}")]
-        writers = [
-            backend.workers([self._writer(texts)], [node], STEP_RATE) for node in backend.with_clients(backend.nodes)
-        ]
-        for writer in writers:
-            writer.start(at_once=True)
-        while backend.now_s < deadline_s and not any(writer.acknowledged() for writer in writers):
-            Recovery(self._cluster).poll_and_wait()
-        for writer in writers:
-            writer.stop()
 
     def _random(self, name: str) -> random.Random:
         """Return an independent random stream, unaffected by draws from the others."""

@@ -30,7 +30,7 @@ def merge_command(folders: tuple[Path, ...], wants_json: bool) -> None:
     The smallest case of each violation and the seeds that are done are stored in this machine's runs folder. Shards
     with other options, sources or descriptions form separate campaigns.
 
-    Exit status: 1 if there is a violation; 2 if a whole shard is missing; otherwise 0.
+    Exit status: 1 for INVALID; 3 for CRASH or OUTAGE; 2 if a whole shard is missing; otherwise 0.
     """
     out, campaigns = console(stderr=wants_json), merge(folders, runs_folder())
     if len(campaigns) > 1:
@@ -54,7 +54,9 @@ def print_campaign(out: Console, campaign: Campaign, *, merged: bool = False) ->
         lines.append(f"  no shard reported {format_ranges(campaign.unreported)}; add its folder, or run it again")
     for failure in result.failures:
         seeds, faults = counted(count(failure.seeds), "seed"), counted(len(failure.case.schedule.faults), "fault")
-        lines.append(f"  {failure.finding.fingerprint}: {seeds}; the smallest case has {faults}")
+        lines.append(
+            f"  {failure.finding.verdict} {failure.finding.fingerprint}: {seeds}; the smallest case has {faults}"
+        )
         lines.append(f"    {replay_command(campaign, failure)}")
     print_lines(out, "\n".join(lines))
 

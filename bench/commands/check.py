@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import gc
 import io
-import itertools
 import os
 import sys
 import time
@@ -15,7 +14,7 @@ import click
 from bench import PROGRAM
 from bench.checkers.calls import describe_call
 from bench.checkers.linearizability import Budget, LinearizabilityResult, check_linearizable
-from bench.checkers.models import Call, Model
+from bench.checkers.models import READS, Call, Model
 from bench.commands.options import runs_path, system_option
 from bench.commands.output import VERDICT_COLOURS, console, print_lines
 from bench.core.encodings import decode
@@ -86,11 +85,9 @@ def _check_run(run: StoredRun, scenarios: Path | None, system: str | None) -> Ve
     out = console()
     with out.status("checking"):
         result = recheck(run, own_checks)
-    for finding, original in itertools.zip_longest(result.findings.all, result.stored.all if result.stored else ()):
-        for line in terminal.finding(finding):
-            print_lines(out, f"  {line}")
-        if original not in (None, finding):
-            print_lines(out, f"          originally {original.verdict}: {original.reason}")
+    changed = [it for it in result.stored.all if it not in result.findings.all] if result.stored else []
+    originally = (f"originally {it.verdict} {it.check}: {it.reason}" for it in changed)
+    print_lines(out, "\n".join(f"  {line}" for line in (*terminal.findings(result.findings.all), *originally)))
     if run.manifest.machine.code != code_digest():
         print_lines(out, "the run was recorded by another version of the bench")
     comparison = ", same as the stored findings" if result.agrees else f", originally: {terminal.outcome(run)}"
@@ -118,10 +115,18 @@ def _check_history(file: str, model: Model, seconds: float) -> Verdict:
         suitable = " or ".join(name for name, other in MODELS.items() if all(map(other.supports, calls)))
         advice = f"use the model {suitable}" if suitable else "no built-in model supports this history"
         result = LinearizabilityResult(Verdict.UNKNOWN, f"{result.reason}: {advice}")
+    if result.verdict is Verdict.VALID and not any(_is_read(call, model) for call in calls):
+        result = LinearizabilityResult(Verdict.UNKNOWN, "no read succeeded, so no write was checked; add final reads")
     for line in result.counterexample.lines(describe_call) if result.counterexample else ():
         print_lines(out, f"  {line}")
     print_lines(out, f" {result.reason}", beside=f"[{VERDICT_COLOURS[result.verdict]}]{result.verdict}[/]")
     return result.verdict
+
+
+def _is_read(call: Call, model: Model) -> bool:
+    """Return whether the call returned a part of the state, and not only its own success or refusal."""
+    is_read = call.function in READS or (model.read_only(call) and call.response is not False)
+    return call.known and (is_read or (model.name not in MODELS and not isinstance(call.response, bool | None)))
 
 
 def _check_transactions(file: str, isolation: str) -> Verdict:

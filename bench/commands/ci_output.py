@@ -28,7 +28,7 @@ from bench.runs.store import write_atomically
 from bench.scenarios import Scenario
 
 JUNIT_ELEMENTS = {
-    Verdict.INVALID: ("failure", "failures"),
+    **{verdict: ("failure", "failures") for verdict in Verdict if verdict.is_violation},
     Verdict.UNKNOWN: ("error", "errors"),
     Verdict.SKIPPED: ("skipped", "skipped"),
 }
@@ -153,6 +153,8 @@ def as_json(run: Run) -> dict[str, Any]:
                 "verdict": finding.verdict,
                 "reason": finding.reason,
                 "details": finding.details,
+                "notes": finding.notes,
+                "expected": finding.expected,
                 "detected_by": finding.detected_by,
             }
             for finding in run.findings

@@ -61,7 +61,7 @@ PIPED_PROGRESS_EVERY_S = 30.0
 )
 @click.option("--clients", type=click.IntRange(1, 256), help="The most clients at once; 24 for third-party systems.")
 @click.option("--for", "limit_ms", type=Milliseconds(), help="Stop exploring after this time, such as 10m.")
-@click.option("--keep-going", is_flag=True, help="Continue past violations, and then shrink one case of each kind.")
+@click.option("--keep-going", is_flag=True, help="Continue past INVALID, and then shrink one case of each kind.")
 @click.option("--shard", metavar="K/N", help="Run the Kth of N parts of the seeds as a campaign; see `runs merge`.")
 @click.option("--dask", metavar="local|ADDRESS", help="Run the seeds as a campaign on a Dask cluster.")
 @click.option("--shrink-for", "shrink_ms", type=Milliseconds(), help="Time for shrinking; by default 1m, or 5m live.")
@@ -89,13 +89,13 @@ def explore_command(
     keep_all: bool,
     wants_json: bool,
 ) -> None:
-    """Inject faults until a case fails, and say what was tested.
+    """Inject faults until a case is INVALID, and say what was tested.
 
     Each seed gives one case: a random schedule of faults under client load or, for a third-party system, also a
-    built-in scenario, a search of crash points or a fault sequence. The first failing case is shrunk, explained, and
-    written to its run's folder.
+    built-in scenario, a search of crash points or a fault sequence. The search records each kind of CRASH and OUTAGE,
+    and goes on. At its end the worst case is shrunk, explained, and written to its run's folder.
 
-    --keep-going, --shard or --dask starts a campaign, which continues past violations and keeps the smallest case of
+    --keep-going, --shard or --dask starts a campaign, which continues past INVALID and keeps the smallest case of
     each. The same command resumes it after an interruption.
     """
     chosen, out = select_seeds(seeds), console(stderr=wants_json)
@@ -163,10 +163,11 @@ def _explore(out: Console, search: Search, dask: str | None, limit_s: float) -> 
             for trial in trials:
                 print_trial(out, trial)
             for failure in search.total.failures:
-                if campaign and failure.finding.fingerprint not in reported:
+                goes_on = campaign or failure.finding.verdict is not Verdict.INVALID
+                if goes_on and failure.finding.fingerprint not in reported:
                     reported.add(failure.finding.fingerprint)
-                    headline = next(terminal.finding(failure.finding))
-                    print_lines(out, f"{headline}\n  {replay_command(campaign, failure)}")
+                    where = replay_command(campaign, failure) if campaign else f"at seed {failure.case.seed}; going on"
+                    print_lines(out, f"{next(terminal.finding(failure.finding))}\n  {where}")
             status.update(progress := f"exploring: {count(search.total.seeds)} of {count(search.seeds)} seeds")
             if not out.is_terminal and time.monotonic() > printed_s + PIPED_PROGRESS_EVERY_S:
                 _progress(progress)
@@ -176,8 +177,8 @@ def _explore(out: Console, search: Search, dask: str | None, limit_s: float) -> 
 def _print_total(out: Console, search: Search) -> None:
     total = search.total
     if (total.seeds or total.unknown) and (total.failures or search.world.IS_DETERMINISTIC):
-        first = min((failure.seeds[0][0] for failure in total.failures), default=None)
-        verdict = f"{total.verdict:7}" if first is None else f"INVALID at seed {first},"
+        first = min((it.seeds[0][0] for it in total.failures if it.finding.verdict is total.verdict), default=None)
+        verdict = f"{search.verdict:7}" if first is None else f"{total.verdict} at seed {first},"
         unknown = f"; no verdict for seeds {format_ranges(total.unknown)}" if total.unknown else ""
         cases = f"{counted(count(total.seeds), 'schedule')} of {search.space.nodes} nodes"
         cases = f"after {counted(count(total.seeds), 'case')}" if search.space.has_plan else cases
@@ -187,7 +188,9 @@ def _print_total(out: Console, search: Search) -> None:
 
 
 def _shrink_each(out: Console, search: Search, limit_ms: int | None) -> None:
-    for failure in (failure for failure in search.result.failures if not failure.is_shrunk):
+    """Shrink a case of each kind of violation in a campaign, and otherwise of the worst kind."""
+    failures = sorted(search.result.failures, key=lambda it: it.finding.verdict.rank)
+    for failure in (failure for failure in failures[: None if search.campaign else 1] if not failure.is_shrunk):
         if (failed := search.stored_trial(failure, partial(follow, out))) is None:
             print_lines(out, f"not shrinking {failure.finding.fingerprint}: it did not recur in a replay")
             continue
@@ -196,7 +199,8 @@ def _shrink_each(out: Console, search: Search, limit_ms: int | None) -> None:
 
 
 def _as_json(search: Search) -> dict[str, object]:
-    total, failed = search.total, [trial.run for trial in search.stored if trial.run]
+    stored = sorted(search.stored, key=lambda trial: trial.finding.verdict.rank)
+    total, failed = search.total, list({trial.run.folder: trial.run for trial in stored if trial.run}.values())
     summary = {
         "schedules": count(total.seeds),
         "not_checked": count(total.unknown),
@@ -209,4 +213,4 @@ def _as_json(search: Search) -> dict[str, object]:
     if not failed:
         return {**summary, "violation": None}
     file = next(file for name in (SMALLEST, CASE) if (file := failed[0].folder / name).exists())
-    return {**summary, "violation": {"seed": search.stored[0].case.seed, "file": str(file), **as_json(failed[0])}}
+    return {**summary, "violation": {"seed": stored[0].case.seed, "file": str(file), **as_json(failed[0])}}

@@ -23,7 +23,7 @@ from faults.links import Link
 ROLE_COLOURS = {"Leader": "bold green", "Follower": "cyan", "Candidate": "yellow", "down": "red", "paused": "magenta"}
 VERDICT_COLOURS = {
     Verdict.VALID: "green",
-    Verdict.INVALID: "bold red",
+    **{verdict: "bold red" for verdict in Verdict if verdict.is_violation},
     Verdict.UNKNOWN: "yellow",
     Verdict.SKIPPED: "dim",
 }

@@ -26,12 +26,12 @@ from bench.commands.options import (
 from bench.commands.output import console, print_lines, write_report
 from bench.commands.prerequisites import fetch_programs
 from bench.core.case import Case
-from bench.core.verdict import Verdict, Visibility, worst
+from bench.core.verdict import Verdict, Visibility, distinct_violations, worst
 from bench.corpus import THIRD_PARTY_BUGS
 from bench.report import terminal
 from bench.report.run_view import view_of
 from bench.runs import case_file
-from bench.runs.runner import Run, run_scenario
+from bench.runs.runner import LEFT_OUT, Run, run_scenario
 from bench.scenarios.files import select_scenarios
 from bench.search.trial import Trial
 from bench.search.worlds import WORLDS, World
@@ -156,16 +156,16 @@ def print_run(out: Console, result: Run, case: Case | None) -> None:
     if not run.report.exists():
         write_report(run.folder)
     report = view_of(run)
-    notable = [finding for finding in report.findings if finding.verdict in (run.manifest.verdict, Verdict.SKIPPED)]
-    if report.explanation is not None:
-        # The explanation replaces the details, and later violations are usually consequences of the first.
-        first = report.explanation.finding
-        has_output = first.check == "no_node_crashes" and run.manifest.world == "live"
-        is_explained = first.operations or (run.manifest.plan.system == BUILT_IN and not has_output)
-        notable = [
-            replace(first, details=()) if is_explained else first,
-            *(f for f in notable if f.verdict is Verdict.SKIPPED),
-        ]
+    notable = distinct_violations(report.findings) or [
+        it for it in report.findings if it.verdict is run.manifest.verdict
+    ]
+    if report.explanation is not None:  # It replaces the details of the first violation.
+        first = notable[0]
+        has_output = first.verdict is Verdict.CRASH and run.manifest.world == "live"
+        if (first.operations and first.since_s is None) or (run.manifest.plan.system == BUILT_IN and not has_output):
+            notable[0] = replace(first, details=())
+    skipped = (it for it in report.findings if it.verdict is Verdict.SKIPPED and it not in notable)
+    notable += [it for it in skipped if it.rule == LEFT_OUT or report.explanation is None]
     print_lines(out, "\n".join([*terminal.findings(notable), *([terminal.faults(case)] if case else [])]))
     if report.explanation is not None:
         print_lines(out, terminal.explanation(report.explanation))

@@ -46,7 +46,7 @@ from faults.disk.data_loss import DiskModel
 
 MAX_LISTED = 20
 """The maximum number of runs or scenarios that the summary lists."""
-FAILURE_LABELS = {Verdict.INVALID: "failed", Verdict.UNKNOWN: "were UNKNOWN"}
+FAILURE_LABELS = {verdict: f"were {verdict}" for verdict in Verdict if verdict.exit_status}
 
 
 @click.command(
@@ -112,7 +112,7 @@ def run_command(
     SCENARIOS are names, families, `all`, or patterns such as 'split_*', in which brackets are literal. FILE.py selects
     all scenarios in your own file, and FILE.py::NAME one of them.
 
-    Exit status: 0 if all are VALID or SKIPPED; 1 if one is INVALID; 2 if one is UNKNOWN, or after a usage error.
+    Exit status, for the worst result: 1 INVALID or FAILED; 3 CRASH or OUTAGE; 2 UNKNOWN or an error; otherwise 0.
     """
     _reject_conflicting_options(world, seed, seeds, limit, keep, as_json)
     require_simulatable(world, system)
@@ -228,6 +228,7 @@ def _summary(report: Report) -> Iterator[str]:
     verdicts = Counter(run.verdict for run in report.runs)
     skipped = f", {verdicts[Verdict.SKIPPED]} SKIPPED" if verdicts[Verdict.SKIPPED] else ""
     yield f"{verdicts[Verdict.VALID]} of {verdicts.total()} VALID{skipped}; evidence in\n  {report.evidence}"
+    yield from terminal.expected(sum((run.coverage.expected for run in report.runs), Counter[str]()))
     failed = [run for run in report.runs if run.verdict in FAILURE_LABELS]
     for title, group in itertools.groupby(failed[:MAX_LISTED], key=_headline):
         yield title

@@ -11,6 +11,7 @@ from pathlib import Path
 import msgspec
 
 from bench.core.phrases import counted
+from bench.report import terminal
 from bench.report.page import template
 from bench.runs.store import write_atomically
 from bench.search.summary import Summary
@@ -19,6 +20,9 @@ from bench.search.summary import Summary
 def summary_text(summary: Summary) -> str:
     headline, *totals = _totals(summary)
     lines = [f"{summary.verdict:8}{headline}", *(f"{'':8}{line}" for line in totals)]
+    for it in summary.violations:
+        lines.append(f"{it.verdict:8}{counted(it.cases, 'case')}: {it.reason}")
+        lines += (f"{'':8}{line}" for line in (*(f"note: {note}" for note in it.notes), it.report))
     if summary.faults:
         lines.append(f"{'fault':20}{'played':>7}{'hit':>6}  found")
         lines += (f"{row.fault:20}{row.played:7}{row.hit:6}  {', '.join(row.found)}".rstrip() for row in summary.faults)
@@ -44,3 +48,4 @@ def _totals(summary: Summary) -> Iterator[str]:
         yield summary.why_unknown
     points = f"{summary.points_tried} of {counted(summary.points_seen, 'crash point')} tried"
     yield f"{counted(summary.acknowledged, 'operation')} acknowledged{f'; {points}' * bool(summary.points_seen)}"
+    yield from terminal.expected(summary.expected)

@@ -35,7 +35,7 @@ from bench.commands.prerequisites import fetch_programs
 from bench.control import registry
 from bench.control.client import send_command
 from bench.core.case import Plan, Settings, plan
-from bench.core.errors import ViolationError, WaitTimeoutError
+from bench.core.errors import WaitTimeoutError
 from bench.core.operations import Outcome
 from bench.core.timeline import Bypassed, select
 from bench.live.backend import LiveCluster
@@ -43,7 +43,7 @@ from bench.live.capabilities import why_no_prometheus
 from bench.monitoring.files import MAX_SPEEDUP
 from bench.report.terminal import storage_summary
 from bench.runs import store
-from bench.runs.checking import name_of
+from bench.runs.checking import NODE_CHECKS, name_of
 from bench.runs.manifest import Manifest, RunKind
 from bench.systems import BUILT_IN, command_system_name, find_system
 from bench.workloads import default_workload
@@ -159,8 +159,11 @@ def _run(cluster_plan: Plan, profile: str, runs: Path, options: UpOptions) -> No
             profile=profile,
             leases=system.why_unsupported("lease") is None,
             guarantees=dict(system.guarantees),
+            expected=system.expected,
             # Only a later `check` command runs these, so that shutdown stays fast.
-            checks=tuple(map(name_of, (*trace_checks, *default_workload(system).checks, no_bench_failure))),
+            checks=tuple(
+                map(name_of, (*trace_checks, *default_workload(system).checks, *NODE_CHECKS, no_bench_failure))
+            ),
         ),
     )
     with new_recording as recording:
@@ -183,13 +186,10 @@ def _serve(cluster: LiveCluster, options: UpOptions, shutdown: Shutdown, out: Co
     """Show the cluster until shutdown, and return the reason. The startup duration shown excludes `fetch_s`."""
     from bench.control.serving import serving
 
-    try:
-        leader = cluster.wait_until(lambda: _first_write(cluster), "a first write") or ""
-        seconds = time.time() - psutil.Process().create_time() - fetch_s
-        with out.status("checking replication"):
-            problems = list(_setup_problems(cluster, leader))
-    except ViolationError as crash:
-        raise UserError("; ".join([crash.finding.reason, "\n  ".join(crash.finding.details)])) from None
+    leader = cluster.wait_until(lambda: _first_write(cluster), "a first write") or ""
+    seconds = time.time() - psutil.Process().create_time() - fetch_s
+    with out.status("checking replication"):
+        problems = list(_setup_problems(cluster, leader))
     for problem in problems:
         click.echo(f"bench: warning: {problem}", err=True)
     if options.detached:

@@ -15,16 +15,15 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Protocol, TypeVar
 
-import msgspec
-
 from bench.core.case import Plan
 from bench.core.errors import NoSuchNodeError, UnsupportedError, ViolationError
+from bench.core.evidence import Evidence
 from bench.core.faults.base import ANY, ROLES, Hits, Trigger
 from bench.core.history import History, HistoryRecord
 from bench.core.operations import Operation, Request
 from bench.core.phrases import Blockers, no_node_has_role
 from bench.core.status import UNKNOWN_ROLE, NodeStatus, leader_among, members_of
-from bench.core.timeline import Record, Started, Status, select
+from bench.core.timeline import Record, Started, select
 from bench.core.workload import FULL_SPEED, OpGenerator, Rate, Workload, until_done
 from faults.active import ActiveFaults
 from faults.disk.file_calls import FileCall
@@ -92,7 +91,9 @@ class Backend(abc.ABC):
     without_clients: Collection[str] = ()
     """The nodes to which no client connects."""
     violation: ViolationError | None = None
-    """The first violation raised, kept in case the scenario catches it."""
+    """The first violated invariant, kept in case the scenario catches it."""
+    has_been_ready = True
+    """False until a live cluster has first become ready."""
 
     def __init__(self, plan: Plan, recorder: Recorder | None) -> None:
         self.plan = plan
@@ -105,7 +106,6 @@ class Backend(abc.ABC):
         self.damaged: frozenset[str] = frozenset()
         """The nodes that have had a damaged file. The run no longer depends on them."""
         self._recorder = recorder
-        self._last_reported: dict[str, Status] = {}
         self._wiped: set[str] = set()
         self._copied: set[str] = set()
 
@@ -114,6 +114,10 @@ class Backend(abc.ABC):
         self.timeline.append(record)
         if self._recorder is not None:
             self._recorder.add_to_timeline(record)
+
+    @abc.abstractmethod
+    def evidence(self) -> Evidence:
+        """Return the evidence so far. That of a live cluster lacks the traces, which its nodes write to disk."""
 
     @abc.abstractmethod
     def why_unsupported(self, need: str) -> str | None:
@@ -136,6 +140,10 @@ class Backend(abc.ABC):
     @abc.abstractmethod
     def now_s(self) -> float:
         """Seconds since the start of the run."""
+
+    def deadline_s(self, timeout_s: float) -> float:
+        """Return the end of a wait for `timeout_s` that begins now, or once restarted nodes have had time to start."""
+        return self.now_s + timeout_s
 
     @abc.abstractmethod
     def pass_time(self, until_s: float) -> None:
@@ -193,22 +201,19 @@ class Backend(abc.ABC):
         return False
 
     def may_be_down(self, node: str) -> bool:
-        """Return whether an exit of the node is no violation."""
+        """Return whether the run does not depend on the node."""
         return self.is_removed(node) or node in self.damaged
 
-    def check_all_running(self) -> None:
-        """Raise ViolationError if a node has exited unexpectedly. Call this after all faults are healed."""
-        for node in self.nodes:
-            if not self.is_running(node) and not self.may_be_down(node):
-                raise ViolationError("no_node_crashes", f"{node} exited unexpectedly", nodes=(node,))
+    @abc.abstractmethod
+    def reap(self) -> list[str]:
+        """Record the exits so far, and return the nodes that are down and will not be restarted automatically."""
 
-    def unreported_crash(self) -> ViolationError | None:
-        """Return the violation for a crash that no wait has raised yet, even one that is just happening."""
-        return None
+    def supervised(self) -> AbstractContextManager[None]:
+        """Restart live nodes that crash during the block. Outside it, a crash ends a wait with NodeCrashedError."""
+        return contextlib.nullcontext()
 
-    def check_final_state(self) -> None:
-        """Run the checks that need a converged cluster. Raises ViolationError."""
-        self.check_all_running()
+    def check_final_state(self) -> None:  # noqa: B027
+        """Check the invariants that need a converged cluster. Raises ViolationError."""
 
     # Node status
 
@@ -278,21 +283,9 @@ class Backend(abc.ABC):
             cut=tuple(link for link, state in self.link_faults.states.items() if state.cut and CLIENT not in link),
         )
 
-    def poll_statuses(self) -> None:
-        """Record the status of each node that leads or whose status has changed.
-
-        Does nothing if nodes do not report terms, because successive leaders would appear to conflict.
-        """
-        for status in filter(None, map(self._poll_status, self.nodes if self.supports("terms") else ())):
-            last = self._last_reported.get(status.node)
-            is_same = last and msgspec.structs.replace(last, at_s=status.at_s, since_s=status.since_s) == status
-            if status.role == "Leader" or not is_same:
-                self._last_reported[status.node] = status
-                self.record(status)
-
     @abc.abstractmethod
-    def _poll_status(self, node: str) -> Status | None:
-        """Return the node's status as a record, or None if it does not respond."""
+    def poll_statuses(self, *, at_once: bool = False) -> None:
+        """Record the nodes' statuses and digests. Without `at_once`, a backend that does so by itself does nothing."""
 
     # Clients
 

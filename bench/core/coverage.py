@@ -18,6 +18,8 @@ class Coverage:
     points_tried: frozenset[tuple[str, str]] = frozenset()
     """Pairs of a fault and a point."""
     acknowledged: int = 0
+    expected: Counter[str] = field(default_factory=Counter)
+    """The exits, log lines and outages that were by design, by the rule that they matched."""
 
     def __add__(self, other: Coverage) -> Coverage:
         return Coverage(
@@ -27,4 +29,5 @@ class Coverage:
             self.points_seen | other.points_seen,
             self.points_tried | other.points_tried,
             self.acknowledged + other.acknowledged,
+            self.expected + other.expected,
         )

@@ -11,18 +11,17 @@ from faults.errors import UserError
 class WaitTimeoutError(UserError):
     """A named condition did not come true before its deadline."""
 
-    since_s: float | None = None
-    """The time at which the wait began."""
-    nodes: tuple[str, ...] = ()
-    """The nodes that the wait depended on; empty if it may have been any."""
-
 
 class DidNotStartError(WaitTimeoutError):
     """A node exited during startup. The message includes the end of its output."""
 
 
+class NodeCrashedError(UserError):
+    """A node crashed during a wait, which therefore ended early."""
+
+
 class ViolationError(Exception):
-    """A violation detected during a run. `fields` are further fields of its `Finding`."""
+    """A violated invariant of a simulated run. `fields` are further fields of its `Finding`."""
 
     def __init__(self, check: str, reason: str, **fields: Any) -> None:
         super().__init__(check, reason)

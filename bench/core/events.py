@@ -16,7 +16,7 @@ import msgspec
 
 from bench.core import phrases, timeline
 from bench.core.evidence import Evidence, TraceRecord
-from bench.core.faults import Cut, LinkFault, Stop
+from bench.core.faults import Cut, DiskLoss, LinkFault, PowerLoss, Stop
 from bench.core.faults.base import NODE
 from bench.core.timeline import FaultBegan, FaultEnded, NodeRecord, Record, select
 from faults.links import CLIENT, Link
@@ -173,7 +173,7 @@ def _of_fault(record: FaultBegan | FaultEnded, began: FaultBegan) -> Iterator[Ev
     if isinstance(fault, LinkFault):
         links = phrases.links(link for link in record.targets if isinstance(link, Link))
         yield Event(record.at_s, ("links",), f"{links} {'were' if record.targets[1:] else 'was'}{text[3:]}")
-    elif not isinstance(fault, Stop) or (record is began and fault.REMOVES):
+    elif not isinstance(fault, Stop) or (record is began and isinstance(fault, PowerLoss | DiskLoss)):
         yield Event(record.at_s, tuple(map(str, record.targets)), text, Kind.FAULT if record is began else Kind.HEALED)
 
 
@@ -267,7 +267,7 @@ def of_black_box(evidence: Evidence) -> Iterator[Event]:
     """Yield the events of nodes that write no trace: faults, restarts, reported leaders and diverged states."""
     yield from of_faults(evidence.timeline)
     yield from of_states({}, evidence.timeline)
-    started, terms = set(), set()
+    started, terms = set(), set[int | None]([None])
     for record in evidence.timeline:
         if isinstance(record, timeline.Started):
             yield from of_timeline([record] if record.node in started else [])

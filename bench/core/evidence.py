@@ -10,8 +10,9 @@ from functools import cached_property
 from typing import Any
 
 from bench.core.case import Settings
+from bench.core.expected import Expected
 from bench.core.operations import Operation
-from bench.core.timeline import R, Record, ScenarioEnded, select
+from bench.core.timeline import R, Ready, Record, ScenarioEnded, select
 
 TraceRecord = Mapping[str, Any]
 """One line of the trace that a node writes itself: `at_s`, `event` and the event's own fields."""
@@ -32,10 +33,17 @@ class Evidence:
     """Whether a leader steps down before another can be elected."""
     guarantees: Mapping[str, str] = field(default_factory=dict)
     """What the system claims, such as ``{"isolation": "serializable"}``."""
+    expected: tuple[Expected, ...] | None = None
+    """The events that are by design. None for the bundled node, which has no description."""
 
     def records(self, kind: type[R]) -> Iterator[R]:
         """Yield the timeline's records of one class of `bench.core.timeline`."""
         return select(self.timeline, kind)
+
+    @cached_property
+    def restart_s(self) -> float:
+        """The seconds that a restarted node gets before any deadline applies."""
+        return next((ready.restart_s for ready in self.records(Ready)), 0.0)
 
     @cached_property
     def end_s(self) -> float:

@@ -33,6 +33,11 @@ class Period(NamedTuple):
     def state(self) -> str:
         return "down" if self.fault is None else self.fault.state
 
+    @property
+    def nodes(self) -> tuple[str, ...]:
+        """The node, or both ends of the link."""
+        return self.target if isinstance(self.target, Link) else (self.target,)
+
 
 def fault_periods(timeline: Iterable[Record]) -> list[Period]:
     """Return a period for each target of each fault, in the order in which the faults began."""

@@ -6,7 +6,7 @@ Checks select records by their class and fields. A record's `phrase` is only for
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from typing import TypeVar
+from typing import Literal, TypeVar
 
 import msgspec
 
@@ -164,6 +164,7 @@ class Started(NodeRecord, frozen=True):
 
     role: str = ""
     """The node's role in its description, if nodes differ."""
+    has_clients: bool = True
 
     @property
     def phrase(self) -> str:
@@ -182,35 +183,55 @@ class Killed(Stopped, frozen=True):
         return "was killed during an fsync" if self.during_fsync else "was killed"
 
 
-class ShutDown(Stopped, frozen=True):
+Phase = Literal["member", "first start", "removed", "port taken"]
+"""The situation of a node as its process ends."""
+
+
+class Exit(Stopped, frozen=True):
+    """The end of a process other than by the bench's kill."""
+
+    exit_code: int | None = None
+    """Negative for a signal. None for a simulated node."""
+    printed: str = ""
+    """The end of its output."""
+    phase: Phase = "member"
+
+
+class ShutDown(Exit, frozen=True):
     """The end of a graceful stop that began at `since_s`."""
 
     forced: bool = False
     since_s: float = 0.0
-    failure_status: int | None = None
-    """The exit status, unless it is normal for a stop or a fault explains it."""
-    printed: str = ""
-    """The end of its output, if the stop failed."""
+
+    @property
+    def is_clean(self) -> bool:
+        """Whether the status is 0 or that of SIGTERM. A JVM, like a shell, exits with 128 plus the signal."""
+        return not self.forced and self.exit_code in (None, 0, -15, 128 + 15)
 
     @property
     def phrase(self) -> str:
         if self.forced:
             return "was shut down by SIGKILL, because it did not exit in time"
-        return f"was shut down with exit status {self.failure_status}" if self.failure_status else "was shut down"
+        return "was shut down" if self.is_clean else f"was shut down with exit status {self.exit_code}"
 
 
-class Exited(Stopped, frozen=True):
-    """An exit that the bench did not cause."""
-
-    exit_code: int | None
-    printed: str = ""
-    """The end of its output."""
-    is_crash: bool = False
-    """Whether the exit ends the run: the cluster had been ready, and neither a fault nor a removal explains it."""
+class Exited(Exit, frozen=True):
+    """An exit that the bench did not request."""
 
     @property
     def phrase(self) -> str:
-        return f"exited with status {self.exit_code}"
+        return "crashed" if self.exit_code is None else f"exited with status {self.exit_code}"
+
+
+class Ready(Record, frozen=True):
+    """The moment at which a live cluster first became ready, `startup_s` after its first node had started."""
+
+    startup_s: float
+
+    @property
+    def restart_s(self) -> float:
+        """The seconds that a restarted node gets before any deadline applies. It has more data than at first."""
+        return 2 * self.startup_s
 
 
 # Observations
@@ -228,14 +249,8 @@ class Status(NodeRecord, frozen=True):
     """Digest of the applied log; empty if not reported."""
     voters: tuple[str, ...] = ()
     learners: tuple[str, ...] = ()
-
-
-class RoleSeen(NodeRecord, frozen=True):
-    """A new role of a node that writes no trace. In a sharded system, it is the role for `key`."""
-
-    role: str
-    term: int = 0
     key: str = ""
+    """In a sharded system, the key for which the node has this role."""
 
 
 class Evicted(NodeRecord, frozen=True):
@@ -271,28 +286,38 @@ class Converged(Record, frozen=True):
 
 
 class Logged(NodeRecord, frozen=True):
+    """A line that reports a panic or corruption, or that the description's `expected` names."""
+
     line: str
+    panic: str = ""
+    """For a panic, a failed assertion or a sanitizer's report: a regular expression for its message."""
+    matches: tuple[str, ...] = ()
+    """The patterns of `expected` that the whole line matches."""
 
     @property
     def phrase(self) -> str:
         return f"logged: {self.line}"
 
 
-class LoggedError(Logged, frozen=True):
-    """A line that reports an error, such as a panic."""
+class Stall(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The state of a healed cluster that has missed a deadline of its recovery."""
 
-    is_violation: bool
-    """False if the line is only suspicious."""
-    is_memory_bug: bool = False
-    """Whether it comes from a sanitizer or a race detector. No fault explains that."""
-    ignore: str = ""
-    """A pattern for `log.ignore` that would silence it."""
+    at_s: float
+    reason: str
+    nodes: tuple[str, ...] = ()
+    details: tuple[str, ...] = ()
 
 
-class NeedsOperator(Logged, frozen=True):
-    """A line by which a node announces that it may not recover by itself, or that it has."""
+Remedy = Literal["without damaged nodes", "longer wait", "restart", "none", "data is lost"]
+"""The step that ended a stall. The last value means that nodes served, and the reads waited for a lost write."""
 
-    has_recovered: bool = False
+
+class RecoveryEnded(Record, frozen=True):
+    """The result of a recovery that had healed all faults at `since_s`."""
+
+    since_s: float
+    stall: Stall | None = None
+    remedy: Remedy | None = None
 
 
 # The bench itself
@@ -326,16 +351,6 @@ class PortTaken(NodeRecord, frozen=True):
     @property
     def phrase(self) -> str:
         return f"lost its port {self.address} to {self.program}"
-
-
-class Starved(NodeRecord, frozen=True):
-    """A time since `since_s` in which the node mostly waited for a core and hardly ran."""
-
-    since_s: float
-
-    @property
-    def phrase(self) -> str:
-        return "waited for a core"
 
 
 class Remark(Record, frozen=True):
@@ -375,16 +390,15 @@ AnyRecord = (
     | ShutDown
     | Exited
     | Status
-    | RoleSeen
+    | Ready
     | Evicted
     | StateDigest
     | Converged
-    | LoggedError
-    | NeedsOperator
+    | Logged
+    | RecoveryEnded
     | Bypassed
     | BenchFailed
     | PortTaken
-    | Starved
     | Remark
     | ScenarioFailed
     | ScenarioEnded

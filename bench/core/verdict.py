@@ -16,14 +16,32 @@ class Verdict(StrEnum):
     """The result of a check or run, ordered from worst to best."""
 
     INVALID = "INVALID"
+    """A proof: the history breaks its model, or a digest, term or trace breaks a rule of Raft."""
+    CRASH = "CRASH"
+    """A node exited by itself, hung at a stop, or logged a panic or a sanitizer's report."""
+    OUTAGE = "OUTAGE"
+    """A healthy majority served nothing for a deadline, or a node did not return to service."""
+    FAILED = "FAILED"
+    """An assertion or a wait failed in a scenario or test that the user ran by name."""
     UNKNOWN = "UNKNOWN"
+    """Too little was checked, or the bench itself failed."""
     VALID = "VALID"
     SKIPPED = "SKIPPED"
-    """The cluster lacks a required capability, so nothing ran. Not a failure."""
+    """Not tested: the cluster lacks a capability, or a check had nothing to examine."""
+
+    @property
+    def is_violation(self) -> bool:
+        """Whether this is INVALID, CRASH, OUTAGE or FAILED."""
+        return self not in (Verdict.UNKNOWN, Verdict.VALID, Verdict.SKIPPED)
+
+    @property
+    def rank(self) -> int:
+        """The position from worst to best."""
+        return list(Verdict).index(self)
 
     @property
     def exit_status(self) -> int:
-        return {Verdict.INVALID: 1, Verdict.UNKNOWN: 2}.get(self, 0)
+        return {"INVALID": 1, "FAILED": 1, "UNKNOWN": 2, "CRASH": 3, "OUTAGE": 3}.get(self, 0)
 
 
 class Visibility(StrEnum):
@@ -93,6 +111,10 @@ class Finding:
     """None for findings of a user's own scenario or check."""
     rule: str = field(default="", compare=False)
     """The violated rule, if the check has several."""
+    notes: tuple[str, ...] = ()
+    """Other events at that time, such as a power loss. They never change the verdict."""
+    expected: tuple[str, ...] = ()
+    """For each exit, log line or outage that was by design, the rule that it matched."""
 
     # The subject of the violation. An explanation selects its events by these fields, never by the text above.
     nodes: tuple[str, ...] = field(default=(), compare=False)
@@ -103,7 +125,7 @@ class Finding:
     objects: tuple[str, ...] = field(default=(), compare=False)
     """The objects (`Request.objects`) for which `nodes[0]` gave a wrong response."""
     since_s: float | None = field(default=None, compare=False)
-    """For a liveness violation, the time from which progress was due."""
+    """For an outage, the time from which progress was due."""
     operations: tuple[Cited, ...] = field(default=(), compare=False)
     """The operations that show the violation; the HTML page gives each a lane."""
     cycle: tuple[Edge, ...] = field(default=(), compare=False)
@@ -124,17 +146,28 @@ class Finding:
         return Fingerprint(self.check, self.rule)
 
 
+def passed(check: str, examined: int, reason: str, why_not_tested: str) -> Finding:
+    """Return the finding of a check that saw no violation in `examined` items: VALID, or SKIPPED if there were none."""
+    return Finding(check, Verdict.VALID, reason) if examined else Finding(check, Verdict.SKIPPED, why_not_tested)
+
+
 def by_precedence(findings: Iterable[Finding]) -> list[Finding]:
-    """Sort the findings by time. Missed deadlines go last, in their order: a safety violation often causes them."""
-    return sorted(
-        findings, key=lambda it: (1, 0) if it.since_s is not None else (0, math.inf if it.at_s is None else it.at_s)
-    )
+    """Sort the findings from the worst verdict to the best, and then by time."""
+    return sorted(findings, key=lambda it: (it.verdict.rank, math.inf if it.at_s is None else it.at_s))
 
 
 def first_violation(findings: Iterable[Finding], fingerprint: Fingerprint | None = None) -> Finding | None:
-    """Return the earliest safety violation, or else a missed deadline. `fingerprint` selects one kind of violation."""
-    violations = (finding for finding in by_precedence(findings) if finding.verdict is Verdict.INVALID)
+    """Return the earliest of the worst violations, if any. `fingerprint` selects one kind of violation."""
+    violations = (finding for finding in by_precedence(findings) if finding.verdict.is_violation)
     return next((finding for finding in violations if fingerprint in (None, finding.fingerprint)), None)
+
+
+def distinct_violations(findings: Iterable[Finding]) -> list[Finding]:
+    """Return the first violation of each kind. All proofs count as one, because one bug often fails several checks."""
+    kinds: dict[Fingerprint | None, Finding] = {}
+    for finding in (finding for finding in by_precedence(findings) if finding.verdict.is_violation):
+        kinds.setdefault(None if finding.verdict is Verdict.INVALID else finding.fingerprint, finding)
+    return list(kinds.values())
 
 
 def worst(verdicts: Iterable[Verdict]) -> Verdict:

@@ -5,10 +5,10 @@ get the addresses of the client links, so ``cut client n1`` also affects their o
 from the real ports, which no network fault affects.
 
 * `backend`: `LiveBackend` and `LiveCluster`. `capabilities`: the faults that they support.
-* `node`, `startup`, `membership`: the life of a node.
+* `node`, `startup`, `exits`, `membership`: the life of a node.
 * `layout`, `ports`, `files`, `disks`, `rlimits`: node resources and their faults.
 * `connections`, `workers`: clients.
-* `log`, `message_counts`, `bypasses`, `state_digests`, `starvation`, `monitoring`, `watchdog`, `waiting`: observation.
+* `log`, `message_counts`, `bypasses`, `statuses`, `monitoring`, `watchdog`, `waiting`: observation.
 
 This package reaches nodes only through `bench.systems.protocol` and depends on no particular system.
 """

@@ -12,26 +12,26 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TypeVar
 
+import msgspec
+
 from bench.cluster import Cluster
 from bench.core.backend import Backend, Watch, Workers
 from bench.core.case import Plan
-from bench.core.errors import ViolationError, WaitTimeoutError
+from bench.core.errors import WaitTimeoutError
+from bench.core.evidence import Evidence
 from bench.core.faults.base import Hits, Trigger
 from bench.core.operations import Access, Operation, Request
 from bench.core.status import NodeStatus, to_record
 from bench.core.timeline import (
     BenchFailed,
     Bypassed,
+    FaultBegan,
     FaultEnded,
     FileDamaged,
-    LoggedError,
-    NeedsOperator,
+    Ready,
     Record,
     Remark,
-    RoleSeen,
-    Starved,
-    StateDigest,
-    Status,
+    Started,
     UnsyncedDataLost,
     VersionSet,
     select,
@@ -50,19 +50,15 @@ from bench.live.membership import Membership
 from bench.live.message_counts import MessageCounts
 from bench.live.monitoring import monitoring
 from bench.live.node import LiveNode
-from bench.live.poll_pace import PollPace
 from bench.live.ports import Ports
-from bench.live.role_log import RoleLog
 from bench.live.startup import await_healthy_nodes, form_cluster
-from bench.live.starvation import StarvationMeter
-from bench.live.state_digests import StateDigests
+from bench.live.statuses import StatusLog
 from bench.live.triggers import Triggers
 from bench.live.versions import fetch_version, first_versions
 from bench.live.waiting import wait_until
 from bench.live.watchdog import Watchdog
 from bench.live.workers import LiveWorkers, stop_all
 from bench.monitoring.prometheus import Prometheus
-from bench.systems import BUILT_IN
 from bench.systems.protocol import Connection, NodePlan, System
 from faults.disk import sparse_files
 from faults.links import CLIENT, UP, Address, Link
@@ -76,8 +72,6 @@ T = TypeVar("T")
 
 MAX_OPEN_FILES = 1 << 16
 """High because each client has a connection to each node."""
-EXIT_S = 0.1
-"""A node's connections break up to this long before its exit shows."""
 DECLARE_FULL_DISK = 'use up --full-disk, or needs=["full_disk"] in a scenario or test'
 STAY_BEHIND = "make the nodes advertise {public}, or give the client's library cluster.network.address_map()"
 
@@ -98,15 +92,13 @@ class LiveBackend(Backend):
         """Whether faults may begin. A system that supports faults during its bootstrap needs no forming."""
         self.has_been_ready = False
         self._disks_can_fill = False
-        self._errors = ErrorScanner(system.log_patterns, self, suggests=plan.system != BUILT_IN)
-        self._need_operator: set[str] = set()
+        self._errors = ErrorScanner(system.log_patterns, system.expected or (), self)
+        self._restart_s = self._starting_until_s = 0.0
         self._toxiproxy_binary = server
         self._connections = Connections(self._connect)
         self.membership, self.exits, self._triggers = Membership(self), Exits(self), Triggers(self)
         self._last_scan: Future[frozenset[Link]] | None = None
-        self._digests = StateDigests(lambda node, index: self.system.digest(self.node_plan(node), index))
-        self._pace, self._role_log = PollPace(), RoleLog(self)
-        self._starvation = StarvationMeter(self._pids)
+        self._statuses = StatusLog(self, lambda node, index: self.system.digest(self.node_plan(node), index))
 
     @contextlib.contextmanager
     def opened(self) -> Iterator[None]:
@@ -146,7 +138,7 @@ class LiveBackend(Backend):
             exits.enter_context(
                 contextlib.closing(Watchdog(lambda: self._maintain(proxies), self._on_failure, self.recording.folder))
             )
-            exits.enter_context(self._role_log.polling())
+            exits.enter_context(self._statuses.polling())
             self._monitoring = exits.enter_context(contextlib.ExitStack())
             yield
 
@@ -155,6 +147,10 @@ class LiveBackend(Backend):
     @property
     def now_s(self) -> float:
         return time.monotonic() - self.recording.zero_s
+
+    def evidence(self) -> Evidence:
+        claims = self.supports("lease"), self.system.guarantees, self.system.expected
+        return Evidence(tuple(self.history), {}, tuple(self.timeline), self.plan.settings, *claims)
 
     def why_unsupported(self, need: str) -> str | None:
         return why_unsupported_here(need, self.plan.system) or self.system.why_unsupported(need)
@@ -201,10 +197,15 @@ class LiveBackend(Backend):
         return [node for node in self.nodes if not self.has_process(node)]
 
     def status(self, node: str) -> NodeStatus | None:
+        since_s, incarnation, key = self.now_s, self.processes[node].incarnation, self.system.key
         status = self.system.status(self.node_plan(node)) if self.is_running(node) else None
-        if status is not None:
+        if status is not None and incarnation is self.processes[node].incarnation:
             self.network.open_links_to(node)
-            self._role_log.note(status, self.processes[node].incarnation)
+            # A node that traces its steps always reports its term, so its term 0 shows a lost term.
+            record = to_record(node, status, since_s, self.now_s, always_has_term=self.supports("traces"))
+            if not self.supports("terms"):
+                record = msgspec.structs.replace(record, term=None, key="" if self.supports("one_leader") else key)
+            self._statuses.note(record, incarnation)
             self.membership.note(status)
         return status
 
@@ -217,23 +218,9 @@ class LiveBackend(Backend):
             self.processes[node].watch()
         return is_ready or node in self.membership.waiting
 
-    def poll_statuses(self) -> None:
-        """Record the nodes' statuses and, if the system reports them, their state digests, unless too recent."""
-        if not self._pace.take_turn(self.now_s, self._last_reported.values()):
-            return
-        super().poll_statuses()
-        # A restarted node's first status is recorded even if it is unchanged: it starts the liveness deadline.
-        self._last_reported = {node: status for node, status in self._last_reported.items() if self.is_running(node)}
-        applied = {node: status.applied_index for node, status in self._last_reported.items()}
-        for node, index, digest in self._digests.collect(applied):
-            self.record(StateDigest(self.now_s, node, index, digest))
-
-    def _poll_status(self, node: str) -> Status | None:
-        since_s, status = self.now_s, self.status(node)
-        if status is None:
-            return None
-        # A node that traces its steps always reports its term, so its term 0 shows a lost term.
-        return to_record(node, status, since_s, self.now_s, always_has_term=self.supports("traces"))
+    def poll_statuses(self, *, at_once: bool = False) -> None:
+        if at_once:
+            self._statuses.poll(self.nodes, at_once=True)
 
     # Bypasses
 
@@ -260,8 +247,8 @@ class LiveBackend(Backend):
 
     def record(self, record: Record) -> None:
         super().record(record)
-        if not isinstance(record, Status | RoleSeen | StateDigest | Starved | LoggedError):
-            self._pace.note_change(self.now_s)
+        if isinstance(record, FaultBegan | FaultEnded | Started):
+            self._statuses.note_change()
         heals_link = isinstance(record, FaultEnded) and any(isinstance(target, Link) for target in record.targets)
         if heals_link and any(map(self.has_process, self.nodes)):
             # Scan in the background: the scenario may be measuring recovery time.
@@ -292,12 +279,10 @@ class LiveBackend(Backend):
         return self.prometheus
 
     def _maintain(self, proxies: ToxiproxyServer) -> Iterator[str]:
-        """Note exits and starved nodes, adjust links and clocks to running nodes, and yield Toxiproxy failures."""
+        """Note exits, adjust links and clocks to running nodes, and yield Toxiproxy failures."""
         for node in self.processes.values():
             node.watch()
             node.disk.synced.catch_up()
-        for name, since_s in self._starvation.poll(self.now_s):
-            self.record(Starved(self.now_s, name, since_s))
         self.network.sync_with_nodes()
         yield from self._exited_helpers()
         if proxies.is_suspended():
@@ -311,10 +296,6 @@ class LiveBackend(Backend):
         if node in self.nodes:
             self._errors.scan(node, line)
             self._triggers.on_event(node, line)
-        has_asked = node in self._need_operator
-        if self._is_formed and self.system.log_patterns.changes_need_for_operator(line, has_asked=has_asked):
-            self._need_operator ^= {node}
-            self.record(NeedsOperator(self.now_s, node, line[:300], has_recovered=has_asked))
         return True
 
     def _on_toxiproxy_restart(self, why: str) -> None:
@@ -346,18 +327,20 @@ class LiveBackend(Backend):
 
     # Time
 
+    def deadline_s(self, timeout_s: float) -> float:
+        return max(self.now_s, self._starting_until_s) + timeout_s
+
     def pass_time(self, until_s: float) -> None:
         time.sleep(max(0.0, until_s - self.now_s))
-        self.exits.restart_late()
-        self.exits.raise_crash(self.exits.without_cause())
+        self.reap()
 
     def wait_until(self, condition: Callable[[], T | None], what: str, timeout_s: float = 20.0) -> T:
         def describe_nodes() -> str:
             nodes = self.processes.items()
             return "".join(f"\n  {name}: {self.status(name) or node.describe_unresponsive()}" for name, node in nodes)
 
-        timeout_s *= self.plan.settings.patience
-        return wait_until(lambda: self.exits.poll(condition), what, timeout_s, seen=describe_nodes)
+        timeout_s = timeout_s * self.plan.settings.patience + round(self.deadline_s(0) - self.now_s)
+        return wait_until(lambda: self.exits.poll(condition, what), what, timeout_s, seen=describe_nodes)
 
     # Starting and stopping
 
@@ -368,6 +351,7 @@ class LiveBackend(Backend):
     def _start(self, node: str, *, bootstrap: bool) -> None:
         self._connections.check_open()
         self.processes[node].start(bootstrap=bootstrap and node not in self.membership.added)
+        self._starting_until_s = self.now_s + self._restart_s
 
     def await_started(self) -> float:
         began_s = self.now_s
@@ -382,11 +366,15 @@ class LiveBackend(Backend):
 
     def _on_ready(self) -> None:
         """Protect the files of the first start, which many systems never sync: the kernel would long have done so."""
-        for node in () if self.has_been_ready else self.processes.values():
+        if self.has_been_ready:
+            return
+        for node in self.processes.values():
             node.disk.synced.assume_synced()
             if incarnation := node.incarnation:
                 incarnation.printed()  # Reads the lines of the start, which a fault could otherwise overtake.
-        self.has_been_ready = True
+        began_s = next((start.at_s for start in select(self.timeline, Started)), self.now_s)
+        self.record(ready := Ready(self.now_s, self.now_s - began_s))
+        self.has_been_ready, self._restart_s = True, ready.restart_s
 
     def _form_cluster(self) -> None:
         if not self._is_formed:
@@ -401,24 +389,21 @@ class LiveBackend(Backend):
         return self.membership.is_outside(node)
 
     def may_be_down(self, node: str) -> bool:
-        return self.processes[node].may_be_down or super().may_be_down(node)
+        process = self.processes[node]
+        return process.phase in ("removed", "port taken") or process.disk.incomplete or super().may_be_down(node)
 
-    def check_all_running(self) -> None:
-        """Reap crashed nodes first, so that the violation has their exit status and last output."""
-        self.exits.restart_late()
-        self.exits.reap(self.nodes)
-        super().check_all_running()
+    def reap(self) -> list[str]:
+        self.exits.reap(self.exits.pending())
+        return [name for name, node in self.processes.items() if node.incarnation is None]
 
-    def unreported_crash(self) -> ViolationError | None:
-        time.sleep(EXIT_S)
-        self.exits.reap(self.exits.without_cause())
-        return next(iter(self.exits.unraised), None)
+    def supervised(self) -> contextlib.AbstractContextManager[None]:
+        return self.exits.supervised()
 
     def _kill_all(self) -> None:
         with self.node_faults.lock:
             try:
                 for node in self.processes.values():
-                    node.kill_or_reap(may_exit=node.faults.may_stop_node)
+                    node.kill_or_reap()
             finally:
                 # An adapter that raises or hangs must not leave the other nodes running.
                 for incarnation in filter(None, [node.incarnation for node in self.processes.values()]):

@@ -52,13 +52,11 @@ class Membership:
 
     def call(self, request: Request, send: Callable[[Request], Response]) -> Response:
         """Send a request, with the further steps that a join needs."""
-        if not (isinstance(request, Join) and self.is_outside(request.node)):
-            return send(request)
-        if self._joins_before_start:
+        if isinstance(request, Join) and self._joins_before_start and self.is_outside(request.node):
             return self._add(request.node, send)
         response = send(request)
-        if not self._backend.has_process(request.node):  # It exited while it was removed.
-            self._backend.processes[request.node].may_be_down = True
+        if isinstance(request, Join) and (node := self._backend.processes.get(request.node)):
+            node.watch()  # An exit that is noticed only after the join would count as that of a member.
         return response
 
     def _add(self, node: str, send: Callable[[Request], Response]) -> Response:
@@ -68,7 +66,7 @@ class Membership:
             return response._replace(outcome=Outcome.FAILED)
         with backend.node_faults.lock:
             self._hold_back(node)
-            backend.processes[node].kill_or_reap(may_exit=True)
+            backend.processes[node].kill_or_reap()
             backend.processes[node].disk.wipe()
         if (response := send(Join(node))).outcome is not Outcome.OK:
             return response

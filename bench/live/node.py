@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 import signal
 from collections.abc import Mapping
 from dataclasses import replace
@@ -10,10 +9,8 @@ from typing import TYPE_CHECKING
 
 import psutil
 
-from bench.checkers.assumptions import AFTERMATH_S
-from bench.checkers.exits import crash
-from bench.core.errors import DidNotStartError, ViolationError
-from bench.core.timeline import Exited, Killed, PortTaken, ShutDown, Started, VersionRan
+from bench.core.errors import DidNotStartError
+from bench.core.timeline import Exited, Killed, Phase, PortTaken, ShutDown, Started, VersionRan
 from bench.live import rlimits
 from bench.live.disks import Disk, apply_disk_faults
 from bench.live.log import last_lines, log_warning
@@ -35,9 +32,6 @@ if TYPE_CHECKING:
 MESSAGE_COUNT_ATTEMPTS = 5
 CLOCK_ATTEMPTS, CLOCK_RETRY_S = 5, 0.02
 DAEMON_HINT = ": it exited with status 0, as a daemon does; run it in the foreground"
-CRASH_STATUSES = (-signal.SIGSEGV, -signal.SIGABRT, -signal.SIGBUS)
-STOP_STATUSES = (0, -signal.SIGTERM, 128 + signal.SIGTERM)
-"""A JVM, like a shell, exits with 128 plus the signal."""
 
 
 class LiveNode:
@@ -51,17 +45,15 @@ class LiveNode:
         self.disk = Disk(synced, backend.recording.folder)
         self.incarnation: RunningNode | None = None
         """The latest process, until it is reaped."""
-        self.may_be_down = False
-        """Whether an exit is no violation until the next start: the node lacked a port, or exited while removed."""
+        self.phase: Phase = "member"
+        """The node's situation as its latest process ended."""
+        self.restarts = 0
+        """The number of restarts in a row after exits."""
         self._backend = backend
-        self._did_not_start = False
-        """Whether a DidNotStartError has already reported the exit."""
         self._footprint: Footprint | None = None
         self._old_footprint: Footprint | None = None
         """That of the previous version, until the node is ready with the present one."""
         self._exited_s: float | None = None
-        self._may_exit_until_s = -math.inf
-        """The time until which a disk or memory fault that has ended can still make the node exit."""
 
     # State
 
@@ -99,8 +91,12 @@ class LiveNode:
 
     def watch(self) -> None:
         """Note the time of an exit, and move the clocks of new processes. Call this periodically."""
-        if self.has_exited and self._exited_s is None:
-            self._exited_s = self._backend.now_s
+        if self.has_exited and self._exited_s is None and self._backend.node_faults.lock.acquire(blocking=False):
+            try:
+                if self.has_exited:  # It may just have been restarted.
+                    self._note_exit()
+            finally:
+                self._backend.node_faults.lock.release()
         if self.faults.clock_offset_s:
             with self._backend.node_faults.lock:
                 self._set_clock()
@@ -108,9 +104,8 @@ class LiveNode:
     def is_ready(self) -> bool:
         """Return whether the node responds. Raises DidNotStartError if it has exited."""
         if (incarnation := self.incarnation) and not incarnation.process.alive:
-            if incarnation.process.exit_code != 0 and not self.may_be_down:
+            if incarnation.process.exit_code != 0 and self.phase != "port taken":
                 self._check_ports()  # A node can take seconds to listen, and another program may have been faster.
-            self._did_not_start = True
             why = DAEMON_HINT if incarnation.process.exit_code == 0 else ""
             raise DidNotStartError(f"{self.name} did not start{why}; last output: {last_lines(incarnation.printed())}")
         is_ready = self.state == "running" and self._backend.system.is_ready(self.plan)
@@ -150,10 +145,10 @@ class LiveNode:
     def start(self, *, bootstrap: bool) -> None:
         backend = self._backend
         self.kill_or_reap()
-        self.may_be_down, self._exited_s, self._may_exit_until_s = False, None, -math.inf
-        self._did_not_start = False
+        self.phase, self._exited_s, self.restarts = "member", None, 0
         self._check_ports()
-        backend.record(Started(backend.now_s, self.name, backend.roles.get(self.name, "")))
+        role, has_clients = backend.roles.get(self.name, ""), self.name not in backend.without_clients
+        backend.record(Started(backend.now_s, self.name, role, has_clients))
         filters = backend.datagrams.filters_of(self.name, backend.node_plans.values())
         self.plan = replace(self.plan, datagram_filters=filters)
         self.incarnation = backend.system.start(
@@ -172,7 +167,7 @@ class LiveNode:
         for address in self.plan.ports.values():
             if (program := listening_program(address)) is not None:
                 self._backend.record(PortTaken(self._backend.now_s, self.name, str(address), program))
-                self.may_be_down = True
+                self.phase = "port taken"
 
     def stop_gracefully(self) -> None:
         backend, incarnation = self._backend, self.incarnation
@@ -180,43 +175,36 @@ class LiveNode:
         self._before_exit()
         since_s, grace_s = backend.now_s, STOP_DEADLINE_S * backend.plan.settings.patience
         forced = incarnation.process.stop(grace_s, lambda: backend.system.stop(self.plan))
-        if (code := incarnation.process.exit_code) in CRASH_STATUSES:
-            self.kill_or_reap(may_exit=self.faults.may_stop_node)
-            return
-        may_fail = self.faults.may_stop_node or self.has_exited_late or backend.may_be_down(self.name)
         self._after_exit(incarnation)
-        status = None if forced or may_fail or code in (*STOP_STATUSES, *backend.system.stop_statuses) else code
-        printed = last_lines(incarnation.printed()) if forced or status else ""
-        backend.record(ShutDown(backend.now_s, self.name, forced, since_s, status, printed))
+        code, printed = incarnation.process.exit_code, last_lines(incarnation.printed())
+        backend.record(ShutDown(self._note_exit(), self.name, code, printed, self.phase, forced, since_s))
 
-    def kill_or_reap(self, *, may_exit: bool = False) -> None:
-        """Kill the node, or record that it has exited. An exit that nothing explains violates `no_node_crashes`."""
+    def kill_or_reap(self) -> Exited | None:
+        """Kill the node. If it has exited by itself, record and return that instead."""
         backend, incarnation = self._backend, self.incarnation
         if incarnation is None:
-            return
+            return None
         self._before_exit()
-        has_exited, may_exit = self.has_exited, may_exit or self.has_exited_late
+        has_exited = self.has_exited
         incarnation.process.kill()
         self._after_exit(incarnation)
-        code = incarnation.process.exit_code
-        if code == -signal.SIGKILL and not has_exited:
+        if (code := incarnation.process.exit_code) == -signal.SIGKILL and not has_exited:
             backend.record(Killed(backend.now_s, self.name))
-            return
-        may_exit = may_exit or backend.may_be_down(self.name) or self.disk.incomplete
-        is_violation = not may_exit and code != -signal.SIGKILL
-        is_crash = is_violation and backend.has_been_ready and not self._did_not_start
-        exited = Exited(self._exited_s or backend.now_s, self.name, code, last_lines(incarnation.printed()), is_crash)
-        backend.record(exited)
-        if is_violation:
-            violation = ViolationError(**vars(crash(exited)))
-            log_warning(backend.log, f"{violation.finding.reason}; last output: {exited.printed}")
-            backend.violation = backend.violation or violation
-            backend.exits.unraised += [violation] * is_crash
+            return None
+        backend.record(
+            exited := Exited(self._note_exit(), self.name, code, last_lines(incarnation.printed()), self.phase)
+        )
+        log_warning(backend.log, f"{self.name} {exited.phrase}; last output: {exited.printed}")
+        return exited
 
-    @property
-    def has_exited_late(self) -> bool:
-        """Whether the node has exited so soon after a disk or memory fault that the fault explains it."""
-        return self.has_exited and (self._exited_s or self._backend.now_s) < self._may_exit_until_s
+    def _note_exit(self) -> float:
+        """Set the `phase` when the exit is first seen, and return that time."""
+        backend = self._backend
+        if self._exited_s is None:
+            self._exited_s = backend.now_s
+            if self.phase == "member" and (backend.is_removed(self.name) or not backend.has_been_ready):
+                self.phase = "removed" if backend.has_been_ready else "first start"
+        return self._exited_s
 
     def _before_exit(self) -> None:
         """Count the node's traffic and scan for bypasses, while its connections are open."""
@@ -235,18 +223,13 @@ class LiveNode:
         """Apply a change in the node's active faults."""
         backend, incarnation = self._backend, self.incarnation
         may_exit_ended = previous.may_stop_node and not state.may_stop_node
-        has_exited = self.has_exited
-        has_exited_late = has_exited and self.has_exited_late  # Once it is reaped, `Exits` cannot restart it.
         if incarnation is not None:
             apply_disk_faults(incarnation.process.interceptor, previous, state)
-            if state.down or has_exited:
-                self.kill_or_reap(may_exit=previous.may_stop_node)
-            else:
-                # If the node crashes right now, the crash is detected when the fault ends.
+            if state.down:
+                self.kill_or_reap()
+            elif not self.has_exited:
                 self._change_process(incarnation, previous, state)
-        if may_exit_ended:
-            self._may_exit_until_s = backend.now_s + AFTERMATH_S * backend.plan.settings.patience
-        if may_exit_ended or has_exited_late or not previous.may_start:
+        if may_exit_ended or not previous.may_start:
             backend.start(self.name)
 
     def _change_process(self, incarnation: RunningNode, previous: NodeState, state: NodeState) -> None:

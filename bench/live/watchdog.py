@@ -1,4 +1,4 @@
-"""Detection of failures in the bench or its machine, so that they are not attributed to a node."""
+"""Detection of failures in the bench or its machine."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ class Watchdog:
 
     def _failures(self, waited_s: float) -> Iterator[str]:
         if waited_s > STARVED_S:
-            yield f"the bench got no processor time for {waited_s:.1f} s"
+            yield f"the bench stalled for {waited_s:.1f} s"
         if shutil.disk_usage(self._folder).free < MIN_FREE_BYTES:
             yield f"the disk of {self._folder} is full"
         try:

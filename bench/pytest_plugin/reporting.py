@@ -8,6 +8,7 @@ import re
 import shlex
 from collections import deque
 from collections.abc import Iterable, Iterator
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -45,10 +46,10 @@ def attach(item: pytest.Item, folder: Path, finding: Finding) -> None:
 
 def _section(run: store.StoredRun, finding: Finding) -> Iterator[str]:
     view = view_of(run)
-    violations = [other for other in view.findings if other.verdict is Verdict.INVALID and other != finding]
+    violations = [other for other in view.findings if other.verdict.is_violation and other != finding]
     yield from terminal.finding(finding, view.evidence)
-    yield from (next(terminal.finding(other)) for other in violations)
-    if (bypass := bypass_reason(view.evidence)) and bypass not in finding.reason:
+    yield from terminal.findings(replace(other, details=()) for other in violations)
+    if (bypass := bypass_reason(view.evidence)) and bypass not in (finding.reason, *finding.notes):
         yield bypass
     if view.explanation is not None:
         yield terminal.explanation(view.explanation)
@@ -73,7 +74,7 @@ def summary_table(reports: Iterable[pytest.TestReport]) -> str:
     """Return a Markdown table of the tests' verdicts, worst first."""
     results = {report.nodeid: dict(report.user_properties) for report in reports}
     rows = [(test, str(found["cluster_verdict"]), str(found["cluster_reason"])) for test, found in results.items()]
-    rows.sort(key=lambda row: (list(Verdict).index(Verdict(row[1])), row))
+    rows.sort(key=lambda row: (Verdict(row[1]).rank, row))
     lines = [f"| {' | '.join(map(_cell, row))} |" for row in rows[:MAX_ROWS]]
     more = f"\nand {len(rows) - MAX_ROWS} more\n" if len(rows) > MAX_ROWS else ""
     return "\n".join(["", "| test | verdict | reason |", "|---|---|---|", *lines, more])

@@ -12,7 +12,6 @@ from typing import Self
 import msgspec
 import pytest
 
-from bench.checkers import SAFETY
 from bench.cluster import Cluster
 from bench.commands.keep import keep_cluster
 from bench.commands.prerequisites import fetch_programs
@@ -28,9 +27,7 @@ from bench.runs import case_file, checking, runner, store
 from bench.runs.runner import Run
 from bench.scenarios import Scenario
 from bench.scenarios.registry import validate
-from bench.simulated.backend import SimulatedCluster
 from bench.systems import BUILT_IN, find_system, forkserver, is_shipped, with_workload
-from bench.workloads import default_workload
 from faults.errors import UserError, require_known
 from faults.processes.syscall_probe import why_unavailable
 from faults.unpatched import existing_folder
@@ -77,7 +74,7 @@ class ClusterRun:
             name=owner.name,
             family=owner.name,
             description="the test passed",
-            play=self._finish_test,
+            play=self._repeat_error,
             nodes=nodes,
             spare=spare,
             checks=tuple(checks or ()),
@@ -88,10 +85,6 @@ class ClusterRun:
         world = self._options.world or "live"
         system = _fetch(owner.config, system, world)
         system = with_workload(system, workload or self._options.workload) or system
-        clients = default_workload(find_system(system))
-        if checks is None:
-            scenario = replace(scenario, checks=(*SAFETY, *clients.all_checks))
-        self._recovers = self._is_shared or bool({*scenario.checks} & {*(clients.final_checks or clients.checks)})
         self._scenario, manifest, self._skipped = runner.prepare(
             scenario,
             world=world,
@@ -159,32 +152,29 @@ class ClusterRun:
                 raise error
 
     def _play(self, error: BaseException | None) -> Finding:
-        """Return the outcome of a test that ended with this error or None."""
+        """Recover from a test that ended with this error or None, and return its outcome."""
         if isinstance(error, pytest.skip.Exception):
             error = UnsupportedError(str(error))
         self._error, traceback = error, error.__traceback__ if error else None
         outcome = runner.play(self._scenario, self.cluster)
         if error is not None:
             error.__traceback__ = traceback
-        return outcome
+        if self._options.keep and outcome.verdict.exit_status:
+            return outcome
+        return runner.recover(self._scenario, self.cluster, outcome)
 
-    def _finish_test(self, cluster: Cluster) -> None:
-        """Repeat the test's error, so that the runner classifies it. After a success, heal and read back."""
+    def _repeat_error(self, _: Cluster) -> None:
+        """Raise the test's error again, so that the runner classifies it."""
         if self._error is not None:
             raise self._error
-        cluster.network.heal()
-        if self._recovers:
-            cluster.recover()
 
     def _why_unusable(self, outcome: Finding) -> Finding | None:
-        """Heal the shared cluster. Return the outcome that ends it, or None; a failed assertion alone does not."""
-        if self._error is not None and (not self._options.keep or outcome.verdict is Verdict.SKIPPED):
-            outcome = self._play(None)
-        return None if outcome.verdict is Verdict.VALID and self._violation_so_far() is None else outcome
+        """Return the outcome if it ends a shared cluster, or None; a failed assertion alone does not."""
+        has_failed = outcome.verdict.exit_status and (self._error is None or self._options.keep)
+        return outcome if has_failed or self.cluster.backend.violation or self._violation_so_far() else None
 
     def _violation_so_far(self) -> Finding | None:
-        evidence = (self.cluster.backend if isinstance(self.cluster, SimulatedCluster) else self._recording).evidence()
-        return first_violation(checking.run_check(check, evidence) for check in self._scenario.checks)
+        return runner.violation_so_far(self._scenario, self.cluster, self._recording)
 
     def _end(self, outcome: Finding) -> Run:
         self._outcome, signals = outcome, []
@@ -214,8 +204,8 @@ def replay_case(item: pytest.Item, system: str | Path) -> None:
         case = case.on(_fetch(item.config, case.system, world))
         run = runner.run_case(case, runs=options.runs, world=world, name=item.path.name.removesuffix(".case.json"))
         _report(item, run, may_fail=True)
-        for finding in run.findings:
-            if finding.verdict is Verdict.SKIPPED:  # Passing without one of its faults proves nothing.
+        for finding in run.findings:  # Passing without one of its faults proves nothing.
+            if finding.rule == runner.LEFT_OUT or run.verdict is Verdict.SKIPPED:
                 raise UnsupportedError(finding.reason)
 
 
@@ -245,7 +235,7 @@ def _report(item: pytest.Item, run: Run, *, may_fail: bool) -> None:
     _report_or_discard(item.config, run)
     unknown = (found for found in run.findings if found.verdict is Verdict.UNKNOWN)
     unfinished = any(found.check == checking.OUTCOME or found.rule == checking.CRASHED for found in unknown)
-    if may_fail and (run.verdict is Verdict.INVALID or unfinished):
+    if may_fail and (run.verdict.is_violation or unfinished):
         pytest.fail(f"{run.verdict} {run.decisive.check}: {run.decisive.reason}", pytrace=False)
     if may_fail:
         _warn_if_unknown(run)

@@ -22,7 +22,7 @@ from bench.core.faults import Pause
 from bench.core.operations import Operation, Outcome
 from bench.core.periods import DECIMALS, disturbances
 from bench.core.phrases import counted, describe_request, times
-from bench.core.verdict import Finding
+from bench.core.verdict import Finding, Verdict
 
 WIDTH = 100
 LOOK_BACK_S = 5.0
@@ -79,6 +79,8 @@ def select_causes(finding: Finding, evidence: Evidence, events: Iterable[Event],
         events = _with_summary(events, evidence, finding.since_s, at_s)
     violation = Event(at_s + 10**-DECIMALS, finding.nodes, finding.reason, Kind.VIOLATION)
     before = [event for event in events if event.at_s <= violation.at_s]
+    if finding.verdict is Verdict.CRASH:  # The violation is that exit.
+        before = [event for event in before if event.kind is not Kind.DOWN or event.at_s != at_s]
     before.sort(key=lambda event: (round(event.at_s, DECIMALS), ORDER.get(event.kind, 0)))
     selected = _with_faults(before, [*_relevant(finding, before), violation])
     return Explanation(finding, (*_merged(selected), violation))
@@ -99,7 +101,7 @@ def black_box_causes(finding: Finding, evidence: Evidence, at_s: float) -> Expla
     since_s = min((start_s for start_s, end_s in begun if end_s >= last_s - LOOK_BACK_S), default=anchor_s)
     events += (event for event in of_black_box(evidence) if since_s <= event.at_s <= at_s)
     if finding.since_s is not None:
-        events += _unserved_request([op for op in evidence.history if op.invoked_s <= at_s])
+        events += _unserved_request([op for op in evidence.history if op.invoked_s < at_s])
     events.sort(key=lambda event: event.at_s)
     violation = Event(at_s + 10**-DECIMALS, finding.nodes, finding.reason, Kind.VIOLATION)
     return Explanation(finding, (*_merged(events), violation))
@@ -180,7 +182,7 @@ def _with_summary(events: Iterable[Event], evidence: Evidence, due_s: float, now
                 f"had been {period.state} for {until_s - max(since_s, period.since_s):.1f} s"
             )
     yield from (Event(until_s, (node,), summaries[node], Kind.SUMMARY) for node in sorted(summaries))
-    yield from _unserved_request([item for item in evidence.history if since_s <= item.invoked_s <= now_s])
+    yield from _unserved_request([item for item in evidence.history if since_s <= item.invoked_s < now_s])
 
 
 def _activity(trace: Iterable[TraceRecord], since_s: float, until_s: float, leaders: Mapping[int, str]) -> str:

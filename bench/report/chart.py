@@ -14,7 +14,7 @@ from collections.abc import Iterable, Iterator, Sequence
 import msgspec
 
 from bench.core.evidence import Evidence
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import Finding
 from bench.report import node_lanes
 from bench.report.client_lanes import Clients
 from bench.report.shapes import Chart, Group, Lane, Message, Pin, Span
@@ -42,7 +42,7 @@ def chart_of(
     `messages` are the messages between nodes, if known. `final_burst_s` is the period that led to the first violation.
     `now_s` is the current time of a run in progress.
     """
-    violations = [finding for finding in findings if finding.verdict is Verdict.INVALID]
+    violations = [finding for finding in findings if finding.verdict.is_violation]
     pins = [
         Pin(finding.at_s, f"{finding.check}: {finding.reason}") for finding in violations if finding.at_s is not None
     ]

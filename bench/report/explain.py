@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
-from bench.cluster.recovery import RECOVERY_CHECKS
+from bench.checkers.liveness import RECOVERY
 from bench.core.case import Case
+from bench.core.errors import ViolationError
 from bench.core.events import Event, Kind, of_states, of_traces
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.timeline import Exited, Started
-from bench.core.verdict import Finding, Visibility
+from bench.core.verdict import Finding, Verdict, Visibility, first_violation
 from bench.report.causes import Explanation, black_box_causes, select_causes
 from bench.runs.in_memory import play
 from bench.runs.manifest import Manifest
@@ -31,18 +33,34 @@ class Replay(NamedTuple):
 
 def replay_with_causes(case: Case, visibility: Visibility = Visibility.WHITE_BOX) -> Replay:
     """Replay a case and record its events. Raises LookupError for an unknown flaw."""
-    recorder, explanation = CausalRecorder(), None
+    cluster, recorder, finding = _record(case, visibility)
+    messages, traces = tuple(recorder.messages.values()), recorder.traces
+    if finding is None:
+        return Replay(None, messages, traces)
+    at_s = cluster.now_s if finding.at_s is None else finding.at_s
+    if finding.verdict is not Verdict.INVALID:  # The run went on, and restarts have changed the nodes' state since.
+        cluster, recorder, _ = _record(case, visibility, until_s=at_s)
+    if finding.check == RECOVERY:
+        finding = replace(finding, indexes=recorder.first_divergence())
+    if finding.verdict is Verdict.CRASH:
+        finding = replace(finding, indexes=cluster.backend.crash_indexes)
+        recorder.add_unprocessed(cluster.backend.world.run_digest.recent)
+    if finding.objects:
+        recorder.add_state(finding.nodes[0], finding.objects, at_s)
+    explanation = select_causes(finding, cluster.backend.evidence(), recorder.events(cluster.timeline), at_s)
+    return Replay(explanation, messages, traces)
+
+
+def _record(
+    case: Case, visibility: Visibility, until_s: float = math.inf
+) -> tuple[SimulatedCluster, CausalRecorder, Finding | None]:
+    def stop(_: object) -> None:
+        raise ViolationError("replay", "the time of the violation has come")
+
+    recorder = CausalRecorder()
     cluster = SimulatedCluster(case.plan, observer=ObserverGroup(recorder, observer_for(visibility)))
-    if (finding := play(cluster, case, visibility)) is not None:
-        at_s = cluster.now_s if finding.at_s is None else finding.at_s
-        if finding.check in RECOVERY_CHECKS:
-            finding = replace(finding, indexes=recorder.first_divergence())
-        if finding.check == "no_node_crashes":
-            recorder.add_unprocessed(cluster.backend.world.run_digest.recent)
-        if finding.objects:
-            recorder.add_state(finding.nodes[0], finding.objects, at_s)
-        explanation = select_causes(finding, cluster.backend.evidence(), recorder.events(cluster.timeline), at_s)
-    return Replay(explanation, tuple(recorder.messages.values()), recorder.traces)
+    cluster.backend.world.engine.at(math.nextafter(until_s, math.inf), stop)
+    return cluster, recorder, first_violation(play(cluster, case, visibility))
 
 
 def explain_case(case: Case, visibility: Visibility = Visibility.WHITE_BOX) -> Explanation | None:
@@ -52,7 +70,7 @@ def explain_case(case: Case, visibility: Visibility = Visibility.WHITE_BOX) -> E
 
 def explain_stored_run(evidence: Evidence, manifest: Manifest, finding: Finding) -> Explanation:
     """Explain a violation from the traces and timeline of a stored run."""
-    diverged = list(of_states(evidence.traces, evidence.timeline)) if finding.check in RECOVERY_CHECKS else []
+    diverged = list(of_states(evidence.traces, evidence.timeline)) if finding.check == RECOVERY else []
     if diverged:
         finding = replace(finding, indexes=tuple(diverged[0].entries))
     at_s = manifest.seconds or 0.0 if finding.at_s is None else finding.at_s

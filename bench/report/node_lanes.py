@@ -14,7 +14,7 @@ from bench.core.faults import Cut, Pause, Target
 from bench.core.periods import disturbances
 from bench.core.phrases import links
 from bench.core.status import UNKNOWN_ROLE
-from bench.core.timeline import RoleSeen, ShutDown, Status, VersionSet
+from bench.core.timeline import ShutDown, Status, VersionSet
 from bench.report.shapes import Group, Lane, Mark, Message, Span, Step
 from faults.links import Link
 
@@ -69,17 +69,11 @@ def _layers(spans: Iterable[Span]) -> list[list[Span]]:
 def lane(node: str, evidence: Evidence, faults: Sequence[Span], from_s: float, to_s: float) -> Lane:
     """Build a node's lane from its faults and its trace, or its status responses if it has no trace."""
     trace = [record for record in evidence.traces.get(node, ()) if record["at_s"] <= to_s]
+    has_roles = any(it.role != UNKNOWN_ROLE for it in evidence.records(Status))
     reported = [
-        _RoleChange(status.at_s, status.role, status.term or 0, f"reported the role {status.role}")
-        for status in evidence.records(Status)
-        if status.node == node and not trace
-    ]
-    reported += [
-        _RoleChange(
-            seen.at_s, seen.role, seen.term, f"reported the role {seen.role}", seen.key * (seen.role == "Leader")
-        )
-        for seen in evidence.records(RoleSeen)
-        if seen.node == node
+        _RoleChange(it.at_s, it.role, it.term or 0, f"reported the role {it.role}", it.key * (it.role == "Leader"))
+        for it in evidence.records(Status)
+        if it.node == node and not trace and has_roles
     ]
     # A hung or paused leader cannot trace the end of its leadership, so use the expiry of its last lease.
     led = leaderships.leaderships(replace(evidence, traces={node: tuple(trace)}))

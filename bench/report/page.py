@@ -9,6 +9,7 @@ import base64
 import hashlib
 import inspect
 import re
+from collections import Counter
 from collections.abc import Iterator
 from functools import cache
 from pathlib import Path
@@ -34,16 +35,11 @@ STATIC = Path(__file__).with_name("static")
 LOG_TAIL = 20
 VERDICT_SUMMARIES = {
     None: "The run has not been checked yet.",
-    Verdict.INVALID: "A property was violated.",
     Verdict.UNKNOWN: "No violation was found, but some checks were inconclusive.",
     Verdict.VALID: "All checks passed.",
     Verdict.SKIPPED: "The run was skipped.",
 }
-DESCRIPTIONS = {
-    "no_node_crashes": "A node runs until it is stopped, or until its disk fails.",
-    "nodes_converge": "After all faults heal, all nodes have the same log.",
-    "service_recovers": "After all faults heal, clients are served.",
-}
+DESCRIPTIONS = {"no_node_crashes": "A node runs until it is stopped, or until its disk fails."}
 """Descriptions of the properties that have no check function."""
 
 
@@ -65,16 +61,20 @@ class EmbeddedCase(NamedTuple):
 
 def page(view: RunView) -> str:
     manifest = view.run.manifest
-    decisive = manifest.verdict if manifest.verdict in (Verdict.INVALID, Verdict.UNKNOWN) else None
     findings = [_finding_view(finding, view) for finding in by_precedence(view.findings)]
+    failures = [item for item in findings if item.finding.verdict.is_violation]
+    failures = failures or [item for item in findings if item.finding.verdict is Verdict.UNKNOWN]
+    skipped = [item for item in findings if item.finding.verdict is Verdict.SKIPPED]
     attached = _embed_case(view)
     return template("run.html").render(
         manifest=manifest,
         outcome=terminal.outcome(view.run),
         sentence=_headline(view),
         header=terminal.header(manifest),
-        failures=[item for item in findings if item.finding.verdict is decisive],
-        others=[item for item in findings if item.finding.verdict is not decisive],
+        failures=failures,
+        others=[item for item in findings if item not in (*failures, *skipped)],
+        skipped=skipped,
+        expected=terminal.expected(Counter(rule for finding in view.findings for rule in finding.expected)),
         flaw=about(manifest.plan.flaw) if manifest.plan.flaw and manifest.plan.flaw in BUGS else "",
         bug=BUGS.get(manifest.plan.flaw or ""),
         picture=Markup(svg(view.chart)),
@@ -87,11 +87,10 @@ def page(view: RunView) -> str:
 
 
 def _headline(view: RunView) -> str:
-    """Return the first violation without its likely causes, or else a summary of the verdict."""
-    verdict = view.run.manifest.verdict
-    if verdict is Verdict.INVALID and (violation := first_violation(view.findings)):
+    """Return the first sentence of the first violation, or else a summary of the verdict."""
+    if violation := first_violation(view.findings):
         return re.split(r"; |\n", violation.reason)[0].rstrip(".") + "."
-    return VERDICT_SUMMARIES[verdict]
+    return VERDICT_SUMMARIES.get(view.run.manifest.verdict, "")
 
 
 def _embed_case(view: RunView) -> EmbeddedCase | None:
@@ -108,7 +107,7 @@ def _next_commands(view: RunView, attached: EmbeddedCase | None) -> Iterator[tup
         yield "to reproduce", repeat
     if run.state is RunState.ENDED and manifest.verdict is None:
         yield "to check the run", terminal.command("check", run.folder)
-    if attached is not None and manifest.verdict is Verdict.INVALID:
+    if attached is not None and first_violation(view.findings):
         yield (
             "to shrink the case",
             terminal.command("shrink", attached.file, *terminal.world_options(manifest.world, manifest.plan.system)),
@@ -116,7 +115,7 @@ def _next_commands(view: RunView, attached: EmbeddedCase | None) -> Iterator[tup
 
 
 def _finding_view(finding: Finding, view: RunView) -> FindingView:
-    violation_s = finding.at_s if finding.verdict is Verdict.INVALID else None
+    violation_s = finding.at_s if finding.verdict.is_violation else None
     active_faults = periods.active_faults(view.evidence, violation_s) if violation_s is not None else []
     rule = BY_NAME.get(finding.rule) if finding.check == traces.CHECK else None
     return FindingView(finding, describe_check(finding.check), rule.risk if rule is not None else "", active_faults)

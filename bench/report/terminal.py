@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterable, Iterator
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 
 from rich.filesize import decimal
@@ -13,8 +14,8 @@ from bench.core import listing
 from bench.core.case import Case
 from bench.core.evidence import Evidence
 from bench.core.periods import active_faults
-from bench.core.phrases import counted, listed
-from bench.core.verdict import Finding, Verdict, Visibility
+from bench.core.phrases import counted, listed, times
+from bench.core.verdict import Finding, Verdict, Visibility, by_precedence
 from bench.report.causes import Explanation
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.store import CASE, RunState, StoredRun
@@ -95,7 +96,18 @@ def outcome(run: StoredRun) -> str:
 
 
 def findings(items: Iterable[Finding], evidence: Evidence | None = None) -> list[str]:
-    return [line for item in items for line in finding(item, evidence)]
+    """Return the findings from worst to best, the events that were expected, and what was not tested."""
+    ordered = by_precedence(items)
+    lines = [line for item in ordered if item.verdict is not Verdict.SKIPPED for line in finding(item, evidence)]
+    lines += expected(Counter(rule for item in ordered for rule in item.expected))
+    skipped = [item for item in ordered if item.verdict is Verdict.SKIPPED]
+    gaps = [line for it in skipped for line in (f"  {it.check}: {it.reason}", *(f"    {more}" for more in it.details))]
+    return [*lines, "not tested", *gaps] if gaps else lines
+
+
+def expected(counts: Mapping[str, int]) -> list[str]:
+    """Return a line for each rule that exits, log lines or outages have matched."""
+    return [f"expected, {times(count)}: {rule}" for rule, count in counts.items()]
 
 
 def finding(finding: Finding, evidence: Evidence | None = None) -> Iterator[str]:
@@ -105,7 +117,8 @@ def finding(finding: Finding, evidence: Evidence | None = None) -> Iterator[str]
     if finding.verdict is Verdict.INVALID and finding.detected_by is not None:
         yield f"{indent}detected by {finding.detected_by.description}"
     yield from (f"{indent}{line}" for line in finding.details)
-    if evidence is None or finding.at_s is None or finding.verdict is not Verdict.INVALID:
+    yield from (f"{indent}note: {line}" for line in finding.notes)
+    if evidence is None or finding.at_s is None or not finding.verdict.is_violation:
         return
     yield from (f"{indent}active fault: {line}" for line in active_faults(evidence, finding.at_s))
 

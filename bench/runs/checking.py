@@ -7,39 +7,32 @@ only in a file that the user passes, so a stored run can never cause code to be 
 from __future__ import annotations
 
 import inspect
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 
 from bench import checkers
 from bench.checkers import (
     SAFETY,
-    availability,
     faults_hit,
     healthy_majority_is_available,
     leadership_transfer_is_prompt,
     no_bench_failure,
     no_disruptive_elections,
+    service_recovers,
     some_fault_hit,
     statuses_are_consistent,
 )
-from bench.checkers.assumptions import NO_INTERFERENCE, PROGRESS, excused
 from bench.checkers.availability import too_few_successes
-from bench.checkers.exits import INTERRUPTED, NO_CRASHES, WHY_INTERRUPTED, crash, failed_stops
-from bench.checkers.fault_coverage import with_causes
-from bench.checkers.logs import errors_in_logs
-from bench.cluster.recovery import RECOVERY_CHECKS
-from bench.core.case import Case
+from bench.checkers.circumstances import with_notes
+from bench.checkers.crashes import crashes
 from bench.core.errors import ViolationError
 from bench.core.evidence import Evidence
-from bench.core.faults import Assumption
-from bench.core.timeline import Exited
 from bench.core.timeouts import TimeLimitError, time_limit
 from bench.core.verdict import Check, Finding, Verdict, Visibility, combined
 from bench.core.workload import Workload
 from bench.runs.store import Findings, StoredRun
 from bench.user_code.tracebacks import line_of, user_traceback
-from bench.workloads import WORKLOADS
-from bench.workloads.key_value import CLIENTS, CONSISTENCY
+from bench.workloads import WORKLOADS, Provider, default_workload, supported_workloads
 
 WORKLOAD_CHECKS = {check.__name__: check for workload in WORKLOADS.values() for check in workload.all_checks}
 BUILT_IN_CHECKS: dict[str, Check] = WORKLOAD_CHECKS | {
@@ -48,10 +41,11 @@ BUILT_IN_CHECKS: dict[str, Check] = WORKLOAD_CHECKS | {
     if inspect.get_annotations(function).get("return") == Finding.__name__
 }
 TRACE_CHECKS: tuple[Check, ...] = (*SAFETY, leadership_transfer_is_prompt, no_disruptive_elections)
+NODE_CHECKS = (statuses_are_consistent, service_recovers, healthy_majority_is_available)
 CHECK_VISIBILITY: Mapping[Check, Visibility] = {
     **dict.fromkeys(TRACE_CHECKS, Visibility.TRACES),
     **dict.fromkeys(WORKLOAD_CHECKS.values(), Visibility.BLACK_BOX),
-    **dict.fromkeys((healthy_majority_is_available, statuses_are_consistent), Visibility.BLACK_BOX),
+    **dict.fromkeys(NODE_CHECKS, Visibility.BLACK_BOX),
 }
 """The visibility that each built-in check needs to detect a violation."""
 LIMIT_S = 120.0
@@ -63,33 +57,41 @@ CRASHED = "crashed"
 """The `rule` of the finding for a check that has a bug."""
 DID_NOT_END = Finding(OUTCOME, Verdict.UNKNOWN, "the run did not end")
 
-
-def checks_for_case(case: Case, visibility: Visibility, workload: Workload | None = None) -> tuple[Check, ...]:
-    """Return the checks for a case. Black-box checks use traces only for the nodes' start and stop times."""
-    traced = () if visibility is Visibility.BLACK_BOX else SAFETY
-    common = (statuses_are_consistent, healthy_majority_is_available, some_fault_hit, no_bench_failure)
-    return (*traced, *(workload or WORKLOADS[case.workload]).all_checks, *common, availability)
+RunCheck = Callable[[Check, Evidence], Finding]
 
 
-def checks_for_scenario(own: Iterable[Check], visibility: Visibility, workload: Workload) -> tuple[Check, ...]:
-    """Return the scenario's own checks plus the common ones.
+def checks_for_scenario(own: Iterable[Check], visibility: Visibility, workload: Workload | None) -> tuple[Check, ...]:
+    """Return the checks of every run, plus a scenario's `own`. A case or a pytest test is played as a scenario too.
 
-    Every fault must hit, unless `own` has the weaker `some_fault_hit`. In black-box mode,
-    a workload's checks replace those that read traces: `workload`'s, unless `own` has a check of another one, or only
-    checks of the user's.
+    Every fault must hit, unless `own` has the weaker `some_fault_hit`. Black-box runs omit the checks of traces.
     """
     own = tuple(own)
-    if visibility is Visibility.BLACK_BOX and not (own and all(name_of(it).startswith(USER_PREFIX) for it in own)):
-        workload = next((it for it in (workload, *WORKLOADS.values()) if {*own} & {*it.all_checks}), workload)
-        own = tuple(dict.fromkeys((*(check for check in own if check not in TRACE_CHECKS), *workload.checks)))
-    coverage = () if some_fault_hit in own else (faults_hit,)
-    return (*own, healthy_majority_is_available, *coverage, no_bench_failure, availability)
+    coverage = some_fault_hit if some_fault_hit in own else faults_hit
+    checks = (*SAFETY, *(workload.all_checks if workload else ()), *NODE_CHECKS, *own, coverage, no_bench_failure)
+    return tuple(it for it in dict.fromkeys(checks) if visibility is not Visibility.BLACK_BOX or it not in TRACE_CHECKS)
 
 
-def for_workload(checks: Iterable[Check], workload: Workload) -> tuple[Check, ...]:
-    """Return the checks of a scenario that works with any workload, with that one's in place of those for keys."""
-    swaps = dict.fromkeys(CLIENTS, workload.all_checks) | dict.fromkeys(CONSISTENCY, workload.checks)
-    return tuple(dict.fromkeys(new for check in checks for new in swaps.get(check, [check])))
+def workload_of(checks: Collection[Check], system: Provider) -> Workload | None:
+    """Return the workload that has one of these checks, or else the system's first.
+
+    Returns None if the system serves no workload, and only the user's checks apply to the history.
+    """
+    default = default_workload(system)
+    has_own = any(name_of(check).startswith(USER_PREFIX) for check in checks) and not supported_workloads(system)
+    named = (it for it in (default, *WORKLOADS.values()) if {*checks} & {*it.all_checks})
+    return next(named, None if has_own else default)
+
+
+def check_all(checks: Iterable[Check], evidence: Evidence, run: RunCheck | None = None) -> tuple[Finding, ...]:
+    """Return all findings of a run's evidence, with their notes. `run` replaces `run_check`."""
+    checks = tuple(checks)
+    findings = (
+        *(replace(finding, detected_by=Visibility.BLACK_BOX) for finding in crashes(evidence)),
+        *(replace((run or run_check)(check, evidence), detected_by=CHECK_VISIBILITY.get(check)) for check in checks),
+        *too_few_successes(evidence),
+        *_other_workloads(evidence, checks),
+    )
+    return tuple(with_notes(finding, evidence) for finding in findings)
 
 
 def name_of(check: Check) -> str:
@@ -106,35 +108,14 @@ def find(name: str, own: Iterable[Check] = ()) -> Check | None:
 
 
 def finding_of(error: ViolationError, now_s: float) -> Finding:
-    """Return the finding for a violation detected during the run."""
+    """Return the finding for an invariant that was violated during the run."""
     finding = error.finding
-    detected_by = Visibility.BLACK_BOX if finding.check in (NO_CRASHES, *RECOVERY_CHECKS) else Visibility.WHITE_BOX
-    return replace(finding, at_s=now_s if finding.at_s is None else finding.at_s, detected_by=detected_by)
+    return replace(finding, at_s=now_s if finding.at_s is None else finding.at_s, detected_by=Visibility.WHITE_BOX)
 
 
-def excused_online(finding: Finding, evidence: Evidence) -> Finding:
-    """Apply the assumptions of a finding that arose during the run: a crash, a missed deadline or an invariant."""
-    if finding.verdict is Verdict.INVALID and INTERRUPTED.search(" ".join((finding.reason, *finding.details))):
-        return replace(finding, verdict=Verdict.UNKNOWN, reason=f"{finding.reason}; but {WHY_INTERRUPTED}")
-    assumed = [Assumption.NO_EVICTION if finding.check == OUTCOME else Assumption.STABLE_STORAGE]
-    if finding.check == NO_CRASHES:
-        assumed += [Assumption.WORKING_BENCH, Assumption.NO_OPERATOR]
-    elif finding.check in (OUTCOME, *RECOVERY_CHECKS):
-        assumed += NO_INTERFERENCE if finding.since_s is None else (*PROGRESS, Assumption.CPU_FOR_ALL)
-    return with_causes(excused(finding, evidence, assumed), evidence)
-
-
-def observations(evidence: Evidence, outcome: Finding = DID_NOT_END) -> tuple[Finding, ...]:
-    """Return what any run can show besides its `outcome`: crashes, failed stops, logged errors, too little service."""
-    exits = (it for it in evidence.records(Exited) if it.is_crash and it.at_s <= evidence.end_s)
-    crashes = (replace(crash(exited), detected_by=Visibility.BLACK_BOX) for exited in exits)
-    others = (excused_online(it, evidence) for it in crashes if (it.check, it.nodes) != (outcome.check, outcome.nodes))
-    return (*others, *failed_stops(evidence), *errors_in_logs(evidence), *too_few_successes(evidence))
-
-
-def other_workloads(evidence: Evidence, names: Collection[str]) -> Iterator[Finding]:
-    """Check the requests of further workloads than the one whose checks are among `names`. Those had no final reads."""
-    checked = [it for it in WORKLOADS.values() if any(check.__name__ in names for check in it.all_checks)]
+def _other_workloads(evidence: Evidence, checks: Collection[Check]) -> Iterator[Finding]:
+    """Check the requests of further workloads than the one that has one of the checks. Those had no final reads."""
+    checked = [it for it in WORKLOADS.values() if any(check in checks for check in it.all_checks)]
     covered = tuple(kind for workload in checked for kind in workload.request_types)
     unchecked = {type(op.request) for op in evidence.history if checked and not isinstance(op.request, covered)}
     for workload in WORKLOADS.values():
@@ -161,10 +142,7 @@ def run_check(check: Check, evidence: Evidence) -> Finding:
         return Finding(name, Verdict.UNKNOWN, reason, details=tuple(traceback), rule=CRASHED)
     if not isinstance(finding, Finding):
         return Finding(name, Verdict.UNKNOWN, f"the check returned {finding!r}, which is not a Finding", rule=CRASHED)
-    if name_of(check).startswith(USER_PREFIX):
-        # A user check's assumptions are unknown, so any interference by the bench may have caused its violation.
-        finding = excused(finding, evidence, [Assumption.WORKING_BENCH])
-    return replace(with_causes(finding, evidence), detected_by=CHECK_VISIBILITY.get(check))
+    return finding
 
 
 @dataclass(frozen=True)
@@ -188,28 +166,18 @@ def recheck(run: StoredRun, own: Iterable[Check] = ()) -> Recheck:
     """Repeat a stored run's offline checks, taking user checks from `own`. Raises UserError."""
     stored = run.findings()
     online = (DID_NOT_END,) if stored is None else stored.online
-    was_run = stored is None or not stored.all or combined(stored.all) is not Verdict.SKIPPED
-    names = run.manifest.checks if was_run else ()
-    evidence = run.evidence()
-    if stored is None or not stored.all:  # Nothing has checked the run yet.
-        online = (*online, *observations(evidence), *other_workloads(evidence, names))
+    if stored is not None and stored.all and not stored.offline:  # It was skipped.
+        return Recheck(stored, stored)
     unused = list(own)
-    return Recheck(
-        Findings(online=online, offline=tuple(_run_by_name(name, unused, evidence) for name in names)), stored
-    )
+    checks = [_take(name, unused) for name in run.manifest.checks]
+    return Recheck(Findings(online=online, offline=check_all(checks, run.evidence())), stored)
 
 
-def _run_by_name(name: str, unused: list[Check], evidence: Evidence) -> Finding:
-    """Run the named check, and remove it from `unused` if it is there."""
-    check = find(name, unused)
+def _take(name: str, unused: list[Check]) -> Check:
+    """Return the named check, and remove it from `unused` if it is there. One that is missing reports UNKNOWN."""
+    check, bare_name = find(name, unused), name.removeprefix(USER_PREFIX)
     if check in unused:
         unused.remove(check)
-    if check is None:
-        bare_name = name.removeprefix(USER_PREFIX)
-        hint = (
-            "pass its file with --scenarios, or its description with --system"
-            if bare_name != name
-            else "this version of the bench lacks it"
-        )
-        return Finding(bare_name, Verdict.UNKNOWN, f"there is no such check; {hint}")
-    return run_check(check, evidence)
+    hint = "pass its file with --scenarios, or its description with --system"
+    reason = f"there is no such check; {hint if bare_name != name else 'this version of the bench lacks it'}"
+    return check or (lambda _: Finding(bare_name, Verdict.UNKNOWN, reason))

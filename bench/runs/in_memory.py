@@ -1,41 +1,32 @@
-"""A simulated run of a case that stores nothing and ends at its first violation."""
+"""A simulated run of a case that stores nothing. It has the ending and the checks of a stored run."""
 
 from __future__ import annotations
 
-from dataclasses import replace
-
-from bench.checkers import traces_follow_raft
+from bench.checkers import some_fault_hit, traces_follow_raft
 from bench.cluster.nemesis import Nemesis
+from bench.cluster.recovery import Recovery
 from bench.core.case import Case
 from bench.core.errors import ViolationError
-from bench.core.verdict import Finding, Visibility, first_violation
+from bench.core.verdict import Finding, Visibility
 from bench.runs import checking
 from bench.simulated.backend import SimulatedCluster
+from bench.workloads import WORKLOADS
 from faults.processes.signals import preserving_interrupt
 
 
-def play(cluster: SimulatedCluster, case: Case, visibility: Visibility) -> Finding | None:
-    """Run the case on a cluster built from its plan, and return the first violation, if any.
-
-    A violation raised during the run is also stored in `cluster.backend.violation`.
-    """
+def play(cluster: SimulatedCluster, case: Case, visibility: Visibility) -> tuple[Finding, ...]:
+    """Run the case on a cluster built from its plan, and return its findings. A violated invariant ends the run."""
+    backend, workload, raised = cluster.backend, WORKLOADS[case.workload], []
     try:
         with preserving_interrupt(), cluster.opened():
             Nemesis(cluster, case).play()
+            Recovery(backend, cluster.injector, workload).run()
+            backend.check_clients()
     except ViolationError as error:
         # As in `bench.runs.runner`, prefer the original violation to one raised during cleanup.
-        cluster.backend.violation = cluster.backend.violation or error
-        raised = checking.finding_of(cluster.backend.violation, cluster.now_s)
-        return first_violation(filter(None, (raised, _check_evidence(cluster, case, visibility))))
-    return _check_evidence(cluster, case, visibility)
-
-
-def _check_evidence(cluster: SimulatedCluster, case: Case, visibility: Visibility) -> Finding | None:
-    evidence = (
-        cluster.backend.black_box_evidence() if visibility is Visibility.BLACK_BOX else cluster.backend.evidence()
-    )
-    checks = [check for check in checking.checks_for_case(case, visibility) if check in checking.CHECK_VISIBILITY]
+        raised.append(checking.finding_of(backend.violation or error, cluster.now_s))
+    evidence = backend.black_box_evidence() if visibility is Visibility.BLACK_BOX else backend.evidence()
+    checks = list(checking.checks_for_scenario([some_fault_hit], visibility, workload))
     if visibility is Visibility.WHITE_BOX:
         checks.remove(traces_follow_raft)  # Its rules were checked during the run.
-    findings = (replace(check(evidence), detected_by=checking.CHECK_VISIBILITY[check]) for check in checks)
-    return first_violation(findings)
+    return (*raised, *checking.check_all(checks, evidence, run=lambda check, evidence: check(evidence)))

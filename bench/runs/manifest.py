@@ -14,10 +14,11 @@ from typing import Annotated
 import msgspec
 
 from bench.core.case import Plan
+from bench.core.expected import Expected
 from bench.core.verdict import Verdict, Visibility
 from faults.unpatched import now
 
-FORMAT = 3
+FORMAT = 4
 """The version of a run's files and of the JSON output."""
 
 ROOT = Path(__file__).parents[2]
@@ -77,6 +78,7 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     leases: bool | None = None
     """Whether the system claims to have one leader at a time. With None, only the bundled node does."""
     guarantees: dict[str, str] = {}
+    expected: tuple[Expected, ...] | None = None
     machine: Machine = msgspec.field(default_factory=this_machine)
     pid: int = msgspec.field(default_factory=os.getpid)
     began: Instant = msgspec.field(default_factory=now)

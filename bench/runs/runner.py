@@ -1,6 +1,6 @@
 """The pipeline of one run, the same for scenarios and cases, live and simulated:
 
-    start the cluster -> play the scenario -> stop the cluster -> collect evidence -> check -> store
+    start the cluster -> play the scenario -> recover -> stop the cluster -> collect evidence -> check -> store
 
 `_run` implements these steps. A case is wrapped in a scenario that runs `bench.cluster.nemesis`. Errors, such as a node
 that does not start, make the run UNKNOWN, so that later runs continue. Only Ctrl-C and a full disk raise exceptions.
@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import math
 import traceback
+from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
@@ -18,20 +19,31 @@ from typing import Any
 
 import msgspec
 
-from bench.checkers import no_bench_failure, some_fault_hit
+from bench.checkers import SAFETY, no_bench_failure, some_fault_hit
+from bench.checkers.circumstances import with_notes
 from bench.checkers.fault_coverage import coverage_of
 from bench.cluster import Cluster
 from bench.cluster.nemesis import Nemesis
+from bench.cluster.recovery import Recovery
 from bench.core import listing
 from bench.core.case import Case
 from bench.core.coverage import Coverage
-from bench.core.errors import DidNotStartError, UnsupportedError, ViolationError, WaitTimeoutError
+from bench.core.errors import DidNotStartError, NodeCrashedError, UnsupportedError, ViolationError, WaitTimeoutError
 from bench.core.faults import Fault
 from bench.core.operations import Outcome
 from bench.core.schedule import Admin, CrashPoints
-from bench.core.timeline import ScenarioFailed, select
+from bench.core.timeline import PortTaken, ScenarioFailed, select
 from bench.core.timeouts import TimeLimitError, time_limit
-from bench.core.verdict import Finding, Fingerprint, Verdict, Visibility, cite, combined, first_violation
+from bench.core.verdict import (
+    Check,
+    Finding,
+    Fingerprint,
+    Verdict,
+    Visibility,
+    cite,
+    combined,
+    first_violation,
+)
 from bench.core.workload import Workload
 from bench.live.backend import LiveCluster
 from bench.runs import checking, store
@@ -43,8 +55,7 @@ from bench.scenarios.registry import LIMIT_S, Scenario
 from bench.simulated.backend import SimulatedCluster, observer_for
 from bench.systems import BUILT_IN, find_system
 from bench.user_code.tracebacks import error_details, headline, line_of, user_traceback
-from bench.workloads import default_workload, find_workload, needs_of
-from bench.workloads.key_value import CONSISTENCY
+from bench.workloads import find_workload, needs_of
 from faults.disk.data_loss import DiskModel
 from faults.errors import DISK_FULL_ERRNOS, UserError
 from faults.install.download import find_server
@@ -53,6 +64,11 @@ from faults.processes.signals import preserving_interrupt
 START_STOP_LIMIT_S = 120.0
 """The time limit for starting a cluster, and again for stopping it."""
 MAX_PENDING_SHOWN = 5
+NOT_REACHED = "did not reach its state"
+LEFT_OUT = "left out"
+"""The `rule` of the finding for the faults of a case that the cluster cannot inject."""
+TIME_LIMIT, FAILED_WAIT = "time limit", "wait"
+"""Two values of an outcome's `rule`."""
 
 OnFailure = Callable[[Cluster, Finding], None]
 
@@ -123,10 +139,7 @@ def prepare(
     scenario = replace(scenario, settings=scenario.settings.with_patience(patience or adapter.patience).with_disk(disk))
     why_no_traces = adapter.why_unsupported("traces")
     visibility = Visibility.BLACK_BOX if why_no_traces else Visibility.WHITE_BOX
-    workload = default_workload(adapter)
-    if "workload" in scenario.needs and workload.checks != CONSISTENCY:  # The scenario does not depend on keys.
-        scenario = replace(scenario, checks=checking.for_workload(scenario.checks, workload))
-    checks = checking.checks_for_scenario(scenario.checks, visibility, workload)
+    checks = checking.checks_for_scenario(scenario.checks, visibility, checking.workload_of(scenario.checks, adapter))
     manifest = Manifest(
         kind=RunKind.SCENARIO,
         name=scenario.name,
@@ -146,8 +159,9 @@ def prepare(
         visibility=visibility,
         leases=adapter.why_unsupported("lease") is None,
         guarantees=dict(adapter.guarantees),
+        expected=adapter.expected,
     )
-    dropped = (check for check in scenario.checks if check not in checks)
+    dropped = (check for check in dict.fromkeys((*SAFETY, *scenario.checks)) if check not in checks)
     skipped = [Finding(checking.name_of(check), Verdict.SKIPPED, str(why_no_traces)) for check in dropped]
     scenario = replace(
         scenario, checks=checks, limit_s=limit_s or scenario.limit_s * max(1, scenario.settings.patience)
@@ -170,15 +184,17 @@ def run_case(
         visibility = Visibility.BLACK_BOX
     elif world == "live" and visibility is Visibility.WHITE_BOX:
         visibility = Visibility.TRACES
+    checks = checking.checks_for_scenario([some_fault_hit], visibility, workload)
     manifest = Manifest(
         kind=RunKind.CASE,
         name=name,
         world=world,
         plan=case.plan,
-        checks=tuple(map(checking.name_of, checking.checks_for_case(case, visibility, workload))),
+        checks=tuple(map(checking.name_of, checks)),
         visibility=visibility,
         leases=adapter.why_unsupported("lease") is None,
         guarantees=dict(adapter.guarantees),
+        expected=adapter.expected,
     )
     with Recording(runs, manifest) as recording:
         cluster = new_cluster(recording)
@@ -190,7 +206,7 @@ def run_case(
             advice = "add --world live" if world != "live" else "see the SKIPPED findings"
             skipped.append(Finding(some_fault_hit.__name__, Verdict.UNKNOWN, f"every fault was left out; {advice}"))
         recording.store_case(case)
-        return _run(_as_scenario(case, workload, name, visibility), cluster, recording, skipped)
+        return _run(_as_scenario(case, workload, name, checks), cluster, recording, skipped)
 
 
 def _run_scenario_case(case: Case, scenario: Scenario, runs: Path, world: str, name: str) -> Run:
@@ -220,7 +236,7 @@ def _run(
     interruption = None
     try:
         with preserving_interrupt():
-            outcome = _start_play_stop(scenario, cluster, on_failure)
+            outcome = _start_play_stop(scenario, cluster, recording, on_failure)
     except KeyboardInterrupt as error:
         outcome, interruption = Finding(OUTCOME, Verdict.UNKNOWN, "interrupted"), error
 
@@ -237,11 +253,20 @@ def conclude(
     digest = _collect(cluster, recording)
     evidence = recording.evidence()
 
-    checks = () if outcome.verdict is Verdict.SKIPPED else scenario.checks
-    checked = tuple(checking.run_check(check, evidence) for check in checks)
-    online = (*skipped, checking.excused_online(outcome, evidence), *checking.observations(evidence, outcome))
-    online += tuple(checking.other_workloads(evidence, set(map(checking.name_of, checks))))
-    return replace(_store(recording, Findings(online=online, offline=checked), digest), coverage=coverage_of(evidence))
+    if outcome.verdict is Verdict.FAILED and recording.manifest.kind is RunKind.CASE:  # A case only steers.
+        outcome = replace(outcome, verdict=Verdict.UNKNOWN, reason=f"{NOT_REACHED}: {outcome.reason}")
+    checked = checking.check_all(scenario.checks, evidence)
+    if outcome.verdict is Verdict.SKIPPED and not first_violation(checked):
+        checked = ()
+    findings = Findings(online=(*skipped, with_notes(outcome, evidence)), offline=checked)
+    expected = Counter(rule for finding in checked for rule in finding.expected)
+    return replace(_store(recording, findings, digest), coverage=replace(coverage_of(evidence), expected=expected))
+
+
+def violation_so_far(scenario: Scenario, cluster: Cluster, recording: Recording) -> Finding | None:
+    """Check a cluster that is still running, and return its first violation, if any."""
+    evidence = (cluster.backend if isinstance(cluster, SimulatedCluster) else recording).evidence()
+    return first_violation(checking.check_all(scenario.checks, evidence))
 
 
 def new_cluster(recording: Recording) -> Cluster:
@@ -251,11 +276,14 @@ def new_cluster(recording: Recording) -> Cluster:
     return SimulatedCluster(plan, recording, observer=observer_for(recording.manifest.visibility))
 
 
-def _start_play_stop(scenario: Scenario, cluster: Cluster, on_failure: OnFailure | None) -> Finding:
+def _start_play_stop(
+    scenario: Scenario, cluster: Cluster, recording: Recording, on_failure: OnFailure | None
+) -> Finding:
     """Return the scenario's outcome. Each phase has a time limit, and no process is left running."""
     outcome: Finding | None = None
     limit_s = START_STOP_LIMIT_S * max(1, cluster.plan.settings.patience)
-    cluster.injector.keep_on_failure.enabled = on_failure is not None
+    # The faults of a built-in scenario outlast a failed wait, so that `recover` can see whether a majority serves.
+    cluster.injector.keep_on_failure.enabled = on_failure is not None or scenario.name in SCENARIOS
     try:
         with ExitStack() as stop_limit, ExitStack() as running:
             with time_limit(limit_s):
@@ -263,9 +291,11 @@ def _start_play_stop(scenario: Scenario, cluster: Cluster, on_failure: OnFailure
             # This callback starts the time limit just before the cluster stops; `stop_limit` cancels it afterwards.
             running.callback(lambda: stop_limit.enter_context(time_limit(limit_s)))
             outcome = play(scenario, cluster)
+            if not (on_failure and outcome.verdict.exit_status):
+                outcome = recover(scenario, cluster, outcome)
             cluster.injector.end_scenario()
-            if on_failure and outcome.verdict in (Verdict.INVALID, Verdict.UNKNOWN):
-                on_failure(cluster, outcome)
+            if on_failure and (found := violation_so_far(scenario, cluster, recording) or outcome).verdict.exit_status:
+                on_failure(cluster, found)
             return outcome
     except ViolationError as error:
         return _violation(cluster, error)
@@ -276,13 +306,13 @@ def _start_play_stop(scenario: Scenario, cluster: Cluster, on_failure: OnFailure
         if _ends_all_runs(error):
             raise
         failure = _crashed(cluster, error)
-    return outcome if outcome is not None and outcome.verdict is Verdict.INVALID else failure
+    return outcome if outcome is not None and outcome.verdict.is_violation else failure
 
 
 def play(scenario: Scenario, cluster: Cluster) -> Finding:
     """Play the scenario on a running cluster, and turn its result or exception into a finding.
 
-    A violated invariant, a failed assertion and an expired wait are INVALID. A missing capability is SKIPPED. Any
+    A violated invariant is INVALID, and a failed assertion or wait is FAILED. A missing capability is SKIPPED. Any
     other exception, or exceeding the time limit, is UNKNOWN.
     """
     try:
@@ -291,18 +321,15 @@ def play(scenario: Scenario, cluster: Cluster) -> Finding:
             cluster.backend.check_clients()
     except ViolationError as error:
         return _violation(cluster, error)
-    except (AssertionError, WaitTimeoutError) as error:
+    except (AssertionError, WaitTimeoutError, NodeCrashedError) as error:
+        if isinstance(error, DidNotStartError) and any(select(cluster.timeline, PortTaken)):
+            return _crashed(cluster, error)
         # Report when the failure happened, not when the enclosing `with` blocks finished healing.
         at_s = cluster.now_s
         if cluster.injector.keep_on_failure.last is error:
             at_s = max(failure.at_s for failure in select(cluster.timeline, ScenarioFailed))
-        if not isinstance(error, DidNotStartError) and (crash := cluster.backend.unreported_crash()):
-            cause = _violation(cluster, crash)
-            return replace(cause, details=(*cause.details, f"then: {headline(error)}", *error_details(error)))
-        failure = Finding(OUTCOME, Verdict.INVALID, headline(error), at_s, error_details(error), rule=scenario.family)
-        if isinstance(error, WaitTimeoutError):
-            return replace(failure, since_s=error.since_s, nodes=error.nodes)
-        return failure
+        rule = FAILED_WAIT if isinstance(error, WaitTimeoutError) else ""
+        return Finding(OUTCOME, Verdict.FAILED, headline(error), at_s, error_details(error), rule=rule)
     except UnsupportedError as error:
         return Finding(OUTCOME, Verdict.SKIPPED, str(error))
     except TimeLimitError as error:
@@ -314,6 +341,27 @@ def play(scenario: Scenario, cluster: Cluster) -> Finding:
     if cluster.backend.violation is not None:  # The scenario caught the violation.
         return _violation(cluster, cluster.backend.violation)
     return Finding(OUTCOME, Verdict.VALID, scenario.description)
+
+
+def recover(scenario: Scenario, cluster: Cluster, outcome: Finding) -> Finding:
+    """End a scenario with the recovery, whatever its outcome. Return that outcome, or a worse one of the recovery.
+
+    Nothing is left to recover if the cluster never started, or if an invariant or the time limit broke into a step.
+    """
+    backend = cluster.backend
+    if not backend.has_been_ready or backend.violation or outcome.rule == TIME_LIMIT:
+        return outcome
+
+    def end(_: Cluster) -> None:
+        recovery = Recovery(backend, cluster.injector, checking.workload_of(scenario.checks, backend))
+        if outcome.rule == FAILED_WAIT:
+            recovery.probe_majority()
+        if not recovery.is_done():
+            recovery.run()
+
+    limit_s = LIMIT_S * max(1, cluster.plan.settings.patience)
+    ended = play(replace(scenario, play=end, limit_s=limit_s), cluster)
+    return ended if ended.verdict.exit_status and combined([outcome, ended]) is not outcome.verdict else outcome
 
 
 def _collect(cluster: Cluster, recording: Recording) -> str | None:
@@ -334,9 +382,9 @@ def _store(recording: Recording, findings: Findings, digest: str | None = None) 
     return Run(recording.manifest.name, recording.folder, findings.all, recording.manifest.seconds or 0.0, digest)
 
 
-def _as_scenario(case: Case, workload: Workload, name: str, visibility: Visibility) -> Scenario:
+def _as_scenario(case: Case, workload: Workload, name: str, checks: tuple[Check, ...]) -> Scenario:
     def play_case(cluster: Cluster) -> None:
-        # The nemesis raises ViolationError when nodes misbehave. Its timeouts and assertions must not be INVALID.
+        # The nemesis waits only for the first start, and asserts nothing about the nodes.
         try:
             Nemesis(cluster, case).play()
         except WaitTimeoutError as error:
@@ -347,10 +395,10 @@ def _as_scenario(case: Case, workload: Workload, name: str, visibility: Visibili
     return Scenario(
         name=name,
         family=name,
-        description="after all faults heal, the nodes converge and serve clients",
+        description="the whole schedule was played",
         play=play_case,
         nodes=len(case.plan.members),
-        checks=checking.checks_for_case(case, visibility, workload),
+        checks=checks,
         needs=(*needs_of(workload, retries=case.retries), *case.needs),
         starts_nodes=False,
         # Real processes can fall behind the schedule.
@@ -364,7 +412,7 @@ def unmet_needs(cluster: Cluster, needs: Iterable[str]) -> dict[str, str]:
 
 def _skipped_faults(case: Case, need: str, reason: str) -> Finding:
     faults = [f"left out: {fault}" for fault in case.schedule.faults if need in fault.all_needs]
-    return Finding(f"without {need}", Verdict.SKIPPED, reason, details=tuple(faults))
+    return Finding(f"without {need}", Verdict.SKIPPED, reason, details=tuple(faults), rule=LEFT_OUT)
 
 
 # From exceptions to findings
@@ -375,7 +423,8 @@ def _ends_all_runs(error: BaseException) -> bool:
 
 
 def _timed_out(cluster: Cluster, error: TimeLimitError, reason: str) -> Finding:
-    return Finding(OUTCOME, Verdict.UNKNOWN, f"{line_of(error)} {reason}".strip(), cluster.now_s, error_details(error))
+    reason = f"{line_of(error)} {reason}".strip()
+    return Finding(OUTCOME, Verdict.UNKNOWN, reason, cluster.now_s, error_details(error), rule=TIME_LIMIT)
 
 
 def _crashed(cluster: Cluster, error: BaseException) -> Finding:

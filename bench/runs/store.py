@@ -71,7 +71,7 @@ class Findings(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     online: tuple[Finding, ...] = ()
     """Reported while the cluster ran. They cannot be checked again."""
     offline: tuple[Finding, ...] = ()
-    """Derived from the evidence, one for each check in the manifest."""
+    """Derived from the evidence by `bench.runs.checking.check_all`."""
 
     @property
     def all(self) -> tuple[Finding, ...]:
@@ -276,7 +276,9 @@ class StoredRun:
         operations = self._parse_lines(HISTORY, parse_history)
         leases = plan.system == BUILT_IN if self.manifest.leases is None else self.manifest.leases
         timeline = self._parse_lines(TIMELINE, _timeline)
-        return Evidence(operations, traces, timeline, plan.settings, leases, self.manifest.guarantees)
+        return Evidence(
+            operations, traces, timeline, plan.settings, leases, self.manifest.guarantees, self.manifest.expected
+        )
 
     def log_tail(self, lines: int) -> list[str]:
         # A link in a run from elsewhere would copy any file into the report.

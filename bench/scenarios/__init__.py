@@ -1,9 +1,9 @@
 """The built-in scenarios, and the public API: everything that a test of your own imports is in `__all__`.
 
 A scenario is a function that takes a `Cluster` and is decorated with `@scenario`. The first line of its docstring
-states the property under test. A failed assertion, a wait that times out or a violation found by a check makes the run
-INVALID; any other exception makes it UNKNOWN. The run is SKIPPED if the cluster lacks a capability listed in `needs`.
-The same function runs on live and simulated clusters.
+states the property under test. A failed assertion or a wait that times out makes the run FAILED; any other exception
+makes it UNKNOWN. Either way, the run ends with the recovery and all checks (docs/results.md). It is SKIPPED if the
+cluster lacks a capability listed in `needs`. The same function runs on live and simulated clusters.
 
 A family is a scenario with parameters. ``split_brain[leader_alone-both_ways-hold]`` selects one combination, and
 ``split_brain`` selects all.

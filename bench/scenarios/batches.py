@@ -6,13 +6,12 @@ import itertools
 from collections import Counter
 from collections.abc import Sequence
 
-from bench.checkers import SAFETY
 from bench.cluster import Client, Cluster
 from bench.core.operations import Operation, Outcome
 from bench.core.workload import OpGenerator
 from bench.scenarios.registry import scenario
 from bench.scenarios.steps import repeat_on_new_key, write_more
-from bench.workloads.key_value import BATCHES, CLIENTS, CONSISTENCY
+from bench.workloads.key_value import BATCHES
 from bench.workloads.key_value.requests import Item, SetAll
 
 READ_ROUNDS = 100
@@ -21,7 +20,7 @@ KEYS_PER_READ = 100 * BATCH_SIZE
 """A multiple of the batch size, so that no batch spans two reads."""
 
 
-@scenario(nodes=3, checks=[*SAFETY, *CONSISTENCY], needs=BATCHES)
+@scenario(nodes=3, needs=BATCHES)
 def batches(cluster: Cluster) -> None:
     """Batches are set, replaced and deleted atomically, and rejected whole if one key's version does not match."""
 
@@ -45,7 +44,7 @@ def batches(cluster: Cluster) -> None:
     assert not gone.values
 
 
-@scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=BATCHES)
+@scenario(nodes=3, needs=BATCHES)
 def batches_across_leaders(cluster: Cluster) -> None:
     """Batches stay atomic when leaders are killed: each node has either all keys of a batch or none."""
     with cluster.run_clients([_distinct_batches(client) for client in range(3)]) as load:
@@ -71,7 +70,7 @@ def _distinct_batches(client: int) -> OpGenerator:
         yield _batch(f"{client}-{count}", str(count))
 
 
-@scenario(nodes=3, checks=[*SAFETY, *CONSISTENCY], needs=BATCHES)
+@scenario(nodes=3, needs=BATCHES)
 def atomic_batch_reads(cluster: Cluster) -> None:
     """A multi-key read returns the values of a single batch while those keys are being overwritten."""
     clients = {node: cluster.client(node) for node in cluster.nodes}

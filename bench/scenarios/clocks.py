@@ -4,14 +4,12 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from bench.checkers import SAFETY, traces_follow_raft
 from bench.cluster import Cluster
 from bench.core.errors import WaitTimeoutError
 from bench.core.faults import ClockDrift
 from bench.core.operations import Outcome
 from bench.scenarios.registry import scenario
-from bench.scenarios.steps import followers, put, read_back, read_newest, verified_writes, write, write_more
-from bench.workloads.key_value import CLIENTS
+from bench.scenarios.steps import followers, put, read_newest, verified_writes, write, write_more
 
 FAST, SLOW = 1.04, 0.96
 """Clock rates far beyond realistic drift, and just within the tolerance of leases."""
@@ -19,7 +17,6 @@ FAST, SLOW = 1.04, 0.96
 
 @scenario(
     nodes=3,
-    checks=[*SAFETY, *CLIENTS],
     each={"leader_rate": [FAST, SLOW]},
     needs=["clock_drift"],
 )
@@ -41,7 +38,7 @@ def clock_skew(cluster: Cluster, leader_rate: float) -> None:
         cluster.resume(new)
 
 
-@scenario(nodes=3, checks=[traces_follow_raft, *CLIENTS], needs=["clock_drift"])
+@scenario(nodes=3, needs=["clock_drift"])
 def frozen_clock(cluster: Cluster) -> None:
     """A partitioned leader with a frozen clock acknowledges no write and serves no stale linearizable read."""
     old = put(cluster, "x", "old")
@@ -56,10 +53,9 @@ def frozen_clock(cluster: Cluster) -> None:
     cluster.heal(old)
     cluster.wait_until_converged()
     assert read_newest(cluster, "x") == "new"
-    read_back(cluster)
 
 
-@scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["clock_jump"])
+@scenario(nodes=3, needs=["clock_jump"])
 def clock_jumps(cluster: Cluster) -> None:
     """No acknowledged write is lost when the leader's wall clock jumps an hour ahead or back, and returns.
 

@@ -6,7 +6,6 @@ import itertools
 from collections.abc import Sequence
 from functools import partial
 
-from bench.checkers import SAFETY
 from bench.cluster import Client, Cluster
 from bench.core.backend import Workers
 from bench.core.operations import Operation, Outcome
@@ -23,14 +22,13 @@ from bench.scenarios.steps import (
     transfer_leadership,
     write_more,
 )
-from bench.workloads.key_value import CONSISTENCY
 from bench.workloads.key_value.requests import Cas, Freshness, Get, Put
 from faults.links import CLIENT, Link, Mode
 
 READ_ROUNDS = 10
 
 
-@scenario(nodes=3, checks=[*SAFETY, *CONSISTENCY])
+@scenario(nodes=3)
 def stale_and_linearizable_reads(cluster: Cluster) -> None:
     """A partitioned leader may return a stale value for a plain read, but never for a linearizable read."""
     old = put(cluster, "x", "old")
@@ -53,7 +51,7 @@ def _assert_not_stale(read: Operation) -> None:
     assert read.outcome is not Outcome.OK or read.value == "new", f"{read.node} answered a read with an old value"
 
 
-@scenario(nodes=3, checks=[*SAFETY, *CONSISTENCY])
+@scenario(nodes=3)
 def paused_leader_reads(cluster: Cluster) -> None:
     """A leader that was replaced while paused serves no stale linearizable read when it resumes (thesis 6.4)."""
     old = put(cluster, "x", "old")
@@ -68,7 +66,7 @@ def paused_leader_reads(cluster: Cluster) -> None:
     assert read_newest(cluster, "x") == "new"
 
 
-@scenario(nodes=3, checks=[*SAFETY, *CONSISTENCY])
+@scenario(nodes=3)
 def reads_never_go_back(cluster: Cluster) -> None:
     """Reads of a growing counter are monotonic on each node, and linearizable reads return the latest value.
 
@@ -118,7 +116,7 @@ def _assert_monotonic_reads(cluster: Cluster, load: Workers, seen: dict[str, lis
         assert value >= writes or value in unknown, f"a linearizable read returned {value} after {writes} writes"
 
 
-@scenario(nodes=3, checks=[*SAFETY, *CONSISTENCY], needs=["cas", "delete"])
+@scenario(nodes=3, needs=["cas", "delete"])
 def compare_and_set(cluster: Cluster) -> None:
     """A compare-and-set takes effect if the expected version matches, and changes nothing otherwise."""
 
@@ -136,7 +134,7 @@ def compare_and_set(cluster: Cluster) -> None:
     assert read.value == "c"
 
 
-@scenario(nodes=3, checks=[*SAFETY, *CONSISTENCY], needs=["cas"])
+@scenario(nodes=3, needs=["cas"])
 def cas_race(cluster: Cluster) -> None:
     """Only one of several concurrent compare-and-sets on a version succeeds, even across a leader change."""
     with cluster.run_clients([_racing_cas("x") for _ in range(3)]) as load:
@@ -167,7 +165,6 @@ def _racing_cas(key: str) -> OpGenerator:
 
 @scenario(
     nodes=3,
-    checks=[*SAFETY, *CONSISTENCY],
     each={"mode": list(Mode)},
     needs=["deduplication", "transfer"],
     settings=FREQUENT_SNAPSHOTS,

@@ -7,7 +7,6 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 
-from bench.checkers import SAFETY
 from bench.cluster import Cluster
 from bench.core.backend import Workers
 from bench.core.errors import DidNotStartError, WaitTimeoutError
@@ -25,7 +24,6 @@ from bench.scenarios.steps import (
     write_more,
     write_then_restart,
 )
-from bench.workloads.key_value import CLIENTS, CONSISTENCY
 from bench.workloads.key_value.requests import Put
 from faults.links import peer_links
 
@@ -34,7 +32,7 @@ DAMAGE_ROUNDS = 3
 """A node never reads some parts of its files, so damage that it survives is repeated elsewhere."""
 
 
-@scenario(nodes=3, checks=[*SAFETY, *CLIENTS])
+@scenario(nodes=3)
 def kill_leader(cluster: Cluster) -> None:
     """After kill -9 of the leader, another takes over, no acknowledged write is lost, and the old one catches up."""
     old = cluster.wait_for_leader()
@@ -47,7 +45,7 @@ def kill_leader(cluster: Cluster) -> None:
         cluster.wait_until(lambda: cluster.status(old) is not None, f"{old} responds again")
 
 
-@scenario(nodes=3, checks=[*SAFETY, *CLIENTS])
+@scenario(nodes=3)
 def rolling_restart(cluster: Cluster) -> None:
     """Killing and restarting each node in turn under load loses no acknowledged write."""
     cluster.wait_for_leader()
@@ -56,10 +54,10 @@ def rolling_restart(cluster: Cluster) -> None:
             write_more(cluster, load)
             cluster.restart(node)
             cluster.wait_for_leader()
-            cluster.wait_until(partial(cluster.caught_up, node), f"{node} has caught up", nodes=[node])
+            cluster.wait_until(partial(cluster.caught_up, node), f"{node} has caught up")
 
 
-@scenario(nodes=5, checks=[*SAFETY, *CLIENTS])
+@scenario(nodes=5)
 def staggered_return(cluster: Cluster) -> None:
     """Two nodes that missed a write get it when they return one by one, with a change of leader in between.
 
@@ -98,7 +96,6 @@ def all_followers(cluster: Cluster) -> list[str]:
 
 @scenario(
     nodes=3,
-    checks=[*SAFETY, *CLIENTS],
     needs=lambda victims_of: [] if victims_of is all_nodes else ["strong_consistency"],
     each={"victims_of": [all_nodes, all_followers]},
 )
@@ -115,7 +112,7 @@ def simultaneous_restart(cluster: Cluster, victims_of: Callable[[Cluster], list[
         write_more(cluster, load)
 
 
-@scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["power_loss"])
+@scenario(nodes=3, needs=["power_loss"])
 def power_loss(cluster: Cluster) -> None:
     """Acknowledged writes survive a simultaneous power loss on all nodes."""
     with verified_writes(cluster) as load:
@@ -125,7 +122,7 @@ def power_loss(cluster: Cluster) -> None:
         write_more(cluster, load)
 
 
-@scenario(nodes=5, checks=[*SAFETY, *CLIENTS], needs=["strong_consistency"])
+@scenario(nodes=5, needs=["strong_consistency"])
 def cascading_failures(cluster: Cluster) -> None:
     """When successive leaders are killed, the cluster accepts writes only while a majority is up."""
     killed: list[str] = []
@@ -142,7 +139,7 @@ def cascading_failures(cluster: Cluster) -> None:
             restart_and_catch_up(cluster, node)
 
 
-@scenario(nodes=5, checks=[*SAFETY, *CLIENTS])
+@scenario(nodes=5)
 def several_faults_at_once(cluster: Cluster) -> None:
     """No acknowledged write is lost with one node killed, one paused and one behind slow links."""
     old = write(cluster, "before")
@@ -168,7 +165,7 @@ def follower(cluster: Cluster) -> str:
     return all_followers(cluster)[0]
 
 
-each_victim = partial(scenario, nodes=3, checks=[*SAFETY, *CLIENTS], each={"victim_of": [leader, follower]})
+each_victim = partial(scenario, nodes=3, each={"victim_of": [leader, follower]})
 """Like `scenario`, but defines two variants: the fault hits the leader in one and a follower in the other."""
 
 
@@ -188,7 +185,7 @@ def failed_fsync(cluster: Cluster, victim_of: Callable[[Cluster], str]) -> None:
         write_then_restart(cluster, load, inject_until_exit(cluster, FailedFsync(victim_of(cluster))))
 
 
-@scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["older_disk"])
+@scenario(nodes=3, needs=["older_disk"])
 def older_disk(cluster: Cluster) -> None:
     """A follower restarted from an older copy of its disk catches up."""
     with verified_writes(cluster) as load:
@@ -198,11 +195,12 @@ def older_disk(cluster: Cluster) -> None:
         write_then_restart(cluster, load, victim)
         write_more(cluster, load)
         cluster.kill(victim)
+        write_more(cluster, load)  # The other nodes then have every write.
         cluster.restart(victim, older=True)
-        cluster.wait_until(partial(cluster.caught_up, victim), f"{victim} has caught up", nodes=[victim])
+        cluster.wait_until(partial(cluster.caught_up, victim), f"{victim} has caught up")
 
 
-@scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["lost_files", "snapshot"])
+@scenario(nodes=3, needs=["lost_files", "snapshot"])
 def lost_log(cluster: Cluster) -> None:
     """A node that kept its snapshots but lost its log and vote refuses to start. The others continue."""
     with cluster.run_clients() as load:
@@ -214,10 +212,9 @@ def lost_log(cluster: Cluster) -> None:
             raise AssertionError(f"{victim} has started without its log")
         write_more(cluster, load)
     cluster.restart(victim, wipe=True)
-    cluster.recover()
 
 
-@scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["damaged_files"], each={"damage": list(Damage)})
+@scenario(nodes=3, needs=["damaged_files"], each={"damage": list(Damage)})
 def damaged_file(cluster: Cluster, damage: Damage) -> None:
     """A node with a damaged file repairs it or refuses to start, and never serves or spreads wrong data."""
     victim = cluster.nodes[cluster.plan.seed % len(cluster.nodes)]
@@ -225,7 +222,7 @@ def damaged_file(cluster: Cluster, damage: Damage) -> None:
         with verified_writes(cluster) as load:
             write_more(cluster, load)
             cluster.begin(DamagedFile(victim, damage))
-            write_more(cluster, load)  # The other nodes then have every write, so no loss is excused.
+            write_more(cluster, load)  # The other nodes then have every write.
             cluster.restart(victim)
             write_more(cluster, load)
             for node in cluster.nodes:  # The victim may become leader.
@@ -258,10 +255,10 @@ def slow_disk(cluster: Cluster, victim_of: Callable[[Cluster], str]) -> None:
         victim = cluster.slow_disk(victim_of(cluster), latency_ms=150)
         _write_until_synced(cluster, load, [victim])
         cluster.slow_disk(victim, latency_ms=0)
-        cluster.wait_until(partial(cluster.caught_up, victim), f"{victim} has caught up", nodes=[victim])
+        cluster.wait_until(partial(cluster.caught_up, victim), f"{victim} has caught up")
 
 
-@scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["slow_disk"])
+@scenario(nodes=3, needs=["slow_disk"])
 def slow_disks(cluster: Cluster) -> None:
     """The cluster keeps accepting writes while every node's fsync is slow."""
     with verified_writes(cluster) as load:
@@ -289,7 +286,6 @@ def killed_afterwards(cluster: Cluster, node: str) -> None:
 
 @scenario(
     nodes=3,
-    checks=[*SAFETY, *CONSISTENCY],
     each={"then": [stays_hung, killed_afterwards]},
     needs=["slow_disk", "lease"],
 )

@@ -4,23 +4,21 @@ from __future__ import annotations
 
 import itertools
 
-from bench.checkers import SAFETY, no_disruptive_elections
+from bench.checkers import no_disruptive_elections
 from bench.cluster import Cluster
 from bench.core.operations import Outcome
 from bench.scenarios.registry import scenario
 from bench.scenarios.steps import transfer_leadership, write
-from bench.workloads.key_value import CLIENTS
 
 
-@scenario(nodes=3, checks=[*SAFETY, *CLIENTS])
+@scenario(nodes=3)
 def three_nodes(cluster: Cluster) -> None:
     """Three nodes elect exactly one leader and replicate its acknowledged writes."""
     write(cluster, "x")
     cluster.wait_until(lambda: sum(map(cluster.leads, cluster.nodes)) == 1, "exactly one node leads")
-    cluster.recover()
 
 
-@scenario(nodes=5, minimum=3, checks=[*SAFETY, no_disruptive_elections], needs=["candidates"])
+@scenario(nodes=5, minimum=3, checks=[no_disruptive_elections], needs=["candidates"])
 def minority_never_elects(cluster: Cluster) -> None:
     """A partitioned minority elects no leader and does not disrupt the majority (Raft §5.2, thesis 9.6)."""
     leader = cluster.wait_for_leader()
@@ -38,7 +36,7 @@ def minority_never_elects(cluster: Cluster) -> None:
     cluster.wait_until_converged()
 
 
-@scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["redirects", "transfer"])
+@scenario(nodes=3, needs=["redirects", "transfer"])
 def redirected_clients(cluster: Cluster) -> None:
     """Every node redirects clients to the current leader, without loops, across leader changes."""
     for leader in cluster.nodes:
@@ -53,7 +51,6 @@ def redirected_clients(cluster: Cluster) -> None:
     assert redirects, "no client was redirected"
     invalid = [f"{node} to {target}" for node, target in redirects if target == node or target not in cluster.nodes]
     assert not invalid, f"invalid redirects: {invalid}"
-    cluster.recover()
 
 
 def put_via(cluster: Cluster, node: str, key: str) -> None:

@@ -6,7 +6,6 @@ from collections.abc import Callable, Collection
 from contextlib import AbstractContextManager
 from functools import partial
 
-from bench.checkers import SAFETY
 from bench.cluster import Cluster
 from bench.core.faults import MessageFaults
 from bench.core.operations import Outcome
@@ -23,7 +22,6 @@ from bench.scenarios.steps import (
     write,
     write_more,
 )
-from bench.workloads.key_value import CLIENTS
 from faults import cuts
 from faults.links import Link, Mode, peer_links
 
@@ -59,7 +57,6 @@ SIZES = {leader_alone: 3, leader_with_minority: 5, two_halves: 4}
 
 @scenario(
     nodes=lambda shape, **_: SIZES[shape],
-    checks=[*SAFETY, *CLIENTS],
     needs=["strong_consistency"],
     each={"shape": list(SIZES), "direction": [both_ways, nothing_out, nothing_in], "mode": list(Mode)},
 )
@@ -89,10 +86,9 @@ def split_brain(
         assert not acknowledged, "a write was acknowledged without a majority"
     cluster.wait_until_converged()
     write(cluster, "after")
-    cluster.recover()
 
 
-@scenario(nodes=5, checks=[*SAFETY, *CLIENTS])
+@scenario(nodes=5)
 def majorities_ring(cluster: Cluster) -> None:
     """When every node reaches a different majority, a leader is elected, writes continue and none is lost."""
     write(cluster, "before")
@@ -101,10 +97,9 @@ def majorities_ring(cluster: Cluster) -> None:
         old = cluster.kill(cluster.wait_for_leader())
         cluster.restart(old)
         write_more(cluster, load)
-    cluster.recover()
 
 
-@scenario(nodes=3, checks=[*SAFETY, *CLIENTS])
+@scenario(nodes=3)
 def flapping_network(cluster: Cluster) -> None:
     """Writes continue and none is lost while each node in turn is isolated and reconnected."""
     with verified_writes(cluster) as load:
@@ -115,7 +110,7 @@ def flapping_network(cluster: Cluster) -> None:
             write_more(cluster, load, 10)
 
 
-@scenario(nodes=5, checks=[*SAFETY, *CLIENTS], needs=["message_faults"])
+@scenario(nodes=5, needs=["message_faults"])
 def noisy_network(cluster: Cluster) -> None:
     """Acknowledged writes survive a leader crash with 10% message loss, duplication and reordering."""
     with verified_writes(cluster) as load, cluster.inject(MessageFaults(loss=0.1, duplication=0.1, reordering=0.1)):
@@ -144,7 +139,7 @@ def blackholed(cluster: Cluster, links: Collection[Link]) -> AbstractContextMana
     return cluster.network.cutting(links, Mode.BLACKHOLE)
 
 
-@scenario(nodes=3, checks=[*SAFETY, *CLIENTS], each={"degrade": [delayed, throttled, held, blackholed]})
+@scenario(nodes=3, each={"degrade": [delayed, throttled, held, blackholed]})
 def lagging_follower(
     cluster: Cluster, degrade: Callable[[Cluster, Collection[Link]], AbstractContextManager[object]]
 ) -> None:
@@ -156,14 +151,14 @@ def lagging_follower(
         with degrade(cluster, links):
             write_more(cluster, load, 5 * DEFAULT_WRITES)
             cluster.wait_until_faults_hit()
-        cluster.wait_until(partial(cluster.caught_up, follower), f"{follower} has caught up", nodes=[follower])
+        cluster.wait_until(partial(cluster.caught_up, follower), f"{follower} has caught up")
 
 
 TAIL_CLIENTS = 8
 """Clients that each leave one uncommitted entry, enough to make the old leader's log the longest."""
 
 
-@scenario(nodes=3, checks=[*SAFETY, *CLIENTS])
+@scenario(nodes=3)
 def conflicting_tails(cluster: Cluster) -> None:
     """A partitioned leader's uncommitted entries are overwritten, even if its log is the longest.
 
@@ -178,4 +173,3 @@ def conflicting_tails(cluster: Cluster) -> None:
         cluster.kill(new)
     cluster.wait_for_leader(other_than=new)
     cluster.restart(new)
-    cluster.recover()

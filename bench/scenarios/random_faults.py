@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import random
 
-from bench.checkers import SAFETY, some_fault_hit, statuses_are_consistent
+from bench.checkers import some_fault_hit
 from bench.cluster import Cluster
 from bench.core.random_schedules import generate
 from bench.scenarios.registry import scenario
 from bench.scenarios.steps import play_faults
 from bench.workloads import WORKLOADS, needs_of
 
-OTHER_CHECKS = (statuses_are_consistent, some_fault_hit)
 RATE_PER_S = 20.0
 """Requests per second for each client."""
 
@@ -19,7 +18,7 @@ RATE_PER_S = 20.0
 @scenario(
     nodes=5,
     minimum=3,
-    checks=lambda workload: [*SAFETY, *WORKLOADS[workload].all_checks, *OTHER_CHECKS],
+    checks=lambda workload: [*WORKLOADS[workload].all_checks, some_fault_hit],
     needs=lambda workload: needs_of(workload, retries=False),
     each={"workload": list(WORKLOADS)},
 )

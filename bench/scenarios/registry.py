@@ -46,6 +46,7 @@ class Scenario:
     spare: int = 0
     """Number of extra nodes that run outside the cluster until they join."""
     checks: tuple[Check, ...] = ()
+    """Checks besides those of every run."""
     needs: tuple[str, ...] = ()
     """Required capabilities (`bench.core.capabilities`). The scenario is SKIPPED if one is missing."""
     settings: Settings = field(default_factory=Settings)
@@ -81,7 +82,7 @@ class Scenario:
 def scenario(
     *,
     nodes: int | Callable[..., int],
-    checks: Sequence[Check] | Callable[..., Sequence[Check]],
+    checks: Sequence[Check] | Callable[..., Sequence[Check]] = (),
     minimum: int | None = None,
     spare: int = 0,
     needs: Sequence[str] | Callable[..., Sequence[str]] = (),

@@ -7,14 +7,12 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from functools import partial
 
-from bench.checkers import SAFETY
 from bench.cluster import Cluster
 from bench.core.case import Settings
 from bench.core.faults import DamagedFile
 from bench.core.workload import OpGenerator
 from bench.scenarios.registry import scenario
-from bench.scenarios.steps import add_member, followers, members, read_back, restart_and_catch_up, write, write_more
-from bench.workloads.key_value import CLIENTS
+from bench.scenarios.steps import add_member, followers, members, restart_and_catch_up, write, write_more
 from bench.workloads.key_value.requests import Item, SetAll
 
 FREQUENT_SNAPSHOTS = Settings(snapshot_threshold=60, trailing_logs=10)
@@ -24,7 +22,7 @@ RETAINED = 2
 """Number of snapshots that a node keeps. Its log reaches back to the oldest."""
 
 
-@scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["snapshot_index"], settings=FREQUENT_SNAPSHOTS)
+@scenario(nodes=3, needs=["snapshot_index"], settings=FREQUENT_SNAPSHOTS)
 def snapshots_under_writes(cluster: Cluster) -> None:
     """Nodes take snapshots automatically under load, and each restarts from its snapshot and log."""
     with cluster.run_clients() as load:
@@ -32,10 +30,9 @@ def snapshots_under_writes(cluster: Cluster) -> None:
             cluster.wait_until(partial(snapshot_index, cluster, node), f"{node} takes a snapshot")
             write_more(cluster, load)
             restart_and_catch_up(cluster, node)
-    cluster.recover()
 
 
-@scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["snapshot", "snapshot_index"])
+@scenario(nodes=3, needs=["snapshot", "snapshot_index"])
 def manual_snapshot(cluster: Cluster) -> None:
     """Nodes take snapshots on request under load, and lose no write when all are then killed at once."""
     with cluster.run_clients() as load:
@@ -49,7 +46,6 @@ def manual_snapshot(cluster: Cluster) -> None:
         write_more(cluster, load)
     cluster.wait_until_converged()
     assert all(snapshot_index(cluster, node) for node in cluster.nodes)
-    read_back(cluster)
 
 
 @contextmanager
@@ -65,6 +61,8 @@ def wiped(cluster: Cluster) -> Iterator[str]:
     """Yield a follower, then restart it with an empty disk."""
     victim = followers(cluster, cluster.wait_for_leader())[0]
     yield victim
+    cluster.kill(victim)
+    write(cluster, "without")  # The other nodes then have every write.
     cluster.restart(victim, wipe=True)
 
 
@@ -77,7 +75,6 @@ def isolated(cluster: Cluster) -> Iterator[str]:
 
 @scenario(
     nodes=3,
-    checks=[*SAFETY, *CLIENTS],
     each={"behind": [joined, wiped, isolated]},
     spare=1,
     needs=["join", "snapshot", "snapshot_index", "set_all"],
@@ -96,14 +93,12 @@ def snapshot_is_installed(cluster: Cluster, behind: Callable[[Cluster], Abstract
                 take_snapshot(cluster, other)
     with cluster.run_clients(nodes=others) as load:
         cluster.wait_until(lambda: snapshot_index(cluster, node) > 0, f"{node} receives a snapshot")
-        cluster.wait_until(partial(cluster.caught_up, node), f"{node} has caught up", nodes=[node])
+        cluster.wait_until(partial(cluster.caught_up, node), f"{node} has caught up")
         write_more(cluster, load)
-    cluster.recover()
 
 
 @scenario(
     nodes=3,
-    checks=[*SAFETY, *CLIENTS],
     needs=["snapshot", "snapshot_index", "snapshot_files", "damaged_files"],
     settings=MANUAL_SNAPSHOTS,
 )
@@ -119,10 +114,9 @@ def damaged_snapshot(cluster: Cluster) -> None:
     cluster.begin(DamagedFile(victim, file=cluster.backend.snapshots(victim)[-1]))
     restart_and_catch_up(cluster, victim)
     assert cluster.snapshots(victim) == RETAINED - 1
-    cluster.recover()
 
 
-@scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["set_all", "snapshot_index"], settings=FREQUENT_SNAPSHOTS)
+@scenario(nodes=3, needs=["set_all", "snapshot_index"], settings=FREQUENT_SNAPSHOTS)
 def ten_thousand_keys(cluster: Cluster) -> None:
     """Ten thousand keys written while snapshots are taken survive a simultaneous crash of all nodes."""
     with cluster.run_clients([batches(0, client) for client in range(4)]) as load:
@@ -132,7 +126,6 @@ def ten_thousand_keys(cluster: Cluster) -> None:
         cluster.kill(node)
     cluster.restart_killed()
     write(cluster, "after")
-    cluster.recover()
 
 
 def batches(series: int, client: int) -> OpGenerator:

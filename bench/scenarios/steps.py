@@ -8,6 +8,7 @@ from contextlib import contextmanager
 from functools import partial
 
 from bench.cluster import Client, Cluster
+from bench.cluster.final_reads import FinalReads
 from bench.cluster.nemesis import Nemesis
 from bench.cluster.recovery import Recovery
 from bench.core.backend import Workers
@@ -17,7 +18,7 @@ from bench.core.faults import FailedFsync, FullDisk, NoMemory
 from bench.core.operations import Operation, Outcome, Request
 from bench.core.schedule import AnyAction, Schedule
 from bench.core.workload import OpGenerator
-from bench.workloads import default_workload, needs_of
+from bench.workloads import default_workload, find_workload, needs_of
 
 DEFAULT_WRITES = 30
 """Default for `write_more`: enough that several writes are in flight when a fault starts."""
@@ -114,7 +115,7 @@ def read_newest(cluster: Cluster, key: str, among: Sequence[str] | None = None) 
 
 def read_back(cluster: Cluster) -> None:
     """Take only the last step of `Cluster.recover`: read every acknowledged key. Call this after convergence."""
-    Recovery(cluster).read_back()
+    FinalReads(cluster.backend).read_back()
 
 
 @contextmanager
@@ -133,12 +134,12 @@ def wait_until_deposed(cluster: Cluster, leader: str) -> None:
 
 def write_more(cluster: Cluster, load: Workers, count: int = DEFAULT_WRITES) -> None:
     goal = load.acknowledged() + count
-    cluster.wait_until(lambda: load.acknowledged() >= goal, f"{count} more writes", nodes=())
+    cluster.wait_until(lambda: load.acknowledged() >= goal, f"{count} more writes")
 
 
 def restart_and_catch_up(cluster: Cluster, node: str) -> None:
     cluster.restart(node)
-    cluster.wait_until(partial(cluster.caught_up, node), f"{node} has caught up", nodes=[node])
+    cluster.wait_until(partial(cluster.caught_up, node), f"{node} has caught up")
 
 
 def inject_until_exit(cluster: Cluster, fault: FullDisk | FailedFsync | NoMemory) -> str:
@@ -207,6 +208,7 @@ def play_faults(
     for need, reason in unsupported.items():
         cluster.annotate(f"skipping the faults that need {need}: {reason}")
     Nemesis(cluster, case.without(frozenset(unsupported))).play()
+    Recovery(cluster.backend, cluster.injector, find_workload(workload, cluster.backend)).run()
 
 
 # Members

@@ -53,7 +53,7 @@ class Exploration(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_
     """The result of running some seeds. `|` merges two results, in either order."""
 
     seeds: Ranges = ()
-    """The seeds that are done: VALID or INVALID."""
+    """The seeds that are done: VALID, or with a violation."""
     failures: tuple[Failure, ...] = ()
     """One per fingerprint."""
     unknown: Ranges = ()
@@ -68,26 +68,30 @@ class Exploration(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_
         total = cls()
         for trial in trials:
             seed = ((trial.case.seed, trial.case.seed),)
-            failures = (Failure(seed, trial.case, trial.finding),) if trial.violation else ()
-            is_done = trial.finding.verdict in (Verdict.VALID, Verdict.INVALID)
+            failures = tuple(Failure(seed, trial.case, kind.finding) for kind in trial.by_kind())
             hit = tuple(trial.run.coverage.hit if trial.run else ())
-            total |= cls(seed, failures, (), trial.virtual_s, trial.cpu_s, hit) if is_done else cls(unknown=seed)
+            total |= (
+                cls(seed, failures, (), trial.virtual_s, trial.cpu_s, hit) if trial.is_decided else cls(unknown=seed)
+            )
         return total
 
     @property
     def verdict(self) -> Verdict:
-        return Verdict.INVALID if self.failures else Verdict.VALID if self.seeds else Verdict.UNKNOWN
+        return worst([*(it.finding.verdict for it in self.failures), Verdict.VALID if self.seeds else Verdict.UNKNOWN])
 
     def why_too_little(self, space: SearchSpace) -> str:
-        """Return why a third-party system has been tested too little to be VALID, or "" if that is not so."""
-        if space.system == BUILT_IN or self.failures:
+        """Return why the system has been tested too little to be VALID, or "" if that is not so."""
+        if self.failures:
+            return ""
+        if 3 * count(self.unknown) > count(self.seeds):
+            return "too little was tested: more than a quarter of the cases have no verdict"
+        if space.system == BUILT_IN:
             return ""
         if missing := [kind.replace("_", " ") for kind in BASIC_FAULTS if kind not in (*space.without, *self.hit)]:
             return f"too little was tested: no {listed(missing, 'or')} has hit; search for longer"
         if count(self.seeds) < MIN_CASES:
             return f"too little was tested: VALID takes {MIN_CASES} cases; search for longer"
-        is_doubtful = 3 * count(self.unknown) > count(self.seeds)
-        return "too little was tested: more than a quarter of the cases have no verdict" if is_doubtful else ""
+        return ""
 
     @property
     def speed(self) -> int:

@@ -13,10 +13,10 @@ import msgspec
 
 from bench.core.coverage import Coverage
 from bench.core.seeds import Ranges, count, difference, ranges_of, union
-from bench.core.verdict import Verdict
+from bench.core.verdict import Finding, Verdict
 from bench.runs import case_file
 from bench.runs.manifest import code_digest
-from bench.runs.runner import Run
+from bench.runs.runner import NOT_REACHED, Run
 from bench.search.campaign import Campaign, Exploration, Failure
 from bench.search.cases import SearchSpace
 from bench.search.dask_cluster import dask_workers, why_incompatible
@@ -36,7 +36,8 @@ MAX_UNKNOWN_AT_START = 10
 class Search:
     """One search of `seeds`, or of the part `shard`. Raises UserError and OSError.
 
-    It ends at the first violation. With `keep_going` it is a campaign, which continues, and skips seeds that are done.
+    It records each kind of crash and outage, and ends at the first INVALID. With `keep_going` it is a campaign, which
+    continues, and skips seeds that are done.
     """
 
     def __init__(
@@ -51,6 +52,10 @@ class Search:
         self._shrunk: list[Trial] = []
         self.coverage, self.kinds = Coverage(), Counter[str]()
         """The coverage and the `Case.kind` of this search's stored runs that have a verdict."""
+        self.checks: dict[str, Finding] = {}
+        """A finding of each check in those runs, SKIPPED only if all were."""
+        self.not_reached: set[str] = set()
+        """The scenarios that did not reach their state."""
         self.campaign = (
             Campaign(code_digest(), self._bundle.digest, space, seeds).save(world.runs) if keep_going else None
         )
@@ -96,7 +101,7 @@ class Search:
                     self._save(self.total)
                     saved_s = time.monotonic()
                 yield trials
-                if self.total.failures and not self.campaign:
+                if self.total.verdict is Verdict.INVALID and not self.campaign:
                     return
                 if not self.result.seeds and (unknown := count(self.total.unknown)) >= MAX_UNKNOWN_AT_START:
                     raise UserError(
@@ -109,10 +114,21 @@ class Search:
 
     def _count(self, trials: Iterable[Trial]) -> None:
         for trial in trials:
-            if trial.run and trial.finding.verdict in (Verdict.VALID, Verdict.INVALID):
+            if (
+                trial.case.scenario
+                and trial.run
+                and any(it.reason.startswith(NOT_REACHED) for it in trial.run.findings)
+            ):
+                self.not_reached.add(trial.case.scenario)
+            if trial.run and trial.is_decided:
                 self.coverage += trial.run.coverage
                 self.kinds[trial.case.kind] += 1
-                self.stored += [trial] if trial.violation else []
+                self.stored += trial.by_kind()
+                for finding in trial.run.findings:
+                    if finding.verdict is not Verdict.SKIPPED or finding.check not in self.checks:
+                        self.checks[finding.check] = finding
+            elif trial.run:
+                self.coverage += Coverage(expected=trial.run.coverage.expected)
 
     def _results(self, workers: Workers, run_case: RunCase, deadline_s: float) -> Iterator[list[Trial]]:
         """Keep the workers busy with chunks of seeds. A chunk that the executor cancels is submitted again."""
@@ -151,14 +167,14 @@ class Search:
             # A campaign may come from anybody, so its case is loaded like any other file, for the user's system.
             file = self.campaign and self.campaign.case_file(self.world.runs, failure)
             case = case_file.load(file, self.space.system) if file else failure.case
-            self.stored += [trial for trial in follow(self.world.reproduce(case)) if trial.violation]
+            self.stored += [kind for trial in follow(self.world.reproduce(case)) for kind in trial.by_kind()]
         found = (trial for trial in self.stored if trial.fingerprint == fingerprint)
         return min(found, key=lambda trial: size(trial.case), default=None)
 
-    def smallest_runs(self) -> list[Run]:
-        """Return the stored run of the smallest case of each violation."""
+    def smallest_runs(self) -> list[tuple[Finding, Run]]:
+        """Return each kind of violation with the stored run of its smallest case."""
         by_size = sorted(self.stored, key=lambda trial: size(trial.case), reverse=True)
-        return list({trial.fingerprint: trial.run for trial in (*by_size, *self._shrunk) if trial.run}.values())
+        return list({it.fingerprint: (it.finding, it.run) for it in (*by_size, *self._shrunk) if it.run}.values())
 
     def add_shrunk(self, smallest: Trial) -> None:
         self._shrunk.append(smallest)
@@ -180,7 +196,7 @@ def _next_chunk(seeds: Ranges, total: Exploration, capacity: int) -> range:
 
 
 def run_chunk(code: str, seeds: Iterable[int], space: SearchSpace, run_case: RunCase, keep_going: bool) -> list[Trial]:
-    """Run seeds on a worker, up to the first violation unless `keep_going`.
+    """Run seeds on a worker, up to the first INVALID unless `keep_going`.
 
     Raises UserError unless the worker's sources have the digest `code`.
     """
@@ -193,6 +209,6 @@ def run_chunk(code: str, seeds: Iterable[int], space: SearchSpace, run_case: Run
         except Exception as error:
             error.add_note(f"the bench failed at seed {seed}; leave it out of --seeds to continue")
             raise
-        if trials[-1].violation and not keep_going:
+        if trials[-1].finding.verdict is Verdict.INVALID and not keep_going:
             break
     return trials

@@ -31,6 +31,8 @@ FIRST_FAMILIES = (
     *("damaged_file", "slow_disk"),
 )
 """The families with which each kind of fault gets its first turn."""
+LEFT_OUT = ("faults_at_random", "older_disk", "lost_log")
+"""The plan has its own random schedules. The others take synced data from a member, which Raft does not allow."""
 PHASES = {"serving: *": 40.0, "behind: *": 100.0, "starting: *": 40.0}
 """The time for each phase of the crash points. A node that is behind needs a restart and an election per point."""
 LATER_SHARE, LATER_EVERY = 0.3, 3
@@ -56,9 +58,8 @@ def scenarios_for(without: frozenset[str], most_nodes: int) -> list[Scenario]:
     """Return the built-in scenarios that apply: one of each family, then the second of each, and so on."""
     families: dict[str, list[Scenario]] = defaultdict(list, {family: [] for family in FIRST_FAMILIES})
     for scenario in SCENARIOS.values():
-        if scenario.minimum <= most_nodes and without.isdisjoint(scenario.needs):
+        if scenario.minimum <= most_nodes and without.isdisjoint(scenario.needs) and scenario.family not in LEFT_OUT:
             families[scenario.family].append(scenario)
-    families.pop("faults_at_random", None)
     return [scenario for turn in itertools.zip_longest(*families.values()) for scenario in turn if scenario]
 
 

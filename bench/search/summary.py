@@ -42,8 +42,11 @@ class FaultRow(msgspec.Struct, frozen=True):
 
 
 class Violation(msgspec.Struct, frozen=True):
+    verdict: Verdict
     name: str
+    cases: int
     reason: str
+    notes: tuple[str, ...]
     report: str
     """The path of its report."""
 
@@ -63,6 +66,8 @@ class Summary(msgspec.Struct, frozen=True):
     """Each crash point counts once for each of the three faults."""
     faults: tuple[FaultRow, ...]
     violations: tuple[Violation, ...]
+    expected: Mapping[str, int]
+    """The exits, log lines and outages that were by design, by the rule that they matched."""
     not_tested: Mapping[str, str]
     """Each gap, with the way to close it."""
 
@@ -75,12 +80,19 @@ def summarise(search: Search, seconds: float) -> Summary:
             kind.replace("_", " "),
             played,
             coverage.hit[kind],
-            tuple(str(run.fingerprint) for run in failed if run.coverage.hit[kind]),
+            tuple(str(finding.fingerprint) for finding, run in failed if run.coverage.hit[kind]),
         )
         for kind, played in coverage.played.most_common()
     ]
-    more = "continue past violations with --keep-going" if failed and not search.campaign else "raise --for"
+    has_stopped = search.total.verdict is Verdict.INVALID and not search.campaign
+    more = "continue past violations with --keep-going" if has_stopped else "raise --for"
     reached = "no case with a verdict got there" if search.total.unknown else "the search did not get there"
+    gaps = [
+        *_gaps(search.space, coverage, search.kinds["scenario"], f"{reached}; {more}"),
+        *((name, "the scenario did not reach its state; see its run") for name in sorted(search.not_reached)),
+        *((name, it.reason.partition(";")[0]) for name, it in search.checks.items() if it.verdict is Verdict.SKIPPED),
+    ]
+    cases = {failure.finding.fingerprint: count(failure.seeds) for failure in search.result.failures}
     return Summary(
         system=search.space.system,
         verdict=search.verdict,
@@ -93,9 +105,18 @@ def summarise(search: Search, seconds: float) -> Summary:
         points_seen=len(coverage.points_seen),
         faults=tuple(rows),
         violations=tuple(
-            Violation(str(run.fingerprint), run.decisive.reason, str(run.stored.report)) for run in failed
+            Violation(
+                it.verdict,
+                str(it.fingerprint),
+                cases.get(it.fingerprint, 1),
+                it.reason,
+                it.notes,
+                str(run.stored.report),
+            )
+            for it, run in failed
         ),
-        not_tested=_grouped(_gaps(search.space, coverage, search.kinds["scenario"], f"{reached}; {more}")),
+        expected=dict(coverage.expected.most_common()),
+        not_tested=_grouped(gaps),
     )
 
 

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 import msgspec
 
 from bench.core.case import Case
-from bench.core.verdict import Finding, Fingerprint, Verdict, Visibility
+from bench.core.verdict import Finding, Fingerprint, Verdict, Visibility, by_precedence, distinct_violations
 from bench.runs.checking import OUTCOME
 from bench.runs.in_memory import play
 from bench.runs.runner import Run
@@ -36,30 +36,41 @@ class Trial:
     """The CPU time of a run in memory."""
     files: Mapping[str, bytes] = field(default_factory=dict)
     """The files of `run`, on their way from another machine."""
+    violations: tuple[Finding, ...] = ()
+    """The first violation of each kind."""
 
     @classmethod
     def of(cls, case: Case, run: Run) -> Trial:
-        return cls(case, run.decisive, run.digest, run)
+        return cls(case, run.decisive, run.digest, run, violations=tuple(distinct_violations(run.findings)))
 
     @property
     def violation(self) -> Finding | None:
-        return self.finding if self.finding.verdict is Verdict.INVALID else None
+        return self.finding if self.finding.verdict.is_violation else None
+
+    @property
+    def is_decided(self) -> bool:
+        return self.finding.verdict not in (Verdict.UNKNOWN, Verdict.SKIPPED)
 
     @property
     def fingerprint(self) -> Fingerprint | None:
         return self.violation.fingerprint if self.violation else None
+
+    def by_kind(self) -> list[Trial]:
+        """Return the trial once for each kind of violation in it, so that a frequent crash hides no other."""
+        return [replace(self, finding=finding) for finding in self.violations or filter(None, [self.violation])]
 
 
 RunCase = Callable[[Case], Trial]
 
 
 def run_trial(case: Case, visibility: Visibility = Visibility.WHITE_BOX) -> Trial:
-    """Simulate the case in memory until it converges or violates a property. Raises LookupError for an unknown flaw."""
+    """Simulate the case in memory. Raises LookupError for an unknown flaw."""
     began_s = time.process_time()
     cluster = SimulatedCluster(case.plan, observer=observer_for(visibility))
-    finding = play(cluster, case, visibility) or PASSED
+    findings = by_precedence([PASSED, *play(cluster, case, visibility)])
     digest = cluster.backend.world.run_digest.digest()
-    return Trial(case, finding, digest, virtual_s=cluster.now_s, cpu_s=time.process_time() - began_s)
+    cpu_s, violations = time.process_time() - began_s, tuple(distinct_violations(findings))
+    return Trial(case, findings[0], digest, virtual_s=cluster.now_s, cpu_s=cpu_s, violations=violations)
 
 
 def detect(case: Case) -> tuple[Visibility, Trial] | None:

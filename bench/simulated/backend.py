@@ -13,9 +13,11 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, TypeVar
 
+import msgspec
+
 from bench.checkers.clocks import drift_is_bounded
 from bench.cluster import Cluster
-from bench.cluster.recovery import has_converged
+from bench.cluster.final_reads import has_converged
 from bench.core.backend import Backend, Recorder, Workers
 from bench.core.capabilities import NOT_SIMULATED
 from bench.core.case import Plan
@@ -24,7 +26,7 @@ from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Request
 from bench.core.phrases import describe_request
 from bench.core.status import NodeStatus
-from bench.core.timeline import Killed, Started, Status
+from bench.core.timeline import Exited, Killed, Started, Status, Stopped
 from bench.core.verdict import Visibility
 from bench.core.workload import OpGenerator, Rate
 from bench.simulated.clients import SimulatedWorkers
@@ -39,7 +41,7 @@ from bench.systems import BUILT_IN, CANNOT_SIMULATE
 from bench.systems.konsul_http import why_no_function
 from faults.errors import UserError
 from faults.links import CLIENT, Link
-from faults.nodes import DOWN, NodeState
+from faults.nodes import DOWN, HEALTHY, NodeState
 from node.flaws import Parts, load
 from node.raft import Entry, Raft
 
@@ -87,6 +89,9 @@ class SimulatedBackend(Backend):
         """The ID of each booting node's latest boot. Earlier boots are ignored."""
         self._boots = itertools.count()
         self._address_counter = itertools.count(1)
+        self._last_reported: dict[str, Status] = {}
+        self.crash_indexes: tuple[int, ...] = ()
+        """The log index that a node was handling when it last raised an exception, if known."""
 
     # Inspection
 
@@ -104,10 +109,15 @@ class SimulatedBackend(Backend):
         simulated = self._node(node)
         return _status_of(simulated, self.world.engine.now) if simulated.running else None
 
-    def poll_statuses(self) -> None:
-        """Poll the nodes' statuses, unless the invariants check each status as it is published."""
-        if not isinstance(self.world.observer, Invariants):
-            super().poll_statuses()
+    def poll_statuses(self, *, at_once: bool = False) -> None:
+        """Record each status that leads or has changed, unless the invariants check each one as it is published."""
+        is_needed = at_once or not isinstance(self.world.observer, Invariants)
+        for status in filter(None, map(self._poll_status, self.nodes if is_needed else ())):
+            last = self._last_reported.get(status.node)
+            is_same = last and msgspec.structs.replace(last, at_s=status.at_s, since_s=status.since_s) == status
+            if status.role == "Leader" or not is_same:
+                self._last_reported[status.node] = status
+                self.record(status)
 
     def _poll_status(self, node: str) -> Status | None:
         """Read the fields directly: this is called often, and `status` takes five times as long."""
@@ -136,8 +146,15 @@ class SimulatedBackend(Backend):
         }
         return Evidence(tuple(self.history), lifecycles, tuple(self.timeline), self.plan.settings)
 
+    def reap(self) -> list[str]:
+        down = [node for node in self.nodes if not self.has_process(node)]
+        for node in (node for node in down if self.node_faults.states[node] == HEALTHY):
+            own = (it for it in reversed(self.timeline) if isinstance(it, Started | Stopped) and it.node == node)
+            if isinstance(next(own, None), Started):
+                self.record(Exited(self.now_s, node, printed="it stopped by itself"))
+        return down
+
     def check_final_state(self) -> None:
-        super().check_final_state()
         settled_s = self.world.network.settled_s()
         if settled_s > self.now_s + NEGLIGIBLE_DELAY_MS / 1000:
             # Delayed messages still block some links, so a converged node may yet lose contact with its leader.
@@ -162,8 +179,9 @@ class SimulatedBackend(Backend):
     # Time
 
     def pass_time(self, until_s: float) -> None:
-        with self._catch_violations():
-            self.world.engine.run(until_s)
+        while True:  # A node's crash interrupts the engine.
+            with self._catch_violations():
+                return self.world.engine.run(until_s)
 
     def wait_until(self, condition: Callable[[], T | None], what: str, timeout_s: float = 20.0) -> T:
         world, engine = self.world, self.world.engine
@@ -320,7 +338,7 @@ class SimulatedBackend(Backend):
 
     @contextlib.contextmanager
     def _catch_violations(self) -> Iterator[None]:
-        """Record violations, including exceptions in node code. Use this around every call that runs nodes.
+        """Record violations, and turn an exception in node code into a crash. Wrap every call that runs nodes.
 
         Exceptions from the bench or a scenario propagate unchanged.
         """
@@ -331,12 +349,24 @@ class SimulatedBackend(Backend):
             self.violation = self.violation or error
             raise
         except Exception as error:
-            where = traceback.extract_tb(error.__traceback__)[-1]
-            if NODE_PACKAGE not in Path(where.filename).parents:
+            if not self._crash_at(error):
                 raise
-            violation = _crash_violation(error, where, self.now_s)
-            self.violation = self.violation or violation
-            raise violation from error
+
+    def _crash_at(self, error: Exception) -> bool:
+        """Stop the node whose code raised the error. Return False if it came from elsewhere."""
+        where = traceback.extract_tb(error.__traceback__)[-1]
+        scopes = [frame.f_locals for frame, _ in traceback.walk_tb(error.__traceback__)]
+        owners = [it for scope in scopes if isinstance(it := scope.get("self"), Process | SimulatedNode)]
+        if NODE_PACKAGE not in Path(where.filename).parents or not owners:
+            return False
+        entry = scopes[-1].get("entry")
+        index = entry.index if isinstance(entry, Entry) else scopes[-1].get("index")
+        self.crash_indexes = (index,) if isinstance(index, int) else ()
+        node = owners[0].raft.id if isinstance(owners[0], Process) else owners[0].name
+        printed = f"{type(error).__name__} in {where.name}, line {where.lineno}: {error}".removesuffix(": ")
+        self.record(Exited(self.now_s, node, printed=printed))
+        self._node(node).crash()
+        return True
 
 
 class SimulatedCluster(Cluster):
@@ -346,18 +376,6 @@ class SimulatedCluster(Cluster):
 
     def __init__(self, plan: Plan, recorder: Recorder | None = None, **options: Any) -> None:
         super().__init__(SimulatedBackend(plan, recorder, **options))
-
-
-def _crash_violation(error: Exception, where: traceback.FrameSummary, at_s: float) -> ViolationError:
-    """Return the violation for an exception in a node, with the log entry that the failing function was handling."""
-    scopes = [frame.f_locals for frame, _ in traceback.walk_tb(error.__traceback__)]
-    nodes = tuple(scope["self"].raft.id for scope in scopes if isinstance(scope.get("self"), Process))[:1]
-    entry = scopes[-1].get("entry")
-    index = entry.index if isinstance(entry, Entry) else scopes[-1].get("index")
-    indexes = (index,) if isinstance(index, int) else ()
-    what = f"{type(error).__name__} in {where.name}"
-    reason = f"{nodes[0] if nodes else 'a node'}: {what}, line {where.lineno}: {error}".removesuffix(": ")
-    return ViolationError("no_node_crashes", reason, at_s=at_s, rule=what, nodes=nodes, indexes=indexes)
 
 
 def _status_of(node: SimulatedNode, now_s: float) -> NodeStatus:

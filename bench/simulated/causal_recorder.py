@@ -16,7 +16,7 @@ from bench.core.events import Event, Kind, event_of, of_traces
 from bench.core.evidence import TraceRecord
 from bench.core.operations import Outcome
 from bench.core.phrases import describe_request, listed, short
-from bench.core.timeline import Killed, Record, select
+from bench.core.timeline import Record, Stopped, select
 from bench.simulated.clock import DriftingClock
 from bench.simulated.digest import DigestEvent
 from bench.simulated.invariants.ledger import Disk
@@ -110,7 +110,7 @@ class CausalRecorder(Observer):
 
     def events(self, timeline: Iterable[Record] = ()) -> Iterator[Event]:
         """Yield the nodes' events, unordered, except for the kills that the timeline already has."""
-        kills = {(kill.at_s, kill.node) for kill in select(timeline, Killed)}
+        kills = {(kill.at_s, kill.node) for kill in select(timeline, Stopped)}
         for at_s, node in self._crashes:
             if (at_s, node) not in kills:
                 yield event_of({"event": "stop", "at_s": at_s, "node": node})

@@ -16,6 +16,7 @@ from typing import NamedTuple, Protocol
 
 from bench.checkers.logs import LogPatterns
 from bench.core.case import Plan
+from bench.core.expected import Expected
 from bench.core.operations import Request, Response
 from bench.core.status import NodeStatus
 from bench.core.workload import Workload
@@ -138,8 +139,8 @@ class System(abc.ABC):
     guarantees: Mapping[str, str] = {}
     """What the system claims, for the checks of some workloads, such as ``{"isolation": "serializable"}``."""
     log_patterns = LogPatterns()
-    stop_statuses: Sequence[int] = ()
-    """The normal exit statuses of a graceful stop, besides 0 and death by SIGTERM."""
+    expected: tuple[Expected, ...] | None = None
+    """The exits, log lines and outages that are by design. None if the system has no description."""
     speaks_http = False
     """Whether clients use HTTP, so that their address is shown as a URL."""
     both_ways = True

@@ -12,11 +12,9 @@ from dataclasses import replace
 from random import Random
 from typing import NamedTuple
 
-from bench.checkers.assumptions import PROGRESS, assumes
 from bench.checkers.calls import violation
-from bench.checkers.liveness import healed_s, settling_s
+from bench.checkers.liveness import Outage, first_unexpected, healed_s, settling_s
 from bench.core.evidence import Evidence
-from bench.core.faults import Assumption
 from bench.core.operations import Operation, removals
 from bench.core.phrases import counted, listed, short
 from bench.core.verdict import Finding, Verdict
@@ -26,7 +24,7 @@ from bench.workloads.key_value.requests import Get, Put, acknowledged_keys
 from bench.workloads.key_value.sessions import stale_reads_were_written
 
 SHARED_KEYS = ("e0", "e1", "e2", "e3")
-NOT_READ = "because the final reads stalled at another key or node, or the scenario lacks cluster.recover()"
+NOT_READ = "because the final reads stalled at another key or node"
 
 
 def _generator(client: int, rng: Random) -> OpGenerator:
@@ -82,7 +80,6 @@ def _endings(evidence: Evidence) -> Iterator[_Ending]:
             yield _Ending(history, [last[node] for node in sorted(last)], quiet_s, is_overdue)
 
 
-@assumes(*PROGRESS, Assumption.STABLE_STORAGE)
 def replicas_agree(evidence: Evidence) -> Finding:
     """Check that all nodes come to return the same value for each key, once writes and faults have ended."""
     check, endings, undecided = "replicas_agree", list(_endings(evidence)), 0
@@ -93,7 +90,9 @@ def replicas_agree(evidence: Evidence) -> Finding:
             values = [f"{op.node} read {'no value' if op.value is None else repr(short(op.value))}" for op in reads]
             reason = f"the replicas of {history.key} still differ {min(op.invoked_s for op in reads) - quiet_s:.0f} s "
             reason += f"after its last write and the last fault: {listed(values)}"
-            return replace(violation(check, reason, *reads), since_s=quiet_s)
+            # No wait is long enough to prove that they will never agree.
+            finding = replace(violation(check, reason, *reads), verdict=Verdict.OUTAGE, since_s=quiet_s)
+            return first_unexpected([Outage(finding, math.inf)], evidence, Finding(check, Verdict.UNKNOWN, reason))
         undecided += differ or len(reads) < max(1, len(nodes))
     keys = counted(len(endings), "written key")
     if undecided or not endings:
@@ -101,7 +100,6 @@ def replicas_agree(evidence: Evidence) -> Finding:
     return Finding(check, Verdict.VALID, f"{keys}, each the same on {listed(sorted(nodes))}")
 
 
-@assumes(Assumption.STABLE_STORAGE)
 def writes_survive_eventually(evidence: Evidence) -> Finding:
     """Check that each key with an acknowledged write ends with a value on some node."""
     check = "writes_survive_eventually"

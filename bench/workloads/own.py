@@ -3,20 +3,21 @@
 from __future__ import annotations
 
 import random
+import re
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from bench.checkers.assumptions import assumes
 from bench.checkers.calls import as_calls, check_calls
 from bench.checkers.models import Model
 from bench.core.evidence import Evidence
-from bench.core.faults import Assumption
 from bench.core.operations import Invoke, Request
 from bench.core.verdict import Check, Finding, Verdict
 from bench.core.workload import OpGenerator, Workload
 from faults.errors import UserError
 
 OWN = "own"
+PROBE_KEY = re.compile(r"end|probe-\d+-\d+")
+"""The keys that the recovery writes and reads. A user's model has no rule for those requests."""
 
 
 def linearizable_as(model: Model | type) -> Check:
@@ -25,10 +26,10 @@ def linearizable_as(model: Model | type) -> Check:
     That is a `bench.checkers.models.Model`, or a class with the methods ``init()`` and ``step(state, call)``.
     """
 
-    @assumes(Assumption.STABLE_STORAGE)
     def follows_model(evidence: Evidence) -> Finding:
         rules = model if isinstance(model, Model) else Model(model.__name__, (own := model()).init(), own.step)
-        return check_calls("follows_model", list(as_calls(evidence.history)), rules)
+        history = (op for op in evidence.history if not PROBE_KEY.fullmatch(getattr(op.request, "key", "")))
+        return check_calls("follows_model", list(as_calls(history)), rules)
 
     return follows_model
 
@@ -77,7 +78,6 @@ def _as_request(step: object, where: str) -> Request:
 
 
 def _as_check(function: Callable[..., object]) -> Check:
-    @assumes(Assumption.STABLE_STORAGE)
     def check(evidence: Evidence) -> Finding:
         """The user's function returns a violation as text, or nothing; an assertion may fail instead."""
         if not any(operation.ok for operation in evidence.history):

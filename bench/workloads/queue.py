@@ -13,14 +13,12 @@ from dataclasses import replace
 from random import Random
 from typing import Any, ClassVar
 
-from bench.checkers.assumptions import assumes
 from bench.checkers.calls import violation
 from bench.checkers.liveness import healed_s, settling_s
 from bench.core.evidence import Evidence
-from bench.core.faults import Assumption
 from bench.core.operations import Access, Operation, Outcome, Request, Response
 from bench.core.phrases import counted, short, some_of, times
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import Finding, Verdict, passed
 from bench.core.workload import FinalSteps, OpGenerator, Workload
 
 DEQUEUES_PER_ENQUEUE = 0.8
@@ -110,7 +108,6 @@ def _drain(history: Sequence[Operation], nodes: Sequence[str]) -> FinalSteps:
             pass
 
 
-@assumes(Assumption.STABLE_STORAGE)
 def no_message_is_lost(evidence: Evidence) -> Finding:
     """Check that each acknowledged message was dequeued, or may have been taken by a dequeue of unknown outcome."""
     check, messages = "no_message_is_lost", _Messages(evidence.history)
@@ -134,7 +131,7 @@ def no_message_is_lost(evidence: Evidence) -> Finding:
     if empty and not unexplained:
         return Finding(check, Verdict.VALID, f"{count}, but {excuse}")
     if not empty or empty[-1].invoked_s - empty[0].invoked_s < settling_s(evidence.settings):
-        reason = f"{count}, but the queue was not drained; end the scenario with cluster.recover()"
+        reason = f"{count}, but the queue was not drained by the final reads"
         return Finding(check, Verdict.UNKNOWN, reason)
     lost = unexplained[0]
     reason = f"{short(str(lost.request.arguments[0]))!r} was acknowledged by {lost.node} at {lost.completed_s:.4f}, "
@@ -155,12 +152,10 @@ def no_message_is_unexpected(evidence: Evidence) -> Finding:
             why = f"{sent[0].node} had refused to enqueue ({sent[0].reason})" if sent else "no client had enqueued"
             reason = f"{delivery.node} delivered {short(value)!r} at {delivery.completed_s:.4f}, which {why}"
             return violation(check, reason, *sent[:1], delivery)
-    return Finding(
-        check, Verdict.VALID, f"{counted(len(messages.deliveries), 'dequeued message')}, each enqueued before"
-    )
+    count = len(messages.deliveries)
+    return passed(check, count, f"{counted(count, 'dequeued message')}, each enqueued before", "nothing was dequeued")
 
 
-@assumes(Assumption.STABLE_STORAGE)
 def no_message_is_duplicated(evidence: Evidence) -> Finding:
     """Check that no message is dequeued more often than it was enqueued, if delivery is exactly-once."""
     check, messages = "no_message_is_duplicated", _Messages(evidence.history)
@@ -169,14 +164,15 @@ def no_message_is_duplicated(evidence: Evidence) -> Finding:
     }
     if evidence.guarantees.get("delivery") != "exactly-once":
         reason = f"{counted(len(repeated), 'message')} delivered again, which at-least-once delivery allows"
-        return Finding(check, Verdict.VALID, reason)
+        return Finding(check, Verdict.SKIPPED, reason)
     for value, ops in repeated.items():
         where = some_of([f"by {op.node} at {op.completed_s:.4f}" for op in ops])
         reason = (
             f"{short(value)!r} was delivered {times(len(ops))} ({where}), but the description promises exactly-once"
         )
         return violation(check, reason, *messages.enqueues[value][:1], ops[0], ops[-1])
-    return Finding(check, Verdict.VALID, f"{counted(len(messages.deliveries), 'dequeued message')}, none twice")
+    count = len(messages.deliveries)
+    return passed(check, count, f"{counted(count, 'dequeued message')}, none twice", "nothing was dequeued")
 
 
 QUEUE = Workload(

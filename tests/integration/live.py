@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import gc
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -12,9 +12,12 @@ import psutil
 
 from bench.core.case import Plan
 from bench.live.backend import LiveCluster
+from bench.live.waiting import wait_until
 from bench.runs import store
 from bench.runs.manifest import Manifest, RunKind
 from bench.systems import find_system
+
+MAX_LEADERS = 4
 
 
 @contextmanager
@@ -22,6 +25,27 @@ def unopened(planned: Plan, folder: Path, toxiproxy: Path) -> Iterator[LiveClust
     """Yield a cluster that records into `folder` and has not been started."""
     with store.Recording(folder, Manifest(kind=RunKind.UP, name="test", world="live", plan=planned)) as recording:
         yield LiveCluster(planned, recording, system=find_system(planned.system), server=toxiproxy)
+
+
+def under_one_leader(leadership: Callable[[], tuple[str, int] | None], steps: Callable[[str], None]) -> None:
+    """Call `steps` with the leader's name, and again if an assertion fails and that leadership has ended.
+
+    On a busy machine a correct leader can lose its lease at any time. `leadership` returns the leader and its term.
+    """
+    for remaining in reversed(range(MAX_LEADERS)):
+        before = wait_until(leadership, "a leader")
+        try:
+            steps(before[0])
+        except AssertionError:
+            if not remaining or leadership() == before:
+                raise
+        else:
+            return
+
+
+def leadership_of(cluster: LiveCluster) -> Callable[[], tuple[str, int] | None]:
+    """Return the argument of `under_one_leader` for this cluster."""
+    return lambda: (leader.name, leader.term) if (leader := cluster.leader()) else None
 
 
 def has_exited(pid: int) -> bool:

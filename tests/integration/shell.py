@@ -104,7 +104,7 @@ class Cluster:
         wait_until(lambda: leader_of(self.urls["n1"]), "n1 leads alone")
         for number in range(2, size + 1):
             self.start(f"n{number}")
-            assert self.join(f"n{number}").status_code == 200
+            self.add(f"n{number}")
 
     def start(self, name: str) -> None:
         """Start or restart a node."""
@@ -127,6 +127,16 @@ class Cluster:
     def leader(self) -> str:
         """Wait for a node that reports itself leader, and return its name."""
         return str(wait_until(self._leader_now, "a leader"))
+
+    def leadership(self) -> tuple[str, int] | None:
+        """Return the leader and its term, if all nodes follow it."""
+        leader = self.leader()
+        is_followed = all(leader_of(url) == leader for url in self.urls.values())
+        return (leader, self.status(leader)["stats"]["term"]) if is_followed else None
+
+    def add(self, name: str, **changes: str) -> None:
+        """Repeat `join` until it succeeds."""
+        wait_until(lambda: self.join(name, **changes).status_code == 200, f"{name} has joined")
 
     def _leader_now(self) -> str | None:
         running = [name for name, process in self.processes.items() if process.poll() is None]

@@ -14,10 +14,10 @@ from bench.core.faults import Crash, Cut, Delay, Fault, FullDisk, MessageFaults,
 from bench.core.operations import Join
 from bench.core.schedule import Admin, AnyAction, Clients, Schedule, Write
 from bench.core.timeline import FaultBegan, FaultEnded
-from bench.core.verdict import Verdict, Visibility
+from bench.core.verdict import Verdict
 from bench.report.terminal import explain
 from bench.runs import case_file
-from bench.runs.checking import checks_for_case, run_check
+from bench.runs.checking import recheck
 from bench.runs.runner import Run, run_case
 from bench.runs.store import CASE, read
 from tests.marks import long_except
@@ -58,17 +58,16 @@ def test_faults_start_in_order_and_all_end(world: str, tmp_path: Path) -> None:
     started_s = next(record["at_s"] for record in evidence.traces["n3"] if record["event"] == "start")
     assert started_s >= over_s, "n3 started before its initial crash ended"
     assert any("n4" in record.get("voters", ()) for record in evidence.traces["n1"]), "n4 did not join"
-    rechecked = tuple(run_check(check, evidence) for check in checks_for_case(case, Visibility.TRACES))
-    assert rechecked == run.findings[1:], "the stored evidence gives the same findings"
+    assert recheck(run.stored).agrees, "the stored evidence gives the same findings"
 
 
 @pytest.mark.parametrize("world", long_except(["simulated"], ["live", "simulated"]))
 def test_seeded_bug_in_case_file_is_detected(world: str, tmp_path: Path) -> None:
     """A node that never adopts a higher term cannot follow any leader."""
-    run = run_from_file(case_of(length_s=0.5, flaw="stuck_terms"), world, tmp_path)
-    violated = [finding.check for finding in run.findings if finding.verdict is Verdict.INVALID]
-    assert violated[:1] == ["nodes_converge"], explain(run.stored)
-    assert set(violated) <= {"nodes_converge", "healthy_majority_is_available"}, explain(run.stored)
+    run = run_from_file(case_of(length_s=0.5, flaw="stuck_terms").with_patience(0.2), world, tmp_path)
+    violated = {finding.check: finding.rule for finding in run.findings if finding.verdict.is_violation}
+    assert (run.verdict, violated.get("service_recovers")) == (Verdict.OUTAGE, "never"), explain(run.stored)
+    assert set(violated) <= {"service_recovers", "healthy_majority_is_available"}, explain(run.stored)
 
 
 def test_live_run_drops_and_reports_unsupported_faults(toxiproxy: Path, tmp_path: Path) -> None:

@@ -25,7 +25,8 @@ from bench.core.timeline import Killed
 from bench.live.ports import Ports
 from bench.live.waiting import wait_until
 from bench.runs.store import RunState, StoredRun, read
-from bench.workloads.key_value.requests import Get, Put
+from bench.workloads.key_value.requests import Put
+from tests.integration.live import under_one_leader
 
 ROOT = Path(__file__).parents[2]
 FIRST_WRITE = Put("bench-first", "write")
@@ -76,6 +77,18 @@ class Terminal:
         result = self.run("status", "--json")
         assert result.returncode == 0, result.stderr
         return dict(json.loads(result.stdout))
+
+    def leadership(self) -> tuple[str, int] | None:
+        """Return the leader and its term, if all running members follow it."""
+        rows = [row for row in self.status()["nodes"] if row["state"] == "running" and row["member"]]
+        views = {(row["leader"], row["term"]) for row in rows}
+        return next((view for view in views if view[0] and len(views) == 1), None)
+
+    def succeed(self, *arguments: str) -> str:
+        """Repeat a command that an election can make fail, and return its output."""
+        return wait_until(
+            lambda: done if (done := self.run(*arguments)).returncode == 0 else None, f"{arguments} succeeds"
+        ).stdout
 
     def control_file(self) -> Path:
         return self.folder / "state" / "clusters" / "default.json"
@@ -144,12 +157,17 @@ def ports(status: dict[str, Any]) -> list[int]:
 
 def test_member_and_limit_commands_change_the_cluster(terminal: Terminal) -> None:
     assert terminal.run("up", "3", "--spare", "1", "--detach", "--profile", "low-latency").returncode == 0
-    assert terminal.run("member", "join", "n4").stdout == "n4 is a voter\n"
-    assert terminal.run("member", "transfer", "n4").stdout == "n4 leads\n"
-    assert terminal.run("status", "--leader").stdout == "n4\n"
-    assert terminal.run("member", "leave", "n1").stdout == "n1 is no longer a member\n"
-    again = terminal.run("member", "leave", "n1")
-    assert (again.returncode, "n1 is not a member; the members are n2, n3, n4" in again.stderr) == (2, True)
+    assert terminal.succeed("member", "join", "n4") == "n4 is a voter\n"
+
+    def steps(leader: str) -> None:
+        assert terminal.run("member", "join", "n1").returncode == 0
+        assert leader == "n4" or terminal.run("member", "transfer", "n4").stdout == "n4 leads\n"
+        assert terminal.run("status", "--leader").stdout == "n4\n"
+        assert terminal.run("member", "leave", "n1").stdout == "n1 is no longer a member\n"
+        again = terminal.run("member", "leave", "n1")
+        assert (again.returncode, "n1 is not a member; the members are n2, n3, n4" in again.stderr) == (2, True)
+
+    under_one_leader(terminal.leadership, steps)
     assert terminal.run("member", "snapshot", "n4").stdout == "n4 has taken a snapshot\n"
     assert terminal.run("limit", "n2", "n3", "16").stdout == "limited to 16 KiB/s: n2->n3, n3->n2\n"
     assert terminal.status()["links"] == {"n2->n3": "16 KiB/s", "n3->n2": "16 KiB/s"}
@@ -157,34 +175,42 @@ def test_member_and_limit_commands_change_the_cluster(terminal: Terminal) -> Non
 
 
 def test_client_commands_use_client_links_and_are_recorded(up: Terminal) -> None:
-    leader = up.run("status", "--leader").stdout.strip()
-    other = next(str(row["node"]) for row in up.status()["nodes"] if row["node"] != leader)
-    assert up.run("put", "k", "-1", "--node", other).stdout.startswith(f"k = -1, acknowledged by {leader} (index ")
-    reads = [up.run("get", "k", "--consistency", how, "--node", "follower") for how in ("leader", "consistent")]
-    assert [read.stdout for read in reads] == ["-1\n", "-1\n"]
-    assert up.run("delete", "k").stdout.startswith(f"k is deleted, acknowledged by {leader} (index ")
-    for command in ("get", "delete"):
-        missing = up.run(command, "k")
-        assert (missing.returncode, missing.stdout, missing.stderr) == (2, "", "bench: there is no key k\n")
-    assert up.run("cut", "client", leader, "--mode", "refuse").returncode == 0
-    unanswered = up.run("put", "k", "v")
-    assert (unanswered.returncode, unanswered.stdout) == (2, "")
-    assert "put k = v may or may not have happened" in unanswered.stderr
+    attempts: list[tuple[str, str, str]] = []
+
+    def steps(leader: str) -> None:
+        key, other = f"k{len(attempts)}", "n2" if leader == "n1" else "n1"
+        attempts.append((key, leader, other))
+        up.run("heal")
+        written = up.run("put", key, "-1", "--node", other)
+        assert written.stdout.startswith(f"{key} = -1, acknowledged by {leader} (index ")
+        reads = [up.run("get", key, "--consistency", how, "--node", "follower") for how in ("leader", "consistent")]
+        assert [read.stdout for read in reads] == ["-1\n", "-1\n"]
+        assert up.run("delete", key).stdout.startswith(f"{key} is deleted, acknowledged by {leader} (index ")
+        for command in ("get", "delete"):
+            missing = up.run(command, key)
+            assert (missing.returncode, missing.stdout, missing.stderr) == (2, "", f"bench: there is no key {key}\n")
+        assert up.run("cut", "client", leader, "--mode", "refuse").returncode == 0
+        unanswered = up.run("put", key, "v")
+        assert (unanswered.returncode, unanswered.stdout) == (2, "")
+        assert f"put {key} = v may or may not have happened" in unanswered.stderr
+
+    under_one_leader(up.leadership, steps)
+    key, leader, other = attempts[-1]
     assert up.run("kill", other).returncode == 0
-    assert f"{other} is down, so no request was sent" in up.run("get", "k", "--node", other).stderr
+    assert f"{other} is down, so no request was sent" in up.run("get", key, "--node", other).stderr
     assert up.run("down").returncode == 0
-    history = [(done.request, done.node, done.outcome) for done in up.stored_run().evidence().history]
-    assert (Put("k", "-1"), other, Outcome.FAILED) in history, "the follower redirected the client"
-    assert (Put("k", "-1"), leader, Outcome.OK) in history
-    assert (Put("k", "v"), leader, Outcome.UNKNOWN) in history
-    assert sum(request != Get(FIRST_WRITE.key) for request, _, _ in history) == 11, (
-        "the first write, 3 that were redirected, and 4 that were not"
-    )
+    history = [
+        (op.request, op.node, op.outcome) for op in up.stored_run().evidence().history if key in op.request.objects
+    ]
+    assert (Put(key, "-1"), other, Outcome.FAILED) in history, "the follower redirected the client"
+    assert (Put(key, "-1"), leader, Outcome.OK) in history
+    assert (Put(key, "v"), leader, Outcome.UNKNOWN) in history
+    assert len(history) == 10, "3 that were redirected, and 4 that were not"
 
 
 def test_full_disk_stops_node_until_restart(up: Terminal) -> None:
-    victim = up.run("disk", "follower", "full").stdout.split()[0]
-    leader = up.run("status", "--leader").stdout.strip()
+    victim = up.succeed("disk", "follower", "full").split()[0]
+    leader = up.succeed("status", "--leader").strip()
     url = next(row["http"] for row in up.status()["nodes"] if row["node"] == leader)
 
     def state() -> str:
@@ -201,7 +227,7 @@ def test_full_disk_stops_node_until_restart(up: Terminal) -> None:
 
 @pytest.mark.usefixtures("interceptor")
 def test_disk_can_be_slow_or_fail_or_kill_during_fsync(up: Terminal) -> None:
-    victim = up.run("disk", "follower", "slow", "20ms").stdout.split()[0]
+    victim = up.succeed("disk", "follower", "slow", "20ms").split()[0]
     assert up.run("status").stdout.endswith(f"\n{victim} is slowed by 20 ms per fsync\n")
     assert up.run("disk", victim, "slow", "0s").stdout == f"the disk of {victim} is fast again\n"
 
@@ -222,7 +248,7 @@ def test_disk_can_be_slow_or_fail_or_kill_during_fsync(up: Terminal) -> None:
 
 
 def test_node_restarts_on_older_or_partial_data(up: Terminal) -> None:
-    victim = up.run("kill", "follower").stdout.split()[0]
+    victim = up.succeed("kill", "follower").split()[0]
     assert up.run("disk", victim, "copy").stdout == f"the disk of {victim} is copied\n"
     assert up.run("restart", victim).returncode == 0
     running = up.run("disk", victim, "copy")
@@ -238,20 +264,18 @@ def test_node_restarts_on_older_or_partial_data(up: Terminal) -> None:
 
 
 def test_faults_are_injected_and_healed_from_another_terminal(up: Terminal) -> None:
-    old = up.run("status", "--leader").stdout.strip()
-    assert up.run("isolate", "leader").returncode == 0
+    up.succeed("isolate", "leader")
     status = up.status()
     assert all("cut (blackhole)" in state for state in status["links"].values())
     assert sorted(map(len, status["groups"])) == [1, 2]
+    (old,) = min(status["groups"], key=len)
     first, second = map(" ".join, status["groups"])
     assert up.run("status").stdout.endswith(f"\npartition: {{{first}}} | {{{second}}}\n")
     wait_until(lambda: up.run("status", "--leader").stdout.strip() not in ("", old), "another leader")
     assert "affected by the faults: " in up.run("heal").stdout
     assert up.status()["links"] == {}
-    assert len({line.split()[0] for line in up.run("logs", "follower").stdout.splitlines()}) == 1
-    done = up.run("kill", "follower")
-    assert done.returncode == 0, done.stderr
-    killed = done.stdout.split()[0]
+    assert len({line.split()[0] for line in up.succeed("logs", "follower").splitlines()}) == 1
+    killed = up.succeed("kill", "follower").split()[0]
     assert {row["node"]: row["state"] for row in up.status()["nodes"]}[killed] == "down"
     again = up.run("kill", killed)
     assert (again.returncode, f"{killed} is down; start it with: restart" in again.stderr) == (2, True)
@@ -289,7 +313,7 @@ def test_watch_in_a_pipe_prints_events_until_cluster_stops(up: Terminal) -> None
 
 
 def test_missing_leader_error_lists_paused_nodes_and_resume_resumes_all(up: Terminal) -> None:
-    leader = up.run("status", "--leader").stdout.strip()
+    leader = up.succeed("status", "--leader").strip()
     first, second = (row["node"] for row in up.status()["nodes"] if row["node"] != leader)
     assert [up.run("pause", node).returncode for node in (first, second)] == [0, 0]
     wait_until(lambda: up.run("status", "--leader").returncode == 2, f"{leader} has stepped down")
@@ -395,6 +419,7 @@ def test_signal_stops_cluster_and_stores_run(terminal: Terminal, number: str, me
     assert not terminal.control_file().exists()
 
 
+@pytest.mark.long
 def test_up_reports_the_process_that_stopped_it(terminal: Terminal) -> None:
     with terminal.start("up", "1") as bench, terminal.start("down", after=terminal.control_file()) as down:
         *_, why, stored = bench.communicate(timeout=60)[0].splitlines()
@@ -521,8 +546,6 @@ def test_bad_input_exits_with_2_and_one_line(terminal: Terminal, arguments: list
     ("command", "variable", "value"),
     [
         ("up 1", "BENCH_RUNS", "/proc/x"),
-        pytest.param("up 1", "BENCH_STATE_DIR", "/proc/x", marks=pytest.mark.long),
-        pytest.param("run three_nodes", "BENCH_RUNS", "/etc/hostname", marks=pytest.mark.long),
         ("run three_nodes --keep", "BENCH_STATE_DIR", "/proc/x"),
     ],
 )

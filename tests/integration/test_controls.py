@@ -112,14 +112,6 @@ def damage(kind: Damage, cluster: Cluster) -> None:
     cluster.begin(DamagedFile("n2", kind, "log"))
 
 
-def lost_disk(cluster: Cluster) -> None:
-    """The checks assume stable storage, so this needs an assertion of its own."""
-    write(cluster, "a")
-    cluster.begin(DiskLoss("n2"))
-    cluster.heal("n2")
-    assert cluster.client("n2").get("a").value == "value", "n2 serves reads without its data"
-
-
 def restart_after(fault: AnyFault, cluster: Cluster) -> None:
     write(cluster, "a")
     cluster.begin(fault)
@@ -155,56 +147,58 @@ class Control(NamedTuple):
     layout: str = "Appended"
     keys: str = ""
     nodes: int = 1
+    verdict: Verdict = Verdict.INVALID
 
 
 LOST = "unsynced bytes of log [ext4 model]"
+A_IS_LOST, B_IS_LOST = "a = 'value' was acknowledged", "b = 'value' was acknowledged"
 VERSIONS = 'options = { version = "1" }\nenv = { VERSION = "{version}" }'
 CONTROLS = {
-    "kill": Control(partial(restart_after, Crash("n1")), "late_write", "get of a"),
-    "lossy stop": Control(partial(restart_after, Shutdown("n1")), "hasty_exit", "get of a"),
-    "pause": Control(pause, "silent_is_dead", "get of a", nodes=2),
-    "clock jump": Control(clock_jump, "last_write_wins", "get of a"),
-    "upgrade": Control(upgrade, "new_format", "get of a", keys=VERSIONS),
+    "kill": Control(partial(restart_after, Crash("n1")), "late_write", A_IS_LOST),
+    "lossy stop": Control(partial(restart_after, Shutdown("n1")), "hasty_exit", A_IS_LOST),
+    "pause": Control(pause, "silent_is_dead", A_IS_LOST, nodes=2),
+    "clock jump": Control(clock_jump, "last_write_wins", "a = 'newer' was acknowledged"),
+    "upgrade": Control(upgrade, "new_format", A_IS_LOST, keys=VERSIONS),
     "power loss, appended": Control(power_loss, "no_sync", LOST),
     "power loss, preallocated": Control(power_loss, "no_sync", LOST, "Preallocated"),
     "power loss, in place": Control(power_loss, "no_sync", LOST, "InPlace"),
     "power loss, mmap": Control(power_loss, "no_sync", LOST, "Mapped"),
-    "torn write": Control(power_loss_during_fsync, "torn_tail", "n1 did not start"),
+    "torn write": Control(power_loss_during_fsync, "torn_tail", "n1 exited with status 1", verdict=Verdict.CRASH),
     "undone rename": Control(power_loss, "no_folder_sync", "of log [posix model]", "Renamed", 'disk = "posix"'),
-    "failed fsync": Control(failed_fsync_then_power_loss, "fsync_retried", "get of b"),
-    "kill during fsync": Control(kill_during_fsync, "torn_tail", "n1 exited unexpectedly", "InHalves"),
-    "graceful stop": Control(graceful_stop, "stop_hangs", "n1 did not exit at SIGTERM"),
-    "full disk": Control(write_to_full_disk, "ignores_full_disk", "get of b"),
-    "slow disk": Control(partial(write_during, SlowDisk("n1", 3000)), "impatient_sync", "get of b"),
-    "out of memory": Control(write_without_memory, "ignores_no_memory", "get of b"),
+    "failed fsync": Control(failed_fsync_then_power_loss, "fsync_retried", B_IS_LOST),
+    "kill during fsync": Control(
+        kill_during_fsync, "torn_tail", "n1 exited with status 1", "InHalves", verdict=Verdict.CRASH
+    ),
+    "graceful stop": Control(
+        graceful_stop, "stop_hangs", "n1 hung at a graceful stop", keys="patience = 0.3", verdict=Verdict.CRASH
+    ),
+    "full disk": Control(write_to_full_disk, "ignores_full_disk", B_IS_LOST),
+    "slow disk": Control(partial(write_during, SlowDisk("n1", 3000)), "impatient_sync", B_IS_LOST),
+    "out of memory": Control(write_without_memory, "ignores_no_memory", B_IS_LOST),
     "flipped bit": Control(partial(damage, Damage.FLIP), "no_checksum", "key-", nodes=3),
     "zeroed block": Control(partial(damage, Damage.ZERO), "skips_bad_records", "key-", nodes=3),
     "truncated file": Control(partial(damage, Damage.TRUNCATE), "no_catch_up", "key-", nodes=3),
-    "lost disk": Control(lost_disk, "no_catch_up", "n2 serves reads without its data", nodes=3),
+    "lost disk": Control(partial(restart_after, DiskLoss("n2")), "no_catch_up", A_IS_LOST, nodes=3),
 }
 
 
 def run_store(folder: Path, play: Callable[[Cluster], None], arguments: str, keys: str = "", nodes: int = 1) -> Run:
-    def play_and_recover(cluster: Cluster) -> None:
-        play(cluster)
-        cluster.recover()
-
     (system := folder / "store.toml").write_text(f"""
         command = "{{python}} -S '{STORE}' {{client.port}} {arguments} --peers {{peers...}}"
         ports = {{ client = "clients and peers" }}
         put = {{ path = "/{{key}}", body = "{{value}}" }}
         get = {{ path = "/{{key}}" }}
         {keys}""")
-    scenario = Scenario(name="control", family="control", description="", play=play_and_recover, nodes=nodes)
+    scenario = Scenario(name="control", family="control", description="", play=play, nodes=nodes)
     return run_scenario(scenario, runs=folder / "runs", world="live", system=str(system))
 
 
 @pytest.mark.parametrize("name", CONTROLS)
 def test_the_fault_finds_its_bug(name: str, tmp_path: Path) -> None:
-    play, bug, symptom, layout, keys, nodes = CONTROLS[name]
+    play, bug, symptom, layout, keys, nodes, verdict = CONTROLS[name]
     run = run_store(tmp_path, play, f"{{data}} --layout {layout} --bug {bug}", keys, nodes)
-    assert run.verdict is Verdict.INVALID, explain(run.stored)
-    assert symptom in run.decisive.reason
+    assert run.verdict is verdict, explain(run.stored)
+    assert symptom in "\n".join((run.decisive.reason, *run.decisive.notes))
 
 
 @pytest.mark.parametrize("name", CONTROLS)
@@ -243,10 +237,11 @@ def test_a_node_that_exits_just_after_a_disk_fault_is_restarted_even_if_the_next
     def play(cluster: Cluster) -> None:
         assert isinstance(cluster, LiveCluster)
         with cluster.inject(FailedFsync("n1")):
-            pass
+            cluster.client("n1").put("a", "lost")
         psutil.Process(cluster.backend.processes["n1"].pid).terminate()
         wait_until(lambda: not cluster.is_running("n1"), "n1 exits", 20)
         cluster.begin(SlowDisk("n1", 1))
+        cluster.wait_until(lambda: cluster.client("n1").put("a", "value").ok, "n1 serves again")
 
-    run = run_store(tmp_path, play, "{data}")
-    assert run.verdict is not Verdict.INVALID, explain(run.stored)
+    run = run_store(tmp_path, play, "{data} --bug fsync_retried")
+    assert not run.verdict.is_violation, explain(run.stored)

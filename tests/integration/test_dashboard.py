@@ -170,7 +170,6 @@ def test_workload_form_starts_and_stops_clients(page: Page) -> None:
     page.until(lambda: status()["clients"]["workload"] is None, "they have stopped")
 
 
-@pytest.mark.long
 def test_alert_is_shown_while_it_fires(up: Terminal, browser: Chrome, prometheus: Path) -> None:
     named = "--name", "watched"
     assert up.run("up", "1", "--detach", "--prometheus", "--alerts-faster", "30", *named).returncode == 0
@@ -194,7 +193,6 @@ def test_markup_is_shown_as_text(page: Page) -> None:
 
 
 @pytest.mark.timeout(300)
-@pytest.mark.long
 def test_ten_open_pages_all_update_and_do_not_block_commands(page: Page) -> None:
     """Ten exceeds a browser's connection limit per server."""
     address = page.browser.current_url

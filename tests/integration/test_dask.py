@@ -90,12 +90,11 @@ def test_description_reaches_a_worker_by_content_and_the_failing_run_comes_back(
     (run,) = store.runs_in(tmp_path / "runs").runs
     assert ("panic: at every start" in search.result.failures[0].finding.reason, run.manifest.verdict) == (
         True,
-        "INVALID",
+        "CRASH",
     )
     assert (run.manifest.plan.system, bool(run.evidence().timeline)) == (str(description), True)
 
 
-@pytest.mark.long
 def test_local_cluster_listens_on_loopback_and_dies_with_the_bench(python: Start, tmp_path: Path) -> None:
     bench = psutil.Process(python("bench explore --dask local --jobs 1 --flaw forget_vote --seeds 1000000", ROOT).pid)
     wait_until(lambda: list(tmp_path.glob("runs/campaigns/*/*.case.json")), "the first violation", 60)

@@ -24,6 +24,11 @@ pytestmark = pytest.mark.usefixtures("toxiproxy")
 IN_CI = ["dqlite", "etcd", "pysyncobj", "redis", "zookeeper"]
 """The systems that .ci/run installs. .ci/databases installs the others."""
 RELEASES = {"kafka": "kafka@4.4.0", "nats": "nats@2.15.3"}
+NO_PROOFS = {
+    **dict.fromkeys(("consul_old_snapshot", "etcd_22340", "nomad_snapshot_folder", "zookeeper_2332"), "CRASH"),
+    **dict.fromkeys(("dqlite_213", "pysyncobj_full_disk", "valkey_clock", "valkey_nodes_conf"), "OUTAGE"),
+}
+"""The third-party bugs whose result is not INVALID."""
 
 
 def require(system: str) -> None:
@@ -51,6 +56,8 @@ def test_a_shipped_system_serves_clients(system: str, tmp_path: Path) -> None:
 def test_a_shipped_system_serves_while_nodes_join_and_leave(system: str, scenario: str, tmp_path: Path) -> None:
     require(system)
     run = run_scenario(SCENARIOS[scenario], runs=tmp_path, world="live", system=system)
+    if run.verdict is Verdict.CRASH and "failed to find local ID in cluster members" in run.decisive.reason:
+        pytest.xfail("a member of etcd 3.4 panics if a request reaches it just after its removal")
     assert run.verdict is Verdict.VALID, explain(run.stored)
 
 
@@ -101,4 +108,6 @@ def test_a_bug_shows_on_the_affected_version_only(name: str, tmp_path: Path) -> 
     require(bug.affected)
     result = CliRunner().invoke(cli, ["replay", name, "--json"], env={"BENCH_RUNS": str(tmp_path)})
     verdicts = {run["system"]: run["verdict"] for run in json.loads(result.stdout)}
-    assert verdicts == {bug.affected: "INVALID", **({bug.fixed: "VALID"} if bug.fixed else {})}, result.stderr
+    assert verdicts == {bug.affected: NO_PROOFS.get(name, "INVALID"), **({bug.fixed: "VALID"} if bug.fixed else {})}, (
+        result.stderr
+    )

@@ -29,7 +29,6 @@ def lose_an_update(cluster: Cluster) -> None:
         assert cluster.client("n1").put("a", "value").ok
         cluster.wait_until(lambda: cluster.client("n3").get("a").value, "n3 has the write")
     cluster.wait_until(lambda: cluster.client("n2").get("a").value, "n2 has the write", timeout_s=3)
-    cluster.recover()
 
 
 @pytest.mark.usefixtures("toxiproxy", "interceptor")
@@ -39,7 +38,7 @@ def test_packet_loss_finds_an_update_that_is_never_repeated(arguments: str, verd
     scenario = Scenario(name="loss", family="loss", description="", play=lose_an_update, nodes=3)
     run = run_scenario(scenario, runs=tmp_path / "runs", world="live", system=str(tmp_path))
     assert run.verdict is verdict, explain(run.stored)
-    assert verdict is Verdict.VALID or "n2 has the write" in run.decisive.reason
+    assert verdict is Verdict.VALID or "n2 read no value" in run.decisive.reason
 
 
 def test_a_fixed_port_must_be_a_port_of_the_nodes(tmp_path: Path) -> None:

@@ -10,10 +10,9 @@ import pytest
 from bench.live.waiting import wait_until
 from tests.docs import commands, missing_lines, pages_with
 from tests.integration.test_commands import terminal_in, with_cluster
-from tests.marks import long_except
 
 
-@pytest.mark.parametrize("page", long_except(["docs/tutorial.md"], pages_with("live")))
+@pytest.mark.parametrize("page", pages_with("live"))
 def test_examples_print_what_is_shown(page: str, tmp_path: Path, toxiproxy: Path) -> None:
     def prints(arguments: list[str], shown: list[str]) -> bool:
         return not missing_lines(shown, terminal.run(*arguments).stdout)

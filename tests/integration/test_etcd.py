@@ -10,7 +10,6 @@ from typing import Any
 
 import pytest
 
-from bench.checkers.statuses import statuses_are_consistent
 from bench.cluster import Cluster
 from bench.control.commands import Commands
 from bench.core.case import Case, Settings, plan
@@ -28,8 +27,7 @@ from bench.systems import find_system
 from bench.workloads.key_value.requests import Freshness, Get, WriteRequest
 from faults.errors import UserError
 from faults.links import Mode
-from tests.integration.live import count_resources, unopened
-from tests.marks import long_except
+from tests.integration.live import count_resources, leadership_of, under_one_leader, unopened
 
 SYSTEM = "etcd"
 NODES = ("n1", "n2", "n3")
@@ -54,38 +52,44 @@ def cluster(tmp_path: Path, toxiproxy: Path) -> Iterator[LiveCluster]:
 
 
 def test_clients_get_the_result_of_each_operation(cluster: LiveCluster) -> None:
-    client = cluster.client(cluster.wait_for_leader())
-    written = client.put("k", "one")
-    assert written.modify_index is not None
-    read = client.get("k", consistent=True)
-    assert (read.value, read.modify_index) == ("one", written.modify_index)
-    refused = client.cas("k", "two", written.modify_index + 1)
-    assert (refused.reason, refused.modify_index) == ("cas mismatch", written.modify_index)
-    assert client.cas("k", "two", written.modify_index).outcome is Outcome.OK
-    assert client.set_all({"k": "three", "l": "four"}).outcome is Outcome.OK
-    assert client.get_all(["k", "l", "m"]).values == {"k": "three", "l": "four"}
-    assert client.delete("k").outcome is Outcome.OK
-    assert client.delete("k").reason == "key not found"
-    assert client.get("k").value is None
+    def steps(leader: str) -> None:
+        client = cluster.client(leader)
+        written = client.put("k", "one")
+        assert written.modify_index is not None
+        read = client.get("k", consistent=True)
+        assert (read.value, read.modify_index) == ("one", written.modify_index)
+        refused = client.cas("k", "two", written.modify_index + 1)
+        assert (refused.reason, refused.modify_index) == ("cas mismatch", written.modify_index)
+        assert client.cas("k", "two", written.modify_index).outcome is Outcome.OK
+        assert client.set_all({"k": "three", "l": "four"}).outcome is Outcome.OK
+        assert client.get_all(["k", "l", "m"]).values == {"k": "three", "l": "four"}
+        assert client.delete("k").outcome is Outcome.OK
+        assert client.delete("k").reason == "key not found"
+        assert client.get("k").value is None
+
+    under_one_leader(leadership_of(cluster), steps)
 
 
 def test_a_wiped_member_rejoins_and_can_lead(cluster: LiveCluster) -> None:
-    old = cluster.wait_for_leader()
-    cluster.client(old).put("k", "kept")
+    old = put(cluster, "k", "kept")
     new = next(node for node in cluster.nodes if node != old)
     cluster.restart(new, wipe=True)
     cluster.wait_until_converged()
-    assert cluster.client(old).transfer(new).value == new
-    assert cluster.wait_for_leader(among=[new]) == new
+
+    def steps(leader: str) -> None:
+        assert leader == new or cluster.client(leader).transfer(new).value == new
+        assert cluster.wait_for_leader() == new
+
+    under_one_leader(leadership_of(cluster), steps)
     assert cluster.client(new).call(Get("k", Freshness.STALE)).value == "kept"
 
 
 def test_members_are_compared_at_the_same_revision(cluster: LiveCluster) -> None:
-    client = cluster.client(cluster.wait_for_leader())
-    client.put("k", "v")
+    put(cluster, "k", "v")
     cluster.wait_until_converged()
-    cluster.backend.poll_statuses()
-    held = list(select(cluster.timeline, StateDigest))
+    cluster.backend.poll_statuses(at_once=True)
+    digests = list(select(cluster.timeline, StateDigest))
+    held = [record for record in digests if record.index == max(it.index for it in digests)]
     assert {record.node for record in held} == set(cluster.nodes)
     assert len({(record.index, record.digest) for record in held}) == 1
 
@@ -99,18 +103,16 @@ def test_a_member_whose_data_differs_is_detected(tmp_path: Path, toxiproxy: Path
         database.write_bytes(database.read_bytes().replace(b"the original value", b"the replaced value"))
         cluster.restart("n2")
         put(cluster, "other", "v")
-        cluster.wait_until_converged()
-        cluster.backend.poll_statuses()
 
-    scenario = replace(SCENARIOS["three_nodes"], play=play, checks=(statuses_are_consistent,))
+    scenario = replace(SCENARIOS["three_nodes"], play=play)
     run = run_scenario(scenario, runs=tmp_path, world="live", system=SYSTEM)
-    assert (run.verdict, run.decisive.check) == (Verdict.INVALID, "statuses_are_consistent"), explain(run.stored)
-    assert "n2" in run.decisive.nodes
+    (finding,) = (finding for finding in run.findings if finding.check == "statuses_are_consistent")
+    assert (finding.verdict, "n2" in finding.nodes) == (Verdict.INVALID, True), explain(run.stored)
 
 
 def test_an_unsupported_admin_request_gives_the_reason(cluster: LiveCluster) -> None:
     with pytest.raises(ValueError, match="does not cover taking snapshots"):
-        Commands(cluster, lambda _: None).member("snapshot", "leader")
+        Commands(cluster, lambda _: None).member("snapshot", "n1")
 
 
 def test_clients_do_not_retry_writes(cluster: LiveCluster) -> None:
@@ -119,11 +121,8 @@ def test_clients_do_not_retry_writes(cluster: LiveCluster) -> None:
     assert {one.request.sequence for one in cluster.history if isinstance(one.request, WriteRequest)} == {0}
 
 
-@pytest.mark.parametrize(
-    "name", long_except([ONE_WAY_CUT], [ONE_WAY_CUT, "kill_leader", "join_and_leave", "leader_leaves"])
-)
-def test_scenarios_pass_black_box_checks(name: str, tmp_path: Path, toxiproxy: Path) -> None:
-    done = run_scenario(SCENARIOS[name], runs=tmp_path, world="live", system=SYSTEM)
+def test_a_one_way_cut_passes_black_box_checks(tmp_path: Path, toxiproxy: Path) -> None:
+    done = run_scenario(SCENARIOS[ONE_WAY_CUT], runs=tmp_path, world="live", system=SYSTEM)
     assert done.verdict is Verdict.VALID, explain(done.stored)
     verdicts = {finding.check: finding.verdict for finding in done.findings}
     assert (verdicts["linearizable"], verdicts["traces_follow_raft"]) == (Verdict.VALID, Verdict.SKIPPED)

@@ -31,7 +31,6 @@ from bench.live.waiting import wait_until
 from faults.links import Address, Link, LinkState, Mode, Route
 from faults.network.proxies import ToxiproxyNetwork
 from faults.network.toxiproxy import ToxiproxyError, ToxiproxyServer
-from tests.marks import long_except
 
 LINK = Link("a", "b")
 SILENCE_S = 0.3
@@ -310,7 +309,7 @@ FAULTS: dict[str, tuple[Begin, LinkState]] = {
 
 
 @pytest.mark.parametrize("over", ["the first", "the second"])
-@pytest.mark.parametrize("first", long_except([Mode.HOLD, "delay"], FAULTS))
+@pytest.mark.parametrize("first", [Mode.HOLD, "delay"])
 @pytest.mark.parametrize("second", FAULTS)
 def test_overlapping_link_faults_end_independently(shared: EchoProxy, first: str, second: str, over: str) -> None:
     network, server = shared.network, shared.server.pid
@@ -582,9 +581,8 @@ def fill(connection: socket.socket) -> None:
         connection.send(bytes(65536))
 
 
-@pytest.mark.parametrize("mode", long_except([Mode.BLACKHOLE], [Mode.BLACKHOLE, Mode.HOLD]))
 def test_toxiproxy_wedged_by_a_paused_node_is_replaced(
-    mode: Mode, sink: subprocess.Popen[str], toxiproxy: Path, tmp_path: Path, ports: Ports
+    sink: subprocess.Popen[str], toxiproxy: Path, tmp_path: Path, ports: Ports
 ) -> None:
     """The API hangs forever if a toxic is added while a paused reader has megabytes in flight."""
     assert sink.stdout is not None
@@ -598,10 +596,10 @@ def test_toxiproxy_wedged_by_a_paused_node_is_replaced(
         sink.send_signal(signal.SIGSTOP)
         fill(full)
         wedged = proxy.server.pid
-        proxy.network.cut([stuck.link], mode)
+        proxy.network.cut([stuck.link], Mode.BLACKHOLE)
         assert proxy.server.pid != wedged, "the test failed to wedge Toxiproxy"
         sink.kill()
-        assert proxy.network.state() == {LINK: LinkState(latency_ms=10), stuck.link: LinkState(cut=mode)}
+        assert proxy.network.state() == {LINK: LinkState(latency_ms=10), stuck.link: LinkState(cut=Mode.BLACKHOLE)}
         proxy.network.heal()
         with proxy.connect() as connection:
             assert echoes(connection)

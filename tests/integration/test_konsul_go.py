@@ -14,10 +14,11 @@ from bench.live.backend import LiveCluster
 from bench.report.terminal import explain
 from bench.runs.runner import run_scenario
 from bench.scenarios import SCENARIOS
+from bench.scenarios.steps import put
 from bench.systems import find_system
 from bench.workloads.key_value.requests import Freshness, Get
 from faults.errors import UserError
-from tests.integration.live import unopened
+from tests.integration.live import leadership_of, under_one_leader, unopened
 
 
 @pytest.fixture(scope="module")
@@ -38,21 +39,23 @@ def cluster(konsul: str, tmp_path: Path, toxiproxy: Path) -> Iterator[LiveCluste
 
 
 def test_clients_get_the_result_of_each_operation(cluster: LiveCluster) -> None:
-    client = cluster.client(cluster.wait_for_leader())
-    written = client.put("k", "one")
-    assert written.modify_index is not None
-    read = client.get("k", consistent=True)
-    assert (read.value, read.modify_index) == ("one", written.modify_index)
-    assert client.cas("k", "two", written.modify_index + 1).reason == "cas mismatch"
-    assert client.cas("k", "two", written.modify_index).outcome is Outcome.OK
-    assert client.delete("k").outcome is Outcome.OK
-    assert client.delete("k").reason == "key not found"
-    assert client.get("k").value is None
+    def steps(leader: str) -> None:
+        client = cluster.client(leader)
+        written = client.put("k", "one")
+        assert written.modify_index is not None
+        read = client.get("k", consistent=True)
+        assert (read.value, read.modify_index) == ("one", written.modify_index)
+        assert client.cas("k", "two", written.modify_index + 1).reason == "cas mismatch"
+        assert client.cas("k", "two", written.modify_index).outcome is Outcome.OK
+        assert client.delete("k").outcome is Outcome.OK
+        assert client.delete("k").reason == "key not found"
+        assert client.get("k").value is None
+
+    under_one_leader(leadership_of(cluster), steps)
 
 
 def test_a_wiped_member_rejoins_and_catches_up(cluster: LiveCluster) -> None:
-    leader = cluster.wait_for_leader()
-    cluster.client(leader).put("k", "kept")
+    leader = put(cluster, "k", "kept")
     new = next(node for node in cluster.nodes if node != leader)
     cluster.restart(new, wipe=True)
     cluster.wait_until_converged()

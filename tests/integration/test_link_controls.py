@@ -103,7 +103,10 @@ def run_forwarder(folder: Path, play: Play, arguments: str = "") -> Run:
 def test_the_link_fault_finds_its_bug(bug: str, tmp_path: Path) -> None:
     run = run_forwarder(tmp_path, CONTROLS[bug], f"--bug {bug}")
     assert run.verdict is Verdict.INVALID, explain(run.stored)
-    assert run.decisive.check in ("linearizable", "stale_reads_were_written")
+    assert {it.check for it in run.findings if it.verdict is Verdict.INVALID} & {
+        "linearizable",
+        "stale_reads_were_written",
+    }
 
 
 @pytest.mark.parametrize("bug", CONTROLS)
@@ -138,11 +141,11 @@ def write_past_a_cut(cluster: Cluster) -> None:
         raise AssertionError("the write has crossed the cut")
 
 
-def test_what_a_bypassed_cut_should_have_prevented_is_unknown(tmp_path: Path) -> None:
+def test_a_failure_during_a_bypassed_cut_names_the_bypass(tmp_path: Path) -> None:
     run = run_forwarder(tmp_path, write_past_a_cut, "--udp")
-    assert run.verdict is Verdict.UNKNOWN, explain(run.stored)
-    for words in "crossed the cut", "was bypassed through UDP", 'peer = "peers over udp"':
-        assert words in run.decisive.reason
+    assert (run.verdict, "crossed the cut" in run.decisive.reason) == (Verdict.FAILED, True), explain(run.stored)
+    for words in "was bypassed through UDP", 'peer = "peers over udp"':
+        assert words in "\n".join(run.decisive.notes)
 
 
 def test_a_lost_write_is_invalid_despite_a_bypass(tmp_path: Path) -> None:

@@ -25,7 +25,7 @@ from bench.systems.module import NodeProcess
 from bench.systems.protocol import NodePlan
 from faults import cuts
 from faults.links import Link, Mode
-from tests.integration.live import unopened
+from tests.integration.live import leadership_of, under_one_leader, unopened
 
 PLAN = Plan(nodes=("ada", "bo", "cy"), members=("ada", "bo", "cy"))
 
@@ -57,7 +57,7 @@ def test_cut_isolates_a_member_that_rejoined_under_another_host_name(
     victim = follower_of(cluster)
     rejoin = Join(victim, f"{host}:{cluster.backend.node_plan(victim).peer.port}")
     others = [node for node in cluster.nodes if node != victim]
-    assert cluster.client(cluster.wait_for_leader()).call(rejoin).outcome is Outcome.OK
+    cluster.wait_until(lambda: cluster.client(cluster.wait_for_leader()).call(rejoin).ok, "the join succeeds")
     cluster.wait_until_converged()
     with cluster.network.isolated(victim, mode):
         before = applied(cluster, victim)
@@ -72,10 +72,14 @@ def test_cut_isolates_a_member_that_rejoined_under_another_host_name(
 
 def test_join_at_an_address_without_a_link_is_rejected(cluster: LiveCluster) -> None:
     """This includes the client port, which is reachable but has no link between nodes."""
-    victim = follower_of(cluster)
-    for port in (cluster.backend.node_plan(victim).listen.port, 9):
-        refused = cluster.client(cluster.wait_for_leader()).call(Join(victim, f"localhost:{port}"))
-        assert (refused.outcome, refused.reason) == (Outcome.FAILED, "unreachable")
+
+    def steps(leader: str) -> None:
+        victim = follower_of(cluster)
+        for port in (cluster.backend.node_plan(victim).listen.port, 9):
+            refused = cluster.client(leader).call(Join(victim, f"localhost:{port}"))
+            assert (refused.outcome, refused.reason) == (Outcome.FAILED, "unreachable")
+
+    under_one_leader(leadership_of(cluster), steps)
 
 
 class BypassingSystem(KonsulSystem):

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import ipaddress
 import os
 import signal
@@ -17,8 +16,14 @@ import psutil
 import pytest
 
 from bench.checkers import leadership_transfer_is_prompt, no_bench_failure
+from bench.checkers.crashes import crashes
 from bench.core.case import Plan, plan
-from bench.core.errors import DidNotStartError, NoSuchNodeError, UnsupportedError, ViolationError, WaitTimeoutError
+from bench.core.errors import (
+    DidNotStartError,
+    NoSuchNodeError,
+    UnsupportedError,
+    WaitTimeoutError,
+)
 from bench.core.evidence import Evidence
 from bench.core.faults import ClockDrift, Crash, FailedFsync, FullDisk, Pause
 from bench.core.operations import Operation, Outcome
@@ -26,7 +31,8 @@ from bench.core.timeline import BenchFailed, Exited, FaultBegan, FaultEnded, Kil
 from bench.core.verdict import Verdict
 from bench.core.workload import OpGenerator
 from bench.live.backend import LiveCluster
-from bench.scenarios.steps import read_back, write
+from bench.live.waiting import wait_until
+from bench.scenarios.steps import add_member, read_back, write
 from bench.systems.protocol import NodePlan
 from bench.workloads.key_value.durability import acknowledged_writes_survive
 from bench.workloads.key_value.generators import distinct_writes
@@ -35,7 +41,7 @@ from faults.links import CLIENT, UP, Address, Link, peer_links
 from faults.network.toxiproxy import ToxiproxyError
 from faults.processes import syscall_probe
 from faults.processes.managed import launch
-from tests.integration.live import unopened
+from tests.integration.live import leadership_of, under_one_leader, unopened
 
 
 @pytest.fixture
@@ -123,13 +129,16 @@ def test_state_distinguishes_paused_from_down(cluster: LiveCluster) -> None:
 
 def test_wait_timeout_reports_the_condition_and_node_states(cluster: LiveCluster) -> None:
     cluster.kill("n3")
-    cluster.wait_for_leader()
-    with pytest.raises(WaitTimeoutError, match="pigs fly") as raised:
-        cluster.wait_until(lambda: False, "pigs fly", timeout_s=0.1)
-    _, *seen = str(raised.value).splitlines()
-    assert [line.split()[0] for line in seen] == ["n1:", "n2:", "n3:"]
-    assert "Leader in term" in "".join(seen)
-    assert seen[2].endswith("down, no response")
+
+    def steps(_: str) -> None:
+        with pytest.raises(WaitTimeoutError, match="pigs fly") as raised:
+            cluster.wait_until(lambda: False, "pigs fly", timeout_s=0.1)
+        _, *seen = str(raised.value).splitlines()
+        assert [line.split()[0] for line in seen] == ["n1:", "n2:", "n3:"]
+        assert "Leader in term" in "".join(seen)
+        assert seen[2].endswith("down, no response")
+
+    under_one_leader(leadership_of(cluster), steps)
 
 
 def test_cluster_works_over_delayed_links(cluster: LiveCluster) -> None:
@@ -146,7 +155,8 @@ def test_nodes_use_planned_names_and_a_spare_waits_to_join(tmp_path: Path, toxip
         leader = cluster.wait_for_leader()
         assert sorted(cluster.wait_until(lambda: cluster.status(leader), "a status").members) == ["alpha", "b-2"]
         assert cluster.wait_until(lambda: cluster.status("C_3"), "a status").members == ()
-        assert cluster.client(leader).join("C_3").outcome is Outcome.OK
+        add_member(cluster, "C_3")
+        cluster.wait_until_converged()
         addresses = cluster.wait_until(lambda: cluster.status(leader), "a status").addresses
         assert addresses == {node: cluster.backend.address(node) for node in planned.nodes}
 
@@ -205,7 +215,7 @@ def test_node_restarts_when_its_full_disk_heals(cluster: LiveCluster) -> None:
         cluster.wait_until(partial(cluster.caught_up, node), f"{node} has caught up")
     cluster.wait_until_converged()
     assert exits(cluster) == [(node, 1)]
-    assert cluster.backend.violation is None
+    assert crash_reasons(cluster) == []
 
 
 def test_node_that_exits_after_its_full_disk_healed_is_restarted(cluster: LiveCluster) -> None:
@@ -218,12 +228,17 @@ def test_node_that_exits_after_its_full_disk_healed_is_restarted(cluster: LiveCl
     back = "it has died because its disk was full, and runs again"
     cluster.wait_until(lambda: node in dict(exits(cluster)) and cluster.is_running(node), back)
     cluster.wait_until(partial(cluster.caught_up, node), f"{node} has caught up")
-    assert cluster.backend.violation is None
+    assert crash_reasons(cluster) == []
 
 
 def exits(cluster: LiveCluster) -> list[tuple[str, int | None]]:
     """Return the node and status of each exit that the bench did not cause."""
     return [(record.node, record.exit_code) for record in select(cluster.timeline, Exited)]
+
+
+def crash_reasons(cluster: LiveCluster) -> list[str]:
+    cluster.backend.reap()
+    return [finding.reason for finding in crashes(cluster.backend.evidence()) if finding.verdict is Verdict.CRASH]
 
 
 def test_crash_is_a_violation_even_after_a_restart(cluster: LiveCluster) -> None:
@@ -232,23 +247,25 @@ def test_crash_is_a_violation_even_after_a_restart(cluster: LiveCluster) -> None
     assert pid is not None
     os.kill(pid, signal.SIGABRT)
     cluster.wait_until(lambda: cluster.backend.processes[node].state == "down", f"{node} is dead")
-    assert cluster.backend.violation is None, "the crash has not been detected yet"
-    with contextlib.suppress(ViolationError):  # The wait for the new process raises it.
-        cluster.restart(node)
-    assert str(cluster.backend.violation) == f"no_node_crashes: {node} exited unexpectedly with status -6"
+    assert exits(cluster) == [], "the crash has not been detected yet"
+    cluster.restart(node)
+    assert crash_reasons(cluster) == [f"{node} died of SIGABRT"]
 
 
 def test_idle_node_survives_a_full_disk(cluster: LiveCluster) -> None:
-    node = follower_of(cluster)
-    cluster.wait_until_converged()
-    cluster.backend.prepare_full_disk(node)
-    cluster.wait_until_converged()
-    before = cluster.backend.processes[node].pid
-    with cluster.inject(FullDisk(node)):
-        pass
-    write(cluster, "k")
-    cluster.wait_until_converged()
-    assert cluster.backend.processes[node].pid == before
+    def steps(_: str) -> None:
+        node = follower_of(cluster)
+        cluster.wait_until_converged()
+        cluster.backend.prepare_full_disk(node)
+        cluster.wait_until_converged()
+        before = cluster.backend.processes[node].pid
+        with cluster.inject(FullDisk(node)):
+            pass
+        write(cluster, "k")
+        cluster.wait_until_converged()
+        assert cluster.backend.processes[node].pid == before
+
+    under_one_leader(leadership_of(cluster), steps)
 
 
 @pytest.mark.usefixtures("interceptor")
@@ -264,19 +281,22 @@ def test_node_killed_during_fsync_stays_down_until_healed(cluster: LiveCluster) 
             assert cluster.backend.processes[node].state == "down"
         cluster.wait_until(partial(cluster.caught_up, node), f"{node} has caught up")
     cluster.wait_until_converged()
-    assert cluster.backend.violation is None
+    assert crash_reasons(cluster) == []
 
 
 @pytest.mark.usefixtures("interceptor")
 def test_healing_cancels_a_pending_kill_during_fsync(cluster: LiveCluster) -> None:
-    node = follower_of(cluster)
-    cluster.wait_until_converged()
-    before = cluster.backend.processes[node].pid
-    with cluster.inject(Crash(node, during_fsync=True)):
-        pass
-    write(cluster, "k")
-    cluster.wait_until_converged()
-    assert cluster.backend.processes[node].pid == before
+    def steps(_: str) -> None:
+        node = follower_of(cluster)
+        cluster.wait_until_converged()
+        before = cluster.backend.processes[node].pid
+        with cluster.inject(Crash(node, during_fsync=True)):
+            pass
+        write(cluster, "k")
+        cluster.wait_until_converged()
+        assert cluster.backend.processes[node].pid == before
+
+    under_one_leader(leadership_of(cluster), steps)
 
 
 @pytest.mark.usefixtures("interceptor")
@@ -288,7 +308,7 @@ def test_node_started_on_a_failing_disk_stops_at_its_first_fsync(cluster: LiveCl
         cluster.wait_until(lambda: cluster.backend.processes[node].state == "down", f"{node} stops")
     cluster.restart(node)
     cluster.wait_until_converged()
-    assert cluster.backend.violation is None
+    assert crash_reasons(cluster) == []
 
 
 @pytest.mark.usefixtures("interceptor")
@@ -353,7 +373,7 @@ def test_operation_is_recorded_before_its_response(cluster: LiveCluster) -> None
     """The history must include pending operations even if the bench is killed."""
     leader = cluster.wait_for_leader()
     cluster.pause(leader)
-    workers = cluster.backend.workers([distinct_writes(0, 0)], cluster.nodes)
+    workers = cluster.backend.workers([distinct_writes(0, 0)], [leader])
     workers.start(at_once=True)
 
     def written() -> list[Operation]:
@@ -429,7 +449,7 @@ def test_leftover_clients_and_faults_end_with_the_cluster(tmp_path: Path, toxipr
     with unopened(plan(2), tmp_path, toxiproxy) as cluster, ExitStack() as pause, ExitStack() as cut:
         with cluster:
             leader = cluster.wait_for_leader()
-            workers = cluster.backend.workers([distinct_writes(0, 0)], [leader])
+            workers = cluster.backend.workers([distinct_writes(0, 0)], ["leader"])
             workers.start()
             client = cluster.client(leader)
             client.put("k", "v")
@@ -474,9 +494,9 @@ def test_dead_toxiproxy_is_restarted_and_reported_without_a_link_change(cluster:
 
 @pytest.mark.parametrize("end", ["kill", "stop", "die"])
 def test_links_to_a_node_refuse_connections_until_it_listens_again(cluster: LiveCluster, end: str) -> None:
-    victim, leader = follower_of(cluster), cluster.wait_for_leader()
+    victim, peer = "n2", "n1"
     node_plan = cluster.backend.node_plan(victim)
-    listeners = [node_plan.proxy, cluster.backend.node_plan(leader).dial[node_plan.peer]]
+    listeners = [node_plan.proxy, cluster.backend.node_plan(peer).dial[node_plan.peer]]
 
     def refuses(listener: Address) -> bool:
         try:
@@ -489,7 +509,7 @@ def test_links_to_a_node_refuse_connections_until_it_listens_again(cluster: Live
         pid = cluster.backend.processes[victim].pid
         assert pid is not None
         os.kill(pid, signal.SIGKILL)
-        cluster.wait_until(lambda: all(map(refuses, listeners)), "its links refuse")
+        wait_until(lambda: all(map(refuses, listeners)), "its links refuse")
     else:
         {"kill": cluster.kill, "stop": cluster.shut_down}[end](victim)
     assert [refuses(listener) for listener in listeners] == [True, True]
@@ -536,7 +556,7 @@ def test_stolen_port_is_a_bench_failure_not_a_node_crash(cluster: LiveCluster) -
         cluster.restart(victim)
     cluster.restart(victim)
     cluster.wait_until_converged()
-    assert cluster.backend.violation is None
+    assert crash_reasons(cluster) == []
     finding = no_bench_failure(Evidence((), {}, tuple(cluster.timeline)))
     assert (finding.verdict, f"(pid {os.getpid()})" in finding.reason) == (Verdict.UNKNOWN, True)
     assert "cannot listen on" in "".join(finding.details)

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from bench.cluster import Cluster
-from bench.cluster.recovery import Recovery
+from bench.cluster.final_reads import FinalReads, StallError
 from bench.core.verdict import Verdict
 from bench.live.backend import LiveCluster
 from bench.live.waiting import wait_until
@@ -21,14 +21,14 @@ from tests.integration.test_controls import graceful_stop, run_store, write
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
 
+EXPECTED = 'expected = [{ exit = 1, fault = "shutdown" }]'
 
-@pytest.mark.parametrize(
-    ("status", "keys", "verdict"), [(143, "", "VALID"), (1, "", "UNKNOWN"), (1, "stop_statuses = [1]", "VALID")]
-)
+
+@pytest.mark.parametrize(("status", "keys", "verdict"), [(143, "", "VALID"), (1, "", "CRASH"), (1, EXPECTED, "VALID")])
 def test_a_stop_must_end_with_a_normal_status(status: int, keys: str, verdict: str, tmp_path: Path) -> None:
     run = run_store(tmp_path, graceful_stop, f"{{data}} --stop-status {status}", keys)
     assert run.verdict == verdict, explain(run.stored)
-    assert ("stop_statuses = [1]" in run.decisive.reason) == (verdict == "UNKNOWN")
+    assert any(note.endswith(EXPECTED) for note in run.decisive.notes) == (verdict == "CRASH")
 
 
 def crash(cluster: Cluster) -> None:
@@ -50,7 +50,7 @@ def failed_assertion(cluster: Cluster) -> None:
 @pytest.mark.parametrize("play", [endless_wait, failed_assertion])
 def test_a_crash_heads_the_run_with_the_last_output(play: Callable[[Cluster], None], tmp_path: Path) -> None:
     run = run_store(tmp_path, play, "{data}")
-    assert run.decisive.reason == f"n1 exited unexpectedly with status -{signal.SIGUSR1}", explain(run.stored)
+    assert run.decisive.reason == f"n1 exited with status -{signal.SIGUSR1}", explain(run.stored)
     assert run.decisive.details[0].startswith("last output: ")
     assert sum(finding.check == "no_node_crashes" for finding in run.findings) == 1
 
@@ -70,17 +70,19 @@ def test_an_exit_is_announced_once_and_a_kill_is_not(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("statuses", "earlier_reads", "verdict", "words"),
+    ("statuses", "earlier_reads", "stall"),
     [
-        pytest.param({"n3": 503}, 1, Verdict.INVALID, "n3 neither served", id="one member is stuck"),
-        pytest.param({"n2": 503, "n3": 503}, 3, Verdict.INVALID, "n2 and n3 neither", id="both followers are stuck"),
-        pytest.param({"n2": 307, "n3": 503}, 0, Verdict.UNKNOWN, "n3 neither served", id="it may be a witness"),
-        pytest.param({"n2": 503, "n3": 503}, 0, Verdict.VALID, "", id="followers refuse by design"),
+        pytest.param({"n3": 503}, 1, "^n3 neither served[^;]*$", id="one member is stuck"),
+        pytest.param({"n2": 503, "n3": 503}, 3, "^n2 and n3 neither", id="both followers are stuck"),
+        pytest.param({"n2": 307, "n3": 503}, 0, "^n3 neither served.*witness", id="it may be a witness"),
+        pytest.param({"n2": 503, "n3": 503}, 0, "", id="followers refuse by design"),
     ],
 )
 def test_every_member_must_serve_or_redirect(
-    statuses: dict[str, int], earlier_reads: int, verdict: Verdict, words: str, tmp_path: Path
+    statuses: dict[str, int], earlier_reads: int, stall: str, tmp_path: Path
 ) -> None:
+    """test_results.py follows such a stall through the whole recovery."""
+
     def play(cluster: Cluster) -> None:
         assert isinstance(cluster, LiveCluster)
         write(cluster, "a")
@@ -88,11 +90,14 @@ def test_every_member_must_serve_or_redirect(
             cluster.client(node).get("a", consistent=True)
         for node, status in statuses.items():
             (cluster.backend.node_plan(node).folder / "refuse").write_text(str(status))
-        if verdict is not Verdict.VALID:
-            Recovery(cluster, timeout_s=1).run()
+        if stall:
+            with pytest.raises(StallError, match=stall):
+                FinalReads(cluster.backend, timeout_s=1).run()
+            for node in statuses:
+                (cluster.backend.node_plan(node).folder / "refuse").unlink()
 
     run = run_store(tmp_path, play, "{data}", nodes=3)
-    assert (run.verdict, words in run.decisive.reason) == (verdict, True), explain(run.stored)
+    assert run.verdict is Verdict.VALID, explain(run.stored)
 
 
 def test_a_change_of_the_leader_does_not_show_that_followers_serve(tmp_path: Path) -> None:

@@ -113,10 +113,10 @@ def test_nodes_run_their_versions(
             cluster.set_version("n1", "etcd")
 
 
-def test_a_panic_in_a_log_is_a_violation(system: str, tmp_path: Path) -> None:
+def test_a_panic_in_a_log_is_a_crash(system: str, tmp_path: Path) -> None:
     def play(cluster: Cluster) -> None:
         query(cluster, "n1", "panic: oh")
 
     scenario = Scenario(name="panic", family="panic", description="nothing happens", play=play, nodes=1)
     run = run_scenario(scenario, runs=tmp_path / "runs", world="live", system=system)
-    assert (run.verdict, run.decisive.reason.partition(";")[0]) == ("INVALID", "n1 logged: panic: oh")
+    assert (run.verdict, run.decisive.reason) == ("CRASH", "n1 logged: panic: oh")

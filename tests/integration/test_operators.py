@@ -9,7 +9,6 @@ import psutil
 import pytest
 
 from bench.cluster import Cluster
-from bench.cluster.recovery import Recovery
 from bench.core.faults import Damage, DamagedFile
 from bench.core.operations import Perform
 from bench.core.schedule import Admin
@@ -42,7 +41,6 @@ def run(folder: Path, play: Callable[[Cluster], object], more: str = "", functio
     def play_and_write(cluster: Cluster) -> None:
         play(cluster)
         assert cluster.client("n2").put("a", "value").ok
-        cluster.recover()
 
     (folder / "system.toml").write_text(SEALED + more)
     (folder / "client.py").write_text(CLIENT + functions)
@@ -90,10 +88,8 @@ def members(db): return ["n1"] if (db[1] / "evicted").exists() else ["n1", "n2"]
 
 
 @pytest.mark.usefixtures("toxiproxy")
-@pytest.mark.parametrize(("is_back", "verdict"), [(False, Verdict.UNKNOWN), (True, Verdict.INVALID)])
-def test_a_failed_scenario_is_excused_only_while_a_member_is_evicted(
-    is_back: bool, verdict: Verdict, tmp_path: Path
-) -> None:
+@pytest.mark.parametrize("is_back", [False, True])
+def test_an_eviction_is_a_note_of_a_failed_scenario(is_back: bool, tmp_path: Path) -> None:
     def play(cluster: Cluster) -> None:
         (shared,) = tmp_path.glob("runs/*/*/shared")
         (shared / "evicted").touch()
@@ -104,8 +100,10 @@ def test_a_failed_scenario_is_excused_only_while_a_member_is_evicted(
         raise AssertionError("a minority acknowledged a write")
 
     done = run(tmp_path, play, functions=EVICTING)
-    assert done.verdict is verdict, explain(done.stored)
-    assert ("n2 had been removed by the cluster itself" in done.decisive.reason) != is_back
+    assert done.verdict is Verdict.FAILED, explain(done.stored)
+    *_, last = done.stored.evidence().records(Evicted)
+    assert last.is_back == is_back
+    assert any(note.endswith(f"n2 {last.phrase}") for note in done.decisive.notes)
 
 
 ASTRAY = """
@@ -134,11 +132,11 @@ def test_a_node_that_the_recovery_leaves_behind_must_not_serve_wrong_data(why: s
         (astray := next(tmp_path.glob("runs/*/*/shared")) / "astray").touch()
         if why == "damaged":
             cluster.begin(DamagedFile("n2", Damage.FLIP, "open"))
-            Recovery(cluster, timeout_s=1).run()
+            cluster.recover()
             astray.unlink()
 
     members = ["n1", "n3"] if why == "evicted" else ["n1", "n2", "n3"]
-    done = run(tmp_path, play, STATUS, ASTRAY % members, nodes=3)
+    done = run(tmp_path, play, f"patience = 0.15{STATUS}", ASTRAY % members, nodes=3)
     assert done.verdict is Verdict.INVALID, explain(done.stored)
     assert "garbage" in explain(done.stored)
 
@@ -160,4 +158,4 @@ def test_adding_a_member_waits_for_a_promotion_after_the_response(tmp_path: Path
         assert "n2" in members(cluster)
 
     done = run(tmp_path, play, functions=PROMOTING_LATE)
-    assert done.findings[0].verdict is Verdict.VALID, explain(done.stored)
+    assert done.verdict is Verdict.VALID, explain(done.stored)

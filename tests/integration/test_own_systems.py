@@ -14,16 +14,17 @@ import psutil
 import pytest
 import requests
 
+from bench.checkers.crashes import crashes
 from bench.cluster import Cluster
-from bench.cluster.recovery import Recovery
+from bench.cluster.final_reads import FinalReads
 from bench.commands.ci_output import reasons
 from bench.control.commands import Commands
 from bench.core.case import Case, Settings, plan
-from bench.core.errors import DidNotStartError, ViolationError, WaitTimeoutError
+from bench.core.errors import DidNotStartError, NodeCrashedError, WaitTimeoutError
 from bench.core.faults import Crash, FullDisk, PowerLoss
 from bench.core.operations import Operation, Outcome
 from bench.core.schedule import Clients, Schedule, Write
-from bench.core.timeline import LoggedError, NeedsOperator, select
+from bench.core.timeline import Logged, select
 from bench.core.verdict import Verdict, Visibility, first_violation
 from bench.report.run_view import view_of
 from bench.report.terminal import explain
@@ -63,7 +64,7 @@ def test_a_database_that_loses_writes_is_invalid(tmp_path: Path, toxiproxy: Path
     done = played(str(TOYS / "forgetful.toml"), toxiproxy, tmp_path)
     found = first_violation(done.findings)
     assert found is not None, explain(done.stored)
-    assert (found.check, found.detected_by) == ("linearizable", Visibility.BLACK_BOX)
+    assert (found.check, found.detected_by) == ("acknowledged_writes_survive", Visibility.BLACK_BOX)
     explanation = view_of(store.read(done.folder)).explanation
     assert explanation is not None
     assert re.search("(?s)n1 lost the links.*to n1: put.*new.*to n2: .*get.*old", "".join(map(str, explanation.events)))
@@ -116,6 +117,7 @@ def test_a_scenario_that_the_description_rules_out_is_skipped_before_any_node_st
     assert not store.read(done.folder).evidence().timeline
 
 
+@pytest.mark.long
 def test_etcd_described_in_toml_passes_kill_leader(tmp_path: Path, toxiproxy: Path) -> None:
     if shutil.which("etcd") is None:
         pytest.skip("there is no etcd on PATH; Debian has it as etcd-server")
@@ -193,7 +195,10 @@ def test_a_cut_covers_every_port(tmp_path: Path, toxiproxy: Path) -> None:
 @pytest.mark.usefixtures("toxiproxy")
 @pytest.mark.parametrize(
     ("function", "reason"),
-    [("def ready(db): return False", "ready returned False"), ("def get(*_): pass", "get returned None after a put")],
+    [
+        pytest.param("def ready(db): return False", "ready returned False", marks=pytest.mark.long),
+        ("def get(*_): pass", "get returned None after a put"),
+    ],
 )
 def test_a_system_that_is_never_ready_is_unknown(tmp_path: Path, function: str, reason: str) -> None:
     system = web_servers(tmp_path, function)
@@ -295,7 +300,8 @@ def test_nothing_starts_without_the_syscall_interceptor(
 
 
 def test_a_node_that_ignores_sigterm_is_killed(here: Path, toxiproxy: Path) -> None:
-    with unopened(plan(1, system=command_system_name("sh stubborn.sh", "up")), here, toxiproxy) as found, found:
+    planned = plan(1, system=command_system_name("sh stubborn.sh", "up"), settings=Settings(patience=0.15))
+    with unopened(planned, here, toxiproxy) as found, found:
         assert found.shut_down("n1") == "n1"
         assert found.backend.processes["n1"].state == "down"
     assert left_behind() == []
@@ -316,25 +322,22 @@ def test_output_is_logged_while_the_disk_is_full(here: Path, toxiproxy: Path) ->
     assert "it failed" in found.backend.recording.log.read_text()
 
 
-@pytest.mark.parametrize(("pattern", "verdict"), [("call an operator", Verdict.UNKNOWN), ("other", Verdict.INVALID)])
+@pytest.mark.parametrize(("pattern", "verdict"), [("call an operator", Verdict.VALID), ("other", Verdict.CRASH)])
 def test_a_node_may_exit_after_asking_for_an_operator(
     pattern: str, verdict: Verdict, tmp_path: Path, toxiproxy: Path
 ) -> None:
     shutil.copy(TOYS / "register.py", tmp_path)
-    give_up = "echo call an operator; echo never mind; echo call an operator; exit 3"
-    (tmp_path / "once.sh").write_text(f'mkdir "$1/started" || {{ {give_up}; }}; shift; exec "$@"')
+    give_up = "echo call an operator; exit 3"
+    (tmp_path / "once.sh").write_text(f'mkdir "$1/started" || {{ rmdir "$1/started"; {give_up}; }}; shift; exec "$@"')
     description = (TOYS / "register.toml").read_text().replace('command = "', 'command = "sh once.sh {data} ')
-    patterns = f'log = {{ needs_operator = ["{pattern}"], recovered = ["never mind"] }}'
+    patterns = f'expected = [{{ exit = 3, log = "{pattern}" }}]'
     (tmp_path / "system.toml").write_text(f"{patterns}\n{description}")
     faults = (Crash(at_s=0, for_s=0.1, node="n1"),)
     schedule = Schedule(nodes=("n1", "n2", "n3"), members=("n1", "n2", "n3"), length_s=1, faults=faults)
     case = Case(schedule=schedule, workload="keys", retries=False, system=str(tmp_path))
     run = run_case(case, runs=tmp_path / "runs", world="live")
-    assert [found.verdict for found in run.findings if found.check == "no_node_crashes"] == [verdict], explain(
-        run.stored
-    )
-    recoveries = [logged.has_recovered for logged in run.stored.evidence().records(NeedsOperator)]
-    assert recoveries[:3] == ([False, True, False] if verdict is Verdict.UNKNOWN else [])
+    (found,) = (found for found in run.findings if found.check == "no_node_crashes")
+    assert (found.verdict, len(found.expected)) == (verdict, verdict is Verdict.VALID), explain(run.stored)
 
 
 def test_a_node_with_huge_output_does_not_block_the_start(here: Path, toxiproxy: Path) -> None:
@@ -401,13 +404,13 @@ def test_a_node_that_joins_again_is_read_back_and_must_keep_running(tmp_path: Pa
         assert client.leave("n1").ok
         crash()
         assert client.join("n1").ok
-        found.backend.check_all_running()
         found.restart("n1")
-        Recovery(found).read_everywhere([Get("k", Freshness.LINEARIZABLE)])
+        assert crashes(found.backend.evidence())[0].verdict is Verdict.VALID
+        FinalReads(found.backend).read_everywhere([Get("k", Freshness.LINEARIZABLE)])
         assert "n1" in {operation.node for operation in found.history}
         crash()
-        with pytest.raises(ViolationError, match="n1 exited unexpectedly"):
-            found.backend.check_all_running()
+        with pytest.raises(NodeCrashedError, match="n1 exited with status -9"):
+            found.wait_until(lambda: False, "the crash ends this wait")
 
 
 def test_errors_are_found_in_log_files_and_long_lines(tmp_path: Path, toxiproxy: Path) -> None:
@@ -418,7 +421,7 @@ def test_errors_are_found_in_log_files_and_long_lines(tmp_path: Path, toxiproxy:
         echo up; exec sleep 60""")
     with unopened(plan(1, system=str(tmp_path)), tmp_path / "runs[1]", toxiproxy) as found, found:
         found.restart("n1")
-    (error,) = select(found.timeline, LoggedError)
+    (error,) = (logged for logged in select(found.timeline, Logged) if logged.panic)
     assert error.line.endswith("x panic: late")
 
 

@@ -115,5 +115,5 @@ def test_client_values_are_never_executed(browser: Chrome, tmp_path: Path) -> No
     write(run.stored)
     browser.get(run.stored.report.as_uri())
     assert key in find(browser, ".findings").text
-    assert browser.title == "hostile: INVALID"
+    assert browser.title == "hostile: FAILED"
     assert errors(browser) == []

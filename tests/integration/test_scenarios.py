@@ -1,6 +1,6 @@
 """The built-in scenarios on real processes, as `python -m bench run` plays them.
 
-The unit tests play them in virtual time. This is a sample; --long plays all.
+The unit tests play them in virtual time. This is a sample; --long plays one variant of each family.
 """
 
 from __future__ import annotations
@@ -31,10 +31,12 @@ SAMPLE = (
     "power_loss",
     "clock_jumps",
 )
+VARIANTS = {SCENARIOS[name].family: name for name in (*reversed(SCENARIOS), *SAMPLE)}
+"""One scenario of each family: that of the sample, or else the first."""
 
 
 @pytest.mark.usefixtures("toxiproxy")
-@pytest.mark.parametrize("name", long_except(SAMPLE, SCENARIOS))
+@pytest.mark.parametrize("name", long_except(SAMPLE, sorted({*SAMPLE, *VARIANTS.values()})))
 def test_a_scenario_passes_live_and_when_checked_again(name: str, tmp_path: Path) -> None:
     run = run_scenario(SCENARIOS[name], runs=tmp_path, world="live")
     if run.verdict is Verdict.SKIPPED and run.findings[0].check in SCENARIOS[name].needs:

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from bench.cluster import Cluster
-from bench.core.timeline import Bypassed, RoleSeen, select
+from bench.core.timeline import Bypassed, Status, select
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
 from bench.runs.runner import Run, run_scenario
@@ -49,9 +49,7 @@ def test_the_leader_is_that_of_the_key_in_use(tmp_path: Path) -> None:
         for key, leader in {"c": "n1", "a": "n2", "b": "n3"}.items():
             assert put(cluster, key, "value") == cluster.resolve("leader") == leader
         seen = ("n3", "Leader", "b")
-        cluster.wait_until(
-            lambda: seen in [(it.node, it.role, it.key) for it in select(cluster.timeline, RoleSeen)], ""
-        )
+        cluster.wait_until(lambda: seen in [(it.node, it.role, it.key) for it in select(cluster.timeline, Status)], "")
         SCENARIOS["three_nodes"].play(cluster)
 
     done = run(tmp_path, play)

@@ -81,7 +81,7 @@ def search(folder: Path, step: CrashPoints, arguments: str) -> Run:
 def test_crash_points_find_a_file_that_is_replaced_in_two_steps(tmp_path: Path) -> None:
     run = search(tmp_path, CrashPoints(kind="kill", points=("serving: re*",)), "--layout Renamed --bug removes_first")
     assert run.verdict is Verdict.INVALID, explain(run.stored)
-    assert "n1 had just made the call `remove log`" in run.decisive.reason
+    assert "n1 had just made the call `remove log`" in "\n".join(run.decisive.notes)
 
 
 def test_a_crash_point_that_no_node_reaches_is_unknown(tmp_path: Path) -> None:

@@ -14,7 +14,7 @@ from typing import Any
 import psutil
 import pytest
 
-from bench.core.timeline import FaultEnded, Killed, ScenarioEnded, select
+from bench.core.timeline import FaultEnded, Killed, ScenarioEnded, Status, select
 from bench.core.verdict import Verdict
 from bench.live.waiting import wait_until
 from bench.runs import store
@@ -150,7 +150,7 @@ def test_keep_leaves_failed_cluster_running_until_down(kept: Kept) -> None:
     timeline = kept.run().evidence().timeline
     assert not any(ended.targets for ended in select(timeline, FaultEnded)), "the heal is not recorded"
     assert not list(select(timeline, Killed))
-    assert isinstance(timeline[-1], ScenarioEnded)
+    assert isinstance([record for record in timeline if not isinstance(record, Status)][-1], ScenarioEnded)
     assert recheck(kept.run()).agrees
     assert not list((kept.folder / "state" / "clusters").glob("*.json"))
 
@@ -159,8 +159,7 @@ def test_keep_leaves_failed_cluster_running_until_down(kept: Kept) -> None:
     ("number", "status", "text"),
     [
         ("INT", 1, "1 of 2 VALID"),
-        pytest.param("TERM", 143, "INVALID; evidence in", marks=pytest.mark.long),
-        pytest.param("HUP", 129, "INVALID; ", marks=pytest.mark.long),
+        pytest.param("TERM", 143, "FAILED; evidence in", marks=pytest.mark.long),
     ],
 )
 def test_signal_stops_kept_cluster_and_stores_run(kept: Kept, number: str, status: int, text: str) -> None:
@@ -169,7 +168,7 @@ def test_signal_stops_kept_cluster_and_stores_run(kept: Kept, number: str, statu
     kept.program.send_signal(signal.Signals[f"SIG{number}"])
     rest, _ = kept.program.communicate(timeout=60)
     assert (kept.program.returncode, text in rest) == (status, True), rest
-    assert kept.run().manifest.verdict is Verdict.INVALID
+    assert kept.run().manifest.verdict is Verdict.FAILED
     wait_until(lambda: not any(process.is_running() for process in processes), "all of it has ended")
 
 

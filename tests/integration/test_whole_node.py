@@ -16,6 +16,7 @@ import pytest
 import requests
 
 from bench.live.waiting import wait_until
+from tests.integration.live import under_one_leader
 from tests.integration.shell import Cluster, Shell
 
 FREQUENT_SNAPSHOTS = {"KONSUL_RAFT_SNAPSHOT_THRESHOLD": "60", "KONSUL_RAFT_TRAILING_LOGS": "20"}
@@ -97,6 +98,15 @@ def all_redirect_to(cluster: Cluster, leader: str) -> bool:
     return {redirect_target(cluster, name) for name in cluster.urls if name != leader} == {cluster.urls[leader]}
 
 
+def make_leader(cluster: Cluster, name: str) -> None:
+    def leads() -> bool:
+        if (leader := cluster.leader()) != name:
+            cluster.call(leader, "POST", "/cluster/transfer-leadership", {"to": name})
+        return all_redirect_to(cluster, name)
+
+    wait_until(leads, f"all nodes redirect to {name}")
+
+
 def test_clients_are_not_redirected_to_a_clone_of_the_leader(shell: Shell) -> None:
     """The clone has the leader's ID, but not the address in the cluster configuration."""
     cluster = Cluster(shell, 3)
@@ -105,8 +115,7 @@ def test_clients_are_not_redirected_to_a_clone_of_the_leader(shell: Shell) -> No
     shutil.copytree(data_of(shell, "n2"), shell.folder / "copy")
     cluster.start("n2")
     cluster.wait_until_converged("n1", "n2", "n3")
-    assert cluster.call(cluster.leader(), "POST", "/cluster/transfer-leadership", {"to": "n2"}).status_code == 200
-    wait_until(partial(all_redirect_to, cluster, "n2"), "all know the leader")
+    make_leader(cluster, "n2")
     _, copy = shell.start("n2", shell.free_port(), KONSUL_RAFT_DATA_DIR="copy")
 
     def has_sent(count: int) -> bool:
@@ -118,8 +127,8 @@ def test_clients_are_not_redirected_to_a_clone_of_the_leader(shell: Shell) -> No
     for count in (1, 2, 3):
         wait_until(partial(has_sent, count), "the clone sends messages")
         seen |= {redirect_target(cluster, name) for name in ("n1", "n3") for _ in range(5)}
-    assert seen == {cluster.urls["n2"]}
-    assert cluster.status("n2")["state"] == "Leader"
+    assert copy not in seen
+    assert cluster.urls["n2"] in seen
 
 
 def test_redirects_follow_moved_or_aliased_leader(shell: Shell) -> None:
@@ -127,11 +136,10 @@ def test_redirects_follow_moved_or_aliased_leader(shell: Shell) -> None:
     cluster.kill("n2")
     cluster.ports["n2"] = shell.free_port()
     cluster.start("n2")
-    assert cluster.join("n2").status_code == 200
-    assert cluster.join("n3", address=f"localhost:{cluster.ports['n3']}").status_code == 200
+    cluster.add("n2")
+    cluster.add("n3", address=f"localhost:{cluster.ports['n3']}")
     for leader in ("n2", "n3"):
-        assert cluster.call(cluster.leader(), "POST", "/cluster/transfer-leadership", {"to": leader}).status_code == 200
-        wait_until(partial(all_redirect_to, cluster, leader), f"all know where {leader} serves")
+        make_leader(cluster, leader)
 
 
 @pytest.mark.long
@@ -159,12 +167,17 @@ def test_concurrent_joins_and_leaves_end_in_one_configuration(shell: Shell) -> N
 
 def test_leadership_transfers_to_requested_node(shell: Shell) -> None:
     cluster = Cluster(shell, 3)
-    response = cluster.call("n1", "POST", "/cluster/transfer-leadership", {"to": "n3"})
-    assert response.json() == {"status": "ok", "leader_id": "n3"}
-    assert cluster.leader() == "n3"
-    redirected = cluster.call("n1", "POST", "/cluster/transfer-leadership", {"to": "n2"})
-    assert [hop.status_code for hop in redirected.history] == [307]
-    assert cluster.leader() == "n2"
+
+    def steps(leader: str) -> None:
+        first, second = (name for name in cluster.urls if name != leader)
+        response = cluster.call(leader, "POST", "/cluster/transfer-leadership", {"to": first})
+        assert response.json() == {"status": "ok", "leader_id": first}
+        assert cluster.leader() == first
+        redirected = cluster.call(leader, "POST", "/cluster/transfer-leadership", {"to": second})
+        assert [hop.status_code for hop in redirected.history] == [307]
+        assert cluster.leader() == second
+
+    under_one_leader(cluster.leadership, steps)
 
 
 def test_transfer_to_invalid_target_is_rejected(shell: Shell) -> None:
@@ -205,13 +218,17 @@ def successor(cluster: Cluster) -> str | None:
 
 def test_reads_honour_consistency_level(shell: Shell) -> None:
     cluster = Cluster(shell, 3)
-    put(cluster, "n1", "a", "1")
-    for consistency in ("default", "consistent", "leader"):
-        assert cluster.call("n1", "GET", f"/kv/a?consistency={consistency}").json()["value"] == "1"
-    for consistency in ("consistent", "leader"):
-        followed = cluster.call("n2", "GET", f"/kv/a?consistency={consistency}")
-        assert [hop.status_code for hop in followed.history] == [307]
-    assert cluster.call("n1", "GET", "/kv/a?consistency=perhaps").status_code == 400
+
+    def steps(leader: str) -> None:
+        put(cluster, leader, "a", "1")
+        for consistency in ("default", "consistent", "leader"):
+            assert cluster.call(leader, "GET", f"/kv/a?consistency={consistency}").json().get("value") == "1"
+        for consistency in ("consistent", "leader"):
+            followed = cluster.call("n2" if leader == "n1" else "n1", "GET", f"/kv/a?consistency={consistency}")
+            assert [hop.status_code for hop in followed.history] == [307]
+        assert cluster.call(leader, "GET", "/kv/a?consistency=perhaps").status_code == 400
+
+    under_one_leader(cluster.leadership, steps)
 
 
 # Disk failures

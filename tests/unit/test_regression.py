@@ -1,6 +1,6 @@
 """Recorded behaviour that a refactoring must not change.
 
-After an intended change, `pytest tests/unit/test_regression.py -n0 --regenerate` records it again. Read the diff, and
+After an intended change, `pytest tests/unit/test_regression.py -n0 --long --regenerate` records it again. Read the diff, and
 give the reason in the commit message.
 """
 
@@ -43,12 +43,14 @@ def compare(request: pytest.FixtureRequest) -> Compare:
     return compare
 
 
+@pytest.mark.timeout(600)
 @pytest.mark.parametrize("nodes", [3, 5])
-@pytest.mark.parametrize("seed", long_except(range(2), range(150)))
-def test_a_seed_has_its_recorded_digest(nodes: int, seed: int, compare: Compare) -> None:
-    trial = run_trial(SearchSpace(nodes).case_of(seed))
-    assert trial.violation is None
-    compare("digests.json", f"{nodes} nodes, seed {seed}", trial.digest)
+@pytest.mark.parametrize("seeds", long_except([2], [2, 150]))
+def test_each_seed_has_its_recorded_digest(nodes: int, seeds: int, compare: Compare) -> None:
+    for seed in range(seeds):
+        trial = run_trial(SearchSpace(nodes).case_of(seed))
+        assert trial.violation is None, seed
+        compare("digests.json", f"{nodes} nodes, seed {seed}", trial.digest)
 
 
 @pytest.mark.parametrize("file", CASES, ids=lambda file: file.stem)
@@ -68,13 +70,12 @@ def test_a_seeded_bug_has_its_recorded_fingerprint_and_explanation(file: Path, c
 
 
 @pytest.mark.long
-def test_the_evidence_of_200_stored_runs_gets_its_recorded_verdict(tmp_path: Path) -> None:
+def test_the_evidence_of_stored_runs_gets_its_recorded_verdict(tmp_path: Path) -> None:
     with tarfile.open(DATA / "runs.tar.xz") as archive:
         archive.extractall(tmp_path, filter="data")
     runs = store.runs_in(tmp_path).runs
-    assert len(runs) == 200
-    outdated = {tmp_path / "damaged_snapshot/live", tmp_path / "power_loss/live"}  # Their disk faults no longer exist.
-    for run in (run for run in runs if run.folder not in outdated):
+    assert len(runs) == 198
+    for run in runs:
         again = recheck(run)
         assert again.stored is not None
         assert combined(again.findings.offline) is combined(again.stored.offline), run.folder

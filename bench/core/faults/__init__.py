@@ -1,14 +1,14 @@
 """The kinds of faults, one class each.
 
 A fault is data: schedules, the timeline and the control API store and send it as JSON. Its class also says which
-capability it needs, how it begins and ends, how it is put into words, and which assumption of the checks it removes.
+capability it needs, how it begins and ends, and how it is put into words.
 
-* `base`: `Fault`, the `Trigger` at which one can begin, and the `Assumption` that a fault can remove.
+* `base`: `Fault`, and the `Trigger` at which one can begin.
 * `nodes`: faults of processes, disks, clocks and addresses.
 * `links`: faults of the network.
 """
 
-from bench.core.faults.base import Assumption, Fault, Target, Trigger
+from bench.core.faults.base import Fault, Target, Trigger
 from bench.core.faults.links import Bandwidth, Cut, Delay, LinkFault, MessageFaults, PacketLoss
 from bench.core.faults.nodes import (
     ClockDrift,
@@ -54,7 +54,6 @@ AnyFault = (
 
 __all__ = [
     "AnyFault",
-    "Assumption",
     "Bandwidth",
     "ClockDrift",
     "ClockJump",

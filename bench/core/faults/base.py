@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from enum import StrEnum
 from fnmatch import fnmatchcase
 from typing import TYPE_CHECKING, Annotated, Any, ClassVar, NamedTuple
 
@@ -31,24 +30,6 @@ Milliseconds = Annotated[int, msgspec.Meta(ge=0, le=600_000)]
 
 Target = str | Link
 """A node or a link."""
-
-
-class Assumption(StrEnum):
-    """A condition without which a correct system can fail a check; see `bench.checkers.assumptions`."""
-
-    STABLE_STORAGE = "stable storage"
-    """Synced data survives a restart (Raft, Figure 2)."""
-    WORKING_RESOURCES = "a working disk and enough memory"
-    BOUNDED_DRIFT = "bounded clock drift"
-    STEADY_WALL_CLOCK = "a steady wall clock"
-    MEMBERSHIP = "that the node is a member"
-    NO_EVICTION = "that only requests remove members"
-    NO_OPERATOR = "that no operator is needed"
-    WORKING_BENCH = "that the bench works"
-    CPU_FOR_MAJORITY = "that the leader and a majority get a core"
-    CPU_FOR_ALL = "that every node gets a core"
-    NO_BYPASS = "that all traffic uses the links"
-    CLIENT_TIMEOUTS = "that clients time out neither too early nor too late"
 
 
 NODE = "node"
@@ -177,9 +158,6 @@ class Fault(Action, frozen=True, kw_only=True):
 
     on: Trigger | None = None
     """The event for which the fault waits from `at_s` on. It still ends at `at_s + for_s`."""
-
-    REMOVES: ClassVar[Assumption | None] = None
-    """The assumption that does not hold for the fault's targets while it is active."""
 
     def __str__(self) -> str:
         until = f"from {self.at_s:g} to {self.at_s + self.for_s:g} s"

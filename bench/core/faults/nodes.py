@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated, ClassVar
 
 import msgspec
 
-from bench.core.faults.base import NODE, Assumption, Fault, Handle, Hits, Milliseconds, Name, combined_hits
+from bench.core.faults.base import NODE, Fault, Handle, Hits, Milliseconds, Name, combined_hits
 from bench.core.operations import Join, Outcome
 from bench.core.phrases import counted, listed
 from faults.errors import UserError
@@ -139,7 +139,6 @@ class PowerLoss(Stop, frozen=True):
 
     NAMES: ClassVar[tuple[str, ...]] = ("nodes",)
     NEEDS: ClassVar[tuple[str, ...]] = ("power_loss",)
-    REMOVES: ClassVar[Assumption] = Assumption.WORKING_RESOURCES
 
     @property
     def state(self) -> str:
@@ -164,8 +163,6 @@ class DiskLoss(Stop, frozen=True):
     """Whether the node gets the data of the last `Cluster.copy_disk`."""
     without: str = ""
     """The only kind of files to lose: ``log`` or ``snapshots`` for the bundled node."""
-
-    REMOVES: ClassVar[Assumption] = Assumption.STABLE_STORAGE
 
     def __post_init__(self) -> None:
         if self.older and self.without:
@@ -290,7 +287,6 @@ class FullDisk(DiskFault, frozen=True):
         "needed no more space in {data} meanwhile; keep its files there, and write more or let it preallocate less"
     )
     NEEDS: ClassVar[tuple[str, ...]] = ("full_disk",)
-    REMOVES: ClassVar[Assumption] = Assumption.WORKING_RESOURCES
 
     @property
     def state(self) -> str:
@@ -310,7 +306,6 @@ class FailedFsync(DiskFault, frozen=True):
 
     COUNTER: ClassVar[str] = "failed"
     NEEDS: ClassVar[tuple[str, ...]] = ("failed_fsync",)
-    REMOVES: ClassVar[Assumption] = Assumption.WORKING_RESOURCES
 
     @property
     def state(self) -> str:
@@ -327,7 +322,6 @@ class NoMemory(NodeFault, frozen=True):
     node: Name
 
     NEEDS: ClassVar[tuple[str, ...]] = ("memory_limit",)
-    REMOVES: ClassVar[Assumption] = Assumption.WORKING_RESOURCES
 
     @property
     def state(self) -> str:
@@ -345,7 +339,6 @@ class ClockDrift(NodeFault, frozen=True):
     rate: Annotated[float, msgspec.Meta(ge=0, le=100)]
 
     NEEDS: ClassVar[tuple[str, ...]] = ("clock_drift",)
-    REMOVES: ClassVar[Assumption] = Assumption.BOUNDED_DRIFT
     OUTLASTS_RESTART: ClassVar[bool] = True
 
     @property
@@ -367,7 +360,6 @@ class ClockJump(NodeFault, frozen=True):
     offset_s: Annotated[int, msgspec.Meta(ge=-(10**9), le=10**9)]
 
     NEEDS: ClassVar[tuple[str, ...]] = ("clock_jump",)
-    REMOVES: ClassVar[Assumption] = Assumption.STEADY_WALL_CLOCK
     OUTLASTS_RESTART: ClassVar[bool] = True
 
     @property

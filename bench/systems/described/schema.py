@@ -24,6 +24,7 @@ from bench.checkers.logs import LogPatterns
 from bench.core import encodings
 from bench.core.capabilities import CAPABILITIES
 from bench.core.case import Count, Patience, Settings
+from bench.core.expected import Expected
 from bench.core.faults.base import ANY, ROLES
 from bench.core.schedule import MAX_NODES
 from bench.systems.described.templates import fields_in, settings_fields
@@ -187,7 +188,7 @@ class Description(_Table, frozen=True, kw_only=True):
     """The format of one node in {peers} and {members}, as in ``{node}=http://{peer}``. Default: its peer address."""
     separator: str = ","
     patience: Patience | None = None
-    stop_statuses: tuple[int, ...] = ()
+    expected: tuple[Expected, ...] = ()
     disk: DiskModel = "ext4"
     isolation: str = ""
     delivery: str = ""
@@ -441,12 +442,16 @@ def _decode(decode: Callable[[], D], form: str) -> D:
 
 def _choices(location: str, problem: str) -> str:
     """Return the valid keys or values at a location such as ``ports[...]``, as the end of a message, or ""."""
+    if re.search("unknown field `(stop_statuses|ignore|unknown|needs_operator|recovered)`", problem):
+        return "; list the exits, log lines and outages that are by design in expected (docs/results.md)"
     kind = inspect.type_info(Description)
-    for key in re.findall(r"\w+|\[", location):
+    for key in re.findall(r"\[\d*|\w+", location):
         if isinstance(kind, inspect.StructType):
             kind = next((field.type for field in kind.fields if field.encode_name == key), inspect.AnyType())
         elif isinstance(kind, inspect.DictType):
             kind = kind.value_type
+        elif isinstance(kind, inspect.VarTupleType):
+            kind = kind.item_type
         if isinstance(kind, inspect.UnionType):
             kind = next((option for option in kind.types if isinstance(option, inspect.StructType)), kind)
     if isinstance(kind, inspect.LiteralType):

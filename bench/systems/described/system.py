@@ -72,7 +72,7 @@ class DescribedSystem(System):
         self.helper_ports, self.operations = description.helper_ports, list(description.operations)
         self.udp_ports = [name for name, use in description.all_ports.items() if "udp" in use]
         self.patience, self.disk, self.log_patterns = description.patience, description.disk, description.log
-        self.stop_statuses, self.fixed_ports = description.stop_statuses, description.fixed_ports
+        self.expected, self.fixed_ports = description.expected, description.fixed_ports
         self.nodes, self.speaks_http = len(self.roles) or description.nodes, description.put is not None
         self.joins_before_start = description.join_arguments is not None
         self._description, self._source = description, source

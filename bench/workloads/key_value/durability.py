@@ -15,10 +15,8 @@ import itertools
 from collections.abc import Iterator, Sequence
 from functools import partial
 
-from bench.checkers.assumptions import assumes
 from bench.checkers.calls import violation
 from bench.core.evidence import Evidence
-from bench.core.faults import Assumption
 from bench.core.phrases import counted, listed, short
 from bench.core.verdict import Finding, Verdict
 from bench.workloads.key_value.histories import Effect, KeyHistory, Read, Replicas, key_histories
@@ -26,7 +24,6 @@ from bench.workloads.key_value.histories import Effect, KeyHistory, Read, Replic
 CHECK = "acknowledged_writes_survive"
 
 
-@assumes(Assumption.STABLE_STORAGE)
 def acknowledged_writes_survive(evidence: Evidence) -> Finding:
     """Check that each fresh read returns the last acknowledged write of its key, or a possibly later one.
 
@@ -44,8 +41,8 @@ def acknowledged_writes_survive(evidence: Evidence) -> Finding:
         readers = {read.operation.node for read, at_s in zip(history.reads, fresh_s, strict=True) if at_s >= last_s}
         unread, nodes = unread + (not readers), nodes | readers
     if unread:
-        reason = f"{unread} of {counted(len(written), 'written key')} not read back after the last acknowledged write, "
-        return Finding(CHECK, Verdict.UNKNOWN, f"{reason}so end the scenario with cluster.recover()")
+        reason = f"{unread} of {counted(len(written), 'written key')} not read back after the last acknowledged write"
+        return Finding(CHECK, Verdict.UNKNOWN, f"{reason}, because the final reads did not complete")
     count = sum(len(history.acknowledged) for history in written)
     each = "each" if count == len(written) else f"of {counted(len(written), 'key')}, the last of each"
     reason = f"{counted(count, 'acknowledged write')}, {each} read back from {listed(sorted(nodes))}"

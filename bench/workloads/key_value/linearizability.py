@@ -6,12 +6,10 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace
 
 from bench.checkers import models
-from bench.checkers.assumptions import assumes
 from bench.checkers.calls import as_calls, check_calls, violation
 from bench.checkers.fault_coverage import duplicated_writes
 from bench.checkers.models import Call, Model
 from bench.core.evidence import Evidence
-from bench.core.faults import Assumption
 from bench.core.operations import Operation
 from bench.core.verdict import Finding
 from bench.workloads.key_value.histories import fresh_reads
@@ -28,7 +26,6 @@ MODELS: Mapping[str, Model] = {
 """The models by their name on the command line."""
 
 
-@assumes(Assumption.STABLE_STORAGE)
 def linearizable(evidence: Evidence) -> Finding:
     """Check that writes and fresh reads are linearizable, with the writes in log order."""
     is_fresh = fresh_reads(evidence)

@@ -16,13 +16,11 @@ from collections import Counter
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
-from bench.checkers.assumptions import assumes
 from bench.checkers.calls import violation
 from bench.core.evidence import Evidence
-from bench.core.faults import Assumption
 from bench.core.operations import Access, Operation
 from bench.core.phrases import counted, short
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import Finding, passed
 from bench.workloads.key_value.histories import KeyHistory, Read, Replicas, key_histories
 from bench.workloads.key_value.requests import Get, GetAll
 
@@ -37,6 +35,7 @@ class Span(NamedTuple):
 
 
 UNBOUNDED = Span(0, math.inf)
+WITH_INDEX = "returned a value whose write has an index"
 
 
 class BoundedRead(NamedTuple):
@@ -59,10 +58,11 @@ def stale_reads_were_written(evidence: Evidence) -> Finding:
             why = f"was not written until {min(invoked_s):.4f}" if invoked_s else "no client wrote"
             observation = f"{read.node} read {history.key} = {short(value)!r} at {read.completed_s:.4f}"
             return violation(check, f"{observation}, which {why}", read)
-    return Finding(check, Verdict.VALID, f"{counted(len(reads), 'stale read')}, none of an unwritten value")
+    return passed(
+        check, len(reads), f"{counted(len(reads), 'stale read')}, none of an unwritten value", "no stale read"
+    )
 
 
-@assumes(Assumption.STABLE_STORAGE)
 def reads_never_go_back(evidence: Evidence) -> Finding:
     """Check that successive reads from one incarnation of a node never return an older state."""
     check = "reads_never_go_back"
@@ -80,10 +80,10 @@ def reads_never_go_back(evidence: Evidence) -> Finding:
         if former is not None and read.last < former.first:
             reason = f"{read.operation.node} returned a value written at index {former.first}, then one last valid "
             return violation(check, f"{reason}at index {read.last:g}", former.operation, read.operation)
-    return Finding(check, Verdict.VALID, f"{counted(len(reads), 'read')}, monotonic on each node")
+    count = sum(read.first > 0 for read in reads)
+    return passed(check, count, f"{counted(count, 'read')}, monotonic on each node", f"no read {WITH_INDEX}")
 
 
-@assumes(Assumption.STABLE_STORAGE)
 def batch_reads_are_atomic(evidence: Evidence) -> Finding:
     """Check that each batch read returns values that existed together at one instant."""
     check = "batch_reads_are_atomic"
@@ -94,10 +94,10 @@ def batch_reads_are_atomic(evidence: Evidence) -> Finding:
             older = min(read.spans, key=lambda key: read.spans[key].last)
             reason = f"{read.operation.node} returned {newer} as written at index {read.first}, but {older} as "
             return violation(check, f"{reason}last valid at index {read.last:g}", read.operation)
-    return Finding(check, Verdict.VALID, f"{counted(len(reads), 'read')} of several keys, all atomic")
+    count = sum(read.first > 0 and len(read.spans) > 1 for read in reads)
+    return passed(check, count, f"{counted(count, 'read')} of several keys, all atomic", f"no batch read {WITH_INDEX}")
 
 
-@assumes(Assumption.STABLE_STORAGE)
 def retried_writes_take_effect_once(evidence: Evidence) -> Finding:
     """Check that a retried write with a request ID takes effect at most once (thesis 6.3).
 
@@ -114,7 +114,8 @@ def retried_writes_take_effect_once(evidence: Evidence) -> Finding:
         if write is not None and (why := _why_invisible(write, read, history)):
             reason = f"{history.key} = {read.value!r} was sent {len(write.tries)} times, {why}, but was read at "
             return violation(check, f"{reason}{read.operation.completed_s:.4f}", write, read.operation)
-    return Finding(check, Verdict.VALID, f"{counted(len(retried), 'retried write')}, none applied twice")
+    reason = f"{counted(len(retried), 'retried write')}, none applied twice"
+    return passed(check, len(retried), reason, "no write was retried")
 
 
 def _in_order(evidence: Evidence) -> list[tuple[KeyHistory, Read]]:

@@ -12,10 +12,8 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
-from bench.checkers.assumptions import assumes
 from bench.checkers.calls import violation
 from bench.core.evidence import Evidence
-from bench.core.faults import Assumption
 from bench.core.operations import Operation
 from bench.core.phrases import counted
 from bench.core.verdict import Finding, Verdict
@@ -29,7 +27,6 @@ Violations = Iterator[tuple[str, Sequence[Operation]]]
 """Each violation's reason, and the operations that show it."""
 
 
-@assumes(Assumption.STABLE_STORAGE)
 def totals_add_up(evidence: Evidence) -> Finding:
     """Check that lists, counters and sets have no lost, duplicate or unexpected updates, and lists keep their order."""
     histories = [
@@ -38,7 +35,7 @@ def totals_add_up(evidence: Evidence) -> Finding:
         if _kind_of(history) in RULES and {type(write.request) for write, _ in history.writes} == {Cas}
     ]
     if not histories:
-        return Finding(CHECK, Verdict.VALID, "no list, counter or set was changed")
+        return Finding(CHECK, Verdict.SKIPPED, "no list, counter or set was changed")
     for history in histories:
         for rule in RULES[_kind_of(history)]:
             for reason, operations in rule(history):

@@ -10,10 +10,8 @@ from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import replace
 
-from bench.checkers.assumptions import assumes
 from bench.checkers.calls import violation
 from bench.core.evidence import Evidence
-from bench.core.faults import Assumption
 from bench.core.operations import Operation
 from bench.core.phrases import counted, listed, short
 from bench.core.timeline import FileDamaged
@@ -77,14 +75,13 @@ def drain(history: Sequence[Operation], nodes: Sequence[str]) -> FinalSteps:
             final.add((yield node, Read(final.starts[node])))
 
 
-@assumes(Assumption.STABLE_STORAGE)
 def acknowledged_entries_survive(evidence: Evidence) -> Finding:
     """Check that the final pass returns every acknowledged entry. Reports UNKNOWN if a node has not caught up."""
     appends = [op for ops in appends_by_value(evidence.history).values() for op in ops if op.ok]
     markers = [op for op in appends if str(op.request.arguments[0]).startswith(MARKER)]
     if len(markers) == len(appends):
         return Finding(CHECK, Verdict.UNKNOWN, "no entry was acknowledged, so nothing was checked")
-    unread = Finding(CHECK, Verdict.UNKNOWN, "the log was not read to its end; end the scenario with cluster.recover()")
+    unread = Finding(CHECK, Verdict.UNKNOWN, "the final reads did not reach the end of the log")
     if not markers:
         return unread
     final = FinalPass(evidence.history, max(markers, key=lambda op: op.invoked_s))

@@ -11,14 +11,12 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from bench.checkers.assumptions import assumes
 from bench.checkers.calls import violation
 from bench.checkers.fault_coverage import duplicated_writes
 from bench.core.evidence import Evidence
-from bench.core.faults import Assumption
 from bench.core.operations import Operation, Outcome
 from bench.core.phrases import counted, short
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import Finding, passed
 from bench.workloads.log.requests import appends_by_value, entries_of, next_start, position_of, start_of
 
 CHECK = "entries_keep_their_positions"
@@ -38,17 +36,20 @@ def entries_were_appended(evidence: Evidence) -> Finding:
                 why = f"its append to {sent[0].node} failed ({sent[0].reason})" if sent else "no client had sent it"
                 finding = violation(check, f"{_describe((read, position, value))}, but {why}", *sent[:1], read)
                 return replace(finding, rule="failed" if sent else "unsent")
-    return Finding(check, Verdict.VALID, f"{counted(count, 'entry', 'entries')} read, each sent by a client")
+    return passed(
+        check, count, f"{counted(count, 'entry', 'entries')} read, each sent by a client", "no entry was read"
+    )
 
 
-@assumes(Assumption.STABLE_STORAGE)
 def entries_keep_their_positions(evidence: Evidence) -> Finding:
     """Check that each position has one entry, each acknowledged entry has one position, and readers keep the order."""
     log = _Log(evidence)
     found = (next(anomalies, None) for anomalies in (log.reversals(), log.conflicts(), log.copies()))
     if first := min(filter(None, found), key=lambda finding: finding.at_s or 0.0, default=None):
         return first
-    return Finding(CHECK, Verdict.VALID, f"all responses agree on {counted(len(log.at), 'position')}")
+    return passed(
+        CHECK, len(log.at), f"all responses agree on {counted(len(log.at), 'position')}", "no response has a position"
+    )
 
 
 class _Log:

@@ -99,6 +99,8 @@ def check_transactions(transactions: Iterable[Transaction], isolation: str) -> R
     committed = [it for it in history if it.outcome is Outcome.OK]
     if not committed:
         return Result(Verdict.UNKNOWN, "no transaction committed, so nothing was checked")
+    if not any(isinstance(step, Read) for it in committed for step in it.steps):
+        return Result(Verdict.UNKNOWN, "no committed transaction has a read, so nothing was checked")
     if level == STRICT and committed[0].invoked == -math.inf:
         return Result(Verdict.UNKNOWN, "the history has no invocations, so no real-time order; check serializable")
     return Result(Verdict.VALID, f"no anomaly that {isolation} forbids in {counted(len(committed), 'commit')}")

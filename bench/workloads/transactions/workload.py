@@ -12,10 +12,8 @@ from typing import Any, ClassVar
 
 import msgspec
 
-from bench.checkers.assumptions import assumes
 from bench.checkers.calls import violation
 from bench.core.evidence import Evidence
-from bench.core.faults import Assumption
 from bench.core.operations import Access, Operation, Outcome, Request, Response
 from bench.core.phrases import counted
 from bench.core.verdict import Finding, Verdict
@@ -129,7 +127,6 @@ def transactions_in(history: Iterable[Operation]) -> list[Transaction]:
     ]
 
 
-@assumes(Assumption.STABLE_STORAGE)
 def transactions_are_isolated(evidence: Evidence) -> Finding:
     """Check that the transactions show no anomaly that the system's isolation level forbids."""
     check, isolation = "transactions_are_isolated", evidence.guarantees.get("isolation")
@@ -148,7 +145,6 @@ def transactions_are_isolated(evidence: Evidence) -> Finding:
     return replace(violation(check, result.reason, *involved), details=details, rule=first.name, cycle=first.cycle)
 
 
-@assumes(Assumption.STABLE_STORAGE)
 def committed_appends_survive(evidence: Evidence) -> Finding:
     """Check that every committed append is in a final read. Only strict serializability implies that."""
     check = "committed_appends_survive"

@@ -1,7 +1,7 @@
-from bench.scenarios import CLIENTS, Cluster, Put, followers, put, read_back, scenario
+from bench.scenarios import Cluster, Put, followers, put, read_back, scenario
 
 
-@scenario(nodes=3, checks=CLIENTS)
+@scenario(nodes=3)
 def leader_compacts_while_cut_off(cluster: Cluster) -> None:
     """A former leader keeps its log across a restart, even if it compacted the log while it was cut off."""
     for number in range(390):  # The library compacts at 400 entries.

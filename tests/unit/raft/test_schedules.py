@@ -8,7 +8,6 @@ from collections.abc import Callable
 import pytest
 
 from node.raft import Entry, FlowLimits, MembershipChangeError, Raft, Role, TransferError, TransferInProgressError
-from tests.marks import long_except
 from tests.unit.raft.harness import Network
 
 STEPS = 150
@@ -16,7 +15,7 @@ TINY = FlowLimits(entries_per_message=3, entries_in_flight=8, snapshot_chunk_byt
 """Small enough that every limit is reached."""
 
 
-@pytest.mark.parametrize("seed", long_except(range(6), range(60)))
+@pytest.mark.parametrize("seed", range(6))
 def test_random_schedules_preserve_safety(seed: int) -> None:
     """Figure 3: election safety, log matching, state machine safety; and one leader at any instant."""
     dice = random.Random(seed)

@@ -283,11 +283,6 @@ def test_no_findings_combine_to_unknown() -> None:
     assert combined([]) is Verdict.UNKNOWN
 
 
-def test_a_verdict_has_its_exit_status() -> None:
-    statuses = {verdict: verdict.exit_status for verdict in Verdict}
-    assert statuses == {Verdict.VALID: 0, Verdict.SKIPPED: 0, Verdict.INVALID: 1, Verdict.UNKNOWN: 2}
-
-
 # Clock drift
 
 
@@ -297,15 +292,15 @@ def clock(at_s: float, node: str, rate: float, until_s: float = math.inf) -> lis
 
 @pytest.mark.parametrize("check", [one_leader_at_a_time, no_disruptive_elections])
 @pytest.mark.parametrize("rate", [0.0, 0.4, 2.5])
-def test_excessive_drift_makes_lease_checks_unknown(check: Any, rate: float) -> None:
+def test_excessive_drift_leaves_leases_untested(check: Any, rate: float) -> None:
     disturbed = [*leads(1, 2), ended(3, "higher term", 3, by="n2")]
     finding = check(evidence(*clock(0.2, "n1", 1.05, 0.5), *clock(0.5, "n1", rate), n1=disturbed, n2=leads(2, 3)))
-    assert finding.verdict is Verdict.UNKNOWN
-    assert f"from 0.5000 n1 was on a clock that runs at {rate:g}x speed" in finding.reason
+    assert finding.verdict is Verdict.SKIPPED
+    assert "from 0.5000 clocks drifted" in finding.reason
 
 
 def test_violation_before_the_drift_stays_invalid() -> None:
-    for at_s, verdict in ((2.0, Verdict.UNKNOWN), (2.5, Verdict.INVALID)):
+    for at_s, verdict in ((2.0, Verdict.SKIPPED), (2.5, Verdict.INVALID)):
         run = evidence(*clock(at_s, "n1", 0.0), n1=leads(1, 2), n2=leads(2, 3))
         assert one_leader_at_a_time(run).verdict is verdict
 

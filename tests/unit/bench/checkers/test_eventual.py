@@ -39,7 +39,8 @@ def problems(history: list[Operation], verdict: Verdict) -> dict[str, str]:
     ],
 )
 def test_an_anomaly_is_named(history: list[Operation], check: str, text: str) -> None:
-    found = problems(history, Verdict.INVALID)
+    found = problems(history, Verdict.INVALID) | (outages := problems(history, Verdict.OUTAGE))
+    assert bool(outages) == (check == "replicas_agree")
     assert list(found) == [check]
     assert text in found[check]
 
@@ -70,8 +71,8 @@ def test_stale_reads_and_any_winner_of_a_conflict_pass(history: list[Operation])
     ],
 )
 def test_early_or_missing_reads_decide_nothing(history: list[Operation]) -> None:
-    assert not problems(history, Verdict.INVALID)
-    assert "cluster.recover()" in " ".join(problems(history, Verdict.UNKNOWN).values())
+    assert not problems(history, Verdict.INVALID) | problems(history, Verdict.OUTAGE)
+    assert "the final reads stalled" in " ".join(problems(history, Verdict.UNKNOWN).values())
 
 
 @pytest.mark.parametrize("is_eventual", [False, True])

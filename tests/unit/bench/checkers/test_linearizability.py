@@ -15,7 +15,6 @@ import pytest
 from bench.checkers.linearizability import Budget, LinearizabilityResult, check_linearizable
 from bench.checkers.models import ILLEGAL, Call, Model, append, counter, register, set_model
 from bench.checkers.order_search import Part
-from bench.cluster.nemesis import Nemesis
 from bench.core.evidence import Evidence
 from bench.core.faults import (
     ClockDrift,
@@ -34,7 +33,7 @@ from bench.workloads.key_value.linearizability import MODELS, calls_of, kv, line
 from bench.workloads.key_value.log_order import linearizes_in_log_order
 from bench.workloads.key_value.requests import Cas, Delete, DeleteAll, Freshness, Get, GetAll, Item, Put, SetAll
 from bench.workloads.key_value.sessions import stale_reads_were_written
-from tests.marks import long_except
+from tests.unit.bench.cases import assert_recovered, play_and_recover
 from tests.unit.bench.checkers.brute_force import FUNCTIONS, MODEL_OF, compare, cross_check, history
 from tests.unit.bench.records import active
 
@@ -77,10 +76,9 @@ def check(*calls: Call, model: Model = register, budget: Budget | None = None) -
 # Against brute force
 
 
-@pytest.mark.parametrize("seed", long_except([0], range(12)))
-def test_both_searches_agree_with_brute_force(seed: int) -> None:
+def test_both_searches_agree_with_brute_force() -> None:
     """They also agree on the first call that cannot be linearized."""
-    result = compare(700, seed)
+    result = compare(700, 0)
     assert {(kind, legal) for kind in FUNCTIONS for legal in (True, False)} == set(result)
 
 
@@ -475,9 +473,9 @@ def test_lease_read_is_fresh_only_with_bounded_drift() -> None:
     assert check_run(PUT, got(3, None, Freshness.LEASE), timeline=later).verdict is Verdict.INVALID
 
 
-def test_disk_loss_makes_a_violation_unknown() -> None:
+def test_violation_after_a_disk_loss_stays_invalid() -> None:
     wiped = active(DiskLoss("n1"), 2, 2)
-    assert check_run(PUT, got(3, None), timeline=wiped).verdict is Verdict.UNKNOWN
+    assert check_run(PUT, got(3, None), timeline=wiped).verdict is Verdict.INVALID
 
 
 def test_duplicate_of_a_rejected_request_may_apply() -> None:
@@ -597,7 +595,8 @@ def test_log_order_decides_despite_many_unknown_writes() -> None:
     case = msgspec.structs.replace(case_of(3, 5, length_s=120), workload="mixed", retries=False)
     cluster = SimulatedCluster(case.plan)
     with cluster.opened():
-        Nemesis(cluster, case).play()
+        play_and_recover(cluster, case)
+        assert_recovered(cluster)
     evidence = cluster.backend.evidence()
     unknown = [operation for operation in evidence.history if operation.outcome is Outcome.UNKNOWN]
     assert len(unknown) > 100

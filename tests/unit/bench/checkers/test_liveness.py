@@ -1,4 +1,4 @@
-"""A healthy majority must elect a leader and serve clients, unless a fault excuses it."""
+"""A healthy majority must elect a leader and serve clients, and a healed cluster must recover."""
 
 from __future__ import annotations
 
@@ -9,12 +9,13 @@ from dataclasses import replace
 
 import pytest
 
-from bench.checkers import healthy_majority_is_available
+from bench.checkers import healthy_majority_is_available, service_recovers
+from bench.checkers.circumstances import with_notes
 from bench.checkers.majorities import majorities
-from bench.cluster.nemesis import Nemesis
 from bench.core.case import Case, Settings, plan
 from bench.core.errors import ViolationError
 from bench.core.evidence import Evidence, TraceRecord
+from bench.core.expected import Expected
 from bench.core.faults import (
     AnyFault,
     Bandwidth,
@@ -38,10 +39,14 @@ from bench.core.timeline import (
     Bypassed,
     Exited,
     Killed,
-    NeedsOperator,
+    Logged,
+    Ready,
     Record,
+    RecoveryEnded,
+    Remedy,
     ScenarioEnded,
     ShutDown,
+    Stall,
     Started,
     Status,
 )
@@ -57,7 +62,8 @@ from bench.workloads.key_value.requests import Freshness, Get, Put
 from faults.links import CLIENT, Link, peer_links
 from node.flaws import Parts, load
 from node.raft import Raft
-from tests.marks import long_except
+from tests.unit.bench.cases import play_and_recover
+from tests.unit.bench.checkers.expectations import entries, suggested
 from tests.unit.bench.records import active, in_order, links
 
 OK = Response(Outcome.OK)
@@ -109,7 +115,8 @@ def check(
     settings: Settings | None = None,
 ) -> Finding:
     evidence = evidence_of(up() if traces is None else traces, *timeline, history=history)
-    return healthy_majority_is_available(replace(evidence, settings=settings or Settings()))
+    evidence = replace(evidence, settings=settings or Settings())
+    return with_notes(healthy_majority_is_available(evidence), evidence)
 
 
 LED = up(n1=leads(1.0, None))
@@ -120,42 +127,28 @@ LED = up(n1=leads(1.0, None))
 
 def test_leaderless_majority_fails_at_the_deadline() -> None:
     finding = check()
-    assert (finding.verdict, finding.at_s) == (Verdict.INVALID, 10.0)
-    expected = "n1, n2, n3 were up and connected since 0.0000, but there was no leader from 0.0000 to 30.0000"
+    assert (finding.verdict, finding.at_s) == (Verdict.OUTAGE, 10.0)
+    expected = "n1, n2, n3 were up and connected, but had no leader for 30.0 s from 0.0000"
     assert finding.reason == expected
 
 
 def test_expired_lease_ends_a_leadership() -> None:
-    assert check(traces=up(n1=leads(1.0, 5.0))).reason.endswith("no leader from 5.0000 to 30.0000")
+    assert check(traces=up(n1=leads(1.0, 5.0))).reason.endswith("no leader for 25.0 s from 5.0000")
     assert check(traces=up(n1=leads(1.0, 5.0), n2=leads(14.0, 21.0, 3))).verdict is Verdict.VALID
-
-
-def test_served_request_proves_a_leader_without_traces() -> None:
-    status = Status(1.0, "n1", 0.9, "Leader", 2)
-    served = [Operation(0, "n1", PUT, OK, at_s, at_s + 0.1) for at_s in (9.0, 17.0, 25.0)]
-    assert check(*served, timeline=[status]).verdict is Verdict.VALID
-    assert check(*served[:2], timeline=[status]).reason.endswith("no leader from 17.1000 to 30.0000")
-
-
-@pytest.mark.parametrize(("statuses_s", "verdict"), [((1, 21), "VALID"), ((1, 19), "INVALID"), ((1,), "INVALID")])
-def test_deadline_begins_when_restarted_processes_respond(statuses_s: tuple[float, ...], verdict: str) -> None:
-    restarts = [kind(at_s, node) for kind, at_s in ((Started, 0.0), (Killed, 2.0), (Started, 3.0)) for node in THREE]
-    statuses = [Status(at_s, node, at_s, "Follower", 1, voters=THREE) for at_s in statuses_s for node in THREE]
-    assert check(timeline=[*restarts, *statuses], traces={}).verdict == verdict
 
 
 def test_valid_finding_reports_the_healthy_time() -> None:
     finding = check(traces=LED)
     assert finding.verdict is Verdict.VALID
-    assert finding.reason == "a majority was healthy for 30.0 s, and no client sent a write or a fresh read"
+    assert finding.reason == "no outage of 10 s in 30.0 s with a healthy majority"
     served = check(Operation(0, "n1", PUT, OK, 2.0, 2.1), traces=LED)
-    assert served.reason == "a majority was healthy for 30.0 s, and no client waited 10 s for a response"
+    assert served.reason == f"{finding.reason}; writes waited up to 0.10 s"
 
 
 def test_deadline_grows_with_the_election_timeout() -> None:
     slow = Settings().with_profile("high-latency")
     led = up(n1=leads(15.0, None))
-    assert (check(traces=led).verdict, check(traces=led, settings=slow).verdict) == (Verdict.INVALID, Verdict.VALID)
+    assert (check(traces=led).verdict, check(traces=led, settings=slow).verdict) == (Verdict.OUTAGE, Verdict.VALID)
 
 
 def on_two(fault: Callable[[str], AnyFault], until_s: float = math.inf) -> list[Record]:
@@ -164,7 +157,7 @@ def on_two(fault: Callable[[str], AnyFault], until_s: float = math.inf) -> list[
 
 
 PAIRS = links("n1->n2", "n2->n3", "n3->n1")
-EXCUSES: dict[str, list[Record]] = {
+UNHEALTHY: dict[str, list[Record]] = {
     "down": [Killed(1.0, "n1"), Killed(1.0, "n2")],
     "dead": [Exited(14.0, "n1", 1), Exited(14.0, "n2", 1)],
     "shut down": [ShutDown(1.0, "n1"), ShutDown(1.0, "n2")],
@@ -186,15 +179,15 @@ EXCUSES: dict[str, list[Record]] = {
 }
 
 
-@pytest.mark.parametrize("why", EXCUSES)
-def test_faults_on_two_of_three_nodes_excuse_an_outage(why: str) -> None:
-    finding = check(timeline=EXCUSES[why])
-    assert finding.verdict is Verdict.VALID
-    assert finding.reason == "nothing to check: no majority was healthy for more than 10 s"
+@pytest.mark.parametrize("why", UNHEALTHY)
+def test_faults_on_two_of_three_nodes_leave_liveness_untested(why: str) -> None:
+    finding = check(timeline=UNHEALTHY[why])
+    assert finding.verdict is Verdict.SKIPPED
+    assert finding.reason == "no majority was healthy for 10 s"
 
 
 HEALED: dict[str, list[Record]] = {
-    "down": EXCUSES["down"],
+    "down": UNHEALTHY["down"],
     "paused": on_two(Pause, 2.0),
     "slow disk": on_two(lambda node: SlowDisk(node, 50), 2.0),
     "clock": on_two(lambda node: ClockDrift(node, 0.2), 2.0),
@@ -205,26 +198,14 @@ HEALED: dict[str, list[Record]] = {
 
 
 def test_an_exit_does_not_excuse_an_outage_long_before_it() -> None:
-    assert check(timeline=[Exited(29.0, "n1", 1), Exited(29.0, "n2", 1)]).verdict is Verdict.INVALID
-
-
-def test_an_outage_is_unknown_if_a_node_asked_for_an_operator() -> None:
-    finding = check(timeline=[NeedsOperator(1.0, "n2", "restart required")])
-    assert (check().verdict, finding.verdict) == (Verdict.INVALID, Verdict.UNKNOWN)
-    assert "n2 may need an operator: it logged 'restart required'" in finding.reason
-
-
-@pytest.mark.parametrize(("node", "verdict"), [("n2", Verdict.INVALID), ("n3", Verdict.UNKNOWN)])
-def test_only_its_own_recovery_ends_a_nodes_need_for_an_operator(node: str, verdict: Verdict) -> None:
-    timeline = [NeedsOperator(1.0, "n2", "restart required"), NeedsOperator(2.0, node, "ready", has_recovered=True)]
-    assert check(timeline=timeline).verdict is verdict
+    assert check(timeline=[Exited(29.0, "n1", 1), Exited(29.0, "n2", 1)]).verdict is Verdict.OUTAGE
 
 
 @pytest.mark.parametrize("why", HEALED)
 def test_healed_fault_excuses_nothing(why: str) -> None:
     started = up(n1=[event_at(3.0, "start")])
     finding = check(timeline=HEALED[why], traces=started)
-    assert finding.verdict is Verdict.INVALID
+    assert finding.verdict is Verdict.OUTAGE
 
 
 FAULTS: list[AnyFault] = [
@@ -238,27 +219,29 @@ FAULTS: list[AnyFault] = [
 @pytest.mark.parametrize("fault", FAULTS, ids=lambda fault: type(fault).__name__)
 def test_fault_on_a_role_affects_only_the_node_that_had_it(fault: AnyFault) -> None:
     down = Killed(1.0, "n3")
-    assert check(timeline=[down, *active(fault, 1.0, 26.0, follower="n2")]).reason.startswith("nothing to check")
-    assert check(timeline=[down, *active(fault, 1.0, 26.0, follower="n3")]).verdict is Verdict.INVALID
+    assert check(timeline=[down, *active(fault, 1.0, 26.0, follower="n2")]).verdict is Verdict.SKIPPED
+    assert check(timeline=[down, *active(fault, 1.0, 26.0, follower="n3")]).verdict is Verdict.OUTAGE
 
 
-@pytest.mark.parametrize(("paused", "verdict"), [(["n5"], Verdict.INVALID), (["n4", "n5"], Verdict.VALID)])
+@pytest.mark.parametrize(("paused", "verdict"), [(["n5"], Verdict.OUTAGE), (["n4", "n5"], Verdict.SKIPPED)])
 def test_only_a_majority_of_each_role_must_serve(paused: list[str], verdict: Verdict) -> None:
     roles = [Started(0.0, node, "server" if node < "n3" else "witness") for node in FIVE]
     statuses = [Status(0.1, node, 0.1, "Follower", 1, voters=FIVE) for node in FIVE]
     pauses = [record for node in paused for record in active(Pause(node), 0.0)]
-    assert check(timeline=[*roles, *statuses, *pauses], traces={}).verdict is verdict
+    assert check(*requests(nodes=FIVE), timeline=[*roles, *statuses, *pauses], traces={}).verdict is verdict
 
 
 def test_faulty_minority_excuses_nothing() -> None:
     finding = check(timeline=[Killed(1.0, "n5"), *active(Cut(links=links("n1->n4")), 1.0)], traces=up(FIVE))
-    assert finding.verdict is Verdict.INVALID
+    assert finding.verdict is Verdict.OUTAGE
     assert finding.reason.startswith("n1, n2, n3 were up")
 
 
 def test_flapping_minority_does_not_reset_the_interval() -> None:
     comes_and_goes = [record for at_s in (4.0, 8.0, 12.0, 16.0) for record in active(Pause("n3"), at_s, at_s)]
-    assert check(timeline=comes_and_goes).reason.startswith("n1, n2 were up and connected since 0.0000")
+    assert check(timeline=comes_and_goes).reason.startswith(
+        "n1, n2 were up and connected, but had no leader for 30.0 s"
+    )
 
 
 def test_interval_restarts_when_too_few_original_nodes_remain() -> None:
@@ -276,42 +259,42 @@ def test_instant_restart_resets_the_interval() -> None:
     assert [majority.since_s for majority in majorities(evidence_of(traces, *restarts))] == [0.0, 4.0]
 
 
-def test_unknown_or_changing_membership_excuses_an_outage() -> None:
+def test_unknown_or_changing_membership_leaves_liveness_untested() -> None:
     strangers = {node: (event_at(0.0, "start"),) for node in THREE}
-    assert check(traces=strangers).verdict is Verdict.VALID
-    assert check(traces={}).verdict is Verdict.VALID
+    assert check(traces=strangers).verdict is Verdict.SKIPPED
+    assert check(traces={}).verdict is Verdict.SKIPPED
     changing = up(n1=[membership(at_s, FIVE if at_s % 2 else THREE) for at_s in map(float, range(1, 30))])
-    assert check(traces=changing).verdict is Verdict.VALID
+    assert check(traces=changing).verdict is Verdict.SKIPPED
 
 
 def test_majority_must_hold_in_every_configuration() -> None:
     larger = {**up(THREE), "n4": (event_at(0.0, "start"), membership(0.0, FIVE)), "n5": (event_at(0.0, "start"),)}
     assert check(traces=larger).reason.startswith("n1, n2, n3 were up")
-    assert check(traces=larger, timeline=[Killed(1.0, "n3")]).verdict is Verdict.VALID
+    assert check(traces=larger, timeline=[Killed(1.0, "n3")]).verdict is Verdict.SKIPPED
 
 
 def test_one_node_with_the_configuration_is_enough() -> None:
     founded = {node: trace[: 2 if node == "n1" else 1] for node, trace in up().items()}
-    assert check(traces=founded).verdict is Verdict.INVALID
-    assert check(traces=founded, timeline=[Killed(1.0, "n1")]).verdict is Verdict.VALID
+    assert check(traces=founded).verdict is Verdict.OUTAGE
+    assert check(traces=founded, timeline=[Killed(1.0, "n1")]).verdict is Verdict.SKIPPED
 
 
 @pytest.mark.parametrize(
     ("timeline", "expected"),
     [
-        (active(DiskLoss("n3"), 1.0, 1.0), "assumes stable storage"),
+        (active(DiskLoss("n3"), 1.0, 1.0), "n3 was left with an empty disk"),
         ([BenchFailed(1.0, "the bench had to restart Toxiproxy")], "the bench had to restart Toxiproxy"),
     ],
 )
-def test_disk_loss_or_bench_failure_is_unknown(timeline: list[Record], expected: str) -> None:
+def test_disk_loss_or_bench_failure_is_a_note(timeline: list[Record], expected: str) -> None:
     finding = check(timeline=timeline)
-    assert finding.verdict is Verdict.UNKNOWN
-    assert expected in finding.reason
+    assert finding.verdict is Verdict.OUTAGE
+    assert expected in finding.notes[-1]
 
 
-def test_bypassed_faulty_link_is_unknown() -> None:
+def test_bypassed_faulty_link_hides_no_outage() -> None:
     past = *active(Cut(links=links("n1->n3")), 1.0), Bypassed(2.0, Link("n1", "n3"), "x")
-    assert check(timeline=past).verdict is Verdict.UNKNOWN
+    assert check(timeline=past).verdict is Verdict.OUTAGE
 
 
 def test_time_after_the_scenario_is_ignored() -> None:
@@ -323,63 +306,129 @@ def test_time_after_the_scenario_is_ignored() -> None:
 # Serving clients
 
 
+def requests(
+    since_s: int = 2, until_s: int = 30, response: Response = LOST, request: Request = PUT, nodes: Iterable[str] = THREE
+) -> list[Operation]:
+    """Return one operation a second on each node."""
+    return [operation(at_s, request, response, node) for node in nodes for at_s in range(since_s, until_s)]
+
+
+def check_history(history: Iterable[Operation], *timeline: Record, expected: tuple[Expected, ...] = ()) -> Finding:
+    """Check a system that has no traces."""
+    records = in_order(*(Started(0.0, node) for node in THREE), *timeline, OVER)
+    return healthy_majority_is_available(Evidence(tuple(history), {}, records, expected=expected))
+
+
 @pytest.mark.parametrize(("request_", "name"), [(PUT, "writes"), (FRESH, "fresh reads")])
-def test_leader_must_serve_some_request(request_: Request, name: str) -> None:
-    unserved = [operation(float(at_s), request_) for at_s in range(2, 14)]
-    finding = check(*unserved, traces=LED)
-    assert (finding.verdict, finding.at_s) == (Verdict.INVALID, 12.0)
-    assert f"the leader served none of 12 {name} sent from 2.0000 to 13.0000" in finding.reason
-    assert finding.details[0] == f"   2.0000  client 0  {finding.details[0].partition('client 0  ')[2]}"
-    assert check(*unserved, operation(7.0, request_, OK), traces=LED).verdict is Verdict.VALID
+def test_history_alone_shows_an_outage_and_its_length(request_: Request, name: str) -> None:
+    history = requests(2, 16, LOST, request_) + requests(16, 30, OK, request_)
+    finding = check_history(history)
+    assert (finding.verdict, finding.at_s, len(finding.details)) == (Verdict.OUTAGE, 12.0, 3)
+    assert finding.reason.endswith(f"served none of 42 {name} for 14.5 s from 2.0000")
+    assert check_history([*history, operation(7.0, request_, OK)]).verdict is Verdict.VALID
 
 
-UNSERVED = [operation(float(at_s), PUT) for at_s in range(2, 14)]
+TRIES = tuple(Try(THREE[at_s % 3], at_s) for at_s in range(2, 20))
 
 
-def test_requests_to_followers_are_ignored() -> None:
-    assert check(*UNSERVED, traces=up(n2=leads(1.0, None))).verdict is Verdict.VALID
+@pytest.mark.parametrize(
+    ("history", "verdict"),
+    [
+        pytest.param(requests(response=REFUSED), "OUTAGE", id="rejections"),
+        pytest.param([Operation(0, "n1", PUT, OK, 2, 20, TRIES)], "OUTAGE", id="attempts of one write"),
+        pytest.param(requests() + requests(response=OK, request=FRESH), "OUTAGE", id="only reads succeed"),
+        pytest.param(requests(2, 11) + requests(11, 30, OK), "VALID", id="brief"),
+        pytest.param(requests(request=Get("k")), "VALID", id="stale reads"),
+        pytest.param(requests(2, 8) + requests(20, 26), "SKIPPED", id="idle in between"),
+        pytest.param([], "SKIPPED", id="no clients"),
+    ],
+)
+def test_an_outage_needs_clients_that_keep_trying(history: list[Operation], verdict: str) -> None:
+    assert check_history(history).verdict == verdict
 
 
-def test_few_or_brief_failures_are_tolerated() -> None:
-    assert check(operation(2.0, PUT), operation(20.0, PUT), traces=LED).verdict is Verdict.VALID
-    assert check(*UNSERVED[:9], traces=LED).verdict is Verdict.VALID
+def test_an_outage_needs_requests_to_every_node_of_the_majority() -> None:
+    history = requests(nodes=THREE[:2])
+    assert not check_history(history).verdict.is_violation
+    assert check_history(history, Killed(1.0, "n3")).verdict is Verdict.OUTAGE
+    assert check_history(history, Started(0.0, "n3", has_clients=False)).verdict is Verdict.OUTAGE
 
 
-def test_rejections_without_retries_are_ignored() -> None:
-    refused = [operation(attempt.invoked_s, PUT, REFUSED) for attempt in UNSERVED]
-    assert check(*refused, traces=LED).verdict is Verdict.VALID
+@pytest.mark.parametrize(("key", "down", "verdict"), [("", 2, "OUTAGE"), ("k", 1, "OUTAGE"), ("k", 2, "SKIPPED")])
+def test_a_sharded_system_must_survive_the_loss_of_only_one_node(key: str, down: int, verdict: str) -> None:
+    timeline = Started(0.0, "n4"), Started(0.0, "n5"), Status(0.5, "n5", 0.5, "Leader", None, key=key)
+    assert check_history(requests(nodes=FIVE), *timeline, *(Killed(1.0, it) for it in FIVE[:down])).verdict == verdict
 
 
-def test_rejected_retries_count_as_unserved() -> None:
-    tries = tuple(Try("n1", attempt.invoked_s) for attempt in UNSERVED)
-    assert check(operation(2.0, PUT, REFUSED, tries=tries), traces=LED).verdict is Verdict.INVALID
+@pytest.mark.parametrize(("startup_s", "verdict"), [(1, "OUTAGE"), (7, "SKIPPED")])
+def test_the_time_for_a_restart_follows_the_first_start(startup_s: float, verdict: str) -> None:
+    restarts = [kind(8.0, node) for kind in (Killed, Started) for node in THREE]
+    assert check_history(requests(8), Ready(startup_s, startup_s), *restarts).verdict == verdict
 
 
-def test_stale_reads_are_ignored() -> None:
-    assert check(*(operation(attempt.invoked_s, Get("k")) for attempt in UNSERVED), traces=LED).verdict is Verdict.VALID
+@pytest.mark.parametrize(("until_s", "verdict"), [(5, "OUTAGE"), (25, "SKIPPED")])
+def test_no_response_is_due_while_a_client_link_is_cut(until_s: float, verdict: str) -> None:
+    assert check_history(requests(), *active(Cut(links=links(f"{CLIENT}->n1")), 2.0, until_s)).verdict == verdict
 
 
-def test_cut_client_link_excuses_an_outage() -> None:
-    cut = active(Cut(links=links(f"{CLIENT}->n1")), 2.0)
-    assert check(*UNSERVED, timeline=cut, traces=LED).verdict is Verdict.VALID
+def test_a_short_client_timeout_hides_no_outage() -> None:
+    assert check(*requests(), traces=LED, settings=Settings(client_timeout_s=0.1)).verdict is Verdict.OUTAGE
 
 
-def test_short_client_timeout_is_unknown() -> None:
-    finding = check(*UNSERVED, traces=LED, settings=Settings(client_timeout_s=0.1))
-    assert finding.verdict is Verdict.UNKNOWN
-    assert finding.reason.endswith("but the client timeout was only 0.1 s")
+@pytest.mark.parametrize(("timeout_s", "is_hung"), [(60, False), (1, True)])
+def test_pending_requests_are_unserved_and_a_hung_client_is_a_note(timeout_s: float, is_hung: bool) -> None:
+    pending = [Operation(0, it.node, PUT, LOST, it.invoked_s, math.inf) for it in requests()]
+    finding = check(*pending, traces=LED, settings=Settings(client_timeout_s=timeout_s))
+    assert (finding.verdict, "past its timeout" in "".join(finding.notes)) == (Verdict.OUTAGE, is_hung)
 
 
-def test_pending_request_counts_as_unserved() -> None:
-    pending = [Operation(0, "n1", PUT, LOST, float(at_s), math.inf) for at_s in range(2, 14)]
-    assert check(*pending, traces=LED, settings=Settings(client_timeout_s=60.0)).verdict is Verdict.INVALID
+def test_the_suggested_line_covers_no_longer_outage_and_no_other_fault() -> None:
+    history, pause = requests(2, 14) + requests(14, 30, OK), active(Pause("n3"), 1.0)
+    expected = suggested(check_history(history, *pause))
+    finding = check_history(history, *pause, expected=expected)
+    assert (finding.verdict, finding.expected) == (Verdict.SKIPPED, (str(*expected),))
+    assert check_history(requests(), *pause, expected=expected).verdict is Verdict.OUTAGE
+    assert check_history(history, expected=expected).verdict is Verdict.OUTAGE
 
 
-def test_hung_client_is_unknown() -> None:
-    hung = [Operation(number, "n1", PUT, LOST, 2.0 + number, math.inf) for number in range(12)]
-    finding = check(*hung, traces=LED)
-    assert finding.verdict is Verdict.UNKNOWN
-    assert "client 0 waited 28 s for a response from n1, past its timeout of 8 s" in finding.reason
+@pytest.mark.parametrize(("served_by", "verdict"), [("n2", "OUTAGE"), ("n3", "SKIPPED")])
+def test_a_line_announces_outages_until_its_node_serves_again(served_by: str, verdict: str) -> None:
+    expected = entries("expected = [{ outage = 'any', log = 'restart me' }]")
+    history = requests(2, 12, OK, nodes=[served_by]) + requests(12)
+    line = Logged(1.0, "n2", "restart me", matches=("restart me",))
+    assert check_history(history, line, expected=expected).verdict == verdict
+
+
+# Recovery
+
+
+def check_recovery(remedy: Remedy | None, expected: tuple[Expected, ...] = ()) -> Finding:
+    ended = RecoveryEnded(51.0, 10.0, Stall(30.0, "n2 did not respond") if remedy else None, remedy)
+    return service_recovers(Evidence((), {}, (ended,), expected=expected))
+
+
+@pytest.mark.parametrize(
+    ("remedy", "reason"),
+    [("longer wait", "served only after 41 s"), ("restart", "served only after a restart"), ("none", "not back")],
+)
+def test_the_step_that_helped_is_the_finding_and_can_be_expected(remedy: Remedy, reason: str) -> None:
+    finding = check_recovery(remedy)
+    assert (finding.verdict, finding.reason[: len(reason)]) == (Verdict.OUTAGE, reason)
+    declared = check_recovery(remedy, suggested(finding))
+    assert (declared.verdict.exit_status, len(declared.expected)) == (0, 1)
+
+
+def test_an_expected_delay_does_not_cover_the_need_for_a_restart() -> None:
+    assert check_recovery("restart", suggested(check_recovery("longer wait"))).verdict is Verdict.OUTAGE
+
+
+@pytest.mark.parametrize(
+    ("remedy", "verdict", "matches"),
+    [(None, "VALID", 0), ("without damaged nodes", "SKIPPED", 1), ("data is lost", "SKIPPED", 0)],
+)
+def test_other_recoveries_are_no_outage(remedy: Remedy | None, verdict: str, matches: int) -> None:
+    finding = check_recovery(remedy)
+    assert (finding.verdict, len(finding.expected)) == (verdict, matches)
 
 
 # Nodes with liveness bugs
@@ -425,8 +474,8 @@ def cut_inbound(cluster: SimulatedCluster, leader: str) -> None:
 VIOLATION = {
     "no second campaign": (CampaignsOnce, kill_leader, "no leader"),
     "a deaf leader never steps down": (load("deaf_leader").raft, cut_inbound, "no leader"),
-    "nothing more is committed": (StopsCommitting, lambda *_: None, "writes sent from"),
-    "no read is confirmed": (load("unconfirmed_reads").raft, lambda *_: None, "fresh reads sent from"),
+    "nothing more is committed": (StopsCommitting, lambda *_: None, "writes for"),
+    "no read is confirmed": (load("unconfirmed_reads").raft, lambda *_: None, "fresh reads for"),
 }
 
 
@@ -434,11 +483,11 @@ VIOLATION = {
 def test_liveness_bug_is_detected_and_correct_node_passes(how: str) -> None:
     core, disturb, expected = VIOLATION[how]
     finding = check_core(core, disturb)
-    assert finding.verdict is Verdict.INVALID
+    assert finding.verdict is Verdict.OUTAGE
     assert expected in finding.reason
     correct = check_core(Raft, disturb)
     assert correct.verdict is Verdict.VALID
-    assert correct.reason.startswith("a majority was healthy for")
+    assert correct.reason.startswith("no outage of")
 
 
 def test_outer_cut_stays_active_after_a_nested_one_ends() -> None:
@@ -450,23 +499,23 @@ def test_outer_cut_stays_active_after_a_nested_one_ends() -> None:
                 cluster.backend.pass_time(cluster.now_s + 1)
             cluster.backend.pass_time(cluster.now_s + 20)
     cluster.backend.record(ScenarioEnded(cluster.now_s))
-    assert healthy_majority_is_available(cluster.backend.evidence()).verdict is Verdict.VALID
+    assert healthy_majority_is_available(cluster.backend.evidence()).verdict is Verdict.SKIPPED
 
 
 def test_cluster_that_never_elects_is_detected() -> None:
-    assert check_case(0, "stuck_terms").verdict is Verdict.INVALID
+    assert check_case(0, "stuck_terms").verdict is Verdict.OUTAGE
 
 
-@pytest.mark.parametrize("seed", long_except(range(2), range(5)))
+@pytest.mark.parametrize("seed", range(2))
 def test_correct_nodes_pass_under_random_faults(seed: int) -> None:
-    assert check_case(seed).verdict is Verdict.VALID
+    assert check_case(seed).verdict in (Verdict.VALID, Verdict.SKIPPED)
 
 
 def check_case(seed: int, flaw: str | None = None) -> Finding:
     case = case_of(seed, 5, flaw, length_s=30.0)
     cluster = SimulatedCluster(case.plan, observer=Observer())
     with contextlib.suppress(ViolationError), cluster.opened():
-        Nemesis(cluster, case).play()
+        play_and_recover(cluster, case)
     return healthy_majority_is_available(cluster.backend.evidence())
 
 
@@ -482,12 +531,12 @@ def test_gap_between_leases_of_one_term_is_leaderless() -> None:
 @pytest.mark.parametrize(
     ("steps", "verdict"),
     [
-        ([(Killed, 0.0)], Verdict.VALID),
-        ([(Killed, 1.0), (Started, 2.0), (Killed, 2.0)], Verdict.VALID),
-        ([(Killed, 1.0), (Started, 2.0 + 1e-13), (Killed, 2.0)], Verdict.VALID),
-        ([(Killed, 2.0), (Started, 2.0), (Killed, 2.0)], Verdict.VALID),
-        ([(Killed, 2.0), (Started, 2.0)], Verdict.INVALID),
-        ([(Killed, 0.0), (Started, 0.0)], Verdict.INVALID),
+        ([(Killed, 0.0)], Verdict.SKIPPED),
+        ([(Killed, 1.0), (Started, 2.0), (Killed, 2.0)], Verdict.SKIPPED),
+        ([(Killed, 1.0), (Started, 2.0 + 1e-13), (Killed, 2.0)], Verdict.SKIPPED),
+        ([(Killed, 2.0), (Started, 2.0), (Killed, 2.0)], Verdict.SKIPPED),
+        ([(Killed, 2.0), (Started, 2.0)], Verdict.OUTAGE),
+        ([(Killed, 0.0), (Started, 0.0)], Verdict.OUTAGE),
     ],
 )
 def test_node_killed_in_the_instant_of_its_start_is_down(
@@ -497,8 +546,3 @@ def test_node_killed_in_the_instant_of_its_start_is_down(
     restarts = [kind(at_s, node) for kind, at_s in steps for node in ("n2", "n3")]
     timeline = (*(Started(0.0, node) for node in THREE), *restarts, OVER)
     assert healthy_majority_is_available(Evidence((), up(n2=starts, n3=starts), timeline)).verdict is verdict
-
-
-def test_unknown_members_are_not_reported_as_an_unhealthy_majority() -> None:
-    finding = healthy_majority_is_available(Evidence((), {}, (Started(0.0, "n1"), ScenarioEnded(60.0))))
-    assert finding.reason == "nothing to check: no trace or polled status shows the members"

@@ -115,9 +115,9 @@ def test_explanation_has_the_entry_its_acknowledgement_and_each_reader() -> None
     ("steps", "reason"),
     [
         ([append("a", UNKNOWN), append("end-1"), read(0, A, END)], "no entry was acknowledged"),
-        ([append("a", 1), read(0, A)], "cluster.recover()"),
-        ([append("a", 1), append("end-1"), read(9, END), read(10)], "cluster.recover()"),
-        ([append("a", 1), append("end-1"), read(0, A, END), read(10), append("b")], "cluster.recover()"),
+        ([append("a", 1), read(0, A)], "did not reach the end"),
+        ([append("a", 1), append("end-1"), read(9, END), read(10)], "did not reach the end"),
+        ([append("a", 1), append("end-1"), read(0, A, END), read(10), append("b")], "did not reach the end"),
         ([append("a", 1), append("end-1"), read(0, A, END), read(0, node="n3")], "n3 did not read up to"),
     ],
 )

@@ -9,7 +9,7 @@ import pytest
 
 from bench.core.operations import Operation, Outcome, Response
 from bench.core.verdict import Verdict
-from bench.runs.checking import other_workloads
+from bench.runs.checking import BUILT_IN_CHECKS, check_all
 from bench.workloads.queue import (
     QUEUE,
     Dequeue,
@@ -81,8 +81,8 @@ def test_a_dequeued_message_must_have_been_enqueued(enqueue: Operation, verdict:
     [
         ({"delivery": "exactly-once"}, got(3, "a", "n3"), "INVALID", "2 times (by n3 at 3.1000, by n2 at 4.1000)"),
         ({"delivery": "exactly-once"}, unknown(3), "VALID", "none twice"),
-        ({"delivery": "at-least-once"}, got(3, "a"), "VALID", "1 message delivered again"),
-        ({}, got(3, "a"), "VALID", "1 message delivered again"),
+        ({"delivery": "at-least-once"}, got(3, "a"), "SKIPPED", "1 message delivered again"),
+        ({}, got(3, "a"), "SKIPPED", "1 message delivered again"),
     ],
 )
 def test_only_exactly_once_forbids_duplicates(
@@ -110,10 +110,11 @@ def test_the_drain_leaves_a_failing_node_and_waits_for_a_missing_message_and_emp
 
 @pytest.mark.parametrize(
     ("checks", "verdicts"),
-    [(["linearizable"], ["INVALID", "VALID", "UNKNOWN"]), (["no_message_is_lost"], []), (["own:check"], [])],
+    [(["linearizable"], ["INVALID", "SKIPPED", "UNKNOWN"]), (["no_message_is_lost"], []), ([], [])],
 )
 def test_a_queue_beside_the_default_workload_is_checked_too(checks: list[str], verdicts: list[str]) -> None:
-    assert [finding.verdict for finding in other_workloads(as_evidence([got(1, "junk")]), checks)] == verdicts
+    findings = check_all([BUILT_IN_CHECKS[name] for name in checks], as_evidence([got(1, "junk")]))
+    assert [it.verdict for it in findings if it.check not in (*checks, "no_node_crashes")] == verdicts
 
 
 def test_a_client_sends_no_dequeue_during_an_outage() -> None:

@@ -8,7 +8,6 @@ from functools import partial
 import msgspec
 import pytest
 
-from bench.cluster.nemesis import Nemesis
 from bench.core.evidence import Evidence
 from bench.core.faults import (
     ClockDrift,
@@ -33,6 +32,7 @@ from bench.workloads.key_value.sessions import (
     retried_writes_take_effect_once,
 )
 from node.machine.kv import Batch, Command, KeyValueStore, Result
+from tests.unit.bench.cases import assert_recovered, play_and_recover
 from tests.unit.bench.checkers.operations import LOST, MISMATCH, as_evidence, done, fresh, operation, read, read_all
 from tests.unit.bench.records import active
 
@@ -103,7 +103,8 @@ def test_partial_batch_is_detected(values: dict[str, str | None]) -> None:
 
 @pytest.mark.parametrize("values", [{"x": "a", "y": "a"}, {"x": "b", "y": "b"}, {"x": None, "y": None}])
 def test_whole_stale_batch_is_valid(values: dict[str, str | None]) -> None:
-    assert batch_reads_are_atomic(as_evidence([*BATCHES, read_all(3, values)])).verdict is Verdict.VALID
+    verdict = Verdict.VALID if values["x"] else Verdict.SKIPPED
+    assert batch_reads_are_atomic(as_evidence([*BATCHES, read_all(3, values)])).verdict is verdict
 
 
 def test_later_write_that_reuses_an_index_does_not_blame_a_read() -> None:
@@ -147,13 +148,13 @@ def test_visible_refused_retry_is_detected() -> None:
     ],
     ids=["not overwritten", "a stale read", "written by another too", "unknown", "never retried"],
 )
-def test_history_without_proof_of_a_duplicate_is_valid(history: list[Operation]) -> None:
-    assert retried_writes_take_effect_once(as_evidence(history)).verdict is Verdict.VALID
+def test_history_without_proof_of_a_duplicate_passes(history: list[Operation]) -> None:
+    assert not retried_writes_take_effect_once(as_evidence(history)).verdict.exit_status
 
 
-def test_history_without_reads_is_valid() -> None:
+def test_history_without_reads_is_not_tested() -> None:
     refused = operation(1, Put("k", "a"), Response(Outcome.FAILED, "not leader"))
-    assert {check(as_evidence([refused])).verdict for check in CHECKS} == {Verdict.VALID}
+    assert {check(as_evidence([refused])).verdict for check in CHECKS} == {Verdict.SKIPPED}
 
 
 # Stores with bugs
@@ -197,7 +198,8 @@ def evidence_of(seed: int) -> Evidence:
     case = case_of(seed, 5)
     cluster = SimulatedCluster(case.plan)
     with cluster.opened():
-        Nemesis(cluster, case).play()
+        play_and_recover(cluster, case)
+        assert_recovered(cluster)
     return cluster.backend.evidence()
 
 
@@ -220,13 +222,13 @@ def test_any_kind_of_restart_allows_older_reads(restart: Callable[[float, str], 
 
 
 def test_duplicated_request_may_bring_a_value_back() -> None:
-    assert reads_never_go_back(as_evidence(GONE_BACK, NOISE)).verdict is Verdict.VALID
+    assert reads_never_go_back(as_evidence(GONE_BACK, NOISE)).verdict is Verdict.SKIPPED
 
 
 def test_write_rejected_during_noise_may_apply() -> None:
     refused = operation(1, RETRIED, Response(Outcome.FAILED, "no leader"), tries=2)
     finding = retried_writes_take_effect_once(as_evidence([refused, fresh(3, "k", "a")], NOISE))
-    assert finding.verdict is Verdict.VALID
+    assert finding.verdict is Verdict.SKIPPED
 
 
 def test_lease_read_proves_a_duplicate_only_with_bounded_drift() -> None:

@@ -10,7 +10,6 @@ import msgspec
 import pytest
 
 from bench.checkers import statuses_are_consistent
-from bench.cluster.nemesis import Nemesis
 from bench.core.errors import ViolationError
 from bench.core.evidence import Evidence
 from bench.core.faults import (
@@ -29,6 +28,7 @@ from bench.search.cases import case_of
 from bench.simulated.backend import SimulatedCluster
 from node.flaws import Parts
 from node.raft import Raft, Role
+from tests.unit.bench.cases import play_and_recover
 from tests.unit.bench.records import active
 
 
@@ -94,9 +94,33 @@ def test_leader_with_unknown_term_during_another_leadership_is_detected() -> Non
     )
 
 
-def test_term_decrease_after_disk_loss_is_unknown() -> None:
-    wiped = active(DiskLoss("n1"), 1.5, 1.5)
-    assert verdict(status(1, "n1", term=4), *wiped, status(2, "n1", term=3)) is Verdict.UNKNOWN
+@pytest.mark.parametrize(("wiped", "result"), [("n1", "VALID"), ("n2", "INVALID")])
+def test_only_a_wiped_node_starts_its_terms_anew(wiped: str, result: str) -> None:
+    timeline = status(1, "n1", term=4), *active(DiskLoss(wiped), 1.5, 1.5), Started(1.5, "n1"), status(2, "n1", term=3)
+    assert verdict(*timeline) == result
+    assert verdict(*timeline, Started(3, "n1"), status(4, "n1", term=2)) is Verdict.INVALID
+
+
+def test_two_leaders_in_one_term_are_detected_after_a_wipe() -> None:
+    wiped = *active(DiskLoss("n3"), 2, 2), Started(2, "n3")
+    assert verdict(status(1, "n1", "Leader"), *wiped, status(9, "n2", "Leader")) is Verdict.INVALID
+
+
+@pytest.mark.parametrize(
+    ("role", "restarts", "result"), [("Leader", 1, "INVALID"), ("Candidate", 0, "INVALID"), ("Candidate", 1, "VALID")]
+)
+def test_a_third_party_restart_may_lose_only_a_term_without_leadership(role: str, restarts: int, result: str) -> None:
+    timeline = status(1, "n1", role, term=4), *[Started(1.5, "n1")] * restarts, status(2, "n1", term=3)
+    assert statuses_are_consistent(Evidence((), {}, timeline, leases=False)).verdict == result
+
+
+@pytest.mark.parametrize(("since_s", "result"), [(0.9, "VALID"), (1.1, "INVALID")])
+def test_only_a_concurrent_poll_may_return_an_older_term(since_s: float, result: str) -> None:
+    assert verdict(status(1, "n1", term=4), status(2, "n1", term=3, since_s=since_s)) == result
+
+
+def test_statuses_without_terms_or_digests_are_not_tested() -> None:
+    assert verdict(status(1, "n1", term=None, digest="")) is Verdict.SKIPPED
 
 
 def test_leader_between_two_reports_of_another_is_an_overlap() -> None:
@@ -137,12 +161,12 @@ def test_endless_lease_is_detected_from_statuses() -> None:
 def test_correct_nodes_pass() -> None:
     finding = statuses_are_consistent(simulate(0, Raft))
     assert finding.verdict is Verdict.VALID
-    assert "status reports" in finding.reason
+    assert "digests compared" in finding.reason
 
 
 def simulate(seed: int, core: type[Raft]) -> Evidence:
     case = case_of(seed, 5)
     cluster = SimulatedCluster(case.plan, parts=Parts(raft=core))
     with contextlib.suppress(ViolationError), cluster.opened():
-        Nemesis(cluster, case).play()
+        play_and_recover(cluster, case)
     return cluster.backend.black_box_evidence()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from bench.checkers import availability, no_bench_failure, some_fault_hit
+from bench.checkers import no_bench_failure, some_fault_hit
 from bench.core.evidence import Evidence
 from bench.core.faults import (
     ClockDrift,
@@ -14,8 +14,8 @@ from bench.core.operations import Operation, Outcome, Response
 from bench.core.verdict import Verdict, Visibility
 from bench.runs import checking
 from bench.scenarios import SCENARIOS
-from bench.search.cases import case_of
 from bench.simulated.backend import SimulatedCluster
+from bench.workloads import WORKLOADS
 from bench.workloads.key_value.generators import COUNTER, LIST, SET
 from bench.workloads.key_value.requests import Cas, Freshness, Put
 from bench.workloads.key_value.totals import totals_add_up
@@ -71,7 +71,8 @@ RIGHT: dict[str, list[Operation]] = {
 
 @pytest.mark.parametrize("why", RIGHT)
 def test_correct_history_is_valid(why: str) -> None:
-    assert totals_add_up(as_evidence(RIGHT[why])).verdict is Verdict.VALID
+    is_untested = why in ("no list at all", "a list that somebody else writes over")
+    assert totals_add_up(as_evidence(RIGHT[why])).verdict is (Verdict.SKIPPED if is_untested else Verdict.VALID)
 
 
 def test_lease_read_is_not_fresh_after_excessive_drift() -> None:
@@ -137,8 +138,9 @@ def test_request_in_flight_when_noise_starts_may_be_duplicated() -> None:
 
 
 def test_every_case_check_that_can_fail_has_a_visibility() -> None:
-    informational = {availability, some_fault_hit, no_bench_failure}
+    informational = {some_fault_hit, no_bench_failure}
     assert (
-        set(checking.checks_for_case(case_of(0, 3), Visibility.WHITE_BOX)) - set(checking.CHECK_VISIBILITY)
+        set(checking.checks_for_scenario([some_fault_hit], Visibility.WHITE_BOX, WORKLOADS["keys"]))
+        - set(checking.CHECK_VISIBILITY)
         == informational
     )

@@ -9,7 +9,6 @@ import pytest
 
 from bench.checkers import traces_follow_raft
 from bench.checkers.trace_rules import RULES
-from bench.cluster.nemesis import Nemesis
 from bench.core.errors import ViolationError
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.faults import (
@@ -23,7 +22,7 @@ from bench.core.verdict import Finding, Verdict
 from bench.scenarios import SCENARIOS
 from bench.search.cases import case_of
 from bench.simulated.backend import SimulatedCluster
-from tests.marks import long_except
+from tests.unit.bench.cases import assert_recovered, play_and_recover
 from tests.unit.bench.records import active
 
 Line = tuple[str, TraceRecord]
@@ -344,8 +343,7 @@ def test_wiped_node_may_restart_from_scratch() -> None:
     assert check(again).verdict is Verdict.INVALID
     assert check(again, *lost).verdict is Verdict.VALID
     breaks = check([*again, commit("n3", 2, 3, 2)], *lost)
-    assert breaks.verdict is Verdict.UNKNOWN
-    assert "n3 was left with an empty disk" in breaks.reason
+    assert breaks.verdict is Verdict.INVALID
 
 
 # Nodes
@@ -357,13 +355,14 @@ def simulate(seed: int, flaw: str | None = None) -> Evidence:
     cluster = SimulatedCluster(case.plan)
     try:
         with cluster.opened():
-            Nemesis(cluster, case).play()
+            play_and_recover(cluster, case)
+            assert_recovered(cluster)
     except (ViolationError, AssertionError):
         assert flaw is not None
     return cluster.backend.evidence()
 
 
-@pytest.mark.parametrize("seed", long_except(range(3), range(16)))
+@pytest.mark.parametrize("seed", range(3))
 def test_correct_nodes_follow_raft(seed: int) -> None:
     finding = traces_follow_raft(simulate(seed))
     assert (finding.verdict, finding.details) == (Verdict.VALID, ()), finding.reason

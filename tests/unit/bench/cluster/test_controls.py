@@ -65,11 +65,14 @@ def join_at_wrong_address(cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize(
-    ("play", "flaw"), [(read_from_frozen_leader, "local_read"), (join_at_wrong_address, "join_as_voter")]
+    ("play", "flaw", "verdict"),
+    [(read_from_frozen_leader, "local_read", "INVALID"), (join_at_wrong_address, "join_as_voter", "FAILED")],
 )
-def test_the_fault_finds_its_seeded_bug(play: Callable[[Cluster], None], flaw: str, tmp_path: Path) -> None:
+def test_the_fault_finds_its_seeded_bug(
+    play: Callable[[Cluster], None], flaw: str, verdict: str, tmp_path: Path
+) -> None:
     flawed, correct = simulate(tmp_path, play, flaw), simulate(tmp_path, play)
-    assert flawed.verdict is Verdict.INVALID, explain(flawed.stored)
+    assert flawed.verdict == verdict, explain(flawed.stored)
     assert correct.verdict is Verdict.VALID, explain(correct.stored)
 
 

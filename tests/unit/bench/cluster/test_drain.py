@@ -8,9 +8,8 @@ from dataclasses import replace
 
 import pytest
 
-from bench.cluster.recovery import Recovery
+from bench.cluster.final_reads import FinalReads, StallError
 from bench.core.case import plan
-from bench.core.errors import ViolationError
 from bench.core.operations import Operation
 from bench.core.workload import FinalSteps
 from bench.simulated.backend import SimulatedCluster
@@ -25,7 +24,7 @@ def recover(steps: Callable[[Sequence[str], str], FinalSteps]) -> list[Operation
     with SimulatedCluster(plan(3, seed=1)) as cluster:
         leader = cluster.wait_for_leader()
         workload = replace(WORKLOADS["keys"], drain=lambda _, nodes: steps(nodes, leader), probes=())
-        Recovery(cluster, TIMEOUT_S, workload).run()
+        FinalReads(cluster.backend, workload, TIMEOUT_S).run()
         return list(cluster.backend.history)
 
 
@@ -45,15 +44,15 @@ def test_new_responses_extend_the_deadline_and_repeated_ones_do_not() -> None:
         for number in itertools.count():
             yield leader, Get(f"key-{min(number // 5, 20)}")
 
-    history = recover(steps)
-    assert history[-1].request == Get("key-20")
-    assert history[-1].completed_s - history[0].invoked_s > 3 * TIMEOUT_S
+    with pytest.raises(StallError, match="stalled at get key-20") as raised:
+        recover(steps)
+    assert raised.value.stall.at_s > 4 * TIMEOUT_S
 
 
-def test_drain_that_is_never_served_is_a_violation() -> None:
+def test_drain_that_is_never_served_stalls() -> None:
     def steps(nodes: Sequence[str], leader: str) -> FinalSteps:
         while True:
             yield leader, Delete("missing")
 
-    with pytest.raises(ViolationError, match=r"service_recovers: .*missing"):
+    with pytest.raises(StallError, match=r"the final reads stalled at .*missing"):
         recover(steps)

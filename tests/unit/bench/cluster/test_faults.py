@@ -17,6 +17,7 @@ from bench.core.periods import fault_periods
 from bench.simulated.backend import SimulatedCluster
 from faults.links import UP, Link
 from faults.nodes import HEALTHY
+from tests.unit.bench.cases import assert_recovered
 
 EXAMPLES: list[AnyFault] = [
     faults.Crash("n2"),
@@ -89,6 +90,7 @@ def test_fault_begins_and_ends_in_the_simulator_or_is_refused(fault: AnyFault) -
         assert periods == [(fault, target, began_s, ended_s) for target in targets]
         assert (set(backend.node_faults.states.values()), set(cluster.network.state().values())) == ({HEALTHY}, {UP})
         cluster.recover()
+        assert_recovered(cluster)
 
 
 def test_longest_delay_includes_the_jitter() -> None:

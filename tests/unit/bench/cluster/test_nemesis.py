@@ -2,32 +2,41 @@
 
 from __future__ import annotations
 
+import math
+
 import pytest
 
+from bench.checkers import service_recovers
 from bench.cluster import Cluster
-from bench.cluster.nemesis import Nemesis
 from bench.core.case import Case, Settings
-from bench.core.errors import ViolationError
 from bench.core.faults import Crash
 from bench.core.operations import AdminRequest, Join, Leave, TakeSnapshot, Transfer
 from bench.core.periods import fault_periods
 from bench.core.schedule import Admin, AnyAction, Clients, Schedule
 from bench.core.status import NodeStatus
-from bench.core.timeline import Converged, Killed, Record, select
+from bench.core.timeline import Converged, Killed, Record, RecoveryEnded, select
+from bench.core.verdict import Verdict, by_precedence
+from bench.runs.checking import check_all
 from bench.simulated.backend import SimulatedBackend
+from bench.workloads.key_value.durability import acknowledged_writes_survive
 from bench.workloads.key_value.requests import Get, WriteRequest
+from tests.unit.bench.cases import assert_recovered, play_and_recover
 
 THREE = ("n1", "n2", "n3")
 BEFORE_S = 3.0
 
 
-def run_faults(*faults: AnyAction, kind: type[SimulatedBackend] = SimulatedBackend) -> SimulatedBackend:
+def run_faults(
+    *faults: AnyAction, kind: type[SimulatedBackend] = SimulatedBackend, recovers: bool = True
+) -> SimulatedBackend:
     schedule = Schedule(nodes=THREE, members=THREE, length_s=3.0, faults=faults)
     case = Case(schedule=schedule, settings=Settings(start_s=0.0), seed=3)
     cluster = Cluster(backend := kind(case.plan))
     with cluster.opened():
         backend.pass_time(BEFORE_S)
-        Nemesis(cluster, case).play()
+        play_and_recover(cluster, case)
+        if recovers:
+            assert_recovered(cluster)
     return backend
 
 
@@ -120,9 +129,10 @@ class LateCrash(SimulatedBackend):
         super().check_final_state()
 
 
-def test_unexpected_exit_is_a_violation() -> None:
-    with pytest.raises(ViolationError, match="no_node_crashes: n2 exited unexpectedly"):
-        run_faults(kind=LateCrash)
+def test_unexpected_exit_is_a_crash() -> None:
+    evidence = run_faults(kind=LateCrash, recovers=False).evidence()
+    first = by_precedence(check_all([service_recovers], evidence))[0]
+    assert (first.verdict, first.nodes) == (Verdict.CRASH, ("n2",))
 
 
 class LostMajority(SimulatedBackend):
@@ -140,5 +150,21 @@ class LostMajority(SimulatedBackend):
 
 
 def test_crashed_majority_is_reported_as_crash_not_divergence() -> None:
-    with pytest.raises(ViolationError, match="no_node_crashes: n2 exited unexpectedly"):
-        run_faults(kind=LostMajority)
+    evidence = run_faults(kind=LostMajority, recovers=False).evidence()
+    first = by_precedence(check_all([service_recovers], evidence))[0]
+    assert (first.verdict, first.nodes) == (Verdict.CRASH, ("n2",))
+
+
+@pytest.mark.parametrize(
+    ("silent_s", "restart_helps", "remedy"),
+    [(10, False, None), (30, False, "longer wait"), (math.inf, True, "restart"), (math.inf, False, "none")],
+)
+def test_recovery_records_the_step_that_helped(silent_s: float, restart_helps: bool, remedy: str | None) -> None:
+    class SilentNode(SimulatedBackend):
+        def status(self, node: str) -> NodeStatus | None:
+            is_over = self.now_s > silent_s or (restart_helps and any(select(self.timeline, Killed)))
+            return super().status(node) if is_over or node != "n2" else None
+
+    backend = run_faults(Clients(at_s=0.5, for_s=1.5, number=2), kind=SilentNode, recovers=False)
+    assert [ended.remedy for ended in select(backend.timeline, RecoveryEnded)] == [remedy]
+    assert acknowledged_writes_survive(backend.evidence()).verdict is Verdict.VALID

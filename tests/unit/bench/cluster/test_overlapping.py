@@ -9,7 +9,6 @@ from contextlib import ExitStack
 import pytest
 from msgspec.structs import replace
 
-from bench.cluster.nemesis import Nemesis
 from bench.core.case import Case, Settings, plan
 from bench.core.errors import NoSuchNodeError
 from bench.core.faults import (
@@ -34,7 +33,7 @@ from bench.simulated.backend import SimulatedCluster
 from bench.simulated.invariants import Invariants
 from faults import cuts
 from faults.links import CLIENT, UP, Link, LinkState, Mode
-from tests.marks import long_except
+from tests.unit.bench.cases import assert_recovered, play_and_recover
 
 LINK, BACK = Link("n1", "n2"), Link("n2", "n1")
 NODES = ("n1", "n2", "n3")
@@ -288,7 +287,8 @@ def sample_n3(*faults: AnyAction) -> list[tuple[bool, float, bool, float]]:
     for at_s in SAMPLE_TIMES_S:
         world.engine.at(at_s, sample)
     with cluster.opened():
-        Nemesis(cluster, case).play()
+        play_and_recover(cluster, case)
+        assert_recovered(cluster)
     return samples
 
 
@@ -302,10 +302,10 @@ def expected(*kinds: str) -> tuple[bool, float, bool, float]:
     return not STOPS & set(kinds), 0.05 * kinds.count("slow disk"), "full disk" in kinds, rate
 
 
-@pytest.mark.parametrize("first", long_except(["pause"], ON_NODES))
 @pytest.mark.parametrize("second", ON_NODES)
 @pytest.mark.parametrize("over", ENDS_FIRST)
-def test_node_faults_end_independently(first: str, second: str, over: str) -> None:
+def test_node_faults_end_independently(second: str, over: str) -> None:
+    first = "pause"
     ends_s, left = ((3, 4), second) if over == "the first" else ((4, 3), first)
     samples = sample_n3(on_n3(first, 1, ends_s[0]), on_n3(second, 2, ends_s[1]))
     assert samples == [expected(first), expected(first, second), expected(left), expected()]
@@ -347,7 +347,8 @@ def test_scheduled_link_faults_end_independently(first: str, second: str, over: 
     for at_s in (1.5, 2.5, 3.5, 4.5):
         cluster.backend.world.engine.at(at_s, lambda _: states.append(cluster.network.state()[Link("n1", "n2")]))
     with cluster.opened():
-        Nemesis(cluster, case).play()
+        play_and_recover(cluster, case)
+        assert_recovered(cluster)
     assert states == [alone, alone + also, left, UP]
     assert set(cluster.network.state().values()) == {UP}
 

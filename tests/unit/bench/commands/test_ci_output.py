@@ -80,13 +80,21 @@ def test_json_lists_every_scenario_and_seed(run_file: RunFile, tmp_path: Path) -
     result = run_file("holds breaks starves", "--seeds", "0,7", "--json")
     document: dict[str, Any] = json.loads(result.stdout)
     assert result.exit_code == 1
-    assert (document["verdict"], document["interrupted"], document["world"]) == ("INVALID", False, "simulated")
-    assert document["totals"] == {"VALID": 2, "INVALID": 2, "UNKNOWN": 0, "SKIPPED": 1}
+    assert (document["verdict"], document["interrupted"], document["world"]) == ("FAILED", False, "simulated")
+    assert document["totals"] == {
+        "VALID": 2,
+        "FAILED": 2,
+        "INVALID": 0,
+        "CRASH": 0,
+        "OUTAGE": 0,
+        "UNKNOWN": 0,
+        "SKIPPED": 1,
+    }
     assert [(item["scenario"], item["seed"], item["verdict"]) for item in document["runs"]] == [
         ("holds", 0, "VALID"),
         ("holds", 7, "VALID"),
-        ("breaks", 0, "INVALID"),
-        ("breaks", 7, "INVALID"),
+        ("breaks", 0, "FAILED"),
+        ("breaks", 7, "FAILED"),
         ("starves", 0, "SKIPPED"),
     ]
     first = document["runs"][0]
@@ -94,7 +102,7 @@ def test_json_lists_every_scenario_and_seed(run_file: RunFile, tmp_path: Path) -
     manifest = json.loads((Path(first["folder"]) / "manifest.json").read_text())
     assert (first["digest"], first["seconds"]) == (manifest["digest"], round(manifest["seconds"], 3))
     outcome: dict[str, Any] = {"check": "outcome", "verdict": "VALID", "reason": "It holds.", "details": []}
-    outcome["detected_by"] = None
+    outcome |= {"detected_by": None, "notes": [], "expected": []}
     assert outcome in first["findings"]
     detected_by = {item["check"]: item["detected_by"] for item in first["findings"]}
     assert detected_by["one_leader_at_a_time"] == "traces"

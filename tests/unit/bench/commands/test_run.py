@@ -40,10 +40,10 @@ def test_summary_lists_folders_of_failed_runs(tmp_path: Path, monkeypatch: pytes
     result = CliRunner().invoke(cli, ["run", "three_nodes", "doomed", "--world", "simulated", "--seeds", "0-1"])
     *_, summary, folder, title, first, second = result.output.splitlines()
     assert (result.exit_code, summary.partition(";")[0], folder) == (1, "2 of 4 VALID", f"  {tmp_path}")
-    assert title.split()[:2] == ["INVALID", "doomed:"]
+    assert title.split()[:2] == ["FAILED", "doomed:"]
     for seed, kept in enumerate((first, second)):
         manifest = store.read(Path(kept.strip())).manifest
-        assert (manifest.verdict, manifest.plan.seed) == (Verdict.INVALID, seed)
+        assert (manifest.verdict, manifest.plan.seed) == (Verdict.FAILED, seed)
     assert [stored.report.exists() for stored in store.runs_in(tmp_path).runs] == [True] * 4
 
 
@@ -83,7 +83,7 @@ def test_only_first_failing_seed_is_explained(tmp_path: Path, monkeypatch: pytes
     result = CliRunner().invoke(cli, ["run", "three_nodes", "--world", "simulated", "--seeds", "0,2,5-9,20"])
     assert result.output.splitlines()[:2] == [
         "why 2",
-        "INVALID    0.8 s  three_nodes: 3 of 8 seeds failed: 5-7; 1 of 8 seeds were UNKNOWN: 2",
+        "INVALID    0.8 s  three_nodes: 3 of 8 seeds were INVALID: 5-7; 1 of 8 seeds were UNKNOWN: 2",
     ]
     assert result.exit_code == 1
 

@@ -70,7 +70,7 @@ def test_runs_are_listed_newest_first_in_a_hundred_columns(runs: Path, monkeypat
     lines, below = ([line for line in printed if line.startswith(" ") is indented] for indented in (False, True))
     assert "".join([lines[1].split()[1], *(line.strip() for line in below)]) == LONG
     assert [line.split()[0] for line in lines] == [folder.name for folder in (third, second, first)]
-    assert [line.split()[3] for line in lines] == ["SKIPPED", "INVALID", "VALID"]
+    assert [line.split()[3] for line in lines] == ["SKIPPED", "FAILED", "VALID"]
     assert all(len(line) <= 100 for line in lines)
 
 
@@ -165,7 +165,7 @@ def test_missing_run_is_a_one_line_error(command: str, name: str, runs: Path) ->
 
 @pytest.mark.parametrize(
     ("changes", "verdict"),
-    [({}, Verdict.VALID), ({"play": doomed}, Verdict.INVALID), ({"needs": ("memory_limit",)}, Verdict.SKIPPED)],
+    [({}, Verdict.VALID), ({"play": doomed}, Verdict.FAILED), ({"needs": ("memory_limit",)}, Verdict.SKIPPED)],
 )
 def test_check_agrees_with_stored_verdict(changes: dict[str, object], verdict: Verdict, runs: Path) -> None:
     result = bench("check", stored_run(runs, "three_nodes", **changes).name)
@@ -184,8 +184,8 @@ def test_check_shows_original_finding_when_it_differs(runs: Path, monkeypatch: p
     result = bench("check", "last")
     assert result.exit_code == 1
     lines = result.output.splitlines()
-    position = lines.index("  INVALID traces_follow_raft: they do not")
-    assert lines[position + 1].strip().startswith("originally VALID: ")
+    assert "  INVALID traces_follow_raft: they do not" in lines
+    assert lines[-2].strip().startswith("originally VALID traces_follow_raft: ")
     assert lines[-1] == "INVALID, originally: VALID"
 
 
@@ -229,7 +229,7 @@ USER_FILE = """
 from bench.scenarios import *
 
 def somebody_wrote(evidence):
-    wrote = len([one for one in evidence.history if isinstance(one.request, Put)])
+    wrote = len([one for one in evidence.history if one.request == Put("k", "v")])
     return Finding("somebody_wrote", Verdict.VALID if wrote else Verdict.INVALID, f"{wrote} writes")
 
 @scenario(nodes=3, checks=[somebody_wrote, traces_follow_raft])
@@ -262,7 +262,7 @@ from bench.scenarios import *
 
 def at_least(number):
     def wrote(evidence):
-        writes = len([one for one in evidence.history if isinstance(one.request, Put)])
+        writes = len([one for one in evidence.history if one.request == Put("k", "v")])
         return Finding("wrote", Verdict.VALID if writes >= number else Verdict.INVALID, f"{writes} of {number} writes")
     return wrote
 
@@ -396,3 +396,14 @@ def test_exported_history_can_be_checked(runs: Path, tmp_path: Path) -> None:
     assert (written.exit_code, written.output.count(":type :invoke") > 0) == (0, True)
     assert bench("check", write_file(tmp_path, written.output)).output.startswith("VALID")
     assert "is for a file with a history" in bench("check", folder, "--model", "kv").output
+
+
+@pytest.mark.parametrize(
+    ("outcome", "verdict"), [("ok", Verdict.VALID), ("fail", Verdict.UNKNOWN), ("info", Verdict.UNKNOWN)]
+)
+def test_a_history_file_needs_a_successful_read(outcome: str, verdict: Verdict, tmp_path: Path) -> None:
+    events = ("invoke", "write"), ("ok", "write"), ("invoke", "read"), (outcome, "read")
+    file = tmp_path / "history.edn"
+    file.write_text("".join(f"{{:process 0, :type :{kind}, :f :{function}, :value 1}}\n" for kind, function in events))
+    result = bench("check", file, "--model", "register")
+    assert (result.exit_code, "no read succeeded" in result.output) == (verdict.exit_status, outcome != "ok")

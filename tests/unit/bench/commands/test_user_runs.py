@@ -46,13 +46,13 @@ BODIES = {
     "is_cancelled": ("import asyncio; raise asyncio.CancelledError", Verdict.UNKNOWN, "CancelledError"),
     "mistypes": ("cluster.kil('n1')", Verdict.UNKNOWN, "no attribute 'kil'"),
     "names_unknown_node": ("cluster.kill('n9')", Verdict.UNKNOWN, "there is no node n9"),
-    "fails_assertion": ("assert cluster.wait_for_leader() == 'n9', 'n9 leads'", Verdict.INVALID, "n9 leads"),
-    "asserts_with_surrogate": ("assert not cluster.nodes, 'half \\ud800'", Verdict.INVALID, "half \\ud800"),
+    "fails_assertion": ("assert cluster.wait_for_leader() == 'n9', 'n9 leads'", Verdict.FAILED, "n9 leads"),
+    "asserts_with_surrogate": ("assert not cluster.nodes, 'half \\ud800'", Verdict.FAILED, "half \\ud800"),
     "raises_with_surrogate": ("raise ValueError('half \\ud800')", Verdict.UNKNOWN, "half \\ud800"),
-    "asserts_without_message": ("assert not cluster.nodes", Verdict.INVALID, "assert not cluster.nodes"),
+    "asserts_without_message": ("assert not cluster.nodes", Verdict.FAILED, "assert not cluster.nodes"),
     "wait_times_out": (
         "cluster.wait_until(lambda: cluster.leads('n1') and cluster.leads('n2'), 'two lead')",
-        Verdict.INVALID,
+        Verdict.FAILED,
         "timed out after 20 s waiting until: two lead",
     ),
 }
@@ -217,7 +217,7 @@ def test_limit_option_overrides_time_limit(run_file: RunFile) -> None:
 def test_user_check_decides_verdict(run_file: RunFile) -> None:
     source = """
 def somebody_wrote(evidence):
-    wrote = [one for one in evidence.history if isinstance(one.request, Put)]
+    wrote = [one for one in evidence.history if isinstance(one.request, Put) and one.request.key.startswith("k")]
     return Finding("somebody_wrote", Verdict.VALID if wrote else Verdict.INVALID, f"{len(wrote)} writes")
 
 @scenario(nodes=3, checks=[somebody_wrote], each={"how_often": [0, 2]})
@@ -280,7 +280,7 @@ def test_manifest_records_scenario_file(run_file: RunFile, tmp_path: Path) -> No
 
 
 @pytest.mark.parametrize(
-    ("error", "verdict"), [("KeyError", "UNKNOWN"), ("SystemExit", "UNKNOWN"), ("AssertionError", "INVALID")]
+    ("error", "verdict"), [("KeyError", "UNKNOWN"), ("SystemExit", "UNKNOWN"), ("AssertionError", "FAILED")]
 )
 def test_client_that_ends_by_an_exception_is_never_a_pass(error: str, verdict: str, run_file: RunFile) -> None:
     client = f"""

@@ -13,18 +13,18 @@ from bench.report.run_view import view_of
 from bench.runs.runner import run_case
 from bench.search.trial import run_trial
 
-TIMEOUT = Finding("timeout", Verdict.INVALID, "", 20.0, since_s=0.0)
+TIMEOUT = Finding("timeout", Verdict.OUTAGE, "", 20.0, since_s=0.0)
 EARLY, LATE = Finding("early", Verdict.INVALID, "", 1.0), Finding("late", Verdict.INVALID, "", 30.0)
-UNTIMED, EXCUSED = Finding("untimed", Verdict.INVALID, ""), Finding("excused", Verdict.UNKNOWN, "", 0.5)
+UNTIMED, UNDECIDED = Finding("untimed", Verdict.INVALID, ""), Finding("undecided", Verdict.UNKNOWN, "", 0.5)
 
 
 @pytest.mark.parametrize(
     ("findings", "first"),
     [
-        ([TIMEOUT, UNTIMED, LATE, EXCUSED, EARLY], EARLY),
+        ([TIMEOUT, UNTIMED, LATE, UNDECIDED, EARLY], EARLY),
         ([TIMEOUT, LATE], LATE),
         ([TIMEOUT, UNTIMED], UNTIMED),
-        ([EXCUSED, TIMEOUT], TIMEOUT),
+        ([UNDECIDED, TIMEOUT], TIMEOUT),
     ],
 )
 def test_the_earliest_safety_violation_comes_first(findings: list[Finding], first: Finding) -> None:
@@ -34,8 +34,13 @@ def test_the_earliest_safety_violation_comes_first(findings: list[Finding], firs
 def test_headline_explanation_and_shrinking_take_the_divergence_and_not_its_timeout(tmp_path: Path) -> None:
     case = Case.from_json((Path(corpus.__file__).parent / "cases" / "no_prev_check.json").read_bytes())
     run = run_case(case, runs=tmp_path, world="simulated", visibility=Visibility.TRACES)
-    assert "nodes_converge" in {finding.check for finding in run.findings if finding.verdict is Verdict.INVALID}
+    assert "service_recovers" in {finding.check for finding in run.findings if finding.verdict is Verdict.OUTAGE}
     explanation = view_of(run.stored).explanation
     assert explanation is not None
     assert run.decisive.check == explanation.finding.check == "traces_follow_raft"
     assert run_trial(case, Visibility.TRACES).fingerprint == run.fingerprint
+
+
+def test_verdicts_from_worst_to_best_have_their_exit_statuses() -> None:
+    statuses = {"INVALID": 1, "CRASH": 3, "OUTAGE": 3, "FAILED": 1, "UNKNOWN": 2, "VALID": 0, "SKIPPED": 0}
+    assert [(verdict.value, verdict.exit_status) for verdict in Verdict] == list(statuses.items())

@@ -108,7 +108,7 @@ def test_bypass_makes_fault_coverage_unknown_and_is_named(timeline: tuple[Record
     assert finding.verdict is Verdict.UNKNOWN
     assert "cy->bo was bypassed through TCP 127.0.0.1:7302" in finding.reason
     assert check(Evidence((), {}, (CUT, HEAL))).verdict is Verdict.VALID
-    assert check(Evidence((), {}, (BYPASSED,))).verdict is Verdict.VALID, "nothing was to be cut"
+    assert check(Evidence((), {}, (BYPASSED,))).verdict is Verdict.SKIPPED, "nothing was to be cut"
 
 
 def test_finding_prefers_the_bypass_of_a_faulty_link() -> None:
@@ -119,11 +119,9 @@ def test_finding_prefers_the_bypass_of_a_faulty_link() -> None:
 
 @pytest.mark.parametrize(
     ("error", "verdict"),
-    [(AssertionError("bo has heard of it"), Verdict.UNKNOWN), (ViolationError("one", "two"), Verdict.INVALID)],
+    [(AssertionError("bo has heard of it"), Verdict.FAILED), (ViolationError("one", "two"), Verdict.INVALID)],
 )
-def test_bypass_excuses_a_failed_assertion_but_not_a_violation(
-    error: Exception, verdict: Verdict, tmp_path: Path
-) -> None:
+def test_bypass_is_a_note_on_a_failure(error: Exception, verdict: Verdict, tmp_path: Path) -> None:
     def play(cluster: Cluster) -> None:
         with cluster.network.isolated("n2"):
             cluster.backend.record(Bypassed(cluster.now_s, Link("n1", "n2"), "here to there"))
@@ -131,7 +129,7 @@ def test_bypass_excuses_a_failed_assertion_but_not_a_violation(
 
     run = run_scenario(replace(SCENARIOS["three_nodes"], play=play), runs=tmp_path, world="simulated")
     assert run.findings[0].verdict is verdict
-    assert ("n1->n2 was bypassed" in run.findings[0].reason) is (verdict is Verdict.UNKNOWN)
+    assert any("n1->n2 was bypassed" in note for note in run.findings[0].notes)
 
 
 def test_heal_reports_bypassed_links_and_affected_messages(

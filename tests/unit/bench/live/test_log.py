@@ -7,7 +7,7 @@ import time
 
 from bench.checkers.logs import LogPatterns
 from bench.core.case import plan
-from bench.core.timeline import LoggedError, select
+from bench.core.timeline import Logged, select
 from bench.live.log import MAX_MESSAGES, ErrorScanner, last_lines
 from bench.simulated.backend import SimulatedCluster
 from bench.systems.log_format import RunFormatter
@@ -27,33 +27,23 @@ def test_log_time_is_relative_to_the_start_of_the_run() -> None:
     assert line.split()[1:] == ["INFO", "node:", "it", "leads"]
 
 
-def noted(before_fault: list[str], after_fault: list[str]) -> list[str]:
+def noted(lines: list[str]) -> list[str]:
     """Return the lines that are recorded as errors. "later" stands for a second without any line."""
     cluster = SimulatedCluster(plan(1))
-    scanner = ErrorScanner(LogPatterns(), cluster.backend, suggests=True)
-    for line in before_fault:
-        scanner.scan("n1", line)
-    cluster.kill("n1")
-    for line in after_fault:
+    scanner = ErrorScanner(LogPatterns(), (), cluster.backend)
+    for line in lines:
         if line == "later":
             cluster.backend.pass_time(cluster.now_s + 1)
         scanner.scan("n1", line)
-    return [error.line for error in select(cluster.timeline, LoggedError)]
+    return [error.line for error in select(cluster.timeline, Logged)]
 
 
-def test_warning_of_a_healthy_start_is_routine_at_later_starts() -> None:
-    assert noted(["10:00:01 [4711] risk of corruption"], ["later", "10:00:09 [4750] risk of corruption"]) == []
-
-
-def test_routine_warning_does_not_hide_another() -> None:
-    assert noted(["risk of corruption"], ["segment 3 is corrupt"]) == ["segment 3 is corrupt"]
-
-
-def test_panic_before_the_first_fault_counts() -> None:
-    assert noted(["panic: early"], []) == ["panic: early"]
+def test_only_panics_and_suspicious_lines_are_recorded() -> None:
+    lines = ["panic: early", "risk of corruption", "segment 3 is corrupt"]
+    assert noted(["listening", *lines]) == lines
 
 
 def test_later_errors_are_recorded_too_but_a_flood_is_thinned_out() -> None:
     flood = [f"panic: {letter}" for letter in "abcdefghijklmnop"]
     lines = ["panic: a", *flood, "WARNING: DATA RACE", "later", "panic: a"]
-    assert noted([], lines) == [*flood[:MAX_MESSAGES], "WARNING: DATA RACE", "panic: a"]
+    assert noted(lines) == [*flood[:MAX_MESSAGES], "WARNING: DATA RACE", "panic: a"]

@@ -65,7 +65,7 @@ def test_full_disk_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
 
 def test_cpu_starvation_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(watchdog, "STARVED_S", 0.0)
-    assert first_failure(nothing, tmp_path).startswith("the bench got no processor time for ")
+    assert first_failure(nothing, tmp_path).startswith("the bench stalled for ")
 
 
 def test_close_raises_the_error_that_ended_the_thread(tmp_path: Path) -> None:

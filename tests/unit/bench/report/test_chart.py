@@ -18,7 +18,6 @@ from bench.core.operations import Operation, Outcome, Response
 from bench.core.timeline import (
     Killed,
     Record,
-    RoleSeen,
     ScenarioEnded,
     ShutDown,
     Started,
@@ -184,7 +183,7 @@ def test_large_run_keeps_detail_near_violation() -> None:
 
 
 def test_violation_window_is_the_decisive_period() -> None:
-    violation = Finding("nodes_converge", Verdict.INVALID, "they do not", 50.0)
+    violation = Finding("service_recovers", Verdict.OUTAGE, "they do not", 50.0)
     result = chart_of(Evidence((), {}, (ScenarioEnded(60.0),)), ["n1"], (violation,), final_burst_s=(5.0, 5.01))
     assert result.violation_window is not None
     assert 4.9 < result.violation_window[0] < 5.0 < 5.01 < result.violation_window[1] < 5.1
@@ -287,7 +286,7 @@ def test_an_upgrade_is_marked_on_its_node() -> None:
 
 
 def test_a_lane_shows_the_leader_of_a_system_without_terms() -> None:
-    result = chart(RoleSeen(1, "n1", "Leader"), RoleSeen(2, "n1", "Leader", key="x"), ScenarioEnded(3))
+    result = chart(Status(1, "n1", 1, "Leader", None), Status(2, "n1", 2, "Leader", None, key="x"), ScenarioEnded(3))
     assert spans_of(lanes(result, Group.NODES)["n1"]) == [(1, 2, "leader"), (2, 3, "leader of x")]
 
 

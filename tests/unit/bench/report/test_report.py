@@ -143,7 +143,8 @@ def test_markup_in_keys_and_values_is_escaped(runs: Path) -> None:
 def test_checks_and_invariants_have_descriptions() -> None:
     assert describe_check("log_matching").startswith("Log Matching")
     assert describe_check("linearizable").startswith("Check that")
-    assert describe_check("nodes_converge")
+    assert describe_check("service_recovers")
+    assert describe_check("no_node_crashes")
     assert describe_check("outcome") == "", "a scenario has its own description"
 
 

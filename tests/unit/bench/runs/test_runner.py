@@ -91,9 +91,14 @@ def test_manifest_records_parameters(tmp_path: Path) -> None:
 def test_explored_case_replays_identically(tmp_path: Path) -> None:
     explored = next(trial for seed in range(50) if (trial := run_trial(case_of(seed, 3, "vote_twice"))).violation)
     result = run_case(explored.case, runs=tmp_path, world="simulated")
-    assert (result.verdict, result.digest) == (Verdict.INVALID, explored.digest)
+    assert (result.verdict, result.digest) == (explored.finding.verdict, explored.digest)
     findings = [(item.check, item.verdict, item.reason, item.at_s) for item in result.findings]
-    assert (explored.finding.check, Verdict.INVALID, explored.finding.reason, explored.finding.at_s) in findings
+    assert (
+        explored.finding.check,
+        explored.finding.verdict,
+        explored.finding.reason,
+        explored.finding.at_s,
+    ) in findings
     stored = store.read(result.folder)
     assert (stored.case(), recheck(stored).agrees) == (explored.case, True)
 
@@ -164,7 +169,7 @@ def test_omitted_faults_are_listed_and_a_case_without_any_is_unknown(
 ) -> None:
     monkeypatch.setattr(simulated, "SimulatedBackend", LimitedBackend)
     result = run_case(NOISY, runs=tmp_path, world="simulated")
-    (left_out,) = [finding for finding in result.findings if finding.verdict is Verdict.SKIPPED]
+    (left_out,) = [finding for finding in result.findings if finding.rule == runner.LEFT_OUT]
     assert (result.verdict, "every fault was left out" in result.decisive.reason) == (Verdict.UNKNOWN, True)
     assert left_out.reason == "no message_faults here"
     assert left_out.details == ("left out: at 1 s all links are noisy (50% lost, 0% duplicated, 0% reordered) for 1 s",)
@@ -238,7 +243,7 @@ def doomed(play: Callable[[Cluster], None], **fields: object) -> Scenario:
     ("play", "verdict", "check"),
     [
         (broken, Verdict.INVALID, "logs_match"),
-        (failed, Verdict.INVALID, "outcome"),
+        (failed, Verdict.FAILED, "outcome"),
         (exits, Verdict.UNKNOWN, "outcome"),
         (endless, Verdict.UNKNOWN, "outcome"),
     ],
@@ -327,7 +332,7 @@ def test_on_failure_sees_a_running_cluster(tmp_path: Path) -> None:
     for body in (failed, SCENARIOS["three_nodes"].play):
         run_scenario(doomed(body), runs=tmp_path, world="simulated", on_failure=look)
     ((_, verdict),) = (item.split() for item in seen)
-    assert verdict == "INVALID"
+    assert verdict == "FAILED"
 
 
 def test_on_failure_is_called_for_violations(tmp_path: Path) -> None:
@@ -391,7 +396,7 @@ def test_failure_to_start_is_unknown(
     assert recheck(store.read(result.folder)).agrees
 
 
-def test_stop_timeout_does_not_hide_invalid(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_stop_timeout_does_not_hide_a_failure(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     class HangsOnStop(SimulatedBackend):
         @contextmanager
         def opened(self) -> Iterator[Self]:
@@ -405,7 +410,7 @@ def test_stop_timeout_does_not_hide_invalid(tmp_path: Path, monkeypatch: pytest.
         run_scenario(doomed(body), runs=tmp_path, world=world).verdict
         for body in (failed, SCENARIOS["three_nodes"].play)
     ]
-    assert verdicts == [Verdict.INVALID, Verdict.UNKNOWN]
+    assert verdicts == [Verdict.FAILED, Verdict.UNKNOWN]
 
 
 # Checks
@@ -476,5 +481,6 @@ def test_violation_reports_its_visibility(tmp_path: Path) -> None:
     by_flaw = {"count_own_vote_twice": Visibility.WHITE_BOX, "stuck_terms": Visibility.BLACK_BOX}
     for flaw, detected_by in by_flaw.items():
         result = run_case(case_of(0, 5, flaw), runs=tmp_path, world="simulated")
-        assert detected_by in {item.detected_by for item in result.findings if item.verdict is Verdict.INVALID}
-        assert f"detected by {detected_by.description}" in explain(result.stored)
+        assert detected_by in {item.detected_by for item in result.findings if item.verdict.is_violation}
+        is_shown = f"detected by {detected_by.description}" in explain(result.stored)
+        assert is_shown == (result.verdict is Verdict.INVALID)

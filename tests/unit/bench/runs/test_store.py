@@ -183,7 +183,7 @@ def test_log_may_change_after_the_run(tmp_path: Path) -> None:
 def test_other_format_version_is_refused(tmp_path: Path) -> None:
     folder = finished_run(tmp_path)
     edit(folder / "manifest.json", lambda lines: [b'{"format": 1, "whatever": "else"}'])
-    with pytest.raises(UserError, match=r"manifest.json: unsupported run format 1; this program reads format 3"):
+    with pytest.raises(UserError, match=r"manifest.json: unsupported run format 1; this program reads format 4"):
         store.read(folder)
 
 

@@ -150,5 +150,5 @@ def test_unknown_name_suggests_similar_ones() -> None:
         find("kil_leader", gather(crashes), "python -m bench list mine.py")
 
 
-def test_every_scenario_has_a_description_and_checks() -> None:
-    assert all(scenario.description and scenario.checks for scenario in SCENARIOS.values())
+def test_every_scenario_has_a_description() -> None:
+    assert all(scenario.description for scenario in SCENARIOS.values())

@@ -4,15 +4,14 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from bench.checkers import SAFETY
+from bench.checkers.crashes import crashes
 from bench.core.case import Case, plan
-from bench.core.errors import ViolationError
+from bench.core.errors import ViolationError, WaitTimeoutError
 from bench.core.faults import ClockDrift, Cut, MessageFaults
 from bench.core.schedule import Clients, Schedule
 from bench.core.verdict import Verdict
@@ -24,7 +23,6 @@ from bench.scenarios import SCENARIOS, Scenario
 from bench.simulated import backend as simulated
 from bench.simulated.backend import SimulatedCluster
 from bench.simulated.invariants import Invariants
-from bench.workloads.key_value.durability import acknowledged_writes_survive
 from node import flaws
 from node.machine.kv import KeyValueStore, Result
 from node.raft import Entry
@@ -62,7 +60,7 @@ def test_failure_reports_the_line_and_recent_events(tmp_path: Path) -> None:
         raise AssertionError("the sky is green")
 
     finished = run_scenario(make_scenario(play), runs=tmp_path, world="simulated")
-    assert finished.verdict is Verdict.INVALID
+    assert finished.verdict is Verdict.FAILED
     assert "the sky is green" in explain(finished.stored)
     assert "the end of the log" in explain(finished.stored), "the end of the log is shown"
 
@@ -95,16 +93,8 @@ def test_scenario_cannot_suppress_a_violation(tmp_path: Path, monkeypatch: pytes
     assert finished.findings[0].check == "nobody_performs_anything"
 
 
-def test_broken_assumption_makes_only_its_own_check_unknown(tmp_path: Path) -> None:
-    scenario = replace(SCENARIOS["frozen_clock"], checks=(*SAFETY, acknowledged_writes_survive))
-    finished = run_scenario(scenario, runs=tmp_path, world="simulated", seed=SEED)
-    unknown = [finding for finding in finished.findings if finding.verdict is not Verdict.VALID]
-    assert [(finding.check, finding.verdict) for finding in unknown] == [("one_leader_at_a_time", Verdict.UNKNOWN)]
-    assert "this check assumes bounded clock drift" in unknown[0].reason
-
-
 @pytest.mark.parametrize("seed", range(5))
-def test_frozen_leader_clock_makes_only_the_leader_check_unknown(seed: int, tmp_path: Path) -> None:
+def test_frozen_leader_clock_leaves_the_lease_untested(seed: int, tmp_path: Path) -> None:
     faults = (
         Clients(at_s=0, for_s=8, number=4),
         ClockDrift(at_s=1.5, for_s=4, node="leader", rate=0),
@@ -113,8 +103,8 @@ def test_frozen_leader_clock_makes_only_the_leader_check_unknown(seed: int, tmp_
     nodes = ("n1", "n2", "n3")
     case = Case(schedule=Schedule(nodes=nodes, members=nodes, length_s=8, faults=faults), seed=seed)
     finished = run_case(case, runs=tmp_path, world="simulated")
-    assert finished.verdict is Verdict.UNKNOWN, explain(finished.stored)
-    assert [finding.check for finding in finished.findings if finding.verdict is not Verdict.VALID] == [
+    assert finished.verdict is Verdict.VALID, explain(finished.stored)
+    assert [finding.check for finding in finished.findings if "clocks drifted" in finding.reason] == [
         "one_leader_at_a_time"
     ]
 
@@ -141,9 +131,10 @@ def test_noisy_network_detects_erase_on_stale_append() -> None:
     scenario, parts = SCENARIOS["noisy_network"], flaws.load("erase_on_stale_append")
     with (
         SimulatedCluster(scenario.plan(seed=SEED, profile="default"), parts=parts) as cluster,
-        pytest.raises(ViolationError, match="is committed"),
+        contextlib.suppress(WaitTimeoutError),
     ):
         scenario.play(cluster)
+    assert "is committed" in crashes(cluster.backend.evidence())[0].reason
 
 
 def test_noise_covers_all_links_until_the_block_exits() -> None:

@@ -23,8 +23,8 @@ from bench.search.reductions import size
 from bench.search.trial import Trial, run_trial
 from faults.errors import UserError
 
-EXPLORE = "explore --jobs 1 --nodes 2 --length 1 --clients 2 --json"
-TWO_VIOLATIONS = f"{EXPLORE} --seeds 40 --flaw count_own_vote_twice --no-shrink"
+EXPLORE = "explore --jobs 1 --nodes 2 --length 2 --clients 2 --json"
+TWO_VIOLATIONS = f"{EXPLORE} --length 1 --seeds 40 --flaw count_own_vote_twice --no-shrink"
 
 
 def bench(runs: Path, command: str) -> Result:

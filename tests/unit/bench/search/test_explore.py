@@ -14,7 +14,6 @@ import pytest
 from click import testing
 
 from bench.cli import cli
-from bench.cluster.nemesis import Nemesis
 from bench.core.case import Case, Settings
 from bench.core.faults import Bandwidth, Crash, Cut, Delay, FullDisk, JoinAtWrongAddress, Move, Pause, SlowDisk
 from bench.core.operations import Leave, Outcome
@@ -42,6 +41,7 @@ from node.machine.state_machine import FrozenState, StateMachine
 from node.raft import Role
 from node.server import Read
 from tests.marks import long_except
+from tests.unit.bench.cases import assert_recovered, play_and_recover
 
 NODES = ("n1", "n2", "n3")
 
@@ -87,7 +87,8 @@ def run_faults(*faults: AnyAction, length_s: float = 4.0) -> tuple[VirtualWorld,
     cluster = SimulatedCluster(case.plan, observer=Invariants())
     sampler = Sampler(cluster.backend.world)
     with cluster.opened():
-        Nemesis(cluster, case).play()
+        play_and_recover(cluster, case)
+        assert_recovered(cluster)
     return cluster.backend.world, sampler
 
 
@@ -209,12 +210,13 @@ def test_correct_node_passes_random_schedules() -> None:
         ("heed_every_candidate", "no_disruptive_candidates"),
         ("forget_vote", "state_is_persisted"),
         ("commit_old_term", "traces_follow_raft"),
-        ("stuck_terms", "nodes_converge"),
+        ("stuck_terms", "service_recovers"),
         ("unconfirmed_reads", "service_recovers"),
     ],
 )
 def test_seeded_bug_is_detected_by_expected_check(flaw: str, invariant: str) -> None:
-    (violation,) = explore(range(8), SearchSpace(flaw=flaw)).failures
+    seeds = range(1 if invariant == "service_recovers" else 8)  # A search goes on after an outage.
+    (violation,) = explore(seeds, SearchSpace(flaw=flaw)).failures
     assert violation.finding.check == invariant
 
 
@@ -308,7 +310,7 @@ def test_crash_finding_includes_exception_message(
     monkeypatch.setattr(KeyValueStore, "apply", as_node_code(die))
     (violation,) = explore(range(1), SearchSpace()).failures
     died = f"{type(error).__name__} in die, line {die.__code__.co_firstlineno + 1}{suffix}"
-    node, _, message = violation.finding.reason.partition(": ")
+    node, _, message = violation.finding.reason.partition(" crashed: ")
     assert (violation.finding.check, message) == ("no_node_crashes", died)
     assert node in violation.case.schedule.nodes
 

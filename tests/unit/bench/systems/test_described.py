@@ -81,7 +81,7 @@ def load_description(tmp_path: Path, text: str = CONSUL_LIKE) -> Description:
                 "put": "path, .*failed_statuses",
                 "get": ".*absent",
                 "cas": ".*mismatch",
-                "log": ".*needs_operator",
+                "log": "invalid, files",
             }.items()
         ),
         ("command = 'mydb'\nleader = '/status'", "at leader: Expected .*; the keys are path, "),
@@ -355,3 +355,27 @@ def test_a_file_follows_the_version_and_keeps_edits_if_it_can(edited: str, expec
     (file := tmp_path / "conf").write_text(edited)
     follow_version(file, "format 1\nrole none", "format 2\nrole none")
     assert file.read_text() == expected
+
+
+@pytest.mark.parametrize("key", ["stop_statuses", "log.ignore", "log.unknown", "log.needs_operator", "log.recovered"])
+def test_a_removed_key_points_to_expected(tmp_path: Path, key: str) -> None:
+    with pytest.raises(UserError, match=f"`{key.removeprefix('log.')}`; .* by design in expected"):
+        load_description(tmp_path, f"command = 'mydb'\n{key} = []")
+
+
+@pytest.mark.parametrize(
+    ("wrong", "reason", "right"),
+    [
+        ("exit = 1, outage = 5", "both exit and outage", "exit = 0"),
+        ('fault = "cut"', "needs exit, outage or log", 'outage = "any", fault = "cut"'),
+        ('exit = 1, fault = "shutdwon"', "shutdown", 'exit = "hang", fault = "shutdown"'),
+        ('log = "("', "not a regular expression", 'log = "[(]"'),
+        ("outage = 0", "> 0", "outage = 0.5"),
+        ("status = 1", "the keys are exit, outage, log, fault", "exit = -6"),
+    ],
+)
+def test_entries_of_expected_are_validated(tmp_path: Path, wrong: str, reason: str, right: str) -> None:
+    with pytest.raises(UserError, match=rf"mydb\.toml.*{reason}"):
+        load_description(tmp_path, f"command = 'mydb'\nexpected = [{{ {wrong} }}]")
+    (entry,) = load_description(tmp_path, f"command = 'mydb'\nexpected = [{{ {right} }}]").expected
+    assert str(entry) == f"{{ {right} }}"

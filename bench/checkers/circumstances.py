@@ -1,0 +1,108 @@
+"""The other events around a finding. They become its notes, and the entries of `expected` refer to them."""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Collection, Iterator
+from dataclasses import replace
+
+from bench.checkers.fault_coverage import bypass_reason
+from bench.core.evidence import Evidence
+from bench.core.expected import Expected
+from bench.core.faults import DamagedFile, DiskLoss, Fault, PowerLoss
+from bench.core.periods import Period, fault_periods
+from bench.core.timeline import BenchFailed, Evicted, Logged, PortTaken, Triggered, UnsyncedDataLost
+from bench.core.verdict import Finding, Verdict
+
+AFTERMATH_S = 5.0
+"""The time, times the patience, for which a fault or a log line counts as recent."""
+HUNG_MARGIN_S = 2.0
+"""A client is hung if it waits this much longer than its timeout."""
+MAX_NOTES_OF_A_KIND = 3
+INTERRUPTED = re.compile(r"\bEINTR\b|[Ii]nterrupted system call")
+
+
+def aftermath_s(evidence: Evidence) -> float:
+    return AFTERMATH_S * evidence.settings.patience
+
+
+def recent_faults(
+    evidence: Evidence, nodes: Collection[str], since_s: float, until_s: float
+) -> list[tuple[Fault, Period]]:
+    """Return the faults of these nodes, or of all, that were active in the interval or just before. Latest first."""
+    since_s -= aftermath_s(evidence) + evidence.restart_s
+    periods = (it for it in fault_periods(evidence.timeline) if it.since_s <= until_s and since_s <= it.until_s)
+    own = [(it.fault, it) for it in periods if it.fault and (not nodes or {*nodes} & {*it.nodes})]
+    return sorted(own, key=lambda pair: (-min(pair[1].until_s, until_s), -pair[1].since_s))
+
+
+def announcements(evidence: Evidence, nodes: Collection[str], since_s: float, until_s: float) -> set[str]:
+    """Return the patterns of `expected` that these nodes, or any, had logged for an event in this interval.
+
+    A line no longer counts once its node has served a client well after it.
+    """
+    lines = [it for it in evidence.records(Logged) if it.matches and it.node in (nodes or [it.node])]
+    served_s = {op.node: op.invoked_s for op in (evidence.history if lines else ()) if op.ok and op.invoked_s < since_s}
+    current = (it for it in lines if served_s.get(it.node, 0.0) - aftermath_s(evidence) <= it.at_s <= until_s)
+    return {pattern for line in current for pattern in line.matches}
+
+
+def with_suggestion(finding: Finding, evidence: Evidence, *entries: Expected) -> Finding:
+    """Add the line of a description that would declare a crash or an outage expected."""
+    line = f"if this is by design, add to the description: expected = [{', '.join(map(str, entries))}]"
+    return finding if evidence.expected is None else replace(finding, notes=(*finding.notes, line))
+
+
+def with_notes(finding: Finding, evidence: Evidence) -> Finding:
+    """Add to a violation what else had happened to its nodes, and to the bench."""
+    if not finding.verdict.is_violation:
+        return finding
+    at_s = evidence.end_s if finding.at_s is None else finding.at_s
+    notes = (*_faults(finding, evidence, at_s), *_events(finding, evidence, at_s), *_bench(finding, evidence, at_s))
+    return replace(finding, notes=tuple(dict.fromkeys((*notes, *finding.notes))))
+
+
+def _faults(finding: Finding, evidence: Evidence, at_s: float) -> Iterator[str]:
+    """Yield the latest fault of each kind, and every loss of synced data."""
+    nodes = finding.nodes if finding.verdict is Verdict.CRASH else ()  # Any node can cause the other results.
+    began_s, notes = at_s if finding.since_s is None else finding.since_s, dict[str, str]()
+    for fault, period in recent_faults(evidence, nodes, began_s, at_s):
+        when = "while" if period.until_s > began_s else f"{began_s - period.until_s:.1f} s after"
+        what = f"the power loss of {period.target}" if isinstance(fault, PowerLoss) and when != "while" else ""
+        notes.setdefault(fault.kind, f"{when} {what or f'{period.target} was {fault.state}'}")
+    yield from list(notes.values())[:MAX_NOTES_OF_A_KIND]
+    for it in fault_periods(evidence.timeline):
+        if isinstance(it.fault, DiskLoss | DamagedFile) and it.since_s <= at_s:
+            yield f"at {it.since_s:.4f} {it.target} was {it.state}; Raft assumes that synced data survives"
+
+
+def _events(finding: Finding, evidence: Evidence, at_s: float) -> Iterator[str]:
+    """Yield the last record of each kind that may be a cause, preferring those of the finding's nodes."""
+    losses = [it for it in evidence.records(UnsyncedDataLost) if it.loss.lost_bytes or it.loss.undone]
+    lines = [it for it in evidence.records(Logged) if not it.panic]
+    for records, template in (
+        (list(evidence.records(Triggered)), "a fault began at {:.4f}, when {} {}"),
+        (losses, "in the power loss at {:.4f} {} {}"),
+        (lines, "at {:.4f} {} {}"),
+        (list(evidence.records(Evicted)), "at {:.4f} {} {}"),
+        (list(evidence.records(PortTaken)), "at {:.4f} {} {}"),
+    ):
+        earlier = [it for it in records if it.at_s <= at_s]
+        own = [it for it in earlier if it.node in finding.nodes]
+        for last in (own if own or finding.verdict is Verdict.CRASH else earlier)[-1:]:
+            yield template.format(last.at_s, last.node, last.phrase)
+
+
+def _bench(finding: Finding, evidence: Evidence, at_s: float) -> Iterator[str]:
+    # The bench notices its own failure only afterwards.
+    failures = [it for it in evidence.records(BenchFailed) if it.at_s <= at_s + AFTERMATH_S]
+    yield from (f"at {it.at_s:.4f} {it.detail}" for it in failures[-MAX_NOTES_OF_A_KIND:])
+    if bypass := bypass_reason(evidence):
+        yield bypass
+    if INTERRUPTED.search(" ".join((finding.reason, *finding.details))):
+        yield "the bench's interception may have caused that EINTR; install signal handlers with SA_RESTART"
+    timeout_s = evidence.settings.client_timeout_s
+    pending = (op for op in evidence.history if math.isinf(op.completed_s))
+    for op in [op for op in pending if op.invoked_s + timeout_s + HUNG_MARGIN_S < at_s][:1]:
+        yield f"client {op.client} waited for {op.node} past its timeout of {timeout_s:g} s; set it on the connection"

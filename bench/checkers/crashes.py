@@ -1,0 +1,149 @@
+"""CRASH: a node exited by itself, hung at a stop, or logged a panic or a sanitizer's report.
+
+Every exit and every such line is in the timeline. Each is a crash unless the description expects it, or `_by_default`
+does.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import replace
+from typing import Literal
+
+from bench.checkers.circumstances import aftermath_s, announcements, recent_faults, with_suggestion
+from bench.checkers.logs import MEMORY_BUGS
+from bench.core.evidence import Evidence
+from bench.core.expected import FAULT_KINDS, Expected
+from bench.core.faults import DamagedFile, DiskLoss, FailedFsync, FullDisk, NoMemory
+from bench.core.periods import fault_periods
+from bench.core.phrases import counted
+from bench.core.timeline import Exit, Logged, ShutDown, Started
+from bench.core.verdict import Finding, Verdict, passed
+
+CHECK = "no_node_crashes"
+SIGNALS = {-4: "SIGILL", -6: "SIGABRT", -7: "SIGBUS", -8: "SIGFPE", -9: "SIGKILL", -11: "SIGSEGV"}
+BUG_STATUSES = (None, -7, -11, 128 + 7, 128 + 11)
+"""An exception in a simulated node, SIGBUS and SIGSEGV. A shell reports a signal as 128 plus its number."""
+BUG_LINES = re.compile(rf"{MEMORY_BUGS}|SIGSEGV|SIGBUS|panic: runtime error")
+"""Go and the JVM catch those signals, and exit with another status."""
+
+
+def crashes(evidence: Evidence) -> list[Finding]:
+    """Return a finding for each kind of crash, or else one that passes. The first has the matches of `expected`."""
+    expected: list[str] = []
+    found: dict[str, list[Finding]] = {}
+    for panics, exited in _incidents(evidence):
+        default = _by_default(exited, panics, evidence) if exited else ""
+        events: list[Logged | Exit] = [*panics, exited] if exited else [*panics]
+        rules = {event: default or _declared(event, evidence) for event in events}
+        expected += filter(None, dict.fromkeys(rules.values()))
+        if unexpected := [event for event, rule in rules.items() if not rule]:
+            finding = _crash(unexpected, evidence)
+            found.setdefault(finding.rule, []).append(finding)
+    starts = len(list(evidence.records(Started)))
+    none = passed(CHECK, starts, f"no crash in {counted(starts, 'process', 'processes')}", "no node was started")
+    first, *others = [_with_repeats(*alike) for alike in found.values()] or [none]
+    return [replace(first, expected=tuple(expected)), *others]
+
+
+def is_crash(exited: Exit, evidence: Evidence) -> bool:
+    """Return whether the exit is expected neither by default nor by the description."""
+    return not (_by_default(exited, [], evidence) or _declared(exited, evidence))
+
+
+def _incidents(evidence: Evidence) -> list[tuple[list[Logged], Exit | None]]:
+    """Return each exit with the panics that its process logged just before, and every other panic by itself."""
+    panics, incidents = [it for it in evidence.records(Logged) if it.panic], []
+    for exited in evidence.records(Exit):
+        if exited.at_s <= evidence.end_s and not (isinstance(exited, ShutDown) and exited.is_clean):
+            started_s, since_s = _started_s(exited, evidence), exited.at_s - aftermath_s(evidence)
+            recent = (it for it in panics if it.node == exited.node and it.at_s >= since_s)
+            own = [it for it in recent if _started_s(it, evidence) == started_s]
+            panics = [it for it in panics if it not in own]
+            incidents.append((own, exited))
+    return [*incidents, *(([panic], None) for panic in panics)]
+
+
+def _started_s(event: Exit | Logged, evidence: Evidence) -> float:
+    starts_s = (it.at_s for it in evidence.records(Started) if it.node == event.node and it.at_s <= event.at_s)
+    return max(starts_s, default=0.0)
+
+
+def _by_default(exited: Exit, panics: list[Logged], evidence: Evidence) -> str:
+    """Return the rule by which any system may exit like this, even with a panic as its last output, or ""."""
+    output = "\n".join([exited.printed, *(panic.line for panic in panics)])
+    if exited.exit_code in BUG_STATUSES or BUG_LINES.search(output) or _status(exited) == "hang":
+        return ""
+    if exited.phase == "port taken" or (exited.phase == "first start" and not panics):
+        return "a start that failed"  # That makes the run UNKNOWN: the description or the machine needs a change.
+    if exited.phase == "removed" and not panics:
+        return "an exit of a node that was removed"
+    own = [it for it in fault_periods(evidence.timeline) if it.target == exited.node and it.since_s <= exited.at_s]
+    own = [it for it in own if it.hits is None or it.hits.amount]
+    for period in (it for it in own if isinstance(it.fault, FullDisk | FailedFsync | NoMemory)):
+        has_met_it = _started_s(exited, evidence) <= period.since_s
+        if exited.at_s <= period.until_s + has_met_it * aftermath_s(evidence):
+            return "an exit during the node's own disk or memory fault"
+    for loss in [it.fault for it in own if isinstance(it.fault, DamagedFile | DiskLoss)][-1:]:
+        if isinstance(loss, DamagedFile) or loss.without:
+            return "an exit of a node with damaged or missing files"
+    return ""
+
+
+def _declared(event: Exit | Logged, evidence: Evidence) -> str:
+    """Return the first entry of the description that matches, or ""."""
+    if isinstance(event, Logged):
+        entries = [it for it in evidence.expected or () if it.exit is None and it.outage is None]
+        logged = set(event.matches)
+    else:
+        entries = [it for it in evidence.expected or () if it.exit == _status(event)]
+        # The last lines of a process may reach the bench after its exit.
+        logged = announcements(evidence, [event.node], event.at_s, event.at_s + 1)
+    return next((str(it) for it in entries if it.applies(_fault_kinds(event, evidence), logged)), "")
+
+
+def _status(exited: Exit) -> int | Literal["hang"] | None:
+    return "hang" if isinstance(exited, ShutDown) and exited.forced else exited.exit_code
+
+
+def _fault_kinds(event: Exit | Logged, evidence: Evidence) -> list[str]:
+    """Return the kinds of the node's recent faults. A shutdown concerns only the process that it stops."""
+    started_s, recent = _started_s(event, evidence), recent_faults(evidence, [event.node], event.at_s, event.at_s)
+    return [fault.kind for fault, period in recent if fault.kind != "shutdown" or started_s <= period.since_s]
+
+
+def _crash(events: list[Logged | Exit], evidence: Evidence) -> Finding:
+    """Return the finding for a panic, an exit, or panics and then an exit."""
+    first, last = events[0], events[-1]
+    details = [f"logged: {it.line}" for it in events[1:] if isinstance(it, Logged)]
+    entries = [Expected(log=it.panic) for it in events if isinstance(it, Logged)]
+    kind = phrase = ""
+    if isinstance(last, Exit):
+        kind, phrase = _describe(last)
+        if (status := _status(last)) is not None:
+            details += map(str.strip, f"last output: {last.printed}".splitlines())
+            fault = next((kind for kind in _fault_kinds(last, evidence) if kind in FAULT_KINDS), "")
+            entries.append(Expected(exit=status, log=entries[0].log if entries else "", fault=fault))
+    if isinstance(first, Logged):
+        kind = first.panic.replace(".*", "#").replace("\\", "")
+        phrase = f"{phrase} after it {first.phrase}" if phrase else first.phrase
+    finding = Finding(CHECK, Verdict.CRASH, f"{last.node} {phrase}", last.at_s, tuple(details), rule=kind)
+    return with_suggestion(replace(finding, nodes=(last.node,)), evidence, *dict.fromkeys(entries))
+
+
+def _describe(exited: Exit) -> tuple[str, str]:
+    """Return the kind of an exit, for its fingerprint, and its phrase."""
+    if isinstance(exited, ShutDown) and exited.forced:
+        return "hang at a stop", f"hung at a graceful stop, and was killed after {exited.at_s - exited.since_s:.0f} s"
+    if (code := exited.exit_code) is None:
+        return exited.printed.partition(",")[0], f"crashed: {exited.printed}"
+    kind, how = SIGNALS.get(code, f"status {code}"), "died of" if code in SIGNALS else "exited with"
+    kind += " at a graceful stop" * isinstance(exited, ShutDown)
+    return kind, f"{how} {kind}"
+
+
+def _with_repeats(first: Finding, *repeats: Finding) -> Finding:
+    if not repeats:
+        return first
+    note = f"{counted(len(repeats), 'more time')}, last on {repeats[-1].nodes[0]} at {repeats[-1].at_s:.4f}"
+    return replace(first, notes=(note, *first.notes))

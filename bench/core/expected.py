@@ -1,0 +1,58 @@
+"""The entries of a description's `expected`: exits, log lines and outages that are by design (docs/results.md)."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Collection
+from typing import Annotated, Literal
+
+import msgspec
+
+from faults.errors import UserError, require_known
+
+FAULT_KINDS = (
+    *("crash", "crash_during_fsync", "shutdown", "pause", "cut", "delay", "bandwidth", "packet_loss", "power_loss"),
+    *("failed_fsync", "full_disk", "slow_disk", "damaged_files", "disk_loss", "older_disk", "lost_files"),
+    *("memory_limit", "clock_jump"),
+)
+"""The values of `Fault.kind` on real processes."""
+
+
+class Expected(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """An exit, an outage, or else a log line. An event must meet all fields that are set. Raises UserError."""
+
+    exit: int | Literal["hang"] | None = None
+    """An exit status, negative for a signal; or a node that does not exit at a graceful stop."""
+    outage: Annotated[float, msgspec.Meta(gt=0, le=86_400)] | Literal["any"] | None = None
+    """The longest outage in seconds. Only "any" covers one that does not end by itself."""
+    log: str = ""
+    """A regular expression for the line, or for a line that announces the exit or outage."""
+    fault: str = ""
+    """A kind of fault that is active or has just ended."""
+
+    def __post_init__(self) -> None:
+        if self.exit is not None and self.outage is not None:
+            raise UserError("an entry has both exit and outage; make it two entries")
+        if self.exit is None and self.outage is None and not self.log:
+            raise UserError('an entry needs exit, outage or log, as in { exit = 1, fault = "shutdown" }')
+        if self.fault:
+            require_known("fault", self.fault, FAULT_KINDS)
+        require_pattern(self.log)
+
+    def __str__(self) -> str:
+        """Return the entry as TOML."""
+        fields = msgspec.to_builtins(self).items()
+        return f"{{ {', '.join(f'{key} = {json.dumps(value, ensure_ascii=False)}' for key, value in fields)} }}"
+
+    def applies(self, faults: Collection[str], logged: Collection[str]) -> bool:
+        """Return whether `fault` and `log` hold for an event with these kinds of faults and matched patterns."""
+        return self.fault in ("", *faults) and self.log in ("", *logged)
+
+
+def require_pattern(pattern: str) -> None:
+    """Raise UserError unless the pattern is a regular expression."""
+    try:
+        re.compile(pattern)
+    except re.error as error:
+        raise UserError(f"`{pattern}` is not a regular expression: {error}") from None

@@ -1,0 +1,87 @@
+"""The nodes' statuses and state digests as evidence: those that any part of the bench sees, and regular polls."""
+
+from __future__ import annotations
+
+import contextlib
+import threading
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+
+from msgspec.structs import replace
+
+from bench.core.backend import Backend
+from bench.core.timeline import StateDigest, Status
+from faults.errors import UserError
+from faults.links import CLIENT, UP, Link
+
+MIN_PAUSE_S, MAX_PAUSE_S = 0.1, 0.5
+PAUSE_SHARE = 0.2
+"""The pause between polls, as a share of the time since the last change. Polls cost more CPU time than clients do."""
+DIGEST_PAUSE_FACTOR = 10
+"""The pause between collections of digests, as a multiple of their duration. Large states are slow to hash."""
+
+
+class StatusLog:
+    """The recorder of a cluster's statuses. `digest` returns a node's digest at an index, if it can. Thread-safe."""
+
+    def __init__(self, backend: Backend, digest: Callable[[str, int], str | None]) -> None:
+        self._backend, self._digest = backend, digest
+        self._last: dict[str, tuple[Status, object]] = {}
+        self._leader = ""
+        self._changed_s = self._digests_due_s = 0.0
+        self._digested: object = None
+        self._lock = threading.Lock()
+
+    def note(self, status: Status, incarnation: object) -> None:
+        """Record the status, unless it adds nothing to the last one of this incarnation."""
+        content = replace(status, at_s=0, since_s=0, applied_index=status.applied_index if status.digest else 0)
+        with self._lock:
+            last = self._last.get(status.node)
+            # Two nodes that take turns at reporting the role prove that both lead at once.
+            leader = status.node if status.role == "Leader" and status.term else self._leader
+            if last != (content, incarnation) or leader != self._leader:
+                self._last[status.node], self._leader = (content, incarnation), leader
+                self._backend.record(status)
+            if last and (last[0].role, last[0].term) != (status.role, status.term):
+                self.note_change()
+
+    def note_change(self) -> None:
+        """Poll often from now on, as after a fault, and slow down while nothing changes."""
+        self._changed_s = self._backend.now_s
+
+    @contextlib.contextmanager
+    def polling(self) -> Iterator[None]:
+        """Poll the nodes in a thread until the block ends, and then re-raise its error, if any."""
+        stopping = threading.Event()
+        with ThreadPoolExecutor(1, "statuses") as thread:
+            polls = thread.submit(self._poll_until, stopping)
+            try:
+                yield
+            finally:
+                stopping.set()
+        polls.result()
+
+    def _poll_until(self, stopping: threading.Event) -> None:
+        backend, polled_s = self._backend, 0.0
+        shortest_s = MIN_PAUSE_S if backend.supports("terms") else MAX_PAUSE_S
+        while not stopping.wait(shortest_s):
+            pause_s = min(PAUSE_SHARE * (backend.now_s - self._changed_s), MAX_PAUSE_S)
+            if backend.has_been_ready and backend.now_s >= polled_s + pause_s:
+                # A query could hide a client that bypasses a faulty link: `bench.systems.direct_traffic`.
+                nodes = [node for node in backend.nodes if backend.link_faults.states[Link(CLIENT, node)] == UP]
+                with contextlib.suppress(UserError):  # The recovery's own poll reports a bug in the description.
+                    self.poll(nodes)
+                polled_s = backend.now_s
+
+    def poll(self, nodes: Sequence[str], *, at_once: bool = False) -> None:
+        """Query the statuses and, if due or `at_once`, the digests at the highest index that all nodes have applied."""
+        backend = self._backend
+        applied = {it.name: it.applied_index for it in map(backend.status, nodes) if it and it.applied_index}
+        index, began_s = min(applied.values(), default=0), backend.now_s
+        is_due = at_once or (self._digested != (index, *applied) and began_s >= self._digests_due_s)
+        if is_due and backend.supports("one_leader"):
+            self._digested = index, *applied
+            for node in applied:
+                if (digest := self._digest(node, index)) is not None:
+                    backend.record(StateDigest(backend.now_s, node, index, digest))
+            self._digests_due_s = backend.now_s + DIGEST_PAUSE_FACTOR * (backend.now_s - began_s)

@@ -1,0 +1,24 @@
+"""The playing of a case on a cluster that a test has built."""
+
+from __future__ import annotations
+
+from bench.checkers import service_recovers
+from bench.checkers.crashes import crashes
+from bench.cluster import Cluster
+from bench.cluster.nemesis import Nemesis
+from bench.cluster.recovery import Recovery
+from bench.core.case import Case
+from bench.core.verdict import Verdict
+from bench.workloads import WORKLOADS
+
+
+def play_and_recover(cluster: Cluster, case: Case) -> None:
+    Nemesis(cluster, case).play()
+    Recovery(cluster.backend, cluster.injector, WORKLOADS[case.workload]).run()
+
+
+def assert_recovered(cluster: Cluster) -> None:
+    """Assert that no node has crashed and that the recovery ended in time. Neither raises an error by itself."""
+    evidence = cluster.backend.evidence()
+    for finding in (*crashes(evidence), service_recovers(evidence)):
+        assert finding.verdict is Verdict.VALID, finding.reason

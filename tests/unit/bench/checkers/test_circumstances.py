@@ -1,0 +1,150 @@
+"""Other events become notes on a finding, and never change its verdict."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from bench.checkers import (
+    no_bench_failure,
+    one_leader_at_a_time,
+)
+from bench.checkers.circumstances import with_notes
+from bench.cluster import Cluster
+from bench.core.errors import ViolationError, WaitTimeoutError
+from bench.core.evidence import Evidence, TraceRecord
+from bench.core.faults import (
+    ClockJump,
+    Crash,
+    DamagedFile,
+    DiskLoss,
+    FullDisk,
+    PowerLoss,
+)
+from bench.core.operations import Operation, Outcome, Response
+from bench.core.timeline import (
+    BenchFailed,
+    Exited,
+    Logged,
+    PortTaken,
+    Record,
+)
+from bench.core.verdict import Check, Finding, Verdict
+from bench.runs.checking import check_all
+from bench.runs.runner import run_scenario
+from bench.scenarios import SCENARIOS
+from bench.workloads.key_value.durability import acknowledged_writes_survive
+from bench.workloads.key_value.requests import Freshness, Get, Put
+from tests.unit.bench.records import active, in_order
+
+STALL = BenchFailed(10.0, "the bench stalled for 1.1 s")
+
+
+def notes(verdict: Verdict, *timeline: Record, reason: str = "it failed") -> str:
+    """Return the notes on a finding about n1 at 20 s."""
+    finding = Finding("check", verdict, reason, 20.0, nodes=("n1",))
+    noted = with_notes(finding, Evidence((), {}, in_order(*timeline)))
+    assert replace(noted, notes=()) == finding
+    return "; ".join(noted.notes)
+
+
+@pytest.mark.parametrize(
+    ("related", "note", "unrelated"),
+    [
+        ([STALL], "at 10.0000 the bench stalled for 1.1 s", [BenchFailed(60, STALL.detail)]),
+        (active(PowerLoss(("n1",)), 16, 17), "3.0 s after the power loss of n1", active(PowerLoss(("n1",)), 1, 2)),
+        (active(ClockJump("n1", 3600), 19), "while n1 was", active(ClockJump("n1", 3600), 21)),
+        (active(DiskLoss("n3"), 1, 2), "at 1.0000 n3 was left with an empty disk", active(DiskLoss("n3"), 21)),
+        (active(DamagedFile("n3"), 1, 2), "Raft assumes that synced data survives", active(Crash("n3"), 1, 2)),
+        ([Logged(3, "n1", "log is corrupt")], "log is corrupt", [Logged(21, "n1", "log is corrupt")]),
+    ],
+)
+def test_only_a_related_event_is_a_note_on_a_violation(
+    related: list[Record], note: str, unrelated: list[Record]
+) -> None:
+    for verdict in Verdict:
+        assert (note in notes(verdict, *related)) is verdict.is_violation
+        assert not notes(verdict, *unrelated)
+
+
+def test_the_fault_of_another_node_is_a_note_on_an_outage_but_not_on_a_crash() -> None:
+    full = active(FullDisk("leader"), 19, leader="n2")
+    assert "while n2 was" in notes(Verdict.OUTAGE, *full)
+    assert not notes(Verdict.CRASH, *full)
+
+
+def test_an_interrupted_system_call_is_a_note() -> None:
+    assert "SA_RESTART" in notes(Verdict.CRASH, reason="fsync: EINTR")
+    assert not notes(Verdict.CRASH, reason="fsync: EIO")
+
+
+# Failures of the bench
+
+
+def test_proxy_restart_is_reported_with_time_and_cause() -> None:
+    record = BenchFailed(3.5, "Toxiproxy does not respond")
+    finding = no_bench_failure(Evidence((), {}, (record,)))
+    assert finding.verdict is Verdict.UNKNOWN
+    assert "at 3.5000" in finding.reason
+    assert "Toxiproxy does not respond" in finding.reason
+    assert no_bench_failure(Evidence((), {}, ())).verdict is Verdict.VALID
+
+
+def test_taken_port_is_reported_with_program_and_node_output() -> None:
+    taken = PortTaken(3.5, "n1", "127.0.0.1:7001", "nginx (pid 7)")
+    died = Exited(4.0, "n1", 2, "address already in use")
+    finding = no_bench_failure(Evidence((), {}, (taken, died)))
+    assert finding.verdict is Verdict.UNKNOWN
+    assert "n1 started at 3.5000, but its port 127.0.0.1:7001 was in use by nginx (pid 7)" in finding.reason
+    assert finding.details == ("address already in use",)
+
+
+@pytest.mark.parametrize(
+    ("error", "verdict"),
+    [
+        (WaitTimeoutError("no leader"), "FAILED"),
+        (AssertionError("n1 leads"), "FAILED"),
+        (ViolationError("election_safety", "two leaders"), "INVALID"),
+        (None, "UNKNOWN"),
+    ],
+)
+def test_a_bench_failure_decides_only_a_run_that_would_pass(
+    error: Exception | None, verdict: str, tmp_path: Path
+) -> None:
+    def play(cluster: Cluster) -> None:
+        cluster.backend.record(BenchFailed(cluster.now_s, STALL.detail))
+        if error:
+            raise error
+
+    run = run_scenario(replace(SCENARIOS["three_nodes"], play=play), runs=tmp_path, world="simulated")
+    assert run.verdict == verdict
+    assert STALL.detail in (run.decisive.notes[0] if error else run.decisive.reason)
+
+
+# Lost storage
+
+TRACES: dict[str, tuple[TraceRecord, ...]] = {
+    node: (
+        {"event": "role", "at_s": at_s, "role": "Leader", "term": 2},
+        {"event": "lease", "at_s": at_s, "until_s": 9.0, "term": 2},
+        {"event": "applied", "at_s": at_s, "term": 2, "index": 7, "digest": digest},
+    )
+    for node, at_s, digest in (("n1", 1.0, "aa"), ("n2", 4.0, "bb"))
+}
+"""Two concurrent leaders of one term that applied different logs."""
+HISTORY = (
+    Operation(0, "n1", Put("k", "v"), Response(Outcome.OK, modify_index=5), 1.0, 1.5),
+    Operation(1, "n2", Get("k", Freshness.LINEARIZABLE), Response(Outcome.OK), 5.0, 5.5),
+)
+"""An acknowledged write that a later read misses."""
+CHECKS: tuple[Check, ...] = (one_leader_at_a_time, acknowledged_writes_survive)
+
+
+@pytest.mark.parametrize("check", CHECKS)
+@pytest.mark.parametrize("loss", [DiskLoss("n3"), DiskLoss("n3", older=True), DiskLoss("n3", without="log")])
+def test_a_violation_after_a_disk_loss_stays_invalid(check: Check, loss: DiskLoss) -> None:
+    _, finding = check_all([check], Evidence(HISTORY, TRACES, tuple(active(loss, 3, 3))))
+    assert finding.verdict is Verdict.INVALID
+    assert f"at 3.0000 n3 was {loss.state}" in finding.notes[-1]

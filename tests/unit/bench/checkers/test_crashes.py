@@ -1,0 +1,113 @@
+"""An exit, a hang or a panic is a CRASH, unless a default or the description expects it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+import pytest
+
+from bench.checkers.crashes import crashes
+from bench.checkers.logs import LogPatterns
+from bench.core.evidence import Evidence
+from bench.core.expected import Expected
+from bench.core.faults import Crash, DamagedFile, DiskLoss, FailedFsync, FullDisk, NoMemory, PowerLoss, Shutdown
+from bench.core.faults.base import Hits
+from bench.core.timeline import BenchFailed, Exited, Killed, Logged, Record, ScenarioEnded, ShutDown, Started
+from bench.core.verdict import Finding, Verdict
+from tests.unit.bench.checkers.expectations import entries, suggested
+from tests.unit.bench.records import NODES, active, in_order
+
+
+def check(records: Iterable[Record], expected: tuple[Expected, ...] | None = ()) -> list[Finding]:
+    """Return the findings, after searching each logged line as a live run does."""
+    timeline: list[Record] = [*(Started(0, node) for node in NODES), ScenarioEnded(100)]
+    for it in records:
+        if not isinstance(it, Logged):
+            timeline.append(it)
+        elif found := LogPatterns().search(it.line, [entry.log for entry in expected or () if entry.log]):
+            timeline.append(Logged(it.at_s, it.node, it.line, found.pattern * found.is_panic, found.expected))
+    return crashes(Evidence((), {}, in_order(*timeline), expected=expected))
+
+
+def stop(status: int, *, forced: bool = False) -> list[Record]:
+    return [*active(Shutdown("n1"), 15, 21), ShutDown(20, "n1", status, forced=forced, since_s=15)]
+
+
+EXIT, SEGFAULT = Exited(20, "n1", 1), Exited(20, "n1", -11)
+PANIC, RACE = Logged(19.9, "n1", 'panic: cannot write "wal[17]"'), Logged(19.9, "n1", "WARNING: DATA RACE")
+FULL, REMOVED = active(FullDisk("n1"), 18, 19), Exited(20, "n1", 1, phase="removed")
+CRASH_AND_TWIN: dict[str, tuple[list[Record], list[Record]]] = {
+    "an exit with status 0": ([Exited(20, "n1", 0)], [Killed(20, "n1")]),
+    "an exit before the end": ([EXIT], [Exited(101, "n1", 1)]),
+    "a panic": ([PANIC], [Logged(20, "n1", "the log is corrupt")]),
+    "a failed stop": (stop(1), stop(143)),
+    "a hang while a peer is down": ([*active(Crash("n2"), 1), *stop(-9, forced=True)], stop(-15)),
+    "a hang on a full disk": ([*FULL, *stop(-9, forced=True)], [*FULL, *stop(1)]),
+    "SIGSEGV on a full disk": ([*FULL, SEGFAULT], [*FULL, EXIT]),
+    "SIGBUS behind a shell": ([*FULL, Exited(20, "n1", 135)], [*FULL, Exited(20, "n1", 134)]),
+    "a race on a full disk": ([*FULL, RACE, EXIT], [*FULL, PANIC, EXIT]),
+    "another node's fault": ([*active(NoMemory("n2"), 18), EXIT], [*active(NoMemory("n1"), 18), EXIT]),
+    "a later fault": ([*active(FailedFsync("n1"), 21), EXIT], [*active(FailedFsync("n1"), 18), EXIT]),
+    "long after a full disk": ([*FULL, EXIT, Started(21, "n1"), Exited(60, "n1", 1)], [*FULL, EXIT]),
+    "a restart after a full disk": ([*FULL, Started(19.5, "n1"), EXIT], [*FULL, EXIT]),
+    "a fault that missed": ([*active(FullDisk("n1"), 18, 19, Hits(0, "write")), EXIT], [*FULL, EXIT]),
+    "another node's damage": ([*active(DamagedFile("n3"), 1, 2), EXIT], [*active(DamagedFile("n1"), 1, 2), EXIT]),
+    "an empty disk": ([*active(DiskLoss("n1"), 1, 2), EXIT], [*active(DiskLoss("n1", without="log"), 1, 2), EXIT]),
+    "a panic after a removal": ([PANIC, REMOVED], [REMOVED]),
+    "SIGSEGV at the start": ([Exited(1, "n1", -11, phase="first start")], [Exited(1, "n1", 1, phase="first start")]),
+}
+
+
+@pytest.mark.parametrize("name", CRASH_AND_TWIN)
+def test_the_defaults_separate_a_crash_from_its_twin(name: str) -> None:
+    assert [[it.verdict for it in check(records)] for records in CRASH_AND_TWIN[name]] == [["CRASH"], ["VALID"]]
+
+
+@pytest.mark.parametrize(
+    "before",
+    [[BenchFailed(10, "a stall")], active(PowerLoss(("n1",)), 18, 19, Hits(9, "byte")), active(DiskLoss("n3"), 9, 10)],
+)
+def test_a_stall_a_power_loss_or_a_wipe_hides_no_crash(before: list[Record]) -> None:
+    assert {check([*before, crash])[0].verdict for crash in (PANIC, RACE, SEGFAULT)} == {Verdict.CRASH}
+
+
+@pytest.mark.parametrize("name", CRASH_AND_TWIN)
+def test_the_suggested_line_makes_the_crash_expected_and_counted(name: str) -> None:
+    records, _ = CRASH_AND_TWIN[name]
+    expected = suggested(*check(records))
+    (finding,) = check(records, expected)
+    assert finding.verdict is Verdict.VALID
+    assert [finding.expected.count(str(entry)) for entry in expected] == [1] * len(expected)
+
+
+@pytest.mark.parametrize(
+    ("first", "alike", "other"),
+    [
+        ([EXIT], [Exited(50, "n2", 1)], [SEGFAULT]),
+        ([EXIT], [EXIT], [PANIC, EXIT]),
+        ([PANIC], [Logged(50, "n2", 'panic: cannot write "wal[4]"')], [Logged(20, "n1", "panic: cannot read")]),
+        ([PANIC], [PANIC], [PANIC, SEGFAULT]),
+        ([PANIC, EXIT], [PANIC, EXIT], [RACE, EXIT]),
+        ([PANIC, EXIT], [PANIC, EXIT], [EXIT]),
+        (stop(1), stop(1), [*stop(0), Started(21, "n1"), Exited(22, "n1", 1)]),
+        (stop(-9, forced=True), stop(-9, forced=True), stop(-9)),
+        ([*FULL, SEGFAULT], [*FULL, SEGFAULT], [*FULL, Exited(20, "n2", -11)]),
+    ],
+)
+def test_the_suggested_line_covers_no_other_crash(
+    first: list[Record], alike: list[Record], other: list[Record]
+) -> None:
+    expected = suggested(*check(first))
+    assert [check(records, expected)[0].verdict for records in (alike, other)] == ["VALID", "CRASH"]
+
+
+@pytest.mark.parametrize(("node", "at_s", "verdict"), [("n1", 19, "VALID"), ("n2", 19, "CRASH"), ("n1", 30, "CRASH")])
+def test_a_line_announces_only_a_later_exit_of_its_node(node: str, at_s: float, verdict: str) -> None:
+    expected = entries("expected = [{ exit = 1, log = 'restart me' }]")
+    assert check([Logged(at_s, node, "restart me"), EXIT], expected)[0].verdict == verdict
+
+
+def test_each_kind_of_crash_has_one_finding() -> None:
+    exits, segfault = check([EXIT, Exited(30, "n2", 1), Exited(40, "n3", -11)], expected=None)
+    assert (exits.reason, exits.notes) == ("n1 exited with status 1", ("1 more time, last on n2 at 30.0000",))
+    assert (segfault.reason, segfault.notes) == ("n3 died of SIGSEGV", ())
