@@ -1,6 +1,11 @@
 name: CI
 
-on: [push, pull_request]
+on:
+  push:
+  pull_request:
+  schedule:
+    - cron: "17 3 * * *"
+  workflow_dispatch:
 
 permissions:
   contents: read
@@ -8,7 +13,7 @@ permissions:
 jobs:
   test:
     runs-on: ubuntu-24.04
-    timeout-minutes: 45
+    timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
         with:
@@ -22,3 +27,6 @@ jobs:
           path: ~/.cache/raft-bench
           key: raft-bench-${{ hashFiles('faults/install/download.py') }}
       - run: .ci/run
+      - name: Long tests
+        if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+        run: .venv/bin/pytest --long -m long
