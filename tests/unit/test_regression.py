@@ -1,7 +1,7 @@
 """Recorded behaviour that a refactoring must not change.
 
-After an intended change, `pytest tests/unit/test_regression.py -n0 --long --regenerate` records it again. Read the diff, and
-give the reason in the commit message.
+After an intended change, `pytest tests/unit/test_regression.py -n0 --long --regenerate` records it again.
+Read the diff, and give the reason in the commit message.
 """
 
 from __future__ import annotations
