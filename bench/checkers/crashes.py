@@ -24,7 +24,7 @@ CHECK = "no_node_crashes"
 SIGNALS = {-4: "SIGILL", -6: "SIGABRT", -7: "SIGBUS", -8: "SIGFPE", -9: "SIGKILL", -11: "SIGSEGV"}
 BUG_STATUSES = (None, -7, -11, 128 + 7, 128 + 11)
 """An exception in a simulated node, SIGBUS and SIGSEGV. A shell reports a signal as 128 plus its number."""
-BUG_LINES = re.compile(rf"{MEMORY_BUGS}|SIGSEGV|SIGBUS|panic: runtime error")
+BUG_LINES = re.compile(rf"{MEMORY_BUGS}|SIGSEGV|SIGBUS|panic: runtime error|fatal error: concurrent")
 """Go and the JVM catch those signals, and exit with another status."""
 
 
@@ -55,7 +55,7 @@ def _incidents(evidence: Evidence) -> list[tuple[list[Logged], Exit | None]]:
     """Return each exit with the panics that its process logged just before, and every other panic by itself."""
     panics, incidents = [it for it in evidence.records(Logged) if it.panic], []
     for exited in evidence.records(Exit):
-        if exited.at_s <= evidence.end_s and not (isinstance(exited, ShutDown) and exited.is_clean):
+        if not (isinstance(exited, ShutDown) and exited.is_clean):
             started_s, since_s = _started_s(exited, evidence), exited.at_s - aftermath_s(evidence)
             recent = (it for it in panics if it.node == exited.node and it.at_s >= since_s)
             own = [it for it in recent if _started_s(it, evidence) == started_s]
@@ -74,7 +74,9 @@ def _by_default(exited: Exit, panics: list[Logged], evidence: Evidence) -> str:
     output = "\n".join([exited.printed, *(panic.line for panic in panics)])
     if exited.exit_code in BUG_STATUSES or BUG_LINES.search(output) or _status(exited) == "hang":
         return ""
-    if exited.phase == "port taken" or (exited.phase == "first start" and not panics):
+    if exited.phase == "port taken" or (
+        exited.phase == "first start" and not panics and exited.exit_code not in SIGNALS
+    ):
         return "a start that failed"  # That makes the run UNKNOWN: the description or the machine needs a change.
     if exited.phase == "removed" and not panics:
         return "an exit of a node that was removed"
@@ -85,7 +87,9 @@ def _by_default(exited: Exit, panics: list[Logged], evidence: Evidence) -> str:
         if exited.at_s <= period.until_s + has_met_it * aftermath_s(evidence):
             return "an exit during the node's own disk or memory fault"
     for loss in [it.fault for it in own if isinstance(it.fault, DamagedFile | DiskLoss)][-1:]:
-        if isinstance(loss, DamagedFile) or loss.without:
+        settled_s = _started_s(exited, evidence) + aftermath_s(evidence)
+        served = (op for op in evidence.history if op.ok and settled_s < op.invoked_s < exited.at_s)
+        if (isinstance(loss, DamagedFile) or loss.without) and all(op.node != exited.node for op in served):
             return "an exit of a node with damaged or missing files"
     return ""
 

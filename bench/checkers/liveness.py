@@ -104,7 +104,8 @@ def first_unexpected(outages: Iterable[Outage], evidence: Evidence, otherwise: F
         interval = finding.since_s or 0.0, finding.at_s or 0.0
         faults = [fault.kind for fault, _ in recent_faults(evidence, (), *interval) if fault.kind in FAULT_KINDS]
         entries = (it for it in evidence.expected or () if it.outage == "any" or lasted_s <= (it.outage or 0))
-        if entry := next((it for it in entries if it.applies(faults, announcements(evidence, (), *interval))), None):
+        logged = announcements(evidence, finding.nodes, *interval)
+        if entry := next((it for it in entries if it.applies(faults, logged)), None):
             expected.append(str(entry))
             continue
         limit_s: Literal["any"] | int = "any" if math.isinf(lasted_s) else 10 * math.ceil(1.2 * lasted_s / 10)
@@ -158,7 +159,9 @@ def _find_leaderless(majority: Majority, evidence: Evidence, deadline_s: float) 
 def _under_load(majority: Majority, evidence: Evidence) -> Iterator[Majority]:
     """Yield the parts of the interval in which clients kept sending, and no fault slowed or cut off a leader."""
     faults = (it for it in fault_periods(evidence.timeline) if isinstance(it.fault, SLOWING) or CLIENT in it.nodes)
-    breaks = [(it.since_s, it.until_s + it.fault.delay_s) for it in faults if it.fault]
+    slight_s = evidence.settings.client_timeout_s / 100
+    delays = ((it, it.fault.delay_s) for it in faults if it.fault)
+    breaks = [(it.since_s, it.until_s + delay_s) for it, delay_s in delays if not 0 < delay_s <= slight_s]
     busy_until_s = -math.inf
     for invoked_s, completed_s in sorted((op.invoked_s, op.completed_s) for op in evidence.history):
         breaks += [(busy_until_s, invoked_s)] if invoked_s > busy_until_s + MAX_RETRY_DELAY_S else []

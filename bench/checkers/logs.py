@@ -22,6 +22,7 @@ PANICS = (
     r"Assertion (.{0,1000} )?(?<!\b0 )(?<!\bnone )failed|ASSERTION FAILED",
     r"lang\.AssertionError|Fatal assertion|Invariant failure|\] Check failed: ",
     r"Exception in thread (\"|Thread\[)|Uncaught exception in thread ",  # Java
+    r"SIG(SEGV|BUS)(: | \(0x)|signal 11: Segmentation fault|terminate called (after|without)|Fatal Python error: ",
     MEMORY_BUGS,
 )
 SUSPICIOUS = (
@@ -30,7 +31,7 @@ SUSPICIOUS = (
 )
 """A node may repair corruption, and Python code may assert to reject a request, so these are only notes.
 Options such as --corrupt-check do not match."""
-KEYWORDS = ("pani", "fatal", "assert", "invariant", "failed", "exception", "race", "sanitizer", "runtime", "corrupt")
+KEYWORDS = re.compile("pani|fatal|assert|invariant|failed|exception|race|sanitizer|runtime|corrupt|sig|terminate")
 """Every built-in pattern contains one of these. Looking for them is far faster than the patterns."""
 COLOUR = re.compile(r"(\x1b|\\u001[bB]|\\x1b)\[[\d;]*[mK]")
 MESSAGE_FIELD = re.compile(r'\b(?:msg|message)"?[:=] ?"(.+?)(?:"(?:, ?"|}| \w+=)|"?$)', re.MULTILINE)
@@ -91,7 +92,7 @@ class LogPatterns(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         text = COLOUR.sub("", line) if "\x1b" in line or "\\" in line else line
         for escape, character in ESCAPES.items():
             text = text.replace(escape, character)
-        has_keyword = any(map(text.lower().__contains__, KEYWORDS))
+        has_keyword = KEYWORDS.search(text.lower()) is not None
         panic = _search((*self.invalid, *PANICS * has_keyword), text, line)
         if match := panic or _search((*expected, *SUSPICIOUS * has_keyword), text, line):
             return LogMatch(panic is not None, tuple(it for it in expected if _search([it], text, line)), match)

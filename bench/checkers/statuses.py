@@ -86,8 +86,9 @@ def _terms_never_decrease(evidence: Evidence) -> Iterator[Finding]:
             has_lost_data.update(record.targets)
         elif isinstance(record, Started):
             node = record.node
-            is_joining = any(it == node and op.invoked_s <= record.at_s for op, it in joins) and not evidence.leases
-            if node in has_lost_data or is_joining:  # Some systems add a member only with an empty disk.
+            joined = [op for op, it in joins if it == node and op.invoked_s <= record.at_s and not evidence.leases]
+            joins = [(op, it) for op, it in joins if op not in joined]
+            if node in has_lost_data or joined:  # Some systems add a member only with an empty disk.
                 persisted.pop(node, None)
             has_lost_data.discard(node)
             highest.pop(node, None)

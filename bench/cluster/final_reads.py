@@ -16,7 +16,7 @@ from bench.core.errors import WaitTimeoutError
 from bench.core.operations import Access, Join, Operation, Request
 from bench.core.phrases import describe_request, listed
 from bench.core.status import divergence, have_converged, lagging, leader_among, members_of
-from bench.core.timeline import Converged, Evicted, FaultBegan, Killed, Remark, Stall, select
+from bench.core.timeline import Converged, Evicted, FaultBegan, Killed, Remark, Stall, Status, Stopped, select
 from bench.core.workload import FULL_SPEED, FinalSteps, OpGenerator, Rate, Workload
 from bench.workloads import default_workload
 from faults.nodes import NodeState
@@ -84,7 +84,8 @@ class FinalReads:
             if not self._reads_replicas and self._await_members(since_s):
                 self.read_back()
         served = {op.node for op in backend.history if op.ok and op.invoked_s >= since_s}
-        self._write_through(sorted(self._voters() - served) if not self._reads_replicas else ())
+        unproven = self._voters() - served.difference(stop.node for stop in select(backend.timeline, Stopped))
+        self._write_through(() if self._reads_replicas else sorted(unproven))
         for probe in self._probes:
             self._wait_until_served([self._renewed(probe)])
         backend.poll_statuses(at_once=True)
@@ -199,22 +200,26 @@ class FinalReads:
                 node, request = steps.send(op)
 
     def read_everywhere(self, reads: Sequence[Request]) -> list[Request]:
-        """Send the reads to every running node, until it refuses one. Return those that no node has served."""
-        unserved, finished = dict.fromkeys(reads), list[Sequence[Request]]()
+        """Send the reads to every running node, unless it serves none. Return those that no node has served."""
+        unserved, unsent = dict.fromkeys(reads), {node: iter(reads) for node in self._serving_nodes()}
+        finished, serving = list[str](), set(unsent)
 
-        def read_until_refused(share: Sequence[Request]) -> OpGenerator:
-            for read in share:
+        def read_until_refused(node: str) -> OpGenerator:
+            for read in unsent[node]:
                 if not (yield read).ok:
                     break
                 unserved.pop(read, None)
-            finished.append(share)
+                serving.add(node)
+            finished.append(node)
 
-        nodes = self._serving_nodes()
-        shares = [reads[first::MAX_READERS] for first in range(min(MAX_READERS, len(reads))) for _ in nodes]
-        readers = self._backend.workers(map(read_until_refused, shares), nodes, Rate(0))
-        readers.start(at_once=True)
-        # Every read has the client's timeout, so this ends.
-        self._backend.wait_until(lambda: readers.idle and len(finished) == len(shares), "the reads complete", math.inf)
+        while nodes := sorted(serving):  # One refusal must not hide what the node has under other keys.
+            serving.clear()
+            finished.clear()
+            readers = self._backend.workers(map(read_until_refused, nodes * MAX_READERS), nodes, Rate(0))
+            readers.start(at_once=True)
+            # Every read has the client's timeout, so this ends.
+            while not (readers.idle and len(finished) == len(nodes) * MAX_READERS):
+                self._backend.pass_time(self._backend.now_s + POLL_S / 10)
         return list(unserved)
 
     # Members
@@ -228,7 +233,7 @@ class FinalReads:
         """Wait until every voter has served or redirected a read since `since_s`. Return whether that took retries.
 
         In many systems followers refuse by design. So this applies only while two nodes respond for one key, of which
-        one must be a follower, or if two took turns before the first fault.
+        one must be a follower, or if followers served before the first fault.
         """
         backend = self._backend
         reads = [*self._workload.final_reads(backend.history), *self._workload.probes]
@@ -256,12 +261,12 @@ class FinalReads:
             reason += ", and served nothing before; if that is a witness, report it in `learners` of [status]"
         return self._stall(reason, nodes)
 
-    def _write_through(self, silent: Sequence[str]) -> None:
-        """Make a write depend on each of these followers, by pausing others. No read shows their state."""
+    def _write_through(self, nodes: Sequence[str]) -> None:
+        """Make a write depend on each of these followers, by pausing others. They may refuse or forward reads."""
         backend, needs = self._backend, ("leader", "one_leader", "identical_nodes")
         if not (self._probes and all(map(backend.supports, needs)) and any(select(backend.timeline, FaultBegan))):
             return
-        for node in silent:
+        for node in nodes:
             if (leader := backend.leader()) is None or leader.name == node or {*leader.voters} != self._voters():
                 continue
             order, quorum = list(dict.fromkeys((leader.name, node, *leader.voters))), len(leader.voters) // 2 + 1
@@ -316,11 +321,13 @@ def _responders(history: Iterable[Operation], since_s: float, until_s: float = m
 
 
 def _followers_served(backend: Backend) -> bool:
-    """Return whether nodes took turns at one key before any fault, more often than changes of the leader explain."""
+    """Return whether, before any fault, a node that never led served a read, or nodes kept taking turns at one key."""
     faults_s = (record.at_s for record in backend.timeline if isinstance(record, FaultBegan | Killed))
     admin_s = (op.invoked_s for op in backend.history if op.request.access is Access.ADMIN)
     by_key = _responders(backend.history, 0.0, min([*faults_s, *admin_s], default=math.inf))
-    return any(len(list(itertools.groupby(nodes))) > 2 * len(backend.nodes) for nodes in by_key)
+    roles = {(status.node, status.role) for status in select(backend.timeline, Status)}
+    followers = {node for node, role in roles if role == "Follower" and (node, "Leader") not in roles}
+    return any(followers & {*nodes} or len(list(itertools.groupby(nodes))) > 2 * len(backend.nodes) for nodes in by_key)
 
 
 def _retry_until_ok(requests: Iterator[Request], attempts: list[Operation]) -> OpGenerator:

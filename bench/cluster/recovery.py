@@ -14,7 +14,6 @@ from bench.cluster.final_reads import POLL_S, FinalReads, StallError, recovery_t
 from bench.cluster.injector import Injector
 from bench.core.backend import Backend
 from bench.core.faults import Crash, DamagedFile
-from bench.core.operations import Access
 from bench.core.timeline import FaultBegan, RecoveryEnded, Remark, Remedy, Stall, Started, Stopped, select
 from bench.core.verdict import Verdict
 from bench.core.workload import OpGenerator, Rate, Workload
@@ -48,14 +47,12 @@ class Recovery:
         self._workload = workload or default_workload(backend)
 
     def is_done(self) -> bool:
-        """Return whether a recovery has ended, and no fault, start, exit or write has followed."""
+        """Return whether a recovery has ended, and no fault, start, exit or request has followed."""
         backend = self._backend
         backend.reap()
-        changes = (
-            it for it in reversed(backend.timeline) if isinstance(it, RecoveryEnded | FaultBegan | Started | Stopped)
-        )
-        writes = (op for op in backend.history if op.request.access in (Access.WRITE, Access.ADMIN))
-        return isinstance(last := next(changes, None), RecoveryEnded) and all(op.invoked_s < last.at_s for op in writes)
+        changes = RecoveryEnded | FaultBegan | Started | Stopped
+        last = next((it for it in reversed(backend.timeline) if isinstance(it, changes)), None)
+        return isinstance(last, RecoveryEnded) and all(op.invoked_s < last.at_s for op in backend.history)
 
     def probe_majority(self) -> None:
         """Write under the present faults if a majority is healthy, so that the history shows whether it serves."""
@@ -98,6 +95,7 @@ class Recovery:
         """Try each remedy for a stall, and return the one that helps."""
         backend, reads = self._backend, FinalReads(self._backend, self._workload)
         if damaged := sorted(filter(backend.is_running, backend.damaged)):
+            self._await_write()  # A damaged node may stay out, but the history must show if it blocks the others.
             reads.read_what_is_served()
             for node in damaged:
                 self._injector.begin(Crash(node))

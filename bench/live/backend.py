@@ -486,6 +486,7 @@ class LiveBackend(Backend):
 
     def damage_file(self, node: str, damage: Damage, pattern: str) -> int:
         rng = random.Random(f"{self.plan.seed}/damage/{len(list(select(self.timeline, FileDamaged)))}")
+        pattern = self.system.checksummed_files if pattern == "*" else pattern
         if (damaged := self.processes[node].disk.damage(damage, pattern, rng)) is None:
             return 0
         self.damaged |= {node}

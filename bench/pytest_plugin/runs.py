@@ -155,6 +155,8 @@ class ClusterRun:
         """Recover from a test that ended with this error or None, and return its outcome."""
         if isinstance(error, pytest.skip.Exception):
             error = UnsupportedError(str(error))
+        elif isinstance(error, pytest.fail.Exception):
+            error = AssertionError(str(error))
         self._error, traceback = error, error.__traceback__ if error else None
         outcome = runner.play(self._scenario, self.cluster)
         if error is not None:

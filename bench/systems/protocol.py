@@ -138,6 +138,7 @@ class System(abc.ABC):
     """The size of the smallest cluster."""
     guarantees: Mapping[str, str] = {}
     """What the system claims, for the checks of some workloads, such as ``{"isolation": "serializable"}``."""
+    checksummed_files = "*"
     log_patterns = LogPatterns()
     expected: tuple[Expected, ...] | None = None
     """The exits, log lines and outages that are by design. None if the system has no description."""

@@ -14,10 +14,10 @@ from click.testing import CliRunner, Result
 from bench.cli import cli
 from bench.cluster import Cluster
 from bench.core.case import Case
-from bench.core.faults import FullDisk
+from bench.core.faults import DamagedFile, FullDisk
 from bench.core.phrases import times
 from bench.core.schedule import AnyAction, Clients, Schedule, Write
-from bench.core.timeline import Exited, RecoveryEnded, Remark, Started, Status, select
+from bench.core.timeline import Exited, FileDamaged, RecoveryEnded, Remark, Started, Status, select
 from bench.core.verdict import Finding, Verdict
 from bench.live.backend import LiveCluster
 from bench.live.waiting import wait_until
@@ -128,6 +128,16 @@ def test_a_lost_write_is_found_however_the_scenario_ends(end: Play, tmp_path: Pa
 
     run = run_toy(tmp_path, play, "forgets")
     assert (run.verdict, run.decisive.objects) == (Verdict.INVALID, ("x",)), explain(run.stored)
+
+
+def test_refused_reads_do_not_hide_a_lost_write(tmp_path: Path) -> None:
+    def play(cluster: Cluster) -> None:
+        for number in range(1, 10):
+            put(cluster, f"k{number}", "1")
+        switch(cluster, "n3", "patchy").touch()
+
+    run = run_toy(tmp_path, play)
+    assert (run.verdict, run.decisive.objects) == (Verdict.INVALID, ("k9",)), explain(run.stored)
 
 
 # CRASH
@@ -247,6 +257,32 @@ def test_a_stuck_follower_is_found_although_only_the_leader_serves(is_stuck: boo
     else:
         assert run.verdict is Verdict.VALID, explain(run.stored)
         assert "paused all but n1 and n3" in str([*run.stored.evidence().records(Remark)])
+
+
+def test_a_restarted_follower_that_serves_but_no_longer_replicates_is_an_outage(tmp_path: Path) -> None:
+    run = run_toy(tmp_path, lambda it: switch(it, it.restart("n3"), "deaf").touch(), keys=TERMS + IMPATIENT)
+    assert_outage(run, "only after a restart", "no write succeeded that needed n3")
+
+
+def test_followers_that_served_must_serve_again_even_after_the_last_recovery(tmp_path: Path) -> None:
+    def play(cluster: Cluster) -> None:
+        cluster.recover()
+        for follower in "n2", "n3":
+            switch(cluster, follower, "wedged").touch()
+        cluster.client("n2").get("x")
+
+    run = run_toy(tmp_path, play, keys=TERMS + IMPATIENT)
+    assert (run.verdict, run.decisive.nodes) == (Verdict.OUTAGE, ("n2", "n3")), explain(run.stored)
+
+
+def test_only_files_with_checksums_are_damaged(tmp_path: Path) -> None:
+    def play(cluster: Cluster) -> None:
+        (switch(cluster, "n3", "data") / "large").write_text("no checksum" * 10_000)
+        (switch(cluster, "n3", "data") / "1.wal").write_text("x")
+        cluster.begin(DamagedFile("n3"))
+
+    run = run_toy(tmp_path, play, keys='checksummed_files = "*.wal"')
+    assert [damage.file for damage in run.stored.evidence().records(FileDamaged)] == ["1.wal"]
 
 
 def write_without_n3(cluster: Cluster) -> None:

@@ -74,6 +74,7 @@ class DescribedSystem(System):
         self.patience, self.disk, self.log_patterns = description.patience, description.disk, description.log
         self.expected, self.fixed_ports = description.expected, description.fixed_ports
         self.nodes, self.speaks_http = len(self.roles) or description.nodes, description.put is not None
+        self.checksummed_files = description.checksummed_files
         self.joins_before_start = description.join_arguments is not None
         self._description, self._source = description, source
         self._folder = source.parent if source.is_file() else source

@@ -32,19 +32,20 @@ def acknowledged_writes_survive(evidence: Evidence) -> Finding:
     written = [history for history in key_histories(evidence).values() if history.acknowledged]
     if not written:
         return Finding(CHECK, Verdict.UNKNOWN, "no write was acknowledged, so nothing was checked")
-    replicas, unread, nodes = Replicas(evidence), 0, set[str]()
+    replicas, each_readers = Replicas(evidence), list[set[str]]()
     for history in sorted(written, key=lambda history: history.writes[0][0].completed_s):
         fresh_s = [op.invoked_s if fresh else replicas.converged_since(op) for op, _, fresh in history.reads]
         for missed, read in _losses(history, fresh_s):
             return violation(CHECK, _describe_loss(history.key, missed, read), missed.write, read.operation)
         last_s = max(effect.write.completed_s for effect in history.acknowledged)
         readers = {read.operation.node for read, at_s in zip(history.reads, fresh_s, strict=True) if at_s >= last_s}
-        unread, nodes = unread + (not readers), nodes | readers
-    if unread:
+        each_readers.append(readers)
+    if unread := each_readers.count(set()):
         reason = f"{unread} of {counted(len(written), 'written key')} not read back after the last acknowledged write"
         return Finding(CHECK, Verdict.UNKNOWN, f"{reason}, because the final reads did not complete")
     count = sum(len(history.acknowledged) for history in written)
     each = "each" if count == len(written) else f"of {counted(len(written), 'key')}, the last of each"
+    nodes = set.intersection(*each_readers) or {"some node"}
     reason = f"{counted(count, 'acknowledged write')}, {each} read back from {listed(sorted(nodes))}"
     return Finding(CHECK, Verdict.VALID, reason)
 

@@ -29,6 +29,7 @@ MODES = {
     "refuses": "refuses its clients",
     "wedged": "refuses its clients until its next start",
     "deaf": "refuses its peers until its next start",
+    "patchy": "refuses to read the keys k1 to k8, and has lost k9",
     "needs_all": "serves only if all nodes respond",
 }
 client, peer, others, data, enough = sys.argv[1:]
@@ -78,6 +79,9 @@ class Node(BaseHTTPRequestHandler):
             return
         if has("refuses") or has("wedged"):
             self.answer("", 503)
+            return
+        if has("patchy") and self.path.startswith("/k"):
+            self.answer("", 404 if self.path == "/k9" else 503)
             return
         count, _, value = share(self.path[1:], share(self.path[1:], (0, "", "")))
         self.answer(value, 200 if count else 404)

@@ -12,6 +12,7 @@ from bench.core.evidence import Evidence
 from bench.core.expected import Expected
 from bench.core.faults import Crash, DamagedFile, DiskLoss, FailedFsync, FullDisk, NoMemory, PowerLoss, Shutdown
 from bench.core.faults.base import Hits
+from bench.core.operations import Invoke, Operation, Outcome, Response
 from bench.core.timeline import BenchFailed, Exited, Killed, Logged, Record, ScenarioEnded, ShutDown, Started
 from bench.core.verdict import Finding, Verdict
 from tests.unit.bench.checkers.expectations import entries, suggested
@@ -38,7 +39,6 @@ PANIC, RACE = Logged(19.9, "n1", 'panic: cannot write "wal[17]"'), Logged(19.9, 
 FULL, REMOVED = active(FullDisk("n1"), 18, 19), Exited(20, "n1", 1, phase="removed")
 CRASH_AND_TWIN: dict[str, tuple[list[Record], list[Record]]] = {
     "an exit with status 0": ([Exited(20, "n1", 0)], [Killed(20, "n1")]),
-    "an exit before the end": ([EXIT], [Exited(101, "n1", 1)]),
     "a panic": ([PANIC], [Logged(20, "n1", "the log is corrupt")]),
     "a failed stop": (stop(1), stop(143)),
     "a hang while a peer is down": ([*active(Crash("n2"), 1), *stop(-9, forced=True)], stop(-15)),
@@ -54,6 +54,8 @@ CRASH_AND_TWIN: dict[str, tuple[list[Record], list[Record]]] = {
     "another node's damage": ([*active(DamagedFile("n3"), 1, 2), EXIT], [*active(DamagedFile("n1"), 1, 2), EXIT]),
     "an empty disk": ([*active(DiskLoss("n1"), 1, 2), EXIT], [*active(DiskLoss("n1", without="log"), 1, 2), EXIT]),
     "a panic after a removal": ([PANIC, REMOVED], [REMOVED]),
+    "just after the end": ([Exited(100.01, "n1", -11)], [Killed(100.01, "n1")]),
+    "SIGABRT at the start": ([Exited(1, "n1", -6, phase="first start")], [Exited(1, "n1", 1, phase="first start")]),
     "SIGSEGV at the start": ([Exited(1, "n1", -11, phase="first start")], [Exited(1, "n1", 1, phase="first start")]),
 }
 
@@ -111,3 +113,10 @@ def test_each_kind_of_crash_has_one_finding() -> None:
     exits, segfault = check([EXIT, Exited(30, "n2", 1), Exited(40, "n3", -11)], expected=None)
     assert (exits.reason, exits.notes) == ("n1 exited with status 1", ("1 more time, last on n2 at 30.0000",))
     assert (segfault.reason, segfault.notes) == ("n3 died of SIGSEGV", ())
+
+
+@pytest.mark.parametrize(("server", "verdict"), [("n1", "CRASH"), ("n2", "VALID")])
+def test_damage_covers_an_exit_only_until_the_node_is_back_in_service(server: str, verdict: str) -> None:
+    served = Operation(0, server, Invoke("add"), Response(Outcome.OK), 15, 15.1)
+    timeline = in_order(*active(DamagedFile("n1"), 1, 2), Started(2, "n1"), EXIT)
+    assert [it.verdict for it in crashes(Evidence((served,), {}, timeline))] == [verdict]
