@@ -109,6 +109,7 @@ def first_unexpected(outages: Iterable[Outage], evidence: Evidence, otherwise: F
             expected.append(str(entry))
             continue
         limit_s: Literal["any"] | int = "any" if math.isinf(lasted_s) else 10 * math.ceil(1.2 * lasted_s / 10)
+        finding = replace(finding, notes=("if the system is only slow, raise --patience",) * math.isfinite(lasted_s))
         unexpected.append(with_suggestion(finding, evidence, Expected(outage=limit_s, fault=next(iter(faults), ""))))
     return replace(next(iter(unexpected), otherwise), expected=tuple(expected))
 

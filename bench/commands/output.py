@@ -48,10 +48,10 @@ def print_lines(out: Console, lines: str, *, beside: str = "") -> None:
     """
     for line in map(printable, lines.splitlines()):
         text = line.lstrip(" ")
-        head = f"{beside}{line[: len(line) - len(text)]}"
+        head = Text.from_markup(beside) + line[: len(line) - len(text)]
         shown = _coloured(text)
         if not out.is_terminal or text.startswith(UNWRAPPED):
-            out.print(f"{head}{shown}", soft_wrap=True)
+            out.print(head + shown, soft_wrap=True)
         elif not head:
             out.print(shown)
         else:
@@ -78,10 +78,10 @@ def write_report(folder: Path) -> None:
             print_lines(console(stderr=True), error)
 
 
-def _coloured(text: str) -> str:
+def _coloured(text: str) -> Text:
+    """Colour a leading verdict. Markup would drop a backslash before a bracket, even if it is escaped."""
     word = text.partition(" ")[0]
-    colour = VERDICT_COLOURS.get(Verdict(word)) if word in set(Verdict) else None
-    return f"[{colour}]{word}[/]{escape(text[len(word) :])}" if colour else escape(text)
+    return Text.assemble((word, VERDICT_COLOURS[Verdict(word)] if word in set(Verdict) else ""), text[len(word) :])
 
 
 COLUMNS = {

@@ -92,7 +92,7 @@ def black_box_causes(finding: Finding, evidence: Evidence, at_s: float) -> Expla
     events = [
         Event(op.invoked_s, (f"client {op.client}",), phrases.operation(op), Kind.RESPONSE)
         for op in evidence.history
-        if (op.client, op.invoked_s) in cited
+        if (op.client, op.invoked_s) in cited and (finding.since_s is None or op.invoked_s <= at_s)
     ]
     anchor_s = min((event.at_s for event in events), default=at_s)
     begun = [(period.since_s, period.until_s) for period in disturbances(evidence) if period.since_s <= anchor_s]

@@ -444,8 +444,10 @@ def _decode(decode: Callable[[], D], form: str) -> D:
 
 def _choices(location: str, problem: str) -> str:
     """Return the valid keys or values at a location such as ``ports[...]``, as the end of a message, or ""."""
-    if re.search("unknown field `(stop_statuses|ignore|unknown|needs_operator|recovered)`", problem):
-        return "; list the exits, log lines and outages that are by design in expected (docs/results.md)"
+    if re.search("unknown field `(expected|stop_statuses|ignore|unknown|needs_operator|recovered)`", problem):
+        return "; list the exits, log lines and outages that are by design in expected, above the first [table]"
+    if re.fullmatch(r"expected.*\.(exit|outage)", location):
+        return '; give a number without quotes, or exit = "hang", or outage = "any"'
     kind = inspect.type_info(Description)
     for key in re.findall(r"\[\d*|\w+", location):
         if isinstance(kind, inspect.StructType):

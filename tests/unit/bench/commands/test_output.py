@@ -7,7 +7,7 @@ import io
 import pytest
 from rich.console import Console
 
-from bench.commands.output import cluster_table, print_lines
+from bench.commands.output import cluster_table, console, print_lines
 from faults.links import peer_links
 
 
@@ -106,3 +106,8 @@ def test_paths_commands_and_piped_lines_do_not_wrap() -> None:
     path, command = f"/a/{'very/' * 5}long/path", "python -m bench run kill_leader --seed 7"
     assert printed(f"  {path}\n  {command}") == [f"  {path}", f"  {command}"]
     assert printed("one two three four five six", "VALID  ", terminal=False) == ["VALID  one two three four five six"]
+
+
+def test_a_regular_expression_is_printed_unchanged(capsys: pytest.CaptureFixture[str]) -> None:
+    print_lines(console(), line := r'  note: { log = "out of range \\[.*\\] [bold]" }')
+    assert capsys.readouterr().out == f"{line}\n"
