@@ -15,6 +15,7 @@ from bench.search.cases import SearchSpace
 from bench.search.explore import Search
 from bench.search.plan import scenarios_for
 from bench.systems import find_system
+from bench.systems.described.capabilities import COMPACTIONS, FOLDER_SYNCS
 from bench.workloads import supported_workloads
 
 KINDS = (
@@ -133,9 +134,9 @@ def _gaps(space: SearchSpace, coverage: Coverage, scenarios: int, not_reached: s
     if "file_calls" not in space.without and (left := len(coverage.points_seen - coverage.points_tried)):
         yield counted(left, "more crash point"), not_reached
     if system.compacts_after(space.case_of(space.first_seed).plan) is None:
-        yield "compactions, perhaps", "make the system compact early, and add compacts_after = 100 to the description"
+        yield "compactions, perhaps", COMPACTIONS.advice
     if coverage.hit["power_loss"] and (space.disk or system.disk) != "posix":
-        yield "missing syncs of folders", 'use --disk posix, or add disk = "posix" to the description'
+        yield "missing syncs of folders", FOLDER_SYNCS.advice
 
 
 def _grouped(gaps: Iterable[tuple[str, str]]) -> dict[str, str]:

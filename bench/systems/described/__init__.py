@@ -2,7 +2,8 @@
 
 docs/your-database.md is the manual, and `bench/databases` has examples.
 
-* `schema`, `templates`: the file, and the fields in braces.
+* `schema`, `templates`: the file, and the fields in braces. `definition`: the file with its client functions.
+* `capabilities`: what each key or function enables. `probes`: the checks of a new cluster.
 * `system`: the adapter. `node`: one running node. `status`: its queries. `releases`: a version's programs.
 * `http`, `functions`: the two kinds of client.
 """

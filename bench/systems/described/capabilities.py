@@ -1,30 +1,128 @@
-"""The capabilities that no description has, and what the others take."""
+"""The table from what a description has to what that enables. docs/your-database.md has a generated copy."""
 
-UNSUPPORTED = {
-    "traces": "it writes no trace, so only black-box checks apply",
-    "lease": "the description does not cover leader leases",
-    "flaws": "it has no seeded bugs",
-    "deduplication": "the description does not cover idempotent retries",
-    "redirects": "the description does not cover redirects to the leader",
-}
-ONE_GROUP = ("one_leader", "identical_nodes", "terms", "applied_index", "transfer", "damaged_files")
-"""The capabilities that presume a single replication group, which a sharded system is not."""
-REQUIRED = {
-    "leader": ("leader", "finding the leader; add [leader] or a function leader"),
-    "terms": ("term", "terms; add term to [leader]"),
-    "candidates": ("role", "the candidate role; add role to [status]"),
-    "applied_index": (
+from collections.abc import Callable
+from typing import NamedTuple
+
+from bench.systems.described.definition import Definition
+from bench.systems.described.http import templates_of
+from bench.systems.described.schema import Description
+from bench.workloads import FUNCTIONS
+
+
+class Requirement(NamedTuple):
+    has: str
+    """What the description must have, in Markdown. Empty if no description can meet the requirement."""
+    enables: tuple[str, ...]
+    advice: str
+    """The message if the requirement is not met."""
+    is_met: Callable[[Definition], object] = lambda _: False
+
+
+def _keys(names: str, capability: str, advice: str) -> Requirement:
+    """Require all of these keys, functions or status fields."""
+    has, advice = ", ".join(f"`{name}`" for name in names.split()), f"the description does not cover {advice}"
+    return Requirement(has, (capability,), advice, lambda it: it.covered.issuperset(names.split()))
+
+
+def _request(name: str) -> Requirement:
+    """Require the HTTP template or the client function of a request."""
+    table = f"[{name}] for HTTP, or " if hasattr(Description, name) else ""
+    advice = f"the description does not cover {name}; add {table}a function {name} in a client file"
+    return Requirement(
+        f"`{name}`", (name,), advice, lambda it: name in templates_of(it.description) or name in it.functions
+    )
+
+
+# These two widen a search, but no scenario needs them.
+COMPACTIONS = Requirement(
+    "`compacts_after`", (), "make the system compact early, and add compacts_after = 100 to the description"
+)
+FOLDER_SYNCS = Requirement('`disk = "posix"`', (), 'use --disk posix, or add disk = "posix" to the description')
+
+REQUIREMENTS = (
+    Requirement(
+        "no `client`, `put`, `ready` or action",
+        ("bootstrap_faults",),
+        "no fault begins before the cluster is ready",
+        lambda it: not (it.description.client or it.description.put or it.description.actions or it.description.ready),
+    ),
+    Requirement(
+        'no `consistency = "eventual"`',
+        ("strong_consistency",),
+        'the description has consistency = "eventual"',
+        lambda it: it.guarantees.get("consistency") != "eventual",
+    ),
+    Requirement(
+        '`consistency = "eventual"`',
+        ("eventual_consistency",),
+        'the description lacks consistency = "eventual"',
+        lambda it: it.guarantees.get("consistency") == "eventual",
+    ),
+    Requirement(
+        'a port for `"peers over udp"`',
+        ("packet_loss",),
+        'no port is for datagrams; if nodes send any, mark it "peers over udp" in [ports]',
+        lambda it: it.description.udp_ports,
+    ),
+    Requirement(
+        "no `leader` that takes a key",
+        ("one_leader", "identical_nodes", "terms", "applied_index", "transfer", "damaged_files"),
+        "the system has a leader per shard",
+        lambda it: not it.is_sharded,
+    ),
+    Requirement(
+        "no `roles`",
+        ("identical_nodes", "join", "leave"),
+        "the description has roles",
+        lambda it: not it.description.roles,
+    ),
+    Requirement(
+        "no role with fewer than three nodes",
+        ("damaged_files",),
+        "one node is no minority of a role with fewer than three",
+        lambda it: all(role.count >= 3 for role in it.description.roles.values()),
+    ),
+    Requirement(
+        "no `join_arguments`",
+        ("running_spares",),
+        "a node cannot run before it is a member",
+        lambda it: it.description.join_arguments is None,
+    ),
+    *map(_request, FUNCTIONS),
+    _keys("leader", "leader", "finding the leader; add [leader] or a function leader"),
+    _keys("term", "terms", "terms; add term to [leader]"),
+    _keys("role", "candidates", "the candidate role; add role to [status]"),
+    _keys(
         "last_index commit_index applied_index get_all",
+        "applied_index",
         "the applied index; add the three indexes to [status], and a function get_all",
     ),
-    "snapshot_index": ("snapshot_index", "the snapshot index; add snapshot_index to [status]"),
-    "join": ("join members leader", "adding nodes; add [join], [members] and [leader], or such functions"),
-    "leave": ("leave members leader", "removing nodes; add [leave], [members] and [leader], or such functions"),
-    "transfer": ("transfer leader", "leadership transfer; add [transfer] and [leader], or such functions"),
-    "perform": ("operations", "operators' actions, such as a compaction; add [operations.NAME]"),
-    "snapshot": ("snapshot", "taking snapshots; add [snapshot] or such a function"),
-    "snapshot_files": ("snapshot_files", "snapshot files; add snapshot_files"),
-    "prometheus": ("konsul_metrics", "Konsul's metrics, which the alerts need"),
-    "lost_files": ("data_files", "data files; add data_files"),
-}
-"""For each capability, the keys, functions or status fields that it takes, and the advice if one is missing."""
+    _keys("snapshot_index", "snapshot_index", "the snapshot index; add snapshot_index to [status]"),
+    _keys("join members leader", "join", "adding nodes; add [join], [members] and [leader], or such functions"),
+    _keys("leave members leader", "leave", "removing nodes; add [leave], [members] and [leader], or such functions"),
+    _keys("transfer leader", "transfer", "leadership transfer; add [transfer] and [leader], or such functions"),
+    _keys("operations", "perform", "operators' actions, such as a compaction; add [operations.NAME]"),
+    _keys("snapshot", "snapshot", "taking snapshots; add [snapshot] or such a function"),
+    _keys("snapshot_files", "snapshot_files", "snapshot files; add snapshot_files"),
+    _keys("konsul_metrics", "prometheus", "Konsul's metrics, which the alerts need"),
+    _keys("data_files", "lost_files", "data files; add data_files"),
+    COMPACTIONS,
+    FOLDER_SYNCS,
+    Requirement("", ("traces",), "it writes no trace, so only black-box checks apply"),
+    Requirement("", ("lease",), "the description does not cover leader leases"),
+    Requirement("", ("flaws",), "it has no seeded bugs"),
+    Requirement("", ("deduplication",), "the description does not cover idempotent retries"),
+    Requirement("", ("redirects",), "the description does not cover redirects to the leader"),
+)
+"""A capability needs every row that names it. The first unmet row gives the advice."""
+
+
+def why_lacking(definition: Definition, *needs: str) -> str | None:
+    """Return the advice for the first of these capabilities that the description lacks, or None if it has all."""
+    for need in needs:
+        if need in definition.description.unsupported:
+            return f"the description lists {need} as unsupported"
+        for row in REQUIREMENTS:
+            if need in row.enables and not row.is_met(definition):
+                return row.advice
+    return None

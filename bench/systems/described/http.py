@@ -5,6 +5,7 @@ An ambiguous response has the outcome UNKNOWN.
 
 from __future__ import annotations
 
+import shlex
 from base64 import b64decode, b64encode
 from collections.abc import Callable, Collection
 from functools import cache
@@ -53,6 +54,15 @@ def build_request(description: Description, request: Request) -> HttpRequest:
     headers = {name: fill(value, fields) for name, value in template.headers.items()}
     body = fill(template.body, fields) if isinstance(template.body, str) else fill_table(template.body, fields)
     return HttpRequest(template.method, path, body, headers)
+
+
+def curl_command(description: Description, address: Address, request: Request) -> str:
+    http = build_request(description, request)
+    header_values, content = http.encode()
+    method = ["-X", http.method] if http.method != "GET" else []
+    headers = [word for name, value in header_values.items() for word in ("-H", f"{name}: {value}")]
+    body = ["-d", content.decode()] if content else []
+    return shlex.join(["curl", *method, *headers, *body, f"http://{address}{http.path}"])
 
 
 def parse_response(description: Description, request: Request, status: int, content: bytes) -> Response:

@@ -250,6 +250,10 @@ class Description(_Table, frozen=True, kw_only=True):
         names = (name for name, role in self.roles.items() for _ in range(role.count))
         return {f"n{number}": name for number, name in enumerate(names, 1)}
 
+    @property
+    def without_clients(self) -> list[str]:
+        return [node for node, role in self.node_roles.items() if not self.roles[role].clients]
+
     def for_node(self, node: str) -> Description:
         """Return the description with the keys of the node's role."""
         if (role := self.roles.get(self.node_roles.get(node, ""))) is None:
@@ -278,6 +282,10 @@ class Description(_Table, frozen=True, kw_only=True):
     @property
     def helper_ports(self) -> list[str]:
         return [name for name, use in self.ports.items() if use == "helpers"]
+
+    @property
+    def udp_ports(self) -> list[str]:
+        return [name for name, use in self.all_ports.items() if "udp" in use]
 
     def first_port_for(self, users: str) -> str:
         """Return the name of the first port for "clients" or for "peers". Raises UserError."""

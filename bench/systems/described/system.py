@@ -9,25 +9,25 @@ from __future__ import annotations
 import contextlib
 import logging
 import re
-import shlex
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from functools import cached_property, partial
 from pathlib import Path
 
-from msgspec.structs import asdict, replace
+from msgspec.structs import replace
 
 from bench.core.backend import UP_DEADLINE_S
 from bench.core.case import Plan
 from bench.core.errors import UnsupportedError
-from bench.core.operations import AdminRequest, Outcome, Perform, Request, Response, TakeSnapshot, Transfer
-from bench.core.status import NodeStatus, leader_among, members_of
+from bench.core.operations import AdminRequest, Outcome, Perform, Response, TakeSnapshot, Transfer
+from bench.core.status import NodeStatus, members_of
 from bench.core.workload import Workload
 from bench.systems import PICKS_WORKLOAD, versions_of
-from bench.systems.described import helpers
-from bench.systems.described.capabilities import ONE_GROUP, REQUIRED, UNSUPPORTED
-from bench.systems.described.functions import CallError, ClientFile, FunctionConnection
-from bench.systems.described.http import Dispatcher, TemplateConnection, build_request, templates_of
+from bench.systems.described import helpers, probes
+from bench.systems.described.capabilities import why_lacking
+from bench.systems.described.definition import Definition
+from bench.systems.described.functions import CallError, FunctionConnection
+from bench.systems.described.http import Dispatcher, TemplateConnection, build_request, curl_command, templates_of
 from bench.systems.described.node import (
     DescribedNode,
     Fields,
@@ -37,9 +37,9 @@ from bench.systems.described.node import (
     template_fields,
 )
 from bench.systems.described.releases import Release
-from bench.systems.described.schema import ACTIONS, GUARANTEES, Action, Description, decode_inline, locate, read
-from bench.systems.described.status import NUMBERS, StatusReader
-from bench.systems.described.templates import fields_in, fill, fill_command, settings_fields
+from bench.systems.described.schema import Description, decode_inline, read
+from bench.systems.described.status import StatusReader
+from bench.systems.described.templates import fill, fill_command, settings_fields
 from bench.systems.direct_traffic import DirectTraffic
 from bench.systems.http_request import as_bytes
 from bench.systems.protocol import Connection, Launch, NodePlan, System
@@ -53,7 +53,6 @@ from faults.processes.syscall_probe import why_unavailable
 
 ACTION_TIMEOUT_S = 20.0
 PROBE_TIMEOUT_S = 5.0
-PROBE_NAME, PROBE_TEXT = "bench-ready", "yes"
 LAUNCHER = re.compile(r"(ba|da|z)?sh|env|python[\d.]*|java|node|ruby|perl|erl|dotnet")
 """Programs whose presence says nothing about the system that they run."""
 
@@ -68,39 +67,31 @@ class DescribedSystem(System):
 
     def __init__(self, description: Description, source: Path, variants: Sequence[str] = ()) -> None:
         self.roles = description.node_roles
-        self.without_clients = [node for node, role in self.roles.items() if not description.roles[role].clients]
+        self.without_clients = description.without_clients
         self.helper_ports, self.operations = description.helper_ports, list(description.operations)
-        self.udp_ports = [name for name, use in description.all_ports.items() if "udp" in use]
+        self.udp_ports = description.udp_ports
         self.patience, self.disk, self.log_patterns = description.patience, description.disk, description.log
         self.expected, self.fixed_ports = description.expected, description.fixed_ports
         self.nodes, self.speaks_http = len(self.roles) or description.nodes, description.put is not None
         self.checksummed_files = description.checksummed_files
         self.joins_before_start = description.join_arguments is not None
-        self._description, self._source = description, source
-        self._folder = source.parent if source.is_file() else source
+        self._description = description
         picked = [variant for variant in variants if variant.startswith(PICKS_WORKLOAD)]
         self._picked = picked[-1].removeprefix(PICKS_WORKLOAD) if picked else None
-        self.release = Release(description, self._folder, [variant for variant in variants if variant not in picked])
-        self.guarantees = dict(self._read_guarantees())
+        self._definition = Definition(description, source, [variant for variant in variants if variant not in picked])
+        self.release, self.guarantees = self._definition.release, self._definition.guarantees
         self._is_initialised, self._traffic = False, DirectTraffic()
         self._nodes: dict[str, DescribedNode] = {}
         self._peers: dict[str, NodePlan] = {}
         self._releases: dict[str, Release] = {}
         """The version of each node's latest start."""
 
-    def _read_guarantees(self) -> Iterator[tuple[str, str]]:
-        for key, values in GUARANTEES.items():
-            if value := fill(getattr(self._description, key), self.release.fields).replace(" ", "-"):
-                if value not in values:
-                    raise UserError(self._at(key, f"there is no {key} {value!r}; there are {', '.join(values)}"))
-                yield key, value
-
     @cached_property
     def chosen_workload(self) -> Workload | None:
-        own = self._client.workload if self._client else None
+        own = self._definition.client.workload if self._definition.client else None
         if self._picked is None:
             return own
-        served = (workload for workload in WORKLOADS.values() if not any(map(self._why_not_covered, workload.needs)))
+        served = (it for it in WORKLOADS.values() if not why_lacking(self._definition, *it.needs))
         known = {workload.name: workload for workload in (*filter(None, [own]), *served)}
         if self._picked not in known:
             kind = self.name.partition("@")[0]
@@ -110,101 +101,20 @@ class DescribedSystem(System):
         return known[self._picked]
 
     @cached_property
-    def _client(self) -> ClientFile | None:
-        """The client file. It is loaded on demand, so that reading a stored run executes no code."""
-        description = self._description
-        if not description.client:
-            return None
-        if not (self._folder / description.client).is_file():
-            raise UserError(self._at("client", f"there is no file {self._folder / description.client}"))
-        client = ClientFile(self._folder / description.client, description.requires)
-        named = (
-            action.client or name for name, action in description.actions.items() if not action.path + action.command
-        )
-        served = {*client.functions, *templates_of(description)}
-        functions = [[need for need in workload.needs if need in FUNCTIONS] for workload in WORKLOADS.values()]
-        closest = max(functions, key=lambda needs: len(served.intersection(needs)) / len(needs))
-        for name in ("connect", *(need for need in closest if need not in served and not client.workload), *named):
-            if name not in client.functions:
-                raise UserError(
-                    self._at("client", f"{description.client} has no function {name}; define it in that file")
-                )
-        return client
-
-    @cached_property
-    def _actions(self) -> Mapping[str, Action]:
-        functions = {name: Action(client=name) for name in ACTIONS if name in self._functions and name != "status"}
-        tables = self._description.actions.items()
-        return functions | {name: table if table.sources else replace(table, client=name) for name, table in tables}
-
-    @property
-    def _functions(self) -> Collection[str]:
-        return self._client.functions if self._client else ()
-
-    @cached_property
-    def _covered(self) -> set[str]:
-        """The names of all keys that are set, functions and status fields."""
-        keys = {key for key, value in asdict(self._description).items() if value}
-        functions = set(self._functions) - {*NUMBERS, "role"}
-        return keys.union(functions, *(action.paths for action in self._actions.values()))
-
-    @cached_property
-    def _is_sharded(self) -> bool:
-        """Whether the query for the leader takes a key."""
-        if (action := self._actions.get("leader")) is None:
-            return False
-        if self._client and action.client:
-            return self._client.takes(action.client, "key")
-        return "key" in fields_in(asdict(action))
-
-    @cached_property
     def _statuses(self) -> StatusReader:
         return StatusReader(
-            self._actions, self._peers, self._nodes, {it: self.roles[it] for it in self.without_clients}
+            self._definition.actions, self._peers, self._nodes, {it: self.roles[it] for it in self.without_clients}
         )
-
-    def _at(self, key: str, problem: str) -> str:
-        """Prefix a problem with the position of the key in the description."""
-        return f"{locate(self._source, f'at {key}: {problem}')}: {problem}" if self._source.is_file() else problem
 
     def why_unsupported(self, need: str) -> str | None:
         if need == "workload":
-            return None if supported_workloads(self) else self._why_not_covered("put") or self._why_not_covered("get")
+            return None if supported_workloads(self) else why_lacking(self._definition, "put", "get")
         if need == "single_writes":
             is_own = (workload := default_workload(self)).write is None
             return f"the workload {workload.name} has no single writes" if is_own else self.why_unsupported("workload")
         if self._picked and need in FUNCTIONS and (chosen := self.chosen_workload) and need not in chosen.needs:
             return f"the workload {chosen.name} does not use {need}"
-        return self._why_not_covered(need)
-
-    def _why_not_covered(self, need: str) -> str | None:
-        description = self._description
-        if need in description.unsupported:
-            return f"the description lists {need} as unsupported"
-        if need == "bootstrap_faults" and (
-            description.client or description.put or description.actions or description.ready
-        ):
-            return "no fault begins before the cluster is ready"
-        is_eventual = self.guarantees.get("consistency") == "eventual"
-        if need == ("strong_consistency" if is_eventual else "eventual_consistency"):
-            return f'the description {"has" if is_eventual else "lacks"} consistency = "eventual"'
-        if need == "packet_loss" and not self.udp_ports:
-            return 'no port is for datagrams; if nodes send any, mark it "peers over udp" in [ports]'
-        if need in ONE_GROUP and self._is_sharded:
-            return "the system has a leader per shard"
-        if self.roles and need in ("identical_nodes", "join", "leave"):
-            return "the description has roles"
-        if need == "damaged_files" and any(role.count < 3 for role in description.roles.values()):
-            return "one node is no minority of a role with fewer than three"
-        if need == "running_spares" and self.joins_before_start:
-            return "a node cannot run before it is a member"
-        if need in FUNCTIONS and need not in templates_of(description) and need not in self._functions:
-            table = f"[{need}] for HTTP, or " if hasattr(description, need) else ""
-            return f"the description does not cover {need}; add {table}a function {need} in a client file"
-        if need not in REQUIRED:
-            return UNSUPPORTED.get(need)
-        names, advice = REQUIRED[need]
-        return None if self._covered.issuperset(names.split()) else f"the description does not cover {advice}"
+        return why_lacking(self._definition, need)
 
     # Processes
 
@@ -218,7 +128,9 @@ class DescribedSystem(System):
             try:
                 find()
             except (UserError, UnavailableError) as error:
-                raise UserError(self._at(key, f"{error}; {self._description.requires}".rstrip("; "))) from None
+                raise UserError(
+                    self._definition.at(key, f"{error}; {self._description.requires}".rstrip("; "))
+                ) from None
 
     def installation(self, progress: Progress) -> str:
         self.fetch(progress)
@@ -255,10 +167,10 @@ class DescribedSystem(System):
             for name, text in description.files.items():
                 follow_version(node.folder / name, fill(text, {**fields, **previous.fields}), fill(text, fields))
             self._nodes[node.name] = DescribedNode(
-                description, self._folder, self._client, node, fields, stream, self._traffic
+                description, self._definition.folder, self._definition.client, node, fields, stream, self._traffic
             )
         except UserError as error:
-            raise UserError(self._at("command", str(error))) from None
+            raise UserError(self._definition.at("command", str(error))) from None
         self._begin_after_start([node.name] if self._is_initialised else [])
         return self._nodes[node.name]
 
@@ -267,9 +179,13 @@ class DescribedSystem(System):
 
     def check_size(self, size: int) -> None:
         if self.roles and size != len(self.roles):
-            raise UserError(self._at("roles", f"the roles have {len(self.roles)} nodes, not {size}; use that number"))
+            raise UserError(
+                self._definition.at("roles", f"the roles have {len(self.roles)} nodes, not {size}; use that number")
+            )
         if size < self.nodes:
-            raise UserError(self._at("nodes", f"the cluster needs at least {self.nodes} nodes, not {size}; use more"))
+            raise UserError(
+                self._definition.at("nodes", f"the cluster needs at least {self.nodes} nodes, not {size}; use more")
+            )
 
     def ports_of(self, node: str) -> tuple[str, Sequence[str]]:
         description = self._description.for_node(node)
@@ -277,14 +193,16 @@ class DescribedSystem(System):
         return description.first_port_for("clients"), [name for name in ports if name not in self.helper_ports]
 
     def _begin_after_start(self, nodes: Iterable[str]) -> None:
-        for node in nodes if "started" in self._actions else ():
+        for node in nodes if "started" in self._definition.actions else ():
             self._nodes[node].begin_after_start(
-                self._actions["started"], PROBE_TIMEOUT_S * self._plan.settings.patience
+                self._definition.actions["started"], PROBE_TIMEOUT_S * self._plan.settings.patience
             )
 
     def running_helpers(self, node: NodePlan) -> AbstractContextManager[Callable[[], Iterable[str]]]:
         fields = {**self.release.fields, **node_fields(node, {node.name: node})}
-        return helpers.running(self._description.helpers, self._folder, node, fields, self._at("helpers", "a helper"))
+        return helpers.running(
+            self._description.helpers, self._definition.folder, node, fields, self._definition.at("helpers", "a helper")
+        )
 
     def launch(self, node: NodePlan) -> Launch:
         version, fields, description = self._version_of(node), self._fields(node), self._description.for_node(node.name)
@@ -292,9 +210,9 @@ class DescribedSystem(System):
         templates = {f"${name}": text for name, text in description.env.items() if name != "PATH"} | description.files
         texts = {name: fill(text, fields) for name, text in templates.items()}
         texts["arguments"] = " ".join(word for command in commands for word in command[1:])
-        programs = [Path(find_program(command[0], self._folder, fields)) for command in commands]
+        programs = [Path(find_program(command[0], self._definition.folder, fields)) for command in commands]
         name = versions_of(version.name)[0]
-        return Launch(name, self._folder / fields["release"], programs, texts)
+        return Launch(name, self._definition.folder / fields["release"], programs, texts)
 
     def _members_with(self, node: NodePlan) -> tuple[str, ...]:
         """Return the current members for a node that has just joined. A node that has data does not need them."""
@@ -303,11 +221,13 @@ class DescribedSystem(System):
         return tuple(members or dict.fromkeys((*self._plan.members, node.name)))
 
     def stop(self, node: NodePlan) -> bool:
-        if "stop" not in self._actions or node.name in self.without_clients:
+        if "stop" not in self._definition.actions or node.name in self.without_clients:
             return False
         # Many servers close the connection instead of responding. SIGTERM follows if the node keeps running.
         with contextlib.suppress(CallError):
-            self._nodes[node.name].perform(self._actions["stop"], ACTION_TIMEOUT_S * self._plan.settings.patience)
+            self._nodes[node.name].perform(
+                self._definition.actions["stop"], ACTION_TIMEOUT_S * self._plan.settings.patience
+            )
         return True
 
     def is_ready(self, node: NodePlan) -> bool:
@@ -319,101 +239,45 @@ class DescribedSystem(System):
         if (running := self._nodes.get(node.name)) is None:
             return ""
         if running.why_unfinished and running.has_started():
-            return self._at_action("started", running.why_unfinished)
+            return self._definition.at_action("started", running.why_unfinished)
         return running.why_not_ready()
 
     def form_cluster(self) -> Iterator[str]:
         members = [node for node in self._plan.members if node not in self.without_clients]
-        if "init" in self._actions:
-            yield from iter(partial(self._why_fails, "init", members[0], UP_DEADLINE_S), "")
+        definition, peers, patience = self._definition, self._peers, self._plan.settings.patience
+        timeout_s = PROBE_TIMEOUT_S * patience
+        if "init" in definition.actions:
+            while why := probes.why_action_fails(definition, "init", self._nodes[members[0]], UP_DEADLINE_S * patience):
+                yield why
         self._is_initialised = True
         self._begin_after_start(self._nodes)
         for node, running in list(self._nodes.items()):
             while running.why_unfinished:
-                yield self._at_action("started", f"{running.why_unfinished} (on {node})")
-        for node in members if "ready" in self._actions else ():
-            yield from iter(partial(self._why_fails, "ready", node, PROBE_TIMEOUT_S), "")
-        # Without these probes, a mistake in the description would look like an outage or a loss of data.
+                yield definition.at_action("started", f"{running.why_unfinished} (on {node})")
+        for node in members if "ready" in definition.actions else ():
+            while why := probes.why_action_fails(definition, "ready", self._nodes[node], timeout_s):
+                yield why
         for workload in supported_workloads(self)[:1]:
-            for node in members if workload.name == OWN else ():  # Any request of the user's could change the state.
-                yield from iter(partial(self._why_no_connection, self._peers[node]), "")
-            yield from iter(partial(self._why_no_service, workload), "")
-        if "leader" in self._covered:
-            yield from iter(self._why_no_leader, "")
-
-    def _why_fails(self, name: str, node: str, timeout_s: float) -> str:
-        action = self._actions[name]
-        try:
-            result = self._nodes[node].perform(action, timeout_s * self._plan.settings.patience)
-        except CallError as error:
-            return self._at_action(name, f"{error} (on {node})")
-        if name == "ready" and self._client and action.client and not result:
-            return f"{self._client.locate(action.client)}: {action.client} returned {result!r} (on {node})"
-        return ""
-
-    def _why_no_connection(self, node: NodePlan) -> str:
-        assert self._client is not None
-        timeout_s = PROBE_TIMEOUT_S * self._plan.settings.patience
-        with contextlib.closing(FunctionConnection(self._client, node.proxy, self._fields(node), timeout_s)) as client:
-            try:
-                client.open()
-            except CallError as error:
-                return f"{error} (on {node.name})"
-        return ""
-
-    def _why_no_service(self, workload: Workload) -> str:
-        """Return "" if some node serves the workload, or else the reasons."""
-        reasons, timeout_s = [], PROBE_TIMEOUT_S * self._plan.settings.patience
-        for node in (node for node in self._plan.members if node not in self.without_clients):
-            with contextlib.closing(self.connect(self._peers[node], self._peers, timeout_s)) as client:
-                reasons.append(self._why_not_served(client, workload))
-            if not reasons[-1]:
-                return ""
-        return "; ".join(dict.fromkeys(reasons))
-
-    def _why_not_served(self, client: Connection, workload: Workload) -> str:
-        """Send a write and read it back. These requests are not recorded, so they must not affect any check."""
-        write, read = workload.write, workload.read
-        requests = [write(PROBE_NAME, PROBE_TEXT), read(PROBE_NAME)] if write and read else workload.final_reads(())
-        for request in requests:
-            if (response := client.call(request)).outcome is not Outcome.OK:
-                return self._at_action(request.function, response.reason or response.outcome)
-        if not (write and read) or response.result == PROBE_TEXT:
-            return ""
-        wrong_value = f"returned {response.result!r:.80} after a {requests[0].function} of {PROBE_TEXT!r}"
-        return self._at_action(request.function, f"{request.function} {wrong_value}")
-
-    def _why_no_leader(self) -> str:
-        action = "status" if "status" in self._actions else "leader"
-        statuses = {node: self.status(self._peers[node]) for node in self._plan.members}
-        leaders = [node for node, status in statuses.items() if status and status.role == "Leader"]
-        if len(leaders) > 1 and self.why_unsupported("terms") is not None:
-            problem = (
-                f"{', '.join(leaders)} all lead before any fault; if the system is sharded, let `leader` take a key"
-            )
-            return self._at_action(action, problem)
-        if all(statuses.values()) and leader_among(statuses.values()):
-            return ""
-        if named := {status.leader for status in statuses.values() if status} & {*self.without_clients}:
-            problem = (
-                f"`leader` names {named.pop()}, to which no client connects; remove it, and aim faults at the role"
-            )
-            raise UserError(self._at_action(action, problem))
-        node = min(statuses, key=lambda node: (statuses[node] is not None, node in self.without_clients))
-        return self._at_action(action, f"{self._nodes[node].last_query} (on {node})")
-
-    def _at_action(self, name: str, problem: str) -> str:
-        """Prefix a problem with the position of the table or function, unless it has one."""
-        if self._client and problem.startswith(self._client.file.name):
-            return problem
-        is_function = not getattr(self._description, name, None)
-        return f"{self._client.locate(name)}: {problem}" if self._client and is_function else self._at(name, problem)
+            plans = [peers[node] for node in members]
+            for plan in plans if workload.name == OWN else ():  # Any request of the user's could change the state.
+                assert definition.client is not None
+                while why := probes.why_no_connection(definition.client, plan, self._fields(plan), timeout_s):
+                    yield why
+            while why := probes.why_no_service(
+                definition, (self.connect(it, peers, timeout_s) for it in plans), workload
+            ):
+                yield why
+        while "leader" in definition.covered:
+            statuses = {node: self.status(peers[node]) for node in self._plan.members}
+            if not (why := probes.why_no_leader(definition, statuses, self._nodes)):
+                break
+            yield why
 
     # Client requests
 
     def connect(self, node: NodePlan, peers: Mapping[str, NodePlan], timeout_s: float) -> Connection:
         templates = TemplateConnection(self._description, node.proxy, timeout_s)
-        client = self._client
+        client = self._definition.client
         functions = FunctionConnection(client, node.proxy, self._fields(node), timeout_s) if client else None
         return Dispatcher(templates, functions, partial(self._administer, node.name, timeout_s))
 
@@ -430,7 +294,7 @@ class DescribedSystem(System):
             target = (request.to or any_other) if isinstance(request, Transfer) else request.node
             fields = node_fields(self._peers[require_known("node", target, self._peers)], self._peers)
         try:
-            self._nodes[node].perform(self._actions[name], timeout_s, fields)
+            self._nodes[node].perform(self._definition.actions[name], timeout_s, fields)
         except CallError as error:
             return error.response
         return Response(Outcome.OK, result=target if isinstance(request, Transfer) else None)
@@ -442,17 +306,10 @@ class DescribedSystem(System):
         return self._traffic.watch(addresses)
 
     def examples(self, node: NodePlan) -> Sequence[str]:
-        commands = [self._curl(node, Put("greeting", "hello"))] if self._description.put else []
-        commands += [self._curl(node, Get("greeting"))] if self._description.get else []
+        description, requests = self._description, (Put("greeting", "hello"), Get("greeting"))
+        templates = templates_of(description)
+        commands = [curl_command(description, node.proxy, it) for it in requests if it.function in templates]
         return commands or [f"clients reach {node.name} at {node.proxy}"]
-
-    def _curl(self, node: NodePlan, request: Request) -> str:
-        http = build_request(self._description, request)
-        header_values, content = http.encode()
-        method = ["-X", http.method] if http.method != "GET" else []
-        headers = [word for name, value in header_values.items() for word in ("-H", f"{name}: {value}")]
-        body = ["-d", content.decode()] if content else []
-        return shlex.join(["curl", *method, *headers, *body, f"http://{node.proxy}{http.path}"])
 
     def put_request(self, key: str, value: str) -> bytes:
         return as_bytes(build_request(self._description, Put(key, value)))
@@ -460,12 +317,15 @@ class DescribedSystem(System):
     # Node status
 
     def status(self, node: NodePlan) -> NodeStatus | None:
-        key = self.key if self._is_sharded else None
+        key = self.key if self._definition.is_sharded else None
         return self._statuses.read(node.name, self._plan.members, key) if self.is_ready(node) else None
 
     def digest(self, node: NodePlan, index: int) -> str | None:
         with contextlib.suppress(CallError):
-            if "digest" in self._functions and (digest := self._nodes[node.name].invoke("digest", [index])) is not None:
+            if (
+                "digest" in self._definition.functions
+                and (digest := self._nodes[node.name].invoke("digest", [index])) is not None
+            ):
                 return str(digest)
         return None
 
@@ -473,7 +333,7 @@ class DescribedSystem(System):
         """Return the bytes sent per link. The kernel counts only on connections that the node opened."""
         if (running := self._nodes.get(node.name)) is None:
             return None
-        if "sent_bytes" in self._functions:
+        if "sent_bytes" in self._definition.functions:
             with contextlib.suppress(CallError):  # The last counts remain a lower bound.
                 running.reported_bytes = running.invoke("sent_bytes")
         sent = dict(running.sent())
@@ -488,7 +348,7 @@ class DescribedSystem(System):
     def compacts_after(self, cluster: Plan) -> int | None:
         writes = fill(str(self._description.compacts_after), self.release.fields | settings_fields(cluster.settings))
         if writes and not writes.isdecimal():
-            raise UserError(self._at("compacts_after", f"{writes!r} is not a number of writes"))
+            raise UserError(self._definition.at("compacts_after", f"{writes!r} is not a number of writes"))
         return int(writes) if writes else None
 
     def snapshot_files(self, node: NodePlan) -> list[Path]:

@@ -1,0 +1,94 @@
+"""A description together with its client file and release."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from functools import cached_property
+from pathlib import Path
+
+from msgspec.structs import asdict, replace
+
+from bench.systems.described.functions import ClientFile
+from bench.systems.described.http import templates_of
+from bench.systems.described.releases import Release
+from bench.systems.described.schema import ACTIONS, GUARANTEES, Action, Description, locate
+from bench.systems.described.status import NUMBERS
+from bench.systems.described.templates import fields_in, fill
+from bench.workloads import FUNCTIONS, WORKLOADS
+from faults.errors import UserError
+
+
+class Definition:
+    """The keys, functions and actions that the user has defined, and their positions for error messages."""
+
+    def __init__(self, description: Description, source: Path, variants: Sequence[str]) -> None:
+        self.description, self._source = description, source
+        self.folder = source.parent if source.is_file() else source
+        self.release = Release(description, self.folder, variants)
+        self.guarantees = dict(self._read_guarantees())
+
+    def _read_guarantees(self) -> Iterator[tuple[str, str]]:
+        for key, values in GUARANTEES.items():
+            if value := fill(getattr(self.description, key), self.release.fields).replace(" ", "-"):
+                if value not in values:
+                    raise UserError(self.at(key, f"there is no {key} {value!r}; there are {', '.join(values)}"))
+                yield key, value
+
+    @cached_property
+    def client(self) -> ClientFile | None:
+        """The client file. It is loaded on demand, so that reading a stored run executes no code."""
+        description = self.description
+        if not description.client:
+            return None
+        if not (self.folder / description.client).is_file():
+            raise UserError(self.at("client", f"there is no file {self.folder / description.client}"))
+        client = ClientFile(self.folder / description.client, description.requires)
+        named = (
+            action.client or name for name, action in description.actions.items() if not action.path + action.command
+        )
+        served = {*client.functions, *templates_of(description)}
+        functions = [[need for need in workload.needs if need in FUNCTIONS] for workload in WORKLOADS.values()]
+        closest = max(functions, key=lambda needs: len(served.intersection(needs)) / len(needs))
+        for name in ("connect", *(need for need in closest if need not in served and not client.workload), *named):
+            if name not in client.functions:
+                raise UserError(
+                    self.at("client", f"{description.client} has no function {name}; define it in that file")
+                )
+        return client
+
+    @cached_property
+    def actions(self) -> Mapping[str, Action]:
+        functions = {name: Action(client=name) for name in ACTIONS if name in self.functions and name != "status"}
+        tables = self.description.actions.items()
+        return functions | {name: table if table.sources else replace(table, client=name) for name, table in tables}
+
+    @property
+    def functions(self) -> Collection[str]:
+        return self.client.functions if self.client else ()
+
+    @cached_property
+    def covered(self) -> set[str]:
+        """The names of all keys that are set, functions and status fields."""
+        keys = {key for key, value in asdict(self.description).items() if value}
+        functions = set(self.functions) - {*NUMBERS, "role"}
+        return keys.union(functions, *(action.paths for action in self.actions.values()))
+
+    @cached_property
+    def is_sharded(self) -> bool:
+        """Whether the query for the leader takes a key."""
+        if (action := self.actions.get("leader")) is None:
+            return False
+        if self.client and action.client:
+            return self.client.takes(action.client, "key")
+        return "key" in fields_in(asdict(action))
+
+    def at(self, key: str, problem: str) -> str:
+        """Prefix a problem with the position of the key in the description."""
+        return f"{locate(self._source, f'at {key}: {problem}')}: {problem}" if self._source.is_file() else problem
+
+    def at_action(self, name: str, problem: str) -> str:
+        """Prefix a problem with the position of the table or function, unless it has one."""
+        if self.client and problem.startswith(self.client.file.name):
+            return problem
+        is_function = not getattr(self.description, name, None)
+        return f"{self.client.locate(name)}: {problem}" if self.client and is_function else self.at(name, problem)

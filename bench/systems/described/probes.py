@@ -1,0 +1,83 @@
+"""The probes of a new cluster. Each makes one attempt, and returns the problem or "".
+
+Without them, a mistake in the description would look like an outage or a loss of data.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterable, Mapping
+
+from bench.core.operations import Outcome
+from bench.core.status import NodeStatus, leader_among
+from bench.core.workload import Workload
+from bench.systems.described.capabilities import why_lacking
+from bench.systems.described.definition import Definition
+from bench.systems.described.functions import CallError, ClientFile, FunctionConnection
+from bench.systems.described.node import DescribedNode, Fields
+from bench.systems.protocol import Connection, NodePlan
+from faults.errors import UserError
+
+PROBE_NAME, PROBE_TEXT = "bench-ready", "yes"
+
+
+def why_action_fails(definition: Definition, name: str, node: DescribedNode, timeout_s: float) -> str:
+    action, client = definition.actions[name], definition.client
+    try:
+        result = node.perform(action, timeout_s)
+    except CallError as error:
+        return definition.at_action(name, f"{error} (on {node.name})")
+    if name == "ready" and client and action.client and not result:
+        return f"{client.locate(action.client)}: {action.client} returned {result!r} (on {node.name})"
+    return ""
+
+
+def why_no_connection(client: ClientFile, node: NodePlan, fields: Fields, timeout_s: float) -> str:
+    with contextlib.closing(FunctionConnection(client, node.proxy, fields, timeout_s)) as connection:
+        try:
+            connection.open()
+        except CallError as error:
+            return f"{error} (on {node.name})"
+    return ""
+
+
+def why_no_service(definition: Definition, connections: Iterable[Connection], workload: Workload) -> str:
+    """Return "" if some connection serves the workload, or else the reasons. Close each after its attempt."""
+    reasons = []
+    for connection in connections:
+        with contextlib.closing(connection):
+            reasons.append(_why_not_served(definition, connection, workload))
+        if not reasons[-1]:
+            return ""
+    return "; ".join(dict.fromkeys(reasons))
+
+
+def _why_not_served(definition: Definition, client: Connection, workload: Workload) -> str:
+    """Send a write and read it back. These requests are not recorded, so they must not affect any check."""
+    write, read = workload.write, workload.read
+    requests = [write(PROBE_NAME, PROBE_TEXT), read(PROBE_NAME)] if write and read else workload.final_reads(())
+    for request in requests:
+        if (response := client.call(request)).outcome is not Outcome.OK:
+            return definition.at_action(request.function, response.reason or response.outcome)
+    if not (write and read) or response.result == PROBE_TEXT:
+        return ""
+    wrong_value = f"returned {response.result!r:.80} after a {requests[0].function} of {PROBE_TEXT!r}"
+    return definition.at_action(request.function, f"{request.function} {wrong_value}")
+
+
+def why_no_leader(
+    definition: Definition, statuses: Mapping[str, NodeStatus | None], nodes: Mapping[str, DescribedNode]
+) -> str:
+    action = "status" if "status" in definition.actions else "leader"
+    without_clients = definition.description.without_clients
+    leaders = [node for node, status in statuses.items() if status and status.role == "Leader"]
+    if len(leaders) > 1 and why_lacking(definition, "terms"):
+        problem = f"{', '.join(leaders)} all lead before any fault; if the system is sharded, let `leader` take a key"
+        return definition.at_action(action, problem)
+    if all(statuses.values()) and leader_among(statuses.values()):
+        return ""
+    if named := {status.leader for status in statuses.values() if status} & {*without_clients}:
+        problem = f"`leader` names {named.pop()}, to which no client connects; remove it, and aim faults at the role"
+        raise UserError(definition.at_action(action, problem))
+    node = min(statuses, key=lambda node: (statuses[node] is not None, node in without_clients))
+    return definition.at_action(action, f"{nodes[node].last_query} (on {node})")
