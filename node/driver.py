@@ -33,19 +33,10 @@ from node.meters import Meters
 from node.raft import Configuration, Effects, Snapshot, Transition
 from node.raft.messages import AnyMessage
 from node.raft.transitions import RoleChanged, SnapshotInstalled
-from node.server import (
-    Bootstrap,
-    ConnectionChanged,
-    IncomingRequest,
-    Item,
-    PeerUnreachable,
-    RoundOutput,
-    Server,
-    SnapshotDraft,
-    SnapshotWritten,
-    Status,
-    Stop,
-)
+from node.rounds import Bootstrap, ConnectionChanged, IncomingRequest, Item, PeerUnreachable, RoundOutput, Stop
+from node.server import Server
+from node.snapshots import SnapshotDraft, SnapshotWritten
+from node.status import Status
 from node.trace import Trace
 from node.transport import Transport
 
@@ -211,7 +202,7 @@ class Driver:
 
     def _send(self, messages: Iterable[AnyMessage]) -> None:
         for message in messages:
-            if (address := self._server.addresses.get(message.recipient)) is not None:
+            if (address := self._server.peers.addresses.get(message.recipient)) is not None:
                 self._transport.send(message, address)
 
     def _finish_round(self, output: RoundOutput) -> None:

@@ -20,18 +20,14 @@ Rules
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any, NamedTuple, Protocol
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any
 
 import msgspec
 
 from node.changes import CHANGE_ERRORS, CHANGES, Change, Transferring
 from node.client_requests import (
-    ERROR_CODES,
-    REQUEST_TIMEOUTS_S,
-    RESPONSE_TIMEOUT_S,
     AddServer,
-    ClientRequest,
     ClientResponse,
     Consistency,
     MakeSnapshot,
@@ -41,10 +37,9 @@ from node.client_requests import (
     Write,
 )
 from node.machine.state_machine import FrozenState, StateMachine
+from node.peers import Peers
 from node.pending import Pending
 from node.raft import (
-    FROM_LEADERS,
-    Configuration,
     Effects,
     Entry,
     LogPosition,
@@ -56,43 +51,21 @@ from node.raft import (
     TransferInProgressError,
     Transition,
 )
-from node.raft.messages import AnyMessage
 from node.raft.transitions import RoleChanged
 from node.records import Applied, Leased, Started, Stopped
+from node.rounds import (
+    Bootstrap,
+    ConnectionChanged,
+    Delivery,
+    IncomingRequest,
+    Item,
+    PeerUnreachable,
+    RoundOutput,
+    Stop,
+    ViolationLogLine,
+)
 from node.snapshots import SnapshotDraft, SnapshotPolicy, Snapshots, SnapshotWritten
-from node.status import NO_FOLLOWERS, Status, admits
-
-__all__ = [
-    "ERROR_CODES",
-    "REQUEST_TIMEOUTS_S",
-    "RESPONSE_TIMEOUT_S",
-    "AddServer",
-    "Applied",
-    "Bootstrap",
-    "ClientRequest",
-    "ClientResponse",
-    "ConnectionChanged",
-    "Consistency",
-    "IncomingRequest",
-    "Item",
-    "Leased",
-    "MakeSnapshot",
-    "Origin",
-    "PeerUnreachable",
-    "Read",
-    "RemoveServer",
-    "RoundOutput",
-    "Server",
-    "SnapshotDraft",
-    "SnapshotPolicy",
-    "SnapshotWritten",
-    "Started",
-    "Status",
-    "Stop",
-    "Stopped",
-    "TransferLeadership",
-    "Write",
-]
+from node.status import NO_FOLLOWERS, Status
 
 POLL_S = 0.02
 """Polling interval for membership changes and leadership transfers."""
@@ -100,91 +73,6 @@ SLOW_FSYNC_FRACTION = 1 / 2
 """An fsync counts as slow above this fraction of the heartbeat interval."""
 LEASE_STEP = 1 / 2
 """The lease is traced and published again once it has grown by this fraction of the heartbeat interval."""
-
-
-class Origin(NamedTuple):
-    sender: str
-    cluster_id: str
-    """Empty until the sender has joined a cluster."""
-    raft_address: str
-    http_address: str
-
-
-def has_configured_address(configuration: Configuration, origin: Origin) -> bool:
-    member = configuration.get(origin.sender)
-    return member is not None and member.address == origin.raft_address
-
-
-class Delivery(Protocol):
-    """Messages from one server to another."""
-
-    @property
-    def origin(self) -> Origin: ...
-
-    @property
-    def messages(self) -> Sequence[AnyMessage]: ...
-
-
-class IncomingRequest(NamedTuple):
-    """A client request. `to` is an opaque handle that is returned in the response."""
-
-    request: ClientRequest
-    to: Any
-
-
-class ViolationLogLine(str):
-    """A log line that reports a peer's violation of the protocol."""
-
-    __slots__ = ()
-
-
-class ConnectionChanged(NamedTuple):
-    """A notice that the connection to `peer` broke or was restored."""
-
-    peer: str
-
-
-class PeerUnreachable(NamedTuple):
-    """A notice that the connection to `peer` broke and reconnecting failed."""
-
-    peer: str
-
-
-class Bootstrap(NamedTuple):
-    """A command to bootstrap a cluster. A server with existing state ignores it."""
-
-    configuration: Configuration
-
-
-class Stop(NamedTuple):
-    """A command to stop, after transferring leadership if possible."""
-
-
-Item = Delivery | IncomingRequest | ConnectionChanged | PeerUnreachable | Bootstrap | SnapshotWritten | Stop
-
-
-class RoundOutput(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """The output of a persisted round. The caller must handle the fields in order."""
-
-    trace: Sequence[Transition] = ()
-    """Records to write first, so that the trace covers everything a killed node did."""
-    status: Status
-    """Publish this before sending `messages`, or a transfer target may win while this node still reports leading."""
-    messages: Sequence[AnyMessage]
-    """Messages to send. Delivery may fail."""
-    responses: Sequence[ClientResponse] = ()
-    """Responses to deliver, each before its `until_s`."""
-    draft: SnapshotDraft | None = None
-    """A snapshot to write in the background. Pass `SnapshotWritten` to `step` once it is durable."""
-    first_kept: int = 0
-    """Stored entries before this index may be deleted at any time. 0 means no change."""
-    log_lines: Sequence[str] = ()
-    commit_latencies_s: Sequence[float] = ()
-    """Latencies of the writes committed in this round."""
-    ended: bool = False
-    """Whether the server has stopped. The caller then calls `Server.fail_all`."""
-    has_extras: bool = False
-    """False if only `status` and `messages` are set, which allows an optional fast path."""
 
 
 class Server:
@@ -195,22 +83,15 @@ class Server:
     """
 
     __slots__ = (
-        "_admitted",
         "_changes",
-        "_configuration",
         "_ended",
         "_first_kept",
-        "_http_addresses",
         "_last_fsync_s",
         "_leader_changes",
         "_leading",
-        "_learned_cluster_id",
         "_lease_s",
         "_lease_step_s",
         "_log_lines",
-        "_member_origins",
-        "_origins",
-        "_origins_changed",
         "_pending",
         "_polling",
         "_restoring",
@@ -220,11 +101,10 @@ class Server:
         "_stepped_s",
         "_tick_due_s",
         "_trace",
-        "_unlisted_leader",
         "_unsaved_effects",
-        "addresses",
         "deadline",
         "machine",
+        "peers",
         "raft",
         "status",
     )
@@ -262,20 +142,8 @@ class Server:
         self._lease_s = -math.inf
         """The lease expiry last recorded in the trace."""
         self._lease_step_s = LEASE_STEP * raft.timing.heartbeat_interval_s
-        self._learned_cluster_id = ""
-        self._origins: dict[str, Origin] = {}
-        """The latest origin of each sender."""
-        self._member_origins: dict[str, Origin] = {}
-        """For each member, the latest origin whose Raft address matches the configuration."""
-        self._unlisted_leader: Origin | None = None
-        """The latest sender outside `_member_origins` that acted as leader of the current term."""
-        self._admitted: dict[str, Origin] = {}
-        """Senders admitted since the last configuration change."""
-        self._http_addresses: Mapping[str, str] = {}
-        self.addresses: Mapping[str, str] = {}
-        """Raft addresses by recipient. Other recipients are unreachable."""
-        self._configuration = raft.configuration
-        self._origins_changed = self._status_stale = True
+        self.peers = Peers(raft)
+        self._status_stale = True
         self._note_start(process, now)
         self.status = self._build_status()
 
@@ -320,7 +188,7 @@ class Server:
         if effects.hard_state is not None or self._ended or now >= self._stepped_s + limit_s:
             self.deadline = math.inf
             return RoundOutput(status=self.status, messages=())
-        known = [envelope for envelope in arrived if envelope.origin == self._admitted.get(envelope.origin.sender)]
+        known = [envelope for envelope in arrived if envelope.origin == self.peers.admitted.get(envelope.origin.sender)]
         messages = raft.keepalives([message for envelope in known for message in envelope.messages], now)
         self.deadline = raft.next_keepalive_s
         if self._leading and raft.role is Role.LEADER:
@@ -402,75 +270,25 @@ class Server:
     # Input handlers
 
     def _on_envelope(self, envelope: Delivery, now: float) -> None:
-        origin = envelope.origin
-        if origin != self._admitted.get(origin.sender) and not self._admit(origin):
-            self._log_lines.append(f"refused messages: {origin.sender} does not belong to this cluster")
-            return
+        origin, peers = envelope.origin, self.peers
+        if origin != peers.admitted.get(origin.sender):
+            if not peers.admit(origin):
+                self._log_lines.append(f"refused messages: {origin.sender} does not belong to this cluster")
+                return
+            self._status_stale = True
         receive = self.raft.receive
         for message in envelope.messages:
             try:
                 receive(message, now)
             except ProtocolViolationError as error:
                 self._log_lines.append(ViolationLogLine(f"refused a message: {error}"))
-        if origin.sender not in self._member_origins:
-            self._note_unlisted_leader(origin, envelope.messages)
-
-    def _admit(self, origin: Origin) -> bool:
-        """Return whether to accept messages from this sender, and if so record its origin."""
-        known = self._cluster_id()
-        if not admits(self.raft.configuration, known, origin.sender, origin.cluster_id):
-            return False
-        if not known and origin.cluster_id:
-            # Recheck the senders admitted before the cluster ID was known.
-            self._learned_cluster_id, self._admitted = origin.cluster_id, {}
-        self._origins[origin.sender] = self._admitted[origin.sender] = origin
-        if has_configured_address(self.raft.configuration, origin):
-            self._member_origins[origin.sender] = origin
-        self._status_stale = self._origins_changed = True
-        return True
-
-    def _note_unlisted_leader(self, origin: Origin, messages: Iterable[AnyMessage]) -> None:
-        """Record the origin of a leader that does not match this node's configuration.
-
-        Winning the election proves its identity. Its address may be spelled differently, or our log may predate its
-        join.
-        """
-        term = self.raft.current_term
-        if origin != self._unlisted_leader and any(type(m) in FROM_LEADERS and m.term == term for m in messages):
-            self._unlisted_leader = origin
-            self._status_stale = self._origins_changed = True
+        if origin.sender not in peers.member_origins and peers.note_unlisted_leader(origin, envelope.messages):
+            self._status_stale = True
 
     def _publish(self) -> None:
-        raft = self.raft
-        if self._origins_changed or self._configuration is not raft.configuration or raft.leader != self.status.leader:
-            self._update_addresses()
+        self.peers.update_addresses(leader_changed=self.raft.leader != self.status.leader)
         self._status_stale = False
         self.status = self._build_status()
-
-    def _update_addresses(self) -> None:
-        """Rebuild the Raft and HTTP address tables. A new configuration also resets the admitted senders.
-
-        Raft messages go to a member's configured address, or to a non-member's advertised one. Clients are redirected
-        only to the leader or to members at their configured address: any other sender could be a second process running
-        on a copy of a member's data.
-        """
-        if self._configuration is not self.raft.configuration:
-            self._configuration, self._admitted = self.raft.configuration, {}
-            known = (*self._origins.items(), *self._member_origins.items())
-            self._member_origins = {
-                name: origin for name, origin in known if has_configured_address(self._configuration, origin)
-            }
-        self._origins_changed = False
-        members = {server.id: server.address for server in self._configuration.servers}
-        self.addresses = {name: origin.raft_address for name, origin in self._origins.items()} | members
-        leader, trusted = self._unlisted_leader, self._member_origins
-        if leader is not None and leader.sender == self.raft.leader:
-            trusted = {leader.sender: leader} | trusted
-        self._http_addresses = {name: origin.http_address for name, origin in trusted.items()}
-
-    def _cluster_id(self) -> str:
-        """Return the configured cluster ID or, until there is one, the first ID received."""
-        return self.raft.configuration.cluster_id or self._learned_cluster_id
 
     def _on_connection_changed(self, hint: ConnectionChanged, now: float) -> None:
         self.raft.nudge(hint.peer, now)
@@ -639,10 +457,10 @@ class Server:
             snapshot_term=snapshot.term if snapshot else 0,
             digest=self.machine.digest,
             configuration=raft.configuration,
-            cluster_id=self._cluster_id(),
+            cluster_id=self.peers.cluster_id(),
             leader_changes=self._leader_changes,
             matched=raft.match_indexes if self._leading else NO_FOLLOWERS,
-            http_addresses=self._http_addresses,
+            http_addresses=self.peers.http_addresses,
         )
 
 

@@ -6,8 +6,8 @@ from typing import Annotated
 
 import msgspec
 
+from node.peers import Origin
 from node.raft.messages import AnyMessage, Name
-from node.server import Origin
 
 PATH = "/raft/messages"
 IDENTITY_PATH = "/raft/identity"

@@ -42,7 +42,7 @@ from node.raft import (
     TimeoutNow,
 )
 from node.raft.transitions import RoleChanged
-from node.server import ViolationLogLine
+from node.rounds import ViolationLogLine
 
 LATE_S = 0.1
 """A message that takes longer is shown with its send time."""

@@ -21,8 +21,9 @@ from bench.simulated.environment import Environment
 from bench.simulated.process import Process
 from bench.simulated.requests import ClientCall, Replied, parse_request
 from bench.workloads.key_value.requests import Freshness, Get, GetAll
+from node.client_requests import REQUEST_TIMEOUTS_S, ClientResponse, Read
 from node.raft import LogPosition
-from node.server import REQUEST_TIMEOUTS_S, ClientResponse, IncomingRequest, Read
+from node.rounds import IncomingRequest
 from node.web.endpoints import is_local_read, reply_to
 from node.web.replies import Reply, early_reply
 

@@ -21,8 +21,9 @@ import msgspec
 from bench.simulated.engine import Engine
 from faults.active import ActiveFaults
 from faults.links import CLIENT, UP, Link, LinkState, Mode, client_links, peer_links
+from node.peers import Origin
 from node.raft.messages import AnyMessage
-from node.server import ConnectionChanged, Origin, PeerUnreachable
+from node.rounds import ConnectionChanged, PeerUnreachable
 
 MIN_LATENCY_S, USUAL_SPREAD_S = 0.0002, 0.0012
 """The latency through a proxy on one machine."""
@@ -46,7 +47,7 @@ Receive = Callable[[Any], None]
 
 
 class Envelope(msgspec.Struct, frozen=True, gc=False):
-    """A `node.server.Delivery` of a single message."""
+    """A `node.rounds.Delivery` of a single message."""
 
     origin: Origin
     messages: tuple[AnyMessage]

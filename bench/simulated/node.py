@@ -18,22 +18,16 @@ from bench.simulated.network import Envelope, client_address, initial_address
 from bench.simulated.observer import Observer
 from bench.simulated.process import Process
 from bench.simulated.requests import ClientCall
+from node.client_requests import ClientResponse
 from node.machine.kv import Result
 from node.machine.state_machine import FrozenState, StateMachine
+from node.peers import Origin
 from node.raft import Configuration, Entry, Log, Snapshot, Transition
 from node.raft.messages import AnyMessage
-from node.server import (
-    Applied,
-    Bootstrap,
-    ClientResponse,
-    ConnectionChanged,
-    Leased,
-    Origin,
-    PeerUnreachable,
-    Server,
-    Status,
-    Stop,
-)
+from node.records import Applied, Leased
+from node.rounds import Bootstrap, ConnectionChanged, PeerUnreachable, Stop
+from node.server import Server
+from node.status import Status
 
 MAX_CLOCK_OFFSET_S = 1000.0
 """Maximum offset between clocks. It is large to expose code that compares the clocks of different nodes."""

@@ -11,10 +11,13 @@ from collections.abc import Sequence
 from bench.core.evidence import TraceRecord
 from bench.simulated.clock import DriftingClock
 from bench.simulated.requests import ClientCall, Replied
+from node.client_requests import ClientResponse
 from node.machine.kv import KeyValueStore, Result
 from node.machine.state_machine import FrozenState
 from node.raft import Effects, Entry, HardState, Message, Raft, Snapshot
-from node.server import ClientResponse, Leased, PeerUnreachable, Status
+from node.records import Leased
+from node.rounds import PeerUnreachable
+from node.status import Status
 
 PeerItem = Message | PeerUnreachable
 """A message from a peer, or the loss of its connection."""

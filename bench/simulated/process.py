@@ -18,10 +18,14 @@ from bench.simulated.disk import DiskError, Save, SimulatedDisk
 from bench.simulated.engine import Engine
 from bench.simulated.network import Envelope
 from bench.simulated.observer import PeerItem
+from node.client_requests import ClientResponse
 from node.machine.state_machine import StateMachine
 from node.raft import Effects, Raft, Snapshot, Transition
 from node.raft.messages import AnyMessage
-from node.server import ClientResponse, PeerUnreachable, RoundOutput, Server, SnapshotDraft, SnapshotWritten, Status
+from node.rounds import PeerUnreachable, RoundOutput
+from node.server import Server
+from node.snapshots import SnapshotDraft, SnapshotWritten
+from node.status import Status
 
 MAX_INBOX = 10_000
 """Peer messages beyond this inbox size are dropped."""
@@ -171,7 +175,7 @@ class Process:
             self._arm_timer()
 
     def deliver(self, item: Any) -> None:
-        """Process a `node.server.Item`, or queue it if the process is blocked."""
+        """Process a `node.rounds.Item`, or queue it if the process is blocked."""
         if self._busy or self.paused:
             if len(self._inbox) < MAX_INBOX or type(item) is not Envelope:
                 self._inbox.append(item)
@@ -203,7 +207,7 @@ class Process:
         self._watch(server.raft, effects, self._engine.now, peer_items)
         if effects.has_changes and effects.must_save:
             if effects.early_message_count:
-                self._host.send(effects.messages_before_fsync, server.addresses)
+                self._host.send(effects.messages_before_fsync, server.peers.addresses)
             self._start_fsync(effects)
         else:
             self._carry_out(effects, now)
@@ -255,7 +259,7 @@ class Process:
         output = self.server.saved(now)
         if not output.has_extras:
             if output.messages:
-                host.send(output.messages, self.server.addresses)
+                host.send(output.messages, self.server.peers.addresses)
             self._arm_timer()
             return
         if effects.snapshot is not None:
@@ -285,7 +289,7 @@ class Process:
             self._published = output.status
             self._host.publish(output.status)
         if output.messages:
-            self._host.send(output.messages, self.server.addresses)
+            self._host.send(output.messages, self.server.peers.addresses)
 
     # Time
 

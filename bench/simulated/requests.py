@@ -17,7 +17,7 @@ import msgspec
 from bench.core.operations import Outcome, Request, Response
 from bench.systems import http_request, konsul_http
 from bench.workloads.key_value.requests import Freshness, Get
-from node.server import ClientRequest
+from node.client_requests import ClientRequest
 from node.web.endpoints import ENDPOINTS, Endpoint
 from node.web.replies import ApiError, HttpRequest, Reply, invalid_body
 

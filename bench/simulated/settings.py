@@ -8,7 +8,7 @@ from bench.core.case import Settings
 from bench.simulated.network import Bounds
 from node.flaws import Parts
 from node.raft import FlowLimits, Timing
-from node.server import SnapshotPolicy
+from node.snapshots import SnapshotPolicy
 
 
 @dataclass(frozen=True)

@@ -16,8 +16,8 @@ from bench.simulated.observer import Observer
 from bench.simulated.requests import ClientCall
 from bench.simulated.settings import WorldSettings
 from faults.links import CLIENT
+from node.client_requests import RESPONSE_TIMEOUT_S
 from node.raft import Configuration
-from node.server import RESPONSE_TIMEOUT_S
 
 POLL_S = 0.05
 

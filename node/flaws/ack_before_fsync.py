@@ -7,7 +7,8 @@ from collections.abc import Iterable
 import msgspec
 
 from node.raft import Effects, Entry
-from node.server import Item, Server
+from node.rounds import Item
+from node.server import Server
 
 INTERVAL_S = 1.0
 

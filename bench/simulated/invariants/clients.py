@@ -10,8 +10,8 @@ import math
 from bench.simulated.invariants.ledger import AppliedCommand, Ledger
 from bench.simulated.invariants.violation import violated
 from bench.workloads.key_value.requests import Freshness
+from node.client_requests import ClientResponse
 from node.machine.kv import Decision, KeyValueStore, Result
-from node.server import ClientResponse
 
 # State machines
 

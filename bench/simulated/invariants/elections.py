@@ -7,7 +7,7 @@ from bench.simulated.invariants.violation import listed, violated
 from node.raft import Message, PreVote, RequestVote, RequestVoteResponse, SteppedDown
 from node.raft.quorum import has_majority
 from node.raft.transitions import MembershipChanged, Role, RoleChanged, TermChanged, Voted
-from node.server import PeerUnreachable
+from node.rounds import PeerUnreachable
 
 EPSILON_S = 1e-6
 

@@ -35,7 +35,7 @@ from node.raft import (
 )
 from node.raft.snapshot import Data
 from node.raft.transitions import Role
-from node.server import PeerUnreachable
+from node.rounds import PeerUnreachable
 
 STORM_WINDOW_S = 5.0
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from bench.simulated.invariants.ledger import Ledger
 from bench.simulated.invariants.violation import violated
+from node.client_requests import ClientRequest, Consistency, MakeSnapshot, Read, TransferLeadership
 from node.raft import Role
-from node.server import ClientRequest, Consistency, MakeSnapshot, Read, TransferLeadership
 
 MAX_IDLE_STEPS = 20_000
 """Limit on an idle server's message-sending steps per `STORM_WINDOW_S`. A correct server takes hundreds, or

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from bench.simulated.invariants.ledger import Ledger
 from bench.simulated.invariants.violation import violated
-from node.server import Status
+from node.status import Status
 
 
 def status_matches_trace(ledger: Ledger, name: str, status: Status) -> None:

@@ -33,12 +33,14 @@ from bench.simulated.invariants.status import status_matches_trace
 from bench.simulated.observer import Observer, PeerItem
 from bench.simulated.requests import ClientCall
 from bench.workloads.key_value.requests import Freshness, Get, GetAll
+from node.client_requests import ClientResponse
 from node.machine.kv import KeyValueStore, Result
 from node.machine.state_machine import FrozenState
 from node.raft import Effects, Entry, HardState, PreVoteResponse, Raft, RequestVoteResponse, Snapshot, TimeoutNow
 from node.raft.effects import NOTHING
 from node.raft.snapshot import Data
-from node.server import ClientResponse, Leased, Status
+from node.records import Leased
+from node.status import Status
 
 ELECTION_MESSAGES = frozenset((RequestVoteResponse, PreVoteResponse, TimeoutNow))
 

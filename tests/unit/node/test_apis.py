@@ -16,19 +16,14 @@ from flask.testing import FlaskClient
 
 from bench.live.waiting import wait_until
 from node import wire
+from node.client_requests import AddServer, Write
 from node.disk.storage import Storage
 from node.driver import Driver
 from node.machine.kv import Command, KeyValueStore, SetKey
 from node.machine.state_machine import StateMachine
-from node.raft import (
-    AppendEntries,
-    Configuration,
-    FlowLimits,
-    PreVote,
-    Raft,
-    Timing,
-)
-from node.server import AddServer, Server, SnapshotPolicy, Write
+from node.raft import AppendEntries, Configuration, FlowLimits, PreVote, Raft, Timing
+from node.server import Server
+from node.snapshots import SnapshotPolicy
 from node.standalone import Standalone
 from node.trace import Trace
 from node.transport import Transport

@@ -13,6 +13,7 @@ from typing import NamedTuple
 import pytest
 
 from node import wire
+from node.client_requests import Consistency, MakeSnapshot, Read, TransferLeadership, Write
 from node.disk.storage import Storage
 from node.driver import Driver
 from node.errors import LeadershipLostError, StoppingError
@@ -38,7 +39,9 @@ from node.raft import (
 )
 from node.raft.messages import AnyMessage
 from node.raft.snapshot import Data
-from node.server import Consistency, MakeSnapshot, Read, Server, SnapshotPolicy, Status, TransferLeadership, Write
+from node.server import Server
+from node.snapshots import SnapshotPolicy
+from node.status import Status
 from node.trace import Trace
 from node.transport import Transport
 

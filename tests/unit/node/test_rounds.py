@@ -16,7 +16,7 @@ import msgspec
 import pytest
 
 from node import wire
-from node.client_requests import ClientResponse
+from node.client_requests import ClientResponse, Read
 from node.disk.storage import Storage
 from node.driver import ROWS_PER_ROUND, Driver
 from node.errors import LeadershipLostError, StoppingError
@@ -40,19 +40,9 @@ from node.raft.effects import NOTHING
 from node.raft.messages import AnyMessage
 from node.raft.snapshot import Data
 from node.records import Stopped
-from node.server import (
-    Bootstrap,
-    ConnectionChanged,
-    IncomingRequest,
-    Item,
-    Read,
-    RoundOutput,
-    Server,
-    SnapshotDraft,
-    SnapshotPolicy,
-    SnapshotWritten,
-    Stop,
-)
+from node.rounds import Bootstrap, ConnectionChanged, IncomingRequest, Item, RoundOutput, Stop
+from node.server import Server
+from node.snapshots import SnapshotDraft, SnapshotPolicy, SnapshotWritten
 from node.trace import Trace
 from node.transport import Transport
 
@@ -140,7 +130,7 @@ class ScriptedServer(Server):
             now=0.0,
         )
         super().__init__(core, StateMachine(), policy=SnapshotPolicy(), process=1, now=0.0)
-        self.addresses = {"n2": "127.0.0.1:2"}
+        self.peers.addresses = {"n2": "127.0.0.1:2"}
         self.status = msgspec.structs.replace(self.status, snapshot_index=snapshot_index)
         self.inputs: queue.SimpleQueue[tuple[Item, ...]] = queue.SimpleQueue()
         self.stored: list[Snapshot | None] = []

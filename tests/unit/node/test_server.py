@@ -10,10 +10,22 @@ from typing import Any, NamedTuple
 import msgspec
 import pytest
 
-from node.client_requests import REFUSALS
+from node.client_requests import (
+    ERROR_CODES,
+    REFUSALS,
+    AddServer,
+    ClientResponse,
+    Consistency,
+    MakeSnapshot,
+    Read,
+    RemoveServer,
+    TransferLeadership,
+    Write,
+)
 from node.errors import ChangeTimeoutError, LeadershipLostError, NothingToSnapshotError, StoppingError
 from node.machine.kv import Command, Decision, Result, SetKey
 from node.machine.state_machine import StateMachine
+from node.peers import Origin
 from node.raft import (
     AppendEntries,
     Configuration,
@@ -38,33 +50,10 @@ from node.raft import (
 )
 from node.raft.messages import AnyMessage
 from node.raft.transitions import MembershipChanged, RoleChanged
-from node.server import (
-    ERROR_CODES,
-    AddServer,
-    Applied,
-    Bootstrap,
-    ClientResponse,
-    ConnectionChanged,
-    Consistency,
-    IncomingRequest,
-    Item,
-    Leased,
-    MakeSnapshot,
-    Origin,
-    Read,
-    RemoveServer,
-    RoundOutput,
-    Server,
-    SnapshotDraft,
-    SnapshotPolicy,
-    SnapshotWritten,
-    Started,
-    Stop,
-    Stopped,
-    TransferLeadership,
-    Write,
-)
-from node.snapshots import first_to_keep
+from node.records import Applied, Leased, Started, Stopped
+from node.rounds import Bootstrap, ConnectionChanged, IncomingRequest, Item, RoundOutput, Stop
+from node.server import Server
+from node.snapshots import SnapshotDraft, SnapshotPolicy, SnapshotWritten, first_to_keep
 from node.status import admits
 
 TIMING = Timing(heartbeat_timeout_s=1.0, election_timeout_s=1.0, leader_lease_timeout_s=0.5)
@@ -145,7 +134,7 @@ class Cluster:
         node = self.servers[name]
         origin = Origin(name, node.status.cluster_id, f"{name}:1", f"http/{name}")
         for message in messages:
-            if not self.cut & {name, message.recipient} and message.recipient in node.addresses:
+            if not self.cut & {name, message.recipient} and message.recipient in node.peers.addresses:
                 self.in_flight.append((message.recipient, Envelope(origin, (message,))))
 
     def settle(self, until: Callable[[], bool] = lambda: False) -> None:
@@ -784,7 +773,7 @@ def test_moved_member_is_dialled_at_configured_address() -> None:
     cluster.advance(0.5)
     assert values(outcome or cluster.responses["me"]) == [None]
     for name in ("n1", "n2"):
-        assert cluster.servers[name].addresses["n3"] == "n3:2"
+        assert cluster.servers[name].peers.addresses["n3"] == "n3:2"
 
 
 class Claim(NamedTuple):

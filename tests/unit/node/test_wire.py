@@ -6,8 +6,8 @@ import msgspec
 import pytest
 
 from node import wire
+from node.peers import Origin
 from node.raft import AppendEntries, Entry, EntryKind, PreVote
-from node.server import Origin
 
 MESSAGE = PreVote(sender="n1", recipient="n2", term=1, next_term=2, last_log_index=0, last_log_term=0)
 ENVELOPE = wire.Envelope(

@@ -36,10 +36,10 @@ from bench.simulated.world import VirtualWorld
 from bench.workloads.key_value import CLIENTS, KEY_VALUE
 from bench.workloads.key_value.requests import Cas, Delete, Put, SetAll, WriteRequest
 from faults.links import Link, Mode
+from node.client_requests import Read
 from node.machine.kv import Command, Decision, KeyValueStore, Result, Session
 from node.machine.state_machine import FrozenState, StateMachine
 from node.raft import Role
-from node.server import Read
 from tests.marks import long_except
 from tests.unit.bench.cases import assert_recovered, play_and_recover
 

@@ -9,8 +9,8 @@ from bench.simulated.observer import Observer
 from bench.simulated.requests import ClientCall, Replied, parse_request
 from bench.simulated.world import VirtualWorld
 from bench.workloads.key_value.requests import Freshness, Get, GetAll, Item, Put, SetAll
+from node.client_requests import RESPONSE_TIMEOUT_S, ClientResponse, Consistency, Read, Write
 from node.machine.kv import Command, SetKey
-from node.server import RESPONSE_TIMEOUT_S, ClientResponse, Consistency, Read, Write
 from node.web.replies import Reply
 from tests.unit.bench.simulated.worlds import call, followers_of, leader_of, pass_time, put, start_cluster
 

@@ -19,7 +19,7 @@ from faults import cuts
 from faults.links import CLIENT, Link, LinkState, Mode, peer_links
 from node.raft import Configuration, Entry, HardState, Role, Snapshot
 from node.raft.transitions import RoleChanged, SnapshotInstalled, TermChanged
-from node.server import SnapshotPolicy
+from node.snapshots import SnapshotPolicy
 from tests.unit.bench.simulated.worlds import call, cutting, followers_of, leader_of, pass_time, put, start_cluster
 
 T = TypeVar("T", bound=msgspec.Struct)

@@ -12,34 +12,17 @@ from bench.simulated.clock import DriftingClock
 from bench.simulated.disk import Save, SimulatedDisk
 from bench.simulated.engine import Engine
 from bench.simulated.process import Process
+from node.client_requests import ClientResponse, MakeSnapshot, Write
 from node.machine.kv import Command, SetKey
 from node.machine.state_machine import StateMachine
-from node.raft import (
-    Configuration,
-    FlowLimits,
-    HardState,
-    Log,
-    Raft,
-    RequestVote,
-    Snapshot,
-    Timing,
-    Transition,
-)
+from node.raft import Configuration, FlowLimits, HardState, Log, Raft, RequestVote, Snapshot, Timing, Transition
 from node.raft.messages import AnyMessage
 from node.raft.transitions import Role, RoleChanged
-from node.server import (
-    Bootstrap,
-    ClientResponse,
-    IncomingRequest,
-    Leased,
-    MakeSnapshot,
-    Server,
-    SnapshotPolicy,
-    Status,
-    Stop,
-    Stopped,
-    Write,
-)
+from node.records import Leased, Stopped
+from node.rounds import Bootstrap, IncomingRequest, Stop
+from node.server import Server
+from node.snapshots import SnapshotPolicy
+from node.status import Status
 
 PUT = Write(Command(SetKey("k", "v")).encode())
 ELECTION_S = 3.0

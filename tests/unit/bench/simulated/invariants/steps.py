@@ -13,10 +13,11 @@ from bench.core.errors import ViolationError
 from bench.simulated.clock import DriftingClock
 from bench.simulated.invariants import Ledger
 from bench.simulated.invariants.ledger import Disk, ServerState, Step
-from node import server as node
 from node.machine.state_machine import StateMachine
 from node.raft import Effects, Entry, EntryKind, FlowLimits, HardState, Log, Raft, Timing
 from node.raft.transitions import Committed, MembershipChanged, Role, RoleChanged, Transition
+from node.server import Server
+from node.snapshots import SnapshotPolicy
 
 ABC = ("a", "b", "c")
 NOTHING = Effects(hard_state=None, snapshot=None, entries=(), messages=(), committed=(), reads=(), transitions=())
@@ -37,7 +38,7 @@ def raft(name: str, log: Log | None = None, hard_state: HardState | None = None)
     )
 
 
-INITIAL_STATUS = node.Server(raft("a"), StateMachine(), policy=node.SnapshotPolicy(), process=1, now=0.0).status
+INITIAL_STATUS = Server(raft("a"), StateMachine(), policy=SnapshotPolicy(), process=1, now=0.0).status
 
 
 def entry(index: int, term: int, data: bytes = b"", kind: EntryKind = EntryKind.COMMAND) -> Entry:

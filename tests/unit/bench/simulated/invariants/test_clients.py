@@ -9,8 +9,8 @@ import pytest
 from bench.core.errors import ViolationError
 from bench.simulated.invariants import Invariants, Ledger, clients
 from bench.workloads.key_value.requests import Freshness
+from node.client_requests import ClientResponse
 from node.machine.kv import Command, Decision, DeleteKey, KeyValueStore, Result, SetKey
-from node.server import ClientResponse
 from tests.unit.bench.simulated.invariants.steps import assert_violated, entry, server
 
 

@@ -22,15 +22,8 @@ from node.raft import (
     TimeoutNow,
 )
 from node.raft.transitions import Role, RoleChanged, TermChanged, Transition, Voted
-from node.server import PeerUnreachable
-from tests.unit.bench.simulated.invariants.steps import (
-    CLOCK,
-    NOTHING,
-    assert_violated,
-    raft,
-    server,
-    step,
-)
+from node.rounds import PeerUnreachable
+from tests.unit.bench.simulated.invariants.steps import CLOCK, NOTHING, assert_violated, raft, server, step
 
 
 def granted(to: str, term: int) -> RequestVoteResponse:

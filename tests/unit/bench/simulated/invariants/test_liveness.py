@@ -12,14 +12,9 @@ from bench.simulated.invariants import Invariants, Ledger, liveness
 from bench.simulated.invariants.ledger import note_send
 from bench.simulated.requests import ClientCall
 from bench.workloads.key_value.requests import Get
+from node.client_requests import AddServer, ClientRequest, Consistency, MakeSnapshot, Read, TransferLeadership, Write
 from node.raft import Entry, Role, TimeoutNow
-from node.server import AddServer, ClientRequest, Consistency, MakeSnapshot, Read, TransferLeadership, Write
-from tests.unit.bench.simulated.invariants.steps import (
-    NOTHING,
-    assert_violated,
-    entries,
-    server,
-)
+from tests.unit.bench.simulated.invariants.steps import NOTHING, assert_violated, entries, server
 
 
 def run_steps(steps: int, *, each_s: float, stored: Sequence[Entry] = ()) -> None:

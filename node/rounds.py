@@ -1,0 +1,87 @@
+"""The input and output of one round of `node.server.Server`."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, NamedTuple, Protocol
+
+import msgspec
+
+from node.client_requests import ClientRequest, ClientResponse
+from node.peers import Origin
+from node.raft import Configuration, Transition
+from node.raft.messages import AnyMessage
+from node.snapshots import SnapshotDraft, SnapshotWritten
+from node.status import Status
+
+
+class Delivery(Protocol):
+    """Messages from one server to another."""
+
+    @property
+    def origin(self) -> Origin: ...
+
+    @property
+    def messages(self) -> Sequence[AnyMessage]: ...
+
+
+class IncomingRequest(NamedTuple):
+    """A client request. `to` is an opaque handle that is returned in the response."""
+
+    request: ClientRequest
+    to: Any
+
+
+class ViolationLogLine(str):
+    """A log line that reports a peer's violation of the protocol."""
+
+    __slots__ = ()
+
+
+class ConnectionChanged(NamedTuple):
+    """A notice that the connection to `peer` broke or was restored."""
+
+    peer: str
+
+
+class PeerUnreachable(NamedTuple):
+    """A notice that the connection to `peer` broke and reconnecting failed."""
+
+    peer: str
+
+
+class Bootstrap(NamedTuple):
+    """A command to bootstrap a cluster. A server with existing state ignores it."""
+
+    configuration: Configuration
+
+
+class Stop(NamedTuple):
+    """A command to stop, after transferring leadership if possible."""
+
+
+Item = Delivery | IncomingRequest | ConnectionChanged | PeerUnreachable | Bootstrap | SnapshotWritten | Stop
+
+
+class RoundOutput(msgspec.Struct, frozen=True, kw_only=True, gc=False):
+    """The output of a persisted round. The caller must handle the fields in order."""
+
+    trace: Sequence[Transition] = ()
+    """Records to write first, so that the trace covers everything a killed node did."""
+    status: Status
+    """Publish this before sending `messages`, or a transfer target may win while this node still reports leading."""
+    messages: Sequence[AnyMessage]
+    """Messages to send. Delivery may fail."""
+    responses: Sequence[ClientResponse] = ()
+    """Responses to deliver, each before its `until_s`."""
+    draft: SnapshotDraft | None = None
+    """A snapshot to write in the background. Pass `SnapshotWritten` to `step` once it is durable."""
+    first_kept: int = 0
+    """Stored entries before this index may be deleted at any time. 0 means no change."""
+    log_lines: Sequence[str] = ()
+    commit_latencies_s: Sequence[float] = ()
+    """Latencies of the writes committed in this round."""
+    ended: bool = False
+    """Whether the server has stopped. The caller then calls `Server.fail_all`."""
+    has_extras: bool = False
+    """False if only `status` and `messages` are set, which allows an optional fast path."""
