@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from functools import lru_cache
 from typing import NamedTuple
 from urllib.parse import parse_qsl, unquote
@@ -74,39 +75,21 @@ def _endpoint_at(method: str, path: str) -> tuple[Endpoint, str]:
     raise LookupError(f"no endpoint for {method} {path}")
 
 
+@dataclass(slots=True, eq=False)
 class ClientCall:
     """A client request, from its invocation to a response, a broken connection or a timeout."""
 
-    __slots__ = (
-        "answered",
-        "applied_index",
-        "client",
-        "done",
-        "node",
-        "request",
-        "required_index",
-        "settled",
-    )
-
-    def __init__(
-        self,
-        client: int,
-        node: str,
-        request: Request,
-        required_index: int,
-        done: Callable[[ClientCall, Response], None],
-    ) -> None:
-        self.client = client
-        self.node = node
-        self.request = request
-        self.required_index = required_index
-        """The highest log index returned to any client before this call began."""
-        self.applied_index = sys.maxsize
-        """The node's applied index when the request arrived."""
-        self.done = done
-        self.answered = False
-        """Whether the node has replied. The reply may be in flight or lost."""
-        self.settled = False
+    client: int
+    node: str
+    request: Request
+    required_index: int
+    """The highest log index returned to any client before this call began."""
+    done: Callable[[ClientCall, Response], None]
+    applied_index: int = sys.maxsize
+    """The node's applied index when the request arrived."""
+    answered: bool = False
+    """Whether the node has replied. The reply may be in flight or lost."""
+    settled: bool = False
 
     @property
     def server_request(self) -> ClientRequest:

@@ -1,4 +1,4 @@
-"""The state that invariants need across events and crashes, and the `note_...` functions that update it."""
+"""The state that invariants need across events and crashes, and the `note_...` methods that update it."""
 
 from __future__ import annotations
 
@@ -100,6 +100,27 @@ class ServerState:
     """Steps in the current window that sent messages. New entries and client requests reset the count."""
     window_start_s: float = 0.0
 
+    def note_heard(self, leader: str, now_s: float) -> None:
+        """Record contact with a leader.
+
+        A message just after a lost connection may predate the loss, so it does not restart the timeout.
+        """
+        self.contact = leader
+        if now_s >= self.lost_s.get(leader, -math.inf) + self.raft.timing.round_trip_s:
+            self.contact_s = now_s
+
+    def note_leader_signal(self, item: observer.PeerItem, now_s: float) -> None:
+        """Track the current leader through heartbeats, and clear the contact time if it may be gone."""
+        if isinstance(item, Heartbeat):
+            if item.term >= self.term:
+                self.contact = item.sender
+        elif isinstance(item, PeerUnreachable):
+            self.lost_s[item.peer] = now_s
+            if item.peer == self.contact:
+                self.contact_s = -math.inf
+        elif isinstance(item, SteppedDown) and item.sender == self.contact:
+            self.contact_s = -math.inf
+
 
 class Step(msgspec.Struct, gc=False):
     """One step of a server. `before` holds the previous state until the step is recorded."""
@@ -195,143 +216,105 @@ class Ledger:
         """Return whether the write's client has already used this sequence number or a later one."""
         return 0 < applied.sequence <= self.sequences.get(applied.client_id, 0)
 
+    # Steps
 
-# Steps
+    def note_votes(self, step: Step) -> None:
+        """Record granted votes, granted pre-votes and leadership transfers."""
+        before = step.before
+        for message in step.effects.messages:
+            if isinstance(message, RequestVoteResponse) and message.granted:
+                before.note_heard(message.recipient, step.now_s)
+                before.last_vote = message.recipient, message.term
+            elif isinstance(message, PreVoteResponse) and message.granted:
+                self.pre_votes.setdefault((message.recipient, message.next_term), set()).add(step.name)
+            elif isinstance(message, TimeoutNow):
+                self.transfer_targets.add((message.recipient, message.term + 1))
 
+    def note_contact(self, step: Step) -> None:
+        """Record leader contact, even if the entries were rejected. A vote in a later term takes precedence."""
+        _, voted_in = step.before.last_vote
+        for item in step.inbox:
+            if isinstance(item, (Heartbeat, PeerUnreachable, SteppedDown)):
+                step.before.note_leader_signal(item, step.now_s)
+            elif (
+                isinstance(item, (AppendEntries, InstallSnapshot))
+                and item.term >= voted_in
+                and (item.term == step.term or any(accepts(message, item) for message in step.effects.messages))
+            ):
+                step.before.note_heard(item.sender, step.now_s)
 
-def note_votes(ledger: Ledger, step: Step) -> None:
-    """Record granted votes, granted pre-votes and leadership transfers."""
-    before = step.before
-    for message in step.effects.messages:
-        if isinstance(message, RequestVoteResponse) and message.granted:
-            note_heard(before, message.recipient, step.now_s)
-            before.last_vote = message.recipient, message.term
-        elif isinstance(message, PreVoteResponse) and message.granted:
-            ledger.pre_votes.setdefault((message.recipient, message.next_term), set()).add(step.name)
-        elif isinstance(message, TimeoutNow):
-            ledger.transfer_targets.add((message.recipient, message.term + 1))
+    def note_entries(self, step: Step) -> None:
+        entries = step.effects.entries
+        previous = step.log.term_at(entries[0].index - 1)
+        for entry in entries:
+            self.entries.setdefault((entry.index, entry.term), (previous, entry))
+            previous = entry.term
 
+    def note_commits(self, step: Step) -> None:
+        """Record the entries that no server had committed before."""
+        for index in range(self.commit_index + 1, step.commit_index + 1):
+            entry = step.log[index]
+            self.committed.append(entry.term)
+            self.committed_in[step.term] = index
+            if entry.kind is EntryKind.CONFIGURATION:
+                self.configurations.append((index, Configuration.from_entry(entry).voters))
 
-def note_contact(ledger: Ledger, step: Step) -> None:
-    """Record leader contact, even if the entries were rejected. A vote in a later term takes precedence."""
-    _, voted_in = step.before.last_vote
-    for item in step.inbox:
-        if isinstance(item, (Heartbeat, PeerUnreachable, SteppedDown)):
-            note_leader_signal(step.before, item, step.now_s)
-        elif (
-            isinstance(item, (AppendEntries, InstallSnapshot))
-            and item.term >= voted_in
-            and (item.term == step.term or any(accepts(message, item) for message in step.effects.messages))
-        ):
-            note_heard(step.before, item.sender, step.now_s)
+    def note_matches(self, step: Step) -> None:
+        step.before.matches = step.matches
 
+    def note_state(self, step: Step) -> None:
+        before = step.before
+        before.role, before.term = step.role, step.term
+        before.configuration_index, before.voters = step.configuration_index, step.voters
+        if step.role is not Role.LEADER:
+            before.lease_until_s = -math.inf
 
-def note_heard(server: ServerState, leader: str, now_s: float) -> None:
-    """Record contact with a leader.
+    # Restarts and disks
 
-    A message just after a lost connection may predate the loss, so it does not restart the timeout.
-    """
-    server.contact = leader
-    if now_s >= server.lost_s.get(leader, -math.inf) + server.raft.timing.round_trip_s:
-        server.contact_s = now_s
+    def note_start(self, name: str, raft: Raft, clock: DriftingClock) -> None:
+        self.disks.setdefault(name, Disk())
+        self.servers[name] = ServerState(
+            name,
+            raft,
+            clock,
+            term=raft.current_term,
+            voters=raft.configuration.voters,
+            configuration_index=raft.configuration_index,
+            last_vote=(raft.voted_for or "", raft.current_term),
+        )
 
+    def note_wipe(self, name: str) -> None:
+        self.wiped.add(name)
+        self.disks.pop(name, None)
+        self.traces.lose_disk(name)
 
-def note_leader_signal(server: ServerState, item: observer.PeerItem, now_s: float) -> None:
-    """Track the current leader through heartbeats, and clear the contact time if it may be gone."""
-    if isinstance(item, Heartbeat):
-        if item.term >= server.term:
-            server.contact = item.sender
-    elif isinstance(item, PeerUnreachable):
-        server.lost_s[item.peer] = now_s
-        if item.peer == server.contact:
-            server.contact_s = -math.inf
-    elif isinstance(item, SteppedDown) and item.sender == server.contact:
-        server.contact_s = -math.inf
+    def note_copy(self, name: str) -> None:
+        disk = self.disks.get(name, Disk())
+        self.copies[name] = replace(disk, terms=dict(disk.terms))
 
+    def note_rollback(self, name: str) -> None:
+        """Roll the disk back to its backup, which counts as losing it."""
+        copy = self.copies[name]
+        self.note_wipe(name)
+        self.disks[name] = replace(copy, terms=dict(copy.terms))
 
-def note_entries(ledger: Ledger, step: Step) -> None:
-    entries = step.effects.entries
-    previous = step.log.term_at(entries[0].index - 1)
-    for entry in entries:
-        ledger.entries.setdefault((entry.index, entry.term), (previous, entry))
-        previous = entry.term
+    # Commands and message counts
 
+    def note_applied(self, applied: AppliedCommand) -> None:
+        """Record a command's outcome. Called once per index, in order, for the first server that applies it."""
+        self.applied[applied.log_index] = applied
+        if self.is_retry(applied):
+            return
+        self.values.update(zip(applied.keys, applied.values, strict=True))
+        if applied.sequence:
+            self.sequences[applied.client_id] = applied.sequence
+            self.writes[applied.client_id, applied.sequence] = applied
 
-def note_commits(ledger: Ledger, step: Step) -> None:
-    """Record the entries that no server had committed before."""
-    for index in range(ledger.commit_index + 1, step.commit_index + 1):
-        entry = step.log[index]
-        ledger.committed.append(entry.term)
-        ledger.committed_in[step.term] = index
-        if entry.kind is EntryKind.CONFIGURATION:
-            ledger.configurations.append((index, Configuration.from_entry(entry).voters))
-
-
-def note_matches(ledger: Ledger, step: Step) -> None:
-    step.before.matches = step.matches
-
-
-def note_state(ledger: Ledger, step: Step) -> None:
-    before = step.before
-    before.role, before.term = step.role, step.term
-    before.configuration_index, before.voters = step.configuration_index, step.voters
-    if step.role is not Role.LEADER:
-        before.lease_until_s = -math.inf
-
-
-# Restarts and disks
-
-
-def note_start(ledger: Ledger, name: str, raft: Raft, clock: DriftingClock) -> None:
-    ledger.disks.setdefault(name, Disk())
-    ledger.servers[name] = ServerState(
-        name,
-        raft,
-        clock,
-        term=raft.current_term,
-        voters=raft.configuration.voters,
-        configuration_index=raft.configuration_index,
-        last_vote=(raft.voted_for or "", raft.current_term),
-    )
-
-
-def note_wipe(ledger: Ledger, name: str) -> None:
-    ledger.wiped.add(name)
-    ledger.disks.pop(name, None)
-    ledger.traces.lose_disk(name)
-
-
-def note_copy(ledger: Ledger, name: str) -> None:
-    disk = ledger.disks.get(name, Disk())
-    ledger.copies[name] = replace(disk, terms=dict(disk.terms))
-
-
-def note_rollback(ledger: Ledger, name: str) -> None:
-    """Roll the disk back to its backup, which counts as losing it."""
-    copy = ledger.copies[name]
-    note_wipe(ledger, name)
-    ledger.disks[name] = replace(copy, terms=dict(copy.terms))
-
-
-# Commands and message counts
-
-
-def note_applied(ledger: Ledger, applied: AppliedCommand) -> None:
-    """Record a command's outcome. Called once per index, in order, for the first server that applies it."""
-    ledger.applied[applied.log_index] = applied
-    if ledger.is_retry(applied):
-        return
-    ledger.values.update(zip(applied.keys, applied.values, strict=True))
-    if applied.sequence:
-        ledger.sequences[applied.client_id] = applied.sequence
-        ledger.writes[applied.client_id, applied.sequence] = applied
-
-
-def note_send(ledger: Ledger, name: str, effects: Effects, at_s: float) -> None:
-    server = ledger.servers[name]
-    if effects.entries or at_s > server.window_start_s + STORM_WINDOW_S:
-        server.sends_without_progress, server.window_start_s = 0, at_s
-    server.sends_without_progress += 1
+    def note_send(self, name: str, effects: Effects, at_s: float) -> None:
+        server = self.servers[name]
+        if effects.entries or at_s > server.window_start_s + STORM_WINDOW_S:
+            server.sends_without_progress, server.window_start_s = 0, at_s
+        server.sends_without_progress += 1
 
 
 # Helpers

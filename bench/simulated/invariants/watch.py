@@ -10,25 +10,7 @@ from bench.core.errors import ViolationError
 from bench.core.evidence import TraceRecord
 from bench.simulated.clock import DriftingClock
 from bench.simulated.invariants import admin_requests, clients, commits, elections, liveness, logs, membership
-from bench.simulated.invariants.ledger import (
-    AppliedCommand,
-    Ledger,
-    Step,
-    checksum,
-    note_applied,
-    note_commits,
-    note_contact,
-    note_copy,
-    note_entries,
-    note_leader_signal,
-    note_matches,
-    note_rollback,
-    note_send,
-    note_start,
-    note_state,
-    note_votes,
-    note_wipe,
-)
+from bench.simulated.invariants.ledger import AppliedCommand, Ledger, Step, checksum
 from bench.simulated.invariants.status import status_matches_trace
 from bench.simulated.observer import Observer, PeerItem
 from bench.simulated.requests import ClientCall
@@ -59,22 +41,22 @@ def check_step(ledger: Ledger, step: Step) -> None:
     if effects.messages and not ELECTION_MESSAGES.isdisjoint(map(type, effects.messages)):
         elections.leader_stickiness(ledger, step)
         admin_requests.transfer_target_is_up_to_date(ledger, step)
-        note_votes(ledger, step)
+        ledger.note_votes(step)
     if effects.entries:
         logs.log_matching(ledger, step)
         membership.configuration_is_in_log(ledger, step)
         membership.new_voter_has_log(ledger, step)
-        note_entries(ledger, step)
+        ledger.note_entries(step)
     if step.matches is not before.matches:
         logs.match_index_is_monotonic(ledger, step)
         logs.match_index_is_durable(ledger, step)
-        note_matches(ledger, step)
-    note_contact(ledger, step)
+        ledger.note_matches(step)
+    ledger.note_contact(step)
     if effects.transitions:
         if step.commit_index > ledger.commit_index:
             commits.committed_is_on_a_majority(ledger, step)
-            note_commits(ledger, step)
-        note_state(ledger, step)
+            ledger.note_commits(step)
+        ledger.note_state(step)
 
 
 class Invariants(Observer):
@@ -89,20 +71,20 @@ class Invariants(Observer):
 
     def started(self, name: str, raft: Raft, clock: DriftingClock, at_s: float) -> None:
         logs.restart_recovers_synced_state(self.ledger, name, raft)
-        note_start(self.ledger, name, raft, clock)
+        self.ledger.note_start(name, raft, clock)
 
     def crashed(self, name: str, at_s: float) -> None:
         self._pending.pop(name, None)
         self.ledger.servers.pop(name, None)
 
     def wiped(self, name: str) -> None:
-        note_wipe(self.ledger, name)
+        self.ledger.note_wipe(name)
 
     def copied(self, name: str) -> None:
-        note_copy(self.ledger, name)
+        self.ledger.note_copy(name)
 
     def rolled_back(self, name: str) -> None:
-        note_rollback(self.ledger, name)
+        self.ledger.note_rollback(name)
 
     def clocks_differ(self) -> None:
         self.ledger.drift_is_bounded = False
@@ -114,11 +96,11 @@ class Invariants(Observer):
         if effects is NOTHING and raft.match_indexes is server.matches:
             # Usually a leader has received the response to a heartbeat.
             for item in inbox:
-                note_leader_signal(server, item, server.clock.at(at_s))
+                server.note_leader_signal(item, server.clock.at(at_s))
             return
         if effects.messages:
             liveness.no_message_storms(self.ledger, name)
-            note_send(self.ledger, name, effects, at_s)
+            self.ledger.note_send(name, effects, at_s)
         step = Step(
             before=server,
             name=name,
@@ -167,7 +149,7 @@ class Invariants(Observer):
         else:
             applied = AppliedCommand.of(entry, result, store)
             clients.writes_take_effect_once(self.ledger, name, applied)
-            note_applied(self.ledger, applied)
+            self.ledger.note_applied(applied)
 
     def snapshot_saved(self, name: str, snapshot: Snapshot, at_s: float) -> None:
         self._check_state_machine(name, snapshot.meta.index, snapshot.data)

@@ -9,7 +9,7 @@ import pytest
 
 from bench.core.errors import ViolationError
 from bench.simulated.invariants import Invariants, Ledger, elections
-from bench.simulated.invariants.ledger import Disk, note_contact, note_leader_signal, note_votes
+from bench.simulated.invariants.ledger import Disk
 from node.raft import (
     AppendEntries,
     AppendEntriesResponse,
@@ -45,7 +45,7 @@ ACCEPTED = AppendEntriesResponse(
 
 def test_detects_vote_soon_after_leader_contact() -> None:
     ledger, voter = Ledger(), server("a")
-    note_contact(ledger, step(before=voter, now_s=5.0, inbox=[append_entries("b", 1)], messages=[ACCEPTED]))
+    ledger.note_contact(step(before=voter, now_s=5.0, inbox=[append_entries("b", 1)], messages=[ACCEPTED]))
     in_time = server("a", contact_s=5.0)
     elections.leader_stickiness(ledger, step(before=in_time, now_s=6.0, messages=[granted("c", 2)]))
     too_early = step(before=voter, now_s=5.9, messages=[granted("c", 2)])
@@ -59,9 +59,9 @@ def test_detects_vote_soon_after_leader_contact() -> None:
 def test_message_just_after_a_lost_connection_is_not_contact() -> None:
     ledger, voter = Ledger(), server("a")
     inbox = [append_entries("b", 1), PeerUnreachable("b"), append_entries("b", 1)]
-    note_contact(ledger, step(before=voter, now_s=5.0, inbox=inbox, messages=[ACCEPTED]))
+    ledger.note_contact(step(before=voter, now_s=5.0, inbox=inbox, messages=[ACCEPTED]))
     elections.leader_stickiness(ledger, step(before=voter, now_s=5.02, messages=[granted("c", 2)]))
-    note_contact(ledger, step(before=voter, now_s=5.6, inbox=[append_entries("b", 1)], messages=[ACCEPTED]))
+    ledger.note_contact(step(before=voter, now_s=5.6, inbox=[append_entries("b", 1)], messages=[ACCEPTED]))
     too_early = step(before=voter, now_s=5.62, messages=[granted("c", 2)])
     match = r"a voted for c 0\.020 s after its last leader contact or vote"
     assert_violated(elections.leader_stickiness, ledger, too_early, match=match)
@@ -70,15 +70,15 @@ def test_message_just_after_a_lost_connection_is_not_contact() -> None:
 def test_vote_is_allowed_after_losing_a_leader_known_from_heartbeats() -> None:
     """Seed 62765: the invariant still tracked the previous leader, which had sent entries."""
     ledger, voter = Ledger(), server("a")
-    note_contact(ledger, step(before=voter, now_s=5.0, inbox=[append_entries("b", 1)], messages=[ACCEPTED]))
-    note_leader_signal(voter, Heartbeat(sender="c", recipient="a", term=2, lease_s=0.5, sent_at_s=0.0), 5.7)
-    note_leader_signal(voter, PeerUnreachable("c"), 5.8)
+    ledger.note_contact(step(before=voter, now_s=5.0, inbox=[append_entries("b", 1)], messages=[ACCEPTED]))
+    voter.note_leader_signal(Heartbeat(sender="c", recipient="a", term=2, lease_s=0.5, sent_at_s=0.0), 5.7)
+    voter.note_leader_signal(PeerUnreachable("c"), 5.8)
     elections.leader_stickiness(ledger, step(before=voter, now_s=5.8, messages=[granted("b", 3)]))
 
 
 def test_contact_counts_even_if_the_term_ends_in_the_same_step() -> None:
     ledger, voter = Ledger(), server("a")
-    note_contact(ledger, step(before=voter, term=2, now_s=5.0, inbox=[append_entries("b", 1)], messages=[ACCEPTED]))
+    ledger.note_contact(step(before=voter, term=2, now_s=5.0, inbox=[append_entries("b", 1)], messages=[ACCEPTED]))
     too_early = step(before=voter, now_s=5.1, messages=[granted("c", 2)])
     match = r"a voted for c 0\.100 s after its last leader contact or vote"
     assert_violated(elections.leader_stickiness, ledger, too_early, match=match)
@@ -88,8 +88,8 @@ def test_vote_after_contact_in_one_step_is_the_last_contact() -> None:
     """Regression: after the candidate crashed, the invariant still tracked the previous leader."""
     ledger, voter = Ledger(), server("a")
     both = step(before=voter, term=2, now_s=5.0, inbox=[append_entries("b", 1)], messages=[ACCEPTED, granted("c", 2)])
-    note_votes(ledger, both)
-    note_contact(ledger, both)
+    ledger.note_votes(both)
+    ledger.note_contact(both)
     assert (voter.contact, voter.contact_s) == ("c", 5.0)
 
 
@@ -102,13 +102,13 @@ def test_vote_exactly_at_the_timeout_is_allowed() -> None:
 def test_resent_response_is_not_contact() -> None:
     """A follower resends its last response when a connection closes."""
     ledger, voter = Ledger(), server("a")
-    note_contact(ledger, step(before=voter, now_s=5.0, messages=[ACCEPTED]))
+    ledger.note_contact(step(before=voter, now_s=5.0, messages=[ACCEPTED]))
     elections.leader_stickiness(ledger, step(before=voter, now_s=5.1, messages=[granted("c", 2)]))
 
 
 def test_vote_for_a_transfer_target_need_not_wait() -> None:
     ledger = Ledger()
-    note_votes(ledger, step("b", messages=[TimeoutNow(sender="b", recipient="c", term=1)]))
+    ledger.note_votes(step("b", messages=[TimeoutNow(sender="b", recipient="c", term=1)]))
     at_once = step(before=server("a", contact_s=5.0), now_s=5.1, messages=[granted("c", 2)])
     elections.leader_stickiness(ledger, at_once)
     later = step(before=server("a", contact_s=5.0), now_s=5.1, messages=[granted("c", 3)])
@@ -150,7 +150,7 @@ def in_term(term: int) -> Transition:
 def test_rejected_entries_count_as_contact() -> None:
     ledger, voter = Ledger(), server("a")
     refused = step(before=voter, now_s=5.0, inbox=[append_entries("b", 1, prev_log_index=9)])
-    note_contact(ledger, refused)
+    ledger.note_contact(refused)
     too_early = step(before=voter, now_s=5.9, messages=[granted("c", 2)])
     assert_violated(elections.leader_stickiness, ledger, too_early, match="a voted for c 0.900 s after")
 
@@ -179,7 +179,7 @@ def test_observer_records_leader_contact() -> None:
 
 def test_stale_leader_is_not_contact() -> None:
     ledger, voter = Ledger(), server("a", term=2)
-    note_contact(ledger, step(before=voter, term=2, now_s=5.0, inbox=[append_entries("b", 1)]))
+    ledger.note_contact(step(before=voter, term=2, now_s=5.0, inbox=[append_entries("b", 1)]))
     elections.leader_stickiness(ledger, step(before=voter, now_s=5.9, messages=[granted("c", 3)]))
 
 
@@ -194,10 +194,10 @@ def candidate(term: int) -> Transition:
 def test_detects_candidate_without_a_pre_vote_majority() -> None:
     ledger = Ledger()
     too_early = step("c", messages=[request_vote("c", 3)], transitions=[candidate(3)])
-    note_votes(ledger, step("b", messages=[pre_vote_granted("c", 2)]))
+    ledger.note_votes(step("b", messages=[pre_vote_granted("c", 2)]))
     match = "c campaigns in term 3 with pre-votes from only c of a, b, c"
     assert_violated(elections.pre_vote_precedes_election, ledger, too_early, match=match)
-    note_votes(ledger, step("b", messages=[pre_vote_granted("c", 3)]))
+    ledger.note_votes(step("b", messages=[pre_vote_granted("c", 3)]))
     elections.pre_vote_precedes_election(ledger, too_early)
 
 

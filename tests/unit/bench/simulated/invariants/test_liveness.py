@@ -9,7 +9,6 @@ import pytest
 
 from bench.core.errors import ViolationError
 from bench.simulated.invariants import Invariants, Ledger, liveness
-from bench.simulated.invariants.ledger import note_send
 from bench.simulated.requests import ClientCall
 from bench.workloads.key_value.requests import Get
 from node.client_requests import AddServer, ClientRequest, Consistency, MakeSnapshot, Read, TransferLeadership, Write
@@ -24,7 +23,7 @@ def run_steps(steps: int, *, each_s: float, stored: Sequence[Entry] = ()) -> Non
     effects = msgspec.structs.replace(NOTHING, messages=(sent,))
     writes = msgspec.structs.replace(effects, entries=stored)
     for number in range(steps):
-        note_send(ledger, "a", effects if number % 10 else writes, number * each_s)
+        ledger.note_send("a", effects if number % 10 else writes, number * each_s)
         liveness.no_message_storms(ledger, "a")
 
 
@@ -42,7 +41,7 @@ def test_serving_requests_is_not_a_message_storm() -> None:
     for number in range(30_000):
         if number % 1000 == 0:
             observer.request("a", ClientCall(1, "a", Get("k"), 0, lambda *_: None), 1.0)
-        note_send(ledger, "a", sent, number * 0.0001)
+        ledger.note_send("a", sent, number * 0.0001)
         liveness.no_message_storms(ledger, "a")
 
 

@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from bench.simulated.invariants import Ledger, logs
-from bench.simulated.invariants.ledger import Disk, note_entries
+from bench.simulated.invariants.ledger import Disk
 from node.raft import Configuration, HardState, Log, Snapshot, SnapshotMeta
 from node.raft.transitions import Role
 from tests.unit.bench.simulated.invariants.steps import (
@@ -50,14 +50,14 @@ def test_match_index_may_decrease_only_in_a_new_term() -> None:
 
 def test_detects_different_entries_with_one_index_and_term() -> None:
     ledger = Ledger()
-    check_and_record(logs.log_matching, note_entries, ledger, step("a", log=entries(1), stored=entries(1)))
+    check_and_record(logs.log_matching, Ledger.note_entries, ledger, step("a", log=entries(1), stored=entries(1)))
     other = entry(1, 1, b"other")
     assert_violated(logs.log_matching, ledger, step("b", log=[other], stored=[other]), match="b has a different entry")
 
 
 def test_detects_different_prefixes_of_one_entry() -> None:
     ledger = Ledger()
-    check_and_record(logs.log_matching, note_entries, ledger, step("a", log=entries(1, 3), stored=entries(1, 3)))
+    check_and_record(logs.log_matching, Ledger.note_entries, ledger, step("a", log=entries(1, 3), stored=entries(1, 3)))
     late = step("b", log=entries(2, 3), stored=entries(2, 3)[1:])
     assert_violated(logs.log_matching, ledger, late, match="or just before it")
 

@@ -79,7 +79,7 @@ def test_all_invariant_modules_are_checked() -> None:
         "ledger.transfer_targets.add(('c', 3))",
         "ledger.committed.append(1)",
         "ledger.disks['a'].save(None, (), None)",
-        "note_votes(ledger, step)",
+        "ledger.note_votes(step)",
         "forget = ledger.wiped.clear; forget()",
         "setattr(server, 'term', 1)",
         "for ledger.touch in (): pass",
