@@ -22,12 +22,12 @@ from bench.core.case import Settings
 from bench.core.evidence import Evidence
 from bench.core.expected import FAULT_KINDS, Expected
 from bench.core.faults import Bandwidth, ClockDrift, ClockJump, Delay, MessageFaults, PacketLoss, SlowDisk
-from bench.core.listing import line
 from bench.core.operations import Access, Operation
 from bench.core.periods import fault_periods
 from bench.core.phrases import counted
 from bench.core.timeline import FaultEnded, RecoveryEnded, Remedy, Started
 from bench.core.verdict import Finding, Verdict, cite, passed
+from bench.events.listing import line
 from faults.links import CLIENT
 
 CHECK, RECOVERY = "healthy_majority_is_available", "service_recovers"

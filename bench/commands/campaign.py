@@ -13,10 +13,10 @@ from bench import PROGRAM
 from bench.commands.options import json_option, runs_folder, runs_path
 from bench.commands.output import console, print_lines
 from bench.core.phrases import counted
-from bench.core.seeds import count, format_ranges
 from bench.core.verdict import worst
 from bench.report import terminal
 from bench.search.campaign import Campaign, Failure, merge
+from bench.search.seeds import count, format_ranges
 
 
 @click.command("merge", epilog=f"Example: {PROGRAM} runs merge shards/*")

@@ -18,7 +18,6 @@ from bench.checkers.models import READS, Call, Model
 from bench.commands.options import runs_path, system_option
 from bench.commands.output import VERDICT_COLOURS, console, print_lines
 from bench.core.encodings import decode
-from bench.core.timeouts import TimeLimitError, time_limit
 from bench.core.verdict import Check, Verdict
 from bench.report import terminal
 from bench.runs import store
@@ -26,6 +25,7 @@ from bench.runs.checking import recheck
 from bench.runs.manifest import code_digest
 from bench.runs.store import RunState, StoredRun
 from bench.systems import find_system
+from bench.user_code.timeouts import TimeLimitError, time_limit
 from bench.workloads import default_workload, transactions
 from bench.workloads.key_value import history_formats
 from bench.workloads.key_value.linearizability import MODELS, calls_of

@@ -19,13 +19,13 @@ import psutil
 
 from bench import PROGRAM
 from bench.core.phrases import xml_safe
-from bench.core.timeouts import last_resort
 from bench.core.verdict import Verdict, worst
 from bench.report import terminal
 from bench.runs.checking import OUTCOME
 from bench.runs.runner import Run
 from bench.runs.store import write_atomically
 from bench.scenarios import Scenario
+from bench.user_code.timeouts import last_resort
 
 JUNIT_ELEMENTS = {
     **{verdict: ("failure", "failures") for verdict in Verdict if verdict.is_violation},

@@ -32,13 +32,13 @@ from bench.commands.replay import follow, prepare_world, print_trial
 from bench.commands.shrink import shrink_and_print
 from bench.commands.summary import summary_text, write_summary_page
 from bench.core.phrases import counted
-from bench.core.seeds import count, format_ranges, ranges_of, select_seeds, shard_of
 from bench.core.verdict import Fingerprint, Verdict, Visibility
 from bench.report import terminal
 from bench.runs.store import CASE, SMALLEST
 from bench.search.cases import SearchSpace
 from bench.search.explore import Search
 from bench.search.plan import scenarios_for
+from bench.search.seeds import count, format_ranges, ranges_of, select_seeds, shard_of
 from bench.search.summary import summarise
 from bench.systems import BUILT_IN
 from faults.disk.data_loss import DiskModel

@@ -35,12 +35,12 @@ from bench.commands.options import (
 )
 from bench.commands.output import VERDICT_COLOURS, console, print_lines, write_report
 from bench.commands.prerequisites import fetch_programs
-from bench.core.seeds import format_seeds, parse_seeds, select_seeds
 from bench.core.verdict import Verdict, worst
 from bench.report import terminal
 from bench.runs.runner import Run, run_scenario
 from bench.scenarios import SCENARIOS, Scenario
 from bench.scenarios.files import select_scenarios
+from bench.search.seeds import format_seeds, parse_seeds, select_seeds
 from bench.systems import BUILT_IN, find_system
 from faults.disk.data_loss import DiskModel
 

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 import pytest
 
-from bench.core.seeds import parse_seeds
+from bench.search.seeds import parse_seeds
 from bench.systems import BUILT_IN, absolute_name
 from faults.errors import UserError, require_known
 

@@ -16,13 +16,13 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from bench.core import phrases
-from bench.core.events import Event, Kind, of_black_box, of_faults
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.faults import Pause
 from bench.core.operations import Operation, Outcome
 from bench.core.periods import DECIMALS, disturbances
 from bench.core.phrases import counted, describe_request, times
 from bench.core.verdict import Finding, Verdict
+from bench.events import Event, Kind, of_black_box, of_faults
 
 WIDTH = 100
 LOOK_BACK_S = 5.0

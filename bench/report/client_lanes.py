@@ -18,9 +18,9 @@ import msgspec
 from bench.checkers.availability import gaps_of
 from bench.core import phrases
 from bench.core.evidence import Evidence
-from bench.core.listing import MAX_LISTED
 from bench.core.operations import Operation, Outcome
 from bench.core.verdict import Cited, Finding
+from bench.events.listing import MAX_LISTED
 from bench.report.shapes import Column, Group, Lane, Level, Span
 
 MAX_OWN_LANES = 8

@@ -8,13 +8,13 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from bench.checkers import leaderships
-from bench.core.events import phrase
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.faults import Cut, Pause, Target
 from bench.core.periods import disturbances
 from bench.core.phrases import links
 from bench.core.status import UNKNOWN_ROLE
 from bench.core.timeline import ShutDown, Status, VersionSet
+from bench.events import phrase
 from bench.report.shapes import Group, Lane, Mark, Message, Span, Step
 from faults.links import Link
 

@@ -10,12 +10,12 @@ from pathlib import Path
 from rich.filesize import decimal
 
 from bench import PROGRAM
-from bench.core import listing
 from bench.core.case import Case
 from bench.core.evidence import Evidence
 from bench.core.periods import active_faults
 from bench.core.phrases import counted, listed, times
 from bench.core.verdict import Finding, Verdict, Visibility, by_precedence
+from bench.events import listing
 from bench.report.causes import Explanation
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.store import CASE, RunState, StoredRun

@@ -27,10 +27,10 @@ from bench.checkers.circumstances import with_notes
 from bench.checkers.crashes import crashes
 from bench.core.errors import ViolationError
 from bench.core.evidence import Evidence
-from bench.core.timeouts import TimeLimitError, time_limit
 from bench.core.verdict import Check, Finding, Verdict, Visibility, combined
 from bench.core.workload import Workload
 from bench.runs.store import Findings, StoredRun
+from bench.user_code.timeouts import TimeLimitError, time_limit
 from bench.user_code.tracebacks import line_of, user_traceback
 from bench.workloads import WORKLOADS, Provider, default_workload, supported_workloads
 

@@ -25,7 +25,6 @@ from bench.checkers.fault_coverage import coverage_of
 from bench.cluster import Cluster
 from bench.cluster.nemesis import Nemesis
 from bench.cluster.recovery import Recovery
-from bench.core import listing
 from bench.core.case import Case
 from bench.core.coverage import Coverage
 from bench.core.errors import DidNotStartError, NodeCrashedError, UnsupportedError, ViolationError, WaitTimeoutError
@@ -33,7 +32,6 @@ from bench.core.faults import Fault
 from bench.core.operations import Outcome
 from bench.core.schedule import Admin, CrashPoints
 from bench.core.timeline import PortTaken, ScenarioFailed, select
-from bench.core.timeouts import TimeLimitError, time_limit
 from bench.core.verdict import (
     Check,
     Finding,
@@ -45,6 +43,7 @@ from bench.core.verdict import (
     first_violation,
 )
 from bench.core.workload import Workload
+from bench.events import listing
 from bench.live.backend import LiveCluster
 from bench.runs import checking, store
 from bench.runs.checking import OUTCOME
@@ -54,6 +53,7 @@ from bench.scenarios import SCENARIOS
 from bench.scenarios.registry import LIMIT_S, Scenario
 from bench.simulated.backend import SimulatedCluster, observer_for
 from bench.systems import BUILT_IN, find_system
+from bench.user_code.timeouts import TimeLimitError, time_limit
 from bench.user_code.tracebacks import error_details, headline, line_of, user_traceback
 from bench.workloads import find_workload, needs_of
 from faults.disk.data_loss import DiskModel

@@ -6,7 +6,7 @@ import random
 
 from bench.checkers import some_fault_hit
 from bench.cluster import Cluster
-from bench.core.random_schedules import generate
+from bench.scenarios.random_schedules import generate
 from bench.scenarios.registry import scenario
 from bench.scenarios.steps import play_faults
 from bench.workloads import WORKLOADS, needs_of

@@ -3,7 +3,7 @@
 * `cases`: the case of each seed. For a third-party system, `plan` adds scenarios, crash points and `sequences`, and
   `summary` says what was tested.
 * `trial`: the result of one case. `worlds`: running and shrinking cases, simulated or live.
-* `explore`: many seeds on many workers. `campaign`: results that are stored and merged.
+* `explore`: many `seeds` on many workers. `campaign`: results that are stored and merged.
 * `pool`, `dask_cluster`: the workers. `load`: their number. `remote`: live cases on another machine.
 * `shrink`: tries the smaller cases that `reductions` proposes.
 """

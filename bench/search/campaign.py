@@ -22,11 +22,11 @@ from msgspec.structs import replace
 
 from bench.core.case import Case
 from bench.core.phrases import listed
-from bench.core.seeds import Ranges, count, difference, union
 from bench.core.verdict import Finding, Verdict, worst
 from bench.runs import store
 from bench.search.cases import SearchSpace
 from bench.search.reductions import size
+from bench.search.seeds import Ranges, count, difference, union
 from bench.search.trial import Trial
 from bench.systems import BUILT_IN
 from faults.errors import UserError

@@ -9,11 +9,11 @@ from typing import Any, NamedTuple
 import msgspec
 
 from bench.core.case import PROFILES, Case, Settings
-from bench.core.random_schedules import generate
 from bench.core.schedule import AnyAction, Clients, CrashPoints, Schedule
 from bench.core.verdict import Visibility
 from bench.live.capabilities import unsupported_here, unsupported_live
 from bench.scenarios import Scenario
+from bench.scenarios.random_schedules import generate
 from bench.search.plan import plan_for
 from bench.search.sequences import disk_faults, extra_faults, kill_loop
 from bench.systems import BUILT_IN, find_system
@@ -22,7 +22,7 @@ from faults.disk.data_loss import DiskModel
 from faults.errors import UserError
 
 LENGTHS_S = (9.0, 9.0, 9.0, 9.0, 9.0, 9.0, 9.0, 9.0, 9.0, 24.0)
-"""Most schedules are short; some are long (`bench.core.random_schedules.LONG_S`)."""
+"""Most schedules are short; some are long (`bench.scenarios.random_schedules.LONG_S`)."""
 WORKLOADS = (("mixed", 6), ("register", 3), ("batches", 2), ("append", 2), ("counter", 1), ("set", 1), ("keys", 1))
 """Workloads and their weights."""
 RATES_PER_S = (None, None, 2.0, 10.0)

@@ -12,7 +12,6 @@ from contextlib import AbstractContextManager
 import msgspec
 
 from bench.core.coverage import Coverage
-from bench.core.seeds import Ranges, count, difference, ranges_of, union
 from bench.core.verdict import Finding, Verdict
 from bench.runs import case_file
 from bench.runs.manifest import code_digest
@@ -23,6 +22,7 @@ from bench.search.dask_cluster import dask_workers, why_incompatible
 from bench.search.pool import POLL_S, Workers
 from bench.search.reductions import size
 from bench.search.remote import RemoteRunner, receive
+from bench.search.seeds import Ranges, count, difference, ranges_of, union
 from bench.search.trial import RunCase, Trial
 from bench.search.worlds import World
 from bench.systems.bundle import Bundle

@@ -8,12 +8,12 @@ import msgspec
 
 from bench.core.coverage import Coverage
 from bench.core.phrases import counted
-from bench.core.seeds import count
 from bench.core.verdict import Verdict
 from bench.live.capabilities import why_unsupported_here
 from bench.search.cases import SearchSpace
 from bench.search.explore import Search
 from bench.search.plan import scenarios_for
+from bench.search.seeds import count
 from bench.systems import find_system
 from bench.systems.described.capabilities import COMPACTIONS, FOLDER_SYNCS
 from bench.workloads import supported_workloads

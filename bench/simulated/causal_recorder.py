@@ -12,11 +12,11 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from bench.core.events import Event, Kind, event_of, of_traces
 from bench.core.evidence import TraceRecord
 from bench.core.operations import Outcome
 from bench.core.phrases import describe_request, listed, short
 from bench.core.timeline import Record, Stopped, select
+from bench.events import Event, Kind, event_of, of_traces
 from bench.simulated.clock import DriftingClock
 from bench.simulated.digest import DigestEvent
 from bench.simulated.invariants.ledger import Disk

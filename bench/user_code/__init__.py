@@ -1,1 +1,1 @@
-"""Python files of the user's, such as scenarios, clients and models: loading them, and showing their errors."""
+"""Python files of the user's, such as scenarios, clients and models: their loading, time limits and errors."""

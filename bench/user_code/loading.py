@@ -8,8 +8,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from types import ModuleType
 
-from bench.core.timeouts import TimeLimitError, time_limit
 from bench.user_code.asserts import compile_with_asserts
+from bench.user_code.timeouts import TimeLimitError, time_limit
 from bench.user_code.tracebacks import user_traceback
 from faults.errors import UserCodeError, UserError
 

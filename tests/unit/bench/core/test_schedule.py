@@ -9,8 +9,8 @@ import pytest
 from bench.core.case import Case
 from bench.core.faults import Crash, Cut, DiskLoss, NoMemory
 from bench.core.operations import Join
-from bench.core.random_schedules import LONG_S, generate
 from bench.core.schedule import Admin, AnyAction, Read, Schedule
+from bench.scenarios.random_schedules import LONG_S, generate
 from bench.search.cases import SearchSpace
 from faults.errors import UserError
 from faults.links import Link

@@ -7,9 +7,7 @@ import math
 import msgspec
 import pytest
 
-from bench.core import listing
 from bench.core.case import plan
-from bench.core.events import Event, event_of
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.faults import (
     ClockDrift,
@@ -34,6 +32,7 @@ from bench.core.timeline import (
     ScenarioFailed,
     Started,
 )
+from bench.events import Event, event_of, listing
 from bench.simulated.backend import SimulatedCluster
 from bench.workloads.key_value.requests import Get, Put
 from faults.links import Link, Mode

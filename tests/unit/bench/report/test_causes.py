@@ -7,7 +7,6 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import Any
 
-from bench.core.events import Event, Kind, of_faults, of_states, of_traces
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.faults import (
     Cut,
@@ -23,6 +22,7 @@ from bench.core.timeline import (
     StateDigest,
 )
 from bench.core.verdict import Finding, Verdict
+from bench.events import Event, Kind, of_faults, of_states, of_traces
 from bench.report.causes import Explanation, select_causes
 from tests.unit.bench.records import active, in_order, links
 

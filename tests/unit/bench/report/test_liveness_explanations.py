@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from bench.core.events import Event, Kind, of_traces
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.faults import (
     Cut,
@@ -14,6 +13,7 @@ from bench.core.timeline import (
     Started,
 )
 from bench.core.verdict import Finding, Verdict
+from bench.events import Event, Kind, of_traces
 from bench.report.causes import select_causes
 from bench.workloads.key_value.requests import Freshness, Get
 from tests.unit.bench.checkers.operations import operation

@@ -13,13 +13,13 @@ from hypothesis import strategies as st
 
 from bench.cli import cli
 from bench.core.case import Case
-from bench.core.seeds import count, difference, ranges_of, union
 from bench.core.verdict import Finding, Verdict, Visibility
 from bench.runs import case_file
 from bench.search.cases import SearchSpace
 from bench.search.explore import run_chunk
 from bench.search.pool import THIS_PROCESS
 from bench.search.reductions import size
+from bench.search.seeds import count, difference, ranges_of, union
 from bench.search.trial import Trial, run_trial
 from faults.errors import UserError
 

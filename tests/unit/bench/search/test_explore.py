@@ -18,13 +18,13 @@ from bench.core.case import Case, Settings
 from bench.core.faults import Bandwidth, Crash, Cut, Delay, FullDisk, JoinAtWrongAddress, Move, Pause, SlowDisk
 from bench.core.operations import Leave, Outcome
 from bench.core.schedule import Admin, AnyAction, Clients, Schedule
-from bench.core.seeds import ranges_of
 from bench.core.verdict import Fingerprint, Visibility
 from bench.live.capabilities import UNSUPPORTED
 from bench.runs import case_file
 from bench.search.campaign import Exploration
 from bench.search.cases import SearchSpace, case_of
 from bench.search.explore import Search
+from bench.search.seeds import ranges_of
 from bench.search.sequences import SEQUENCES
 from bench.search.trial import PASSED, Trial, run_trial
 from bench.search.worlds import Simulated

@@ -9,7 +9,6 @@ import pytest
 from msgspec.structs import replace
 
 from bench.core.case import Case
-from bench.core.seeds import count, ranges_of
 from bench.core.verdict import Finding, Verdict
 from bench.corpus import BUGS
 from bench.runs import case_file
@@ -17,6 +16,7 @@ from bench.runs.runner import run_case
 from bench.search.cases import SearchSpace
 from bench.search.explore import Search
 from bench.search.reductions import size
+from bench.search.seeds import count, ranges_of
 from bench.search.trial import Trial, run_trial
 from bench.search.worlds import Simulated
 from node.machine.kv import KeyValueStore

@@ -2,7 +2,7 @@
 
 import pytest
 
-from bench.core.seeds import format_seeds, parse_seeds
+from bench.search.seeds import format_seeds, parse_seeds
 from faults.errors import UserError
 
 

@@ -8,11 +8,11 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 
 from bench.core import phrases
-from bench.core.events import Event, event_of, of_timeline
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation
 from bench.core.periods import DECIMALS
 from bench.core.timeline import ScenarioEnded, Started
+from bench.events import Event, event_of, of_timeline
 
 MAX_LISTED = 4
 """Limit on consecutive operations listed singly. A client with at most this many in total is never summarized."""

@@ -1,7 +1,7 @@
 """The events of a run, as people read them. Pure.
 
 The terminal, the simulator's log, explanations, the live feed and the HTML page all show these events. Phrases are for
-display only: code selects events by their kind, nodes, terms and indexes.
+display only: code selects events by their kind, nodes, terms and indexes. `listing` prints them as lines.
 """
 
 from __future__ import annotations
