@@ -10,7 +10,8 @@ from collections.abc import Callable, Iterator
 from bench.core.coverage import Coverage
 from bench.core.evidence import Evidence
 from bench.core.faults import Fault, LinkFault, MessageFaults, Target
-from bench.core.faults.base import NODE, Hits, combined_hits
+from bench.core.faults.base import NODE, combined_hits
+from bench.core.faults.mechanisms import Hits
 from bench.core.operations import Access, Operation, Outcome
 from bench.core.periods import Period, fault_periods
 from bench.core.phrases import counted, links, listed

@@ -146,12 +146,12 @@ class Cluster:
 
     def is_running(self, node: str) -> bool:
         """Return whether `node` is neither down nor paused."""
-        return self.backend.is_running(self.resolve(node))
+        return self.backend.processes.is_running(self.resolve(node))
 
     def snapshots(self, node: str) -> int:
         """Count the snapshot files of `node`, except those that it has found damaged."""
         self.backend.require("snapshot_files")
-        return len(self.backend.snapshots(self.resolve(node)))
+        return len(self.backend.disks.snapshots(self.resolve(node)))
 
     def monitor(self, speedup: int = 1) -> Monitor:
         """Run Prometheus until the cluster stops, with the durations in its rules divided by `speedup`."""
@@ -160,7 +160,7 @@ class Cluster:
 
     def annotate(self, words: str) -> None:
         """Add `words` to the timeline, for the readers of the report."""
-        self.backend.record(Remark(self.now_s, words))
+        self.backend.timeline.record(Remark(self.now_s, words))
 
     # Faults
 
@@ -193,9 +193,11 @@ class Cluster:
         `only` selects one class of faults. Without `node`, a node that was removed from the cluster stays down.
         """
         backend = self.backend
-        nodes = [self.resolve(node)] if node else [name for name in self.nodes if not backend.is_removed(name)]
-        down = [name for name in nodes if self.injector.active(name) and not backend.has_process(name)]
-        self.injector.heal([*nodes, *(() if node else backend.link_faults.states)], lambda it: isinstance(it, only))
+        nodes = (
+            [self.resolve(node)] if node else [name for name in self.nodes if not backend.processes.is_removed(name)]
+        )
+        down = [name for name in nodes if self.injector.active(name) and not backend.processes.exists(name)]
+        self.injector.heal([*nodes, *(() if node else backend.links.faults.states)], lambda it: isinstance(it, only))
         self._await_restarted(down)
 
     def kill(self, node: str) -> str:
@@ -222,14 +224,14 @@ class Cluster:
         node = self.resolve(node)
         if wipe or older or without:
             self.begin(DiskLoss(node, older, without))
-        elif self.backend.has_process(node):
+        elif self.backend.processes.exists(node):
             self.begin(Crash(node))
         self._restart([node])
         return node
 
     def restart_killed(self) -> None:
         """Start all killed nodes, and then wait until they respond. Some systems respond only once a majority runs."""
-        self._restart([node for node, state in self.backend.node_faults.states.items() if state.down])
+        self._restart([node for node, state in self.backend.processes.faults.states.items() if state.down])
 
     def pause(self, node: str) -> str:
         """Freeze `node` with SIGSTOP, and return its name."""
@@ -256,11 +258,15 @@ class Cluster:
     def copy_disk(self, node: str) -> None:
         """Copy the data of `node`, for ``restart(older=True)``. Raises ValueError unless the node is down."""
         self.backend.require("older_disk")
-        self.backend.copy_disk(self.resolve(node))
+        if self.backend.processes.exists(node := self.resolve(node)):
+            raise ValueError(f"{node} is running and may be writing; kill it before copying its disk")
+        self.backend.disks.copy(node)
 
     def set_version(self, node: str, system: str | None = None) -> None:
         """Make `node` run the version `system` from its next start on; by default, the last one that --system names."""
-        self.backend.set_version(self.resolve(node), system)
+        if system is None:
+            self.backend.require("upgrades")
+        self.backend.processes.set_version(self.resolve(node), system)
 
     def recover(self) -> None:
         """Stop background clients, heal all faults, wait for convergence, and read back every acknowledged write.
@@ -272,23 +278,23 @@ class Cluster:
 
     def _resolve_alive(self, node: str) -> str:
         node = self.resolve(node)
-        if not self.backend.has_process(node):
+        if not self.backend.processes.exists(node):
             raise NoSuchNodeError(f"{node} is down; start it with: restart {node}")
         return node
 
     def _restart(self, nodes: Sequence[str]) -> None:
         self.injector.heal(nodes, lambda it: isinstance(it, NodeFault) and not (it.OUTLASTS_RESTART or it.on))
         for node in nodes:  # It may have exited without a fault.
-            self.backend.start(node)
+            self.backend.processes.start(node)
         self._await_restarted(nodes)
 
     def _await_restarted(self, nodes: Sequence[str]) -> None:
         """Wait until the nodes respond. A node that cannot reach a majority may stay silent."""
-        started = [node for node in nodes if self.backend.node_faults.states[node].may_start]
-        for node in sorted(self.backend.damaged.intersection(started)):
+        started = [node for node in nodes if self.backend.processes.faults.states[node].may_start]
+        for node in sorted(self.backend.disks.damaged.intersection(started)):
             started.remove(node)
             try:
-                self.wait_until(partial(self.backend.responds, node), f"{node} responds", MINORITY_UP_S)
+                self.wait_until(partial(self.backend.processes.responds, node), f"{node} responds", MINORITY_UP_S)
             except WaitTimeoutError:
                 self.annotate(f"{node} did not start with its damaged file, and the run continues without it")
         if not started:
@@ -305,9 +311,9 @@ class Cluster:
 
     def _responds_if_it_may(self, node: str) -> bool:
         """A trigger may begin another fault while the node starts."""
-        faults = self.backend.node_faults
+        faults = self.backend.processes.faults
         try:
-            return not faults.states[node].may_start or self.backend.responds(node)
+            return not faults.states[node].may_start or self.backend.processes.responds(node)
         except DidNotStartError:
             if faults.states[node].may_start:
                 raise
@@ -316,7 +322,7 @@ class Cluster:
     def _reaches_majority(self, node: str) -> bool:
         """Return whether the node reaches a majority of each role."""
         backend, members, cut = self.backend, self.plan.members, self.backend.blockers().cut
-        running = filter(self.is_running, set(members) - backend.damaged)
+        running = filter(self.is_running, set(members) - backend.disks.damaged)
         reached = [peer for peer in running if Link(node, peer) not in cut and Link(peer, node) not in cut]
         return all(2 * len(backend.alike(it, reached)) > len(backend.alike(it, members)) for it in members)
 
@@ -351,7 +357,7 @@ class Cluster:
 
     def client_address(self, node: str) -> Address:
         """Return the host and port of the client link of `node`, for your own client. See also `record`."""
-        return self.backend.client_address(self.resolve(node))
+        return self.backend.links.client_route(self.resolve(node))[1]
 
     def start_clients(
         self,

@@ -26,7 +26,7 @@ def fill_log(cluster: Cluster, margin: int, rng: random.Random, writer: Callable
     If the system does not state its interval, this measures it: a data folder shrinks at a compaction.
     """
     written, largest = 0, dict.fromkeys(cluster.nodes, 0)
-    interval = cluster.backend.compacts_after()
+    interval = cluster.backend.disks.compacts_after()
 
     def text(number: int) -> tuple[str, Callable[[], str]]:
         name, size = (f"large-{number}", LARGE_BYTES) if number < LARGE_WRITES else (f"small-{number % 16}", 8)
@@ -45,7 +45,7 @@ def fill_log(cluster: Cluster, margin: int, rng: random.Random, writer: Callable
 
     def has_shrunk() -> bool:
         for node in cluster.nodes:
-            size = cluster.backend.data_bytes(node)
+            size = cluster.backend.disks.size_bytes(node)
             largest[node] = max(largest[node], size)
             if size < 0.9 * largest[node]:
                 return True

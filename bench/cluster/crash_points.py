@@ -66,7 +66,7 @@ class PointSearch:
         self._cluster, self._backend, self._step = cluster, cluster.backend, step
         self._workload, self._writer = workload, writer
         self._rng = random.Random(f"{cluster.plan.seed}/crash points")
-        self._interval = self._backend.compacts_after() or GUESSED_INTERVAL
+        self._interval = self._backend.disks.compacts_after() or GUESSED_INTERVAL
         self._began_s = cluster.now_s
         self._numbers, self._written = itertools.count(), 0
         self._seen: set[str] = set()
@@ -103,7 +103,9 @@ class PointSearch:
         finally:
             seen = tuple(sorted(self._seen))
             named = tuple(point for point in self._step.points if point.rpartition(": ")[2] != "*")
-            self._backend.record(PointsSearched(self._cluster.now_s, self._step.kind, seen, self._tried_s, named))
+            self._backend.timeline.record(
+                PointsSearched(self._cluster.now_s, self._step.kind, seen, self._tried_s, named)
+            )
             self._set_down(())
 
     def _bare_majority(self, preferred: Sequence[str]) -> list[str]:
@@ -133,7 +135,7 @@ class PointSearch:
             with backend.watching(Watch(Trigger("*", after=after), self._is_new, fire), self._step.needs):
                 self._set_down(set(self._cluster.plan.members) - set(up))
                 served = self._read_back(up) and self._write(up)
-            backend.halt(up)
+            backend.processes.halt(up)
             self._set_down(self._cluster.plan.members)
         return served
 
@@ -158,8 +160,8 @@ class PointSearch:
     def _set_down(self, nodes: Collection[str]) -> None:
         """Kill these nodes, and start the others that this search has killed."""
         previous, self._down = self._down, set(nodes)
-        self._backend.node_faults.add(sorted(self._down - previous), DOWN)
-        self._backend.node_faults.remove(sorted(previous - self._down), DOWN)
+        self._backend.processes.faults.add(sorted(self._down - previous), DOWN)
+        self._backend.processes.faults.remove(sorted(previous - self._down), DOWN)
 
     # Clients
 
@@ -213,7 +215,8 @@ class PointSearch:
                     self._phases[node] = "behind"
             backend.pass_time(backend.now_s + POLL_S)
             if any(
-                backend.node_faults.states[node].may_start and not backend.may_be_down(node) for node in backend.reap()
+                backend.processes.faults.states[node].may_start and not backend.processes.may_be_down(node)
+                for node in backend.processes.reap()
             ):
                 break
         return False

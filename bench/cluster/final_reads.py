@@ -35,12 +35,14 @@ def has_converged(backend: Backend) -> bool:
     Nodes that report no applied index only need to respond and agree on the leader, and nothing is recorded.
     """
     since_s = backend.now_s
-    statuses = {node: backend.status(node) for node in backend.nodes if backend.is_running(node)}
+    statuses = {node: backend.status(node) for node in backend.nodes if backend.processes.is_running(node)}
     if not backend.supports("leader"):
         return None not in statuses.values()
     converged, leader = have_converged(statuses), leader_among(statuses.values())
     if converged and leader is not None and backend.supports("applied_index"):
-        backend.record(Converged(backend.now_s, since_s, tuple(node for node in leader.members if node in statuses)))
+        backend.timeline.record(
+            Converged(backend.now_s, since_s, tuple(node for node in leader.members if node in statuses))
+        )
     return converged
 
 
@@ -101,7 +103,7 @@ class FinalReads:
         self._deadline_s = max(self._deadline_s, self._backend.deadline_s(self._timeout_s))
 
     def _down(self) -> list[str]:
-        return [node for node in self._backend.reap() if not self._backend.may_be_down(node)]
+        return [node for node in self._backend.processes.reap() if not self._backend.processes.may_be_down(node)]
 
     def _has_expired(self) -> bool:
         """Return whether the deadline has passed. Raises StallError if too many nodes stay down for a wait to help."""
@@ -123,8 +125,12 @@ class FinalReads:
             corrected_s: dict[str, float] = {}
             while self._misaddressed_members() or not has_converged(backend):
                 if self._has_expired():
-                    statuses = {node: backend.status(node) for node in backend.nodes if backend.is_running(node)}
-                    if silent := [node for node, it in statuses.items() if not it and not backend.is_removed(node)]:
+                    statuses = {
+                        node: backend.status(node) for node in backend.nodes if backend.processes.is_running(node)
+                    }
+                    if silent := [
+                        node for node, it in statuses.items() if not it and not backend.processes.is_removed(node)
+                    ]:
                         raise self._stall(f"{listed(silent)} did not respond", silent)
                     raise self._stall(divergence(statuses.values()), lagging(statuses))
                 for node in self._misaddressed_members():
@@ -137,7 +143,9 @@ class FinalReads:
     def _misaddressed_members(self) -> list[str]:
         backend = self._backend
         leader = backend.leader() if backend.supports("moves") else None
-        return [node for node, at in leader.addresses.items() if at != backend.address(node)] if leader else []
+        return (
+            [node for node, at in leader.addresses.items() if at != backend.processes.address(node)] if leader else []
+        )
 
     # Final reads
 
@@ -159,9 +167,9 @@ class FinalReads:
         if any(select(backend.timeline, Evicted)):  # A node that is no longer a member may still serve.
             self.read_everywhere(workload.final_reads(backend.history))
         reads = workload.replica_reads(backend.history)
-        for node in filter(backend.is_running, backend.with_clients(backend.members())):
+        for node in filter(backend.processes.is_running, backend.with_clients(backend.members())):
             for read in reads:
-                if node in backend.damaged:  # It may refuse, but what it serves must be right.
+                if node in backend.disks.damaged:  # It may refuse, but what it serves must be right.
                     backend.call(next(backend.client_numbers), node, read)
                 else:
                     self._wait_until_served([read], [node])
@@ -177,7 +185,9 @@ class FinalReads:
     def _serving_nodes(self) -> list[str]:
         backend = self._backend
         return backend.with_clients(
-            node for node in backend.nodes if backend.is_running(node) and not backend.is_removed(node)
+            node
+            for node in backend.nodes
+            if backend.processes.is_running(node) and not backend.processes.is_removed(node)
         )
 
     def _drain(self, steps: FinalSteps, nodes: Sequence[str]) -> None:
@@ -227,7 +237,11 @@ class FinalReads:
     def _voters(self) -> set[str]:
         backend = self._backend
         roles = members_of(backend.statuses().values()) or dict.fromkeys(backend.plan.members, "voter")
-        return {node for node in self._serving_nodes() if roles.get(node) == "voter" and not backend.may_be_down(node)}
+        return {
+            node
+            for node in self._serving_nodes()
+            if roles.get(node) == "voter" and not backend.processes.may_be_down(node)
+        }
 
     def _await_members(self, since_s: float) -> bool:
         """Wait until every voter has served or redirected a read since `since_s`. Return whether that took retries.
@@ -270,10 +284,10 @@ class FinalReads:
             if (leader := backend.leader()) is None or leader.name == node or {*leader.voters} != self._voters():
                 continue
             order, quorum = list(dict.fromkeys((leader.name, node, *leader.voters))), len(leader.voters) // 2 + 1
-            backend.record(Remark(backend.now_s, f"paused all but {listed(order[:quorum])} for one write"))
+            backend.timeline.record(Remark(backend.now_s, f"paused all but {listed(order[:quorum])} for one write"))
             self._extend_deadline()
             try:
-                with backend.node_faults.applied(order[quorum:], NodeState(paused=True)):
+                with backend.processes.faults.applied(order[quorum:], NodeState(paused=True)):
                     self._wait_until_served([self._renewed(self._probes[0])], order[:quorum])
             except StallError as error:
                 raise self._stall(f"no write succeeded that needed {node} for its majority ({error})", [node]) from None

@@ -14,8 +14,10 @@ import msgspec
 
 from bench.core.backend import Backend, Watch
 from bench.core.errors import WaitTimeoutError
-from bench.core.faults import AnyFault, Fault, Stop, Target, Trigger
-from bench.core.faults.base import ANY, ROLES, Handle, Hits
+from bench.core.faults import AnyFault, DamagedFile, Fault, Stop, Target, Trigger
+from bench.core.faults.base import ANY, ROLES, Handle
+from bench.core.faults.mechanisms import Hits, Mechanisms
+from bench.core.phrases import counted, listed
 from bench.core.timeline import FaultArmed, FaultBegan, FaultEnded, ScenarioEnded, ScenarioFailed
 from faults.disk.file_calls import FileCall
 from faults.errors import UserError
@@ -48,7 +50,7 @@ class Injector:
         self._injections: list[Injection] = []
         self._numbers = itertools.count()
         self._lock = threading.Lock()
-        self.keep_on_failure = KeepOnFailure(lambda: backend.record(ScenarioFailed(backend.now_s)))
+        self.keep_on_failure = KeepOnFailure(lambda: backend.timeline.record(ScenarioFailed(backend.now_s)))
         """Controls whether a fault stays active when an exception ends its block."""
 
     def active(self, target: Target | None = None) -> list[Injection]:
@@ -102,11 +104,11 @@ class Injector:
     def end_scenario(self) -> None:
         """Record the end of the scenario, and the hits of the faults that are still active."""
         backend = self._backend
-        backend.reap()
+        backend.processes.reap()
         for injection in list(self._injections):
             if hits := injection.handle.hits(injection.targets):
-                backend.record(FaultEnded(backend.now_s, injection.number, (), hits))
-        backend.record(ScenarioEnded(backend.now_s))
+                backend.timeline.record(FaultEnded(backend.now_s, injection.number, (), hits))
+        backend.timeline.record(ScenarioEnded(backend.now_s))
 
     def _begin(self, fault: Fault, resolve: Resolve) -> Injection:
         backend, roles = self._backend, dict[str, str]()
@@ -123,13 +125,15 @@ class Injector:
             return self._arm(fault, fault.on, resolve)
         number, targets = next(self._numbers), tuple(fault.find_targets(backend.nodes, resolve_and_remember))
         self._validate(targets)
-        backend.record(FaultBegan(backend.now_s, number, cast("AnyFault", fault), targets, roles))
+        backend.timeline.record(FaultBegan(backend.now_s, number, cast("AnyFault", fault), targets, roles))
         try:
-            injection = Injection(number, fault, targets, fault.begin(backend, targets))
+            if isinstance(fault, DamagedFile):
+                self._require_minority(str(*targets))
+            handle = fault.begin(Mechanisms(backend.processes, backend.disks, backend.links), targets)
         except BaseException:
-            backend.record(FaultEnded(backend.now_s, number, targets, Hits(0, "target")))
+            backend.timeline.record(FaultEnded(backend.now_s, number, targets, Hits(0, "target")))
             raise
-        return self._add(injection)
+        return self._add(Injection(number, fault, targets, handle))
 
     def _add(self, injection: Injection) -> Injection:
         with self._lock:
@@ -164,7 +168,7 @@ class Injector:
                     self._end(injection, None)
 
         number, targets, waiting = next(self._numbers), tuple(sorted(watched)), contextlib.ExitStack()
-        backend.record(FaultArmed(backend.now_s, number, cast("AnyFault", fault)))
+        backend.timeline.record(FaultArmed(backend.now_s, number, cast("AnyFault", fault)))
         waiting.enter_context(backend.watching(Watch(trigger, accepts, fire), fault.needs))
         return self._add(Injection(number, fault, targets, Handle(end, hits)))
 
@@ -179,12 +183,19 @@ class Injector:
             try:
                 injection.handle.end(ending)
             finally:
-                self._backend.record(FaultEnded(self._backend.now_s, injection.number, ending, hits))
+                self._backend.timeline.record(FaultEnded(self._backend.now_s, injection.number, ending, hits))
+
+    def _require_minority(self, node: str) -> None:
+        backend = self._backend
+        damaged = backend.alike(node, sorted(backend.disks.damaged | {node}))
+        if 2 * len(damaged) >= len(members := backend.alike(node, backend.roles or backend.members())):
+            problem = f"{listed(damaged)} would be no minority of {counted(len(members), 'member')}"
+            raise UserError(f"cannot damage a file of {node}: {problem}; damage fewer nodes, or use more")
 
     def _validate(self, targets: Collection[Target]) -> None:
         """Raise ValueError for a link that does not exist."""
         for link in targets:
-            if isinstance(link, Link) and link not in self._backend.link_faults.states:
+            if isinstance(link, Link) and link not in self._backend.links.faults.states:
                 ends = f"links lead from {CLIENT} or a node to another of {', '.join(self._backend.nodes)}"
                 raise ValueError(f"there is no link {link}; {ends}")
 

@@ -56,7 +56,7 @@ class Nemesis:
         """Start the nodes and run the schedule. A live node that crashes is restarted. Raises ViolationError."""
         schedule = self._case.schedule
         self._began_s = self._backend.now_s
-        with self._backend.supervised(), ExitStack() as active:
+        with self._backend.processes.supervised(), ExitStack() as active:
             for action in schedule.faults:
                 self._at(action.at_s, partial(self._begin, action, active))
             if self._backend.supports("bootstrap_faults") and not any(isinstance(a, Step) for a in schedule.faults):
@@ -89,7 +89,7 @@ class Nemesis:
 
     def _start_all(self) -> None:
         for node in dict.fromkeys((*self._backend.plan.members, *self._backend.nodes)):
-            self._backend.start(node)
+            self._backend.processes.start(node)
         self._began_s += self._backend.await_started()
 
     # Actions
@@ -150,7 +150,7 @@ class Nemesis:
             other for other in crashes if other.at_s == action.at_s and other.node not in ROLES and not other.on
         ]
         if together[1:] and action is together[0]:
-            self._backend.halt([other.node for other in together], spare_helpers=True)
+            self._backend.processes.halt([other.node for other in together], spare_helpers=True)
 
     def _resolve(self, name: str, among: Sequence[str] = ()) -> str:
         """Resolve a role to a node. Picks a random node, by default among all, if there is no leader.

@@ -52,8 +52,8 @@ class Network:
 
     def address_map(self) -> dict[Address, Address]:
         """Return the client link for each node's own client address, for a library that discovers the nodes."""
-        return self._backend.address_map()
+        return dict(map(self._backend.links.client_route, self._backend.nodes))
 
     def state(self) -> Mapping[Link, LinkState]:
         """Return the combined effect of the active faults on each link."""
-        return self._backend.link_faults.states
+        return self._backend.links.faults.states

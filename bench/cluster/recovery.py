@@ -49,7 +49,7 @@ class Recovery:
     def is_done(self) -> bool:
         """Return whether a recovery has ended, and no fault, start, exit or request has followed."""
         backend = self._backend
-        backend.reap()
+        backend.processes.reap()
         changes = RecoveryEnded | FaultBegan | Started | Stopped
         last = next((it for it in reversed(backend.timeline) if isinstance(it, changes)), None)
         return isinstance(last, RecoveryEnded) and all(op.invoked_s < last.at_s for op in backend.history)
@@ -65,19 +65,19 @@ class Recovery:
         backend = self._backend
         for workers in backend.all_workers:
             workers.stop()
-        with backend.supervised():
+        with backend.processes.supervised():
             self._heal()
             since_s, stall = backend.now_s, self._attempt()
             remedy = self._escalate() if stall else None
-            backend.record(RecoveryEnded(backend.now_s, since_s, stall, remedy))
+            backend.timeline.record(RecoveryEnded(backend.now_s, since_s, stall, remedy))
 
     def _heal(self) -> None:
         backend, injector = self._backend, self._injector
-        nodes = [node for node in backend.nodes if not backend.is_removed(node)]
-        injector.heal([*nodes, *backend.link_faults.states], lambda fault: not isinstance(fault, DamagedFile))
-        for node in backend.reap():
-            if not backend.may_be_down(node):
-                backend.start(node)
+        nodes = [node for node in backend.nodes if not backend.processes.is_removed(node)]
+        injector.heal([*nodes, *backend.links.faults.states], lambda fault: not isinstance(fault, DamagedFile))
+        for node in backend.processes.reap():
+            if not backend.processes.may_be_down(node):
+                backend.processes.start(node)
         # A damaged node may have lost entries, so it must not vote before the others have committed without it.
         if any(isinstance(it.fault, DamagedFile) for it in injector.active()) and self._await_write():
             injector.heal(nodes, lambda _: True)
@@ -94,23 +94,27 @@ class Recovery:
     def _escalate(self) -> Remedy:
         """Try each remedy for a stall, and return the one that helps."""
         backend, reads = self._backend, FinalReads(self._backend, self._workload)
-        if damaged := sorted(filter(backend.is_running, backend.damaged)):
+        if damaged := sorted(filter(backend.processes.is_running, backend.disks.damaged)):
             self._await_write()  # A damaged node may stay out, but the history must show if it blocks the others.
             reads.read_what_is_served()
             for node in damaged:
                 self._injector.begin(Crash(node))
             if not self._attempt():
                 return "without damaged nodes"
-        backend.record(Remark(backend.now_s, "waited longer, because the healed cluster had missed its deadline"))
+        backend.timeline.record(
+            Remark(backend.now_s, "waited longer, because the healed cluster had missed its deadline")
+        )
         if not self._attempt(LONGER):
             return "longer wait"
         if self._workload.drain and has_lost_a_write(backend, self._workload):
             return "data is lost"
         reads.read_what_is_served()  # A restart can erase the evidence.
-        backend.record(Remark(backend.now_s, "restarted all nodes, because waiting had not helped"))
-        nodes = [node for node in backend.nodes if backend.has_process(node) or not backend.may_be_down(node)]
-        backend.halt(nodes)
-        with backend.node_faults.applied(nodes, DOWN):
+        backend.timeline.record(Remark(backend.now_s, "restarted all nodes, because waiting had not helped"))
+        nodes = [
+            node for node in backend.nodes if backend.processes.exists(node) or not backend.processes.may_be_down(node)
+        ]
+        backend.processes.halt(nodes)
+        with backend.processes.faults.applied(nodes, DOWN):
             pass
         if not self._attempt():
             return "restart"

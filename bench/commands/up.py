@@ -168,7 +168,7 @@ def _run(cluster_plan: Plan, profile: str, runs: Path, options: UpOptions) -> No
     )
     with new_recording as recording:
         cluster = LiveCluster(cluster_plan, recording, system=system, server=toxiproxy)
-        cluster.backend.expect(["full_disk"] if options.full_disk else [])
+        cluster.backend.needs = ["full_disk"] if options.full_disk else []
         with contextlib.ExitStack() as exits:
             with out.status(f"starting {len(cluster_plan.nodes)} nodes and Toxiproxy"):
                 exits.enter_context(cluster)
@@ -248,7 +248,7 @@ def _setup_problems(cluster: LiveCluster, writer: str) -> Iterator[str]:
             elif not read.value:
                 problem = f"the cluster does not replicate: {read.node} lacks the write that {writer} acknowledged"
                 yield f"{problem}; check how nodes get their peers ({{peers}} is one argument, {{peers...}} several)"
-    cluster.backend.scan_bypasses()
+    cluster.backend.links.scan_bypasses()
     if bypasses := list(select(cluster.timeline, Bypassed)):
         bypassed = ", ".join(sorted({str(bypass.link) for bypass in bypasses}))
         yield f"traffic bypasses the links {bypassed}, so faults miss it; {bypasses[0].link} uses {bypasses[0].detail}"
@@ -257,7 +257,7 @@ def _setup_problems(cluster: LiveCluster, writer: str) -> Iterator[str]:
 def _print_instructions(cluster: LiveCluster, name: str, leader: str, seconds: float, out: Console) -> None:
     milestone = "first write acknowledged" if cluster.why_unsupported("put") is None else "all of them ready"
     out.print(f"[bold]{len(cluster.nodes)} nodes, {milestone} after {seconds:.2f} s[/]")
-    for example in cluster.backend.system.examples(cluster.backend.node_plan(leader)):
+    for example in cluster.backend.system.examples(cluster.backend.processes[leader].plan):
         out.print(f"  {example}", soft_wrap=True)
     target = "leader" if cluster.why_unsupported("leader") is None else leader
     print_lines(out, "from another terminal (also: split, cut, delay, limit, heal, member, status --open, down)")
@@ -266,7 +266,7 @@ def _print_instructions(cluster: LiveCluster, name: str, leader: str, seconds: f
 
 
 def _announce_exits(cluster: LiveCluster, out: Console) -> None:
-    for announcement in cluster.backend.exits.announcements():
+    for announcement in cluster.backend.processes.announcements():
         print_lines(out, announcement)
 
 

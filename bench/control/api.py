@@ -46,7 +46,7 @@ class Control:
         self.token = secrets.token_urlsafe(32)
         self.commands = Commands(cluster, on_down, lambda: self._status.invalidate())
         self._status = Cache(partial(self.commands.status, scan_bypasses=False), STATUS_TTL_S)
-        recent = RecentActivity(cluster, {node: cluster.backend.node_plan(node).trace for node in cluster.nodes})
+        recent = RecentActivity(cluster, {node: cluster.backend.processes[node].plan.trace for node in cluster.nodes})
         views = cluster_blueprint(self._status, Cache(recent.picture, PICTURE_TTL_S), self.commands.feed.after)
         self._server = LoopbackServer(control_app(self.token, self.commands.table, views))
         self.url = self._server.url

@@ -72,8 +72,8 @@ class Commands:
         statuses = cluster.statuses()
         members, leader = _reported_members(statuses.values()), leader_among(statuses.values())
         state, bypassed = (
-            cluster.backend.network.state(),
-            cluster.backend.scan_bypasses() if scan_bypasses else cluster.backend.known_bypassed,
+            cluster.backend.links.proxies.state(),
+            cluster.backend.links.scan_bypasses() if scan_bypasses else cluster.backend.links.bypasses.links,
         )
         descriptions = {link: f"{state[link]}{', bypassed' * (link in bypassed)}" for link in state}
         labels = {str(link): link_label(state[link], bypassed=link in bypassed) for link in state}
@@ -81,7 +81,7 @@ class Commands:
         for node in cluster.nodes:
             status, process = statuses[node], cluster.backend.processes[node]
             faults = [it.fault for it in cluster.injector.active(node) if not isinstance(it.fault, Pause)]
-            address = str(cluster.backend.node_plan(node).proxy)
+            address = str(cluster.backend.processes[node].plan.proxy)
             rows.append(
                 {
                     "node": node,
@@ -90,7 +90,7 @@ class Commands:
                     "faults": [
                         fault.state for fault in faults if process.pid or not isinstance(fault, Stop | FailedFsync)
                     ],
-                    "version": version.name if (version := cluster.backend.node_plan(node).version) else None,
+                    "version": version.name if (version := cluster.backend.processes[node].plan.version) else None,
                     "member": members.get(node),
                     "role": status.role if status else None,
                     "term": (status.term or None) if status and cluster.why_unsupported("terms") is None else None,
@@ -99,7 +99,7 @@ class Commands:
                     "applied_index": status.applied_index if status and has_progress else None,
                     "http": f"http://{address}" if cluster.backend.system.speaks_http else None,
                     "address": address,
-                    "folder": str(cluster.backend.node_plan(node).folder),
+                    "folder": str(cluster.backend.processes[node].plan.folder),
                 }
             )
         recording, prometheus = cluster.backend.recording, self._backend.prometheus
@@ -142,7 +142,7 @@ class Commands:
         cluster, first_record = self._cluster, len(self._cluster.timeline)
         if isinstance(fault, NodeFault) and not (fault.on or fault.OUTLASTS_RESTART or isinstance(fault, DamagedFile)):
             for node in map(cluster.resolve, fault.named()):
-                if not self._backend.has_process(node):
+                if not self._backend.processes.exists(node):
                     raise ValueError(f"{node} is down; start it with: restart {node}")
         targets = cluster.begin(fault)
         losses = [f"{it.node} {it.phrase}" for it in select(cluster.timeline[first_record:], UnsyncedDataLost)]
@@ -170,7 +170,7 @@ class Commands:
         first_record = len(self._cluster.timeline)
         node = self._cluster.restart(node, wipe=wipe, older=older, without=without)
         events = [f"{it.node} {it.phrase}" for it in select(self._cluster.timeline[first_record:], Triggered)]
-        return {"node": node, "is_running": self._backend.has_process(node), "triggered": events}
+        return {"node": node, "is_running": self._backend.processes.exists(node), "triggered": events}
 
     def copy_disk(self, node: str) -> dict[str, Any]:
         self._cluster.copy_disk(node := self._cluster.resolve(node))
@@ -216,7 +216,7 @@ class Commands:
             raise ValueError("no node is running; resume or restart one")
         leader = cluster.leader() if name is None else None
         node = cluster.resolve(name) if name is not None else leader.name if leader is not None else running[0]
-        if not self._backend.has_process(node):
+        if not self._backend.processes.exists(node):
             raise ValueError(
                 f"{node} is down, so no request was sent; use another node, or start it with: restart {node}"
             )
@@ -241,15 +241,15 @@ class Commands:
         return {
             "links": list(map(str, healed)),
             "still_faulty": {str(link): str(after[link]) for link in healed if after[link] != UP},
-            "bypassed": sorted(map(str, backend.scan_bypasses().intersection(healed))),
+            "bypassed": sorted(map(str, backend.links.scan_bypasses().intersection(healed))),
             "affected": affected,
             "cancelled": [f"{fault.phrase} {fault.on}" for fault in waiting],
-            "counted": backend.traffic_unit,
+            "counted": backend.links.unit,
         }
 
     def down(self, by: str = "a control API client") -> dict[str, Any]:
         """Request shutdown, and return the nodes that will stop."""
-        stopping = [node for node in self._cluster.nodes if self._backend.has_process(node)]
+        stopping = [node for node in self._cluster.nodes if self._backend.processes.exists(node)]
         self._on_down(by)
         return {"nodes": stopping, "folder": str(self._cluster.backend.recording.folder)}
 

@@ -42,7 +42,7 @@ class Shutdown(queue.SimpleQueue[str]):
 def serving(name: str, cluster: LiveCluster, shutdown: Shutdown) -> Iterator[Control]:
     """Serve the control API and list the cluster in the registry during the block. Call this in `registry.reserved`."""
     control = Control(cluster, lambda by: shutdown.put(f"taken down by: {by}"))
-    cluster.backend.exits.on_crash = "ignore"
+    cluster.backend.processes.on_crash = "ignore"
     control.start()
     try:
         folder = str(cluster.backend.recording.folder)

@@ -1,7 +1,7 @@
 """The protocol that the live and the simulated world implement.
 
-Faults, the nemesis and the user's `bench.cluster.Cluster` reach nodes, links and time only through a `Backend`. Its
-methods take node names, not roles. The optional ones are called only if `why_unsupported` allows their capability.
+The nemesis, the recovery and the user's `bench.cluster.Cluster` reach time, statuses and clients only through a
+`Backend`, and faults reach only its `processes`, `disks` and `links`. Its methods take node names, not roles.
 """
 
 from __future__ import annotations
@@ -12,23 +12,21 @@ import itertools
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
-from functools import partial
 from typing import Protocol, TypeVar
 
 from bench.core.case import Plan
 from bench.core.errors import NoSuchNodeError, UnsupportedError, ViolationError
 from bench.core.evidence import Evidence
-from bench.core.faults.base import ANY, ROLES, Hits, Trigger
+from bench.core.faults.base import ANY, ROLES, Trigger
+from bench.core.faults.mechanisms import Disks, Links, Processes
 from bench.core.history import History, HistoryRecord
 from bench.core.operations import Operation, Request
 from bench.core.phrases import Blockers, no_node_has_role
 from bench.core.status import UNKNOWN_ROLE, NodeStatus, leader_among, members_of
-from bench.core.timeline import Record, Started, select
+from bench.core.timeline import Record, Timeline
 from bench.core.workload import FULL_SPEED, OpGenerator, Rate, Workload, until_done
-from faults.active import ActiveFaults
 from faults.disk.file_calls import FileCall
-from faults.links import CLIENT, Address, Link, LinkState
-from faults.nodes import HEALTHY, Damage, NodeState
+from faults.links import CLIENT
 
 T = TypeVar("T")
 
@@ -81,9 +79,11 @@ class Recorder(Protocol):
 class Backend(abc.ABC):
     """The nodes, links, clients and clock of one cluster."""
 
-    link_faults: ActiveFaults[Link, LinkState]
-    traffic_unit = "message"
-    """The unit of `traffic`."""
+    processes: Processes
+    disks: Disks
+    links: Links
+    needs: Collection[str] = ()
+    """The capabilities that the run will use. Set them before the cluster is opened."""
     chosen_workload: Workload | None = None
     """The workload that the user has picked or written, if any."""
     roles: Mapping[str, str] = {}
@@ -99,21 +99,10 @@ class Backend(abc.ABC):
         self.plan = plan
         self.nodes = plan.nodes
         self.history = History(recorder.add_to_history if recorder is not None else None)
-        self.timeline: list[Record] = []
-        self.node_faults = ActiveFaults(plan.nodes, HEALTHY, self._enforce_all)
+        self.timeline = Timeline(lambda: self.now_s)
+        self.timeline.listeners += [recorder.add_to_timeline] if recorder is not None else []
         self.all_workers: list[Workers] = []
         self.client_numbers = itertools.count()
-        self.damaged: frozenset[str] = frozenset()
-        """The nodes that have had a damaged file. The run no longer depends on them."""
-        self._recorder = recorder
-        self._wiped: set[str] = set()
-        self._copied: set[str] = set()
-
-    def record(self, record: Record) -> None:
-        """Append a record to the timeline."""
-        self.timeline.append(record)
-        if self._recorder is not None:
-            self._recorder.add_to_timeline(record)
 
     @abc.abstractmethod
     def evidence(self) -> Evidence:
@@ -130,9 +119,6 @@ class Backend(abc.ABC):
         """Raise UnsupportedError if the cluster lacks one of the capabilities."""
         for reason in filter(None, map(self.why_unsupported, needs)):
             raise UnsupportedError(reason)
-
-    def expect(self, needs: Collection[str]) -> None:  # noqa: B027
-        """Prepare for faults with these capabilities. Call this before the cluster is opened."""
 
     # Time
 
@@ -159,16 +145,10 @@ class Backend(abc.ABC):
         """Set up the cluster without starting any node, and stop everything when the block ends."""
         return contextlib.nullcontext()
 
-    def start(self, node: str) -> None:
-        """Start the node, unless it is already running or a fault keeps it down."""
-        with self.node_faults.lock:
-            if self.node_faults.states[node].may_start and not self.has_process(node):
-                self._start(node, bootstrap=node in self.plan.members and node not in self._wiped)
-
     def start_all(self) -> None:
         """Start every node and wait until each has the configuration, which an early partition could withhold."""
         for node in self.nodes:
-            self.start(node)
+            self.processes.start(node)
         self._form_cluster()
         what = "every node has the cluster configuration"
         self.wait_until(lambda: all(map(self._is_configured, self.nodes)), what, UP_DEADLINE_S)
@@ -177,8 +157,8 @@ class Backend(abc.ABC):
         """Wait until a system that needs initialisation is ready for faults. Raises WaitTimeoutError."""
 
     def _is_configured(self, node: str) -> bool:
-        if not self.responds(node) or (status := self.status(node)) is None:
-            return self.is_removed(node)
+        if not self.processes.responds(node) or (status := self.status(node)) is None:
+            return self.processes.is_removed(node)
         return bool(status.members) or status.role == UNKNOWN_ROLE or node not in self.plan.members
 
     def await_started(self) -> float:
@@ -188,30 +168,6 @@ class Backend(abc.ABC):
         """
         return 0.0
 
-    @abc.abstractmethod
-    def _start(self, node: str, *, bootstrap: bool) -> None:
-        """Start the node's process. With `bootstrap`, a node without data takes part in bootstrapping the cluster."""
-
-    @abc.abstractmethod
-    def stop_gracefully(self, node: str) -> None:
-        """Shut the node down gracefully and wait for it to exit."""
-
-    def is_removed(self, node: str) -> bool:
-        """Return whether the node may have left the cluster, in a system that lets such a node exit."""
-        return False
-
-    def may_be_down(self, node: str) -> bool:
-        """Return whether the run does not depend on the node."""
-        return self.is_removed(node) or node in self.damaged
-
-    @abc.abstractmethod
-    def reap(self) -> list[str]:
-        """Record the exits so far, and return the nodes that are down and will not be restarted automatically."""
-
-    def supervised(self) -> AbstractContextManager[None]:
-        """Restart live nodes that crash during the block. Outside it, a crash ends a wait with NodeCrashedError."""
-        return contextlib.nullcontext()
-
     def check_final_state(self) -> None:  # noqa: B027
         """Check the invariants that need a converged cluster. Raises ViolationError."""
 
@@ -220,22 +176,6 @@ class Backend(abc.ABC):
     @abc.abstractmethod
     def status(self, node: str) -> NodeStatus | None:
         """Return the node's status, or None if it does not respond."""
-
-    @abc.abstractmethod
-    def has_process(self, node: str) -> bool:
-        """Return whether the node has a process or is about to get one."""
-
-    @abc.abstractmethod
-    def is_running(self, node: str) -> bool:
-        """Return whether the node is neither down nor paused."""
-
-    @abc.abstractmethod
-    def address(self, node: str) -> str:
-        """Return the address that the node advertises to its peers."""
-
-    def responds(self, node: str) -> bool:
-        """Return whether the node responds. Raises DidNotStartError if it never will."""
-        return self.status(node) is not None
 
     def statuses(self) -> dict[str, NodeStatus | None]:
         return {node: self.status(node) for node in self.nodes}
@@ -263,7 +203,7 @@ class Backend(abc.ABC):
         if name in self.nodes:
             return name
         if of_role := [node for node, role in self.roles.items() if role == name]:
-            return max(of_role, key=self.is_running)
+            return max(of_role, key=self.processes.is_running)
         if name not in ROLES:
             names = ", ".join(dict.fromkeys((*self.nodes, *self.roles.values())))
             hint = ", and with a trigger also any" * (name == ANY)
@@ -278,9 +218,9 @@ class Backend(abc.ABC):
     def blockers(self) -> Blockers:
         """Return the faults that may prevent an election."""
         return Blockers(
-            paused=tuple(node for node, state in self.node_faults.states.items() if state.paused),
-            down=tuple(node for node in self.nodes if not self.has_process(node)),
-            cut=tuple(link for link, state in self.link_faults.states.items() if state.cut and CLIENT not in link),
+            paused=tuple(node for node, state in self.processes.faults.states.items() if state.paused),
+            down=tuple(node for node in self.nodes if not self.processes.exists(node)),
+            cut=tuple(link for link, state in self.links.faults.states.items() if state.cut and CLIENT not in link),
         )
 
     @abc.abstractmethod
@@ -323,81 +263,6 @@ class Backend(abc.ABC):
         finally:
             workers.stop()
 
-    # The mechanisms of faults
-
-    def _enforce_all(self, previous: Mapping[str, NodeState]) -> None:
-        for node, state in previous.items():
-            self._enforce(node, state, self.node_faults.states[node])
-
-    @abc.abstractmethod
-    def _enforce(self, node: str, previous: NodeState, state: NodeState) -> None:
-        """Apply a change in the node's active faults."""
-
-    @abc.abstractmethod
-    def traffic(self, links: Collection[Link]) -> Mapping[Link, int]:
-        """Return for each link between nodes a counter that grows with each message sent, delivered or not."""
-
-    @abc.abstractmethod
-    def killed_during_fsync(self, node: str) -> AbstractContextManager[Callable[[], bool]]:
-        """Keep the node down from its next fsync until the block ends. The block's value returns whether that came."""
-
-    def halt(self, nodes: Collection[str], *, spare_helpers: bool = False) -> None:  # noqa: B027
-        """Freeze nodes that are about to be killed, so that they die at one instant although each kill takes time.
-
-        With `spare_helpers`, processes that were just forked run on until the kill, as they would after `kill -9 PID`.
-        """
-
-    def prepare_full_disk(self, node: str) -> None:  # noqa: B027
-        """Make sure that the node's disk can become full. Without `expect`, that may take a restart."""
-
-    def disk_hits(self, node: str) -> Mapping[str, int] | None:
-        """Return how many of the node's calls were `slow`, `failed` or met a `full` disk, or None if unknown."""
-        return None
-
-    def count_starts(self, node: str | None = None, since: int = 0) -> int:
-        """Count the starts of one or all nodes, from a position in the timeline on."""
-        return sum(node in (None, start.node) for start in select(self.timeline[since:], Started))
-
-    def data_state(self, node: str) -> object:
-        """Return a value that changes with the data of a node that is down, or None if there is no such value."""
-        return None
-
-    def why_clock_is_true(self, node: str) -> str:
-        """Return why the jump of the node's wall clock does not reach its processes, or "" if it does."""
-        return ""
-
-    def cut_power(self, nodes: Collection[str]) -> None:
-        """Freeze nodes that are about to be killed and to `discard_unsynced`."""
-        self.halt(nodes)
-
-    def discard_unsynced(self, node: str) -> Hits:
-        """Discard the unsynced writes of a node that is down, and count their bytes. A simulated kill does so."""
-        return Hits(0, "unsynced byte")
-
-    def copy_disk(self, node: str) -> None:
-        """Keep a copy of the node's data, replacing any earlier one. Raises ValueError unless the node is down."""
-        if self.has_process(node):
-            raise ValueError(f"{node} is running and may be writing; kill it before copying its disk")
-        self._copy_disk(node)
-        self._copied.add(node)
-
-    def prepare_disk_loss(self, node: str, *, older: bool, without: str) -> Callable[[], None]:
-        """Return the function that carries out a `DiskLoss`. Raises ValueError for a missing copy or unknown files."""
-        if not older:
-            self._wiped.add(node)
-        elif node not in self._copied:
-            raise ValueError(f"there is no copy of the disk of {node}; kill {node} and copy its disk first")
-        return partial(self._restore_disk if older else self._wipe, node)
-
-    @abc.abstractmethod
-    def _copy_disk(self, node: str) -> None: ...
-
-    @abc.abstractmethod
-    def _restore_disk(self, node: str) -> None: ...
-
-    @abc.abstractmethod
-    def _wipe(self, node: str) -> None: ...
-
     # Optional methods
 
     def watching(self, watch: Watch, needs: Collection[str]) -> AbstractContextManager[None]:
@@ -407,42 +272,5 @@ class Backend(abc.ABC):
         """
         raise UnsupportedError(self.why_unsupported(watch.trigger.needs[0]))
 
-    def dropped_bytes(self, links: Collection[Link]) -> Mapping[Link, int]:
-        """Return for each link the bytes of all datagrams that faults have dropped."""
-        raise UnsupportedError(self.why_unsupported("packet_loss"))
-
-    def moved(self, node: str) -> AbstractContextManager[None]:
-        """Restart the node at a new address. The old one is unreachable until the block ends."""
-        raise UnsupportedError(self.why_unsupported("moves"))
-
-    def wrong_address(self, node: str) -> AbstractContextManager[str]:
-        """Yield an address that is unreachable until the block ends, and then leads to the node."""
-        raise UnsupportedError(self.why_unsupported("moves"))
-
-    def set_version(self, node: str, system: str | None = None) -> None:
-        raise UnsupportedError(self.why_unsupported("upgrades"))
-
-    def snapshots(self, node: str) -> list[str]:
-        """Return the paths of the node's snapshot files within its data folder, oldest first."""
-        raise UnsupportedError(self.why_unsupported("snapshot_files"))
-
-    def damage_file(self, node: str, damage: Damage, pattern: str) -> int:
-        """Damage a matching file of a node that is down, and add it to `damaged`. Return the number of bytes."""
-        raise UnsupportedError(self.why_unsupported("damaged_files"))
-
     def monitor(self, speedup: int = 1) -> Monitor:
         raise UnsupportedError(self.why_unsupported("prometheus"))
-
-    def client_address(self, node: str) -> Address:
-        raise UnsupportedError("simulated nodes have no ports")
-
-    def address_map(self) -> dict[Address, Address]:
-        raise UnsupportedError("simulated nodes have no ports")
-
-    def compacts_after(self) -> int | None:
-        """Return the number of writes between two compactions of the log, if it is known."""
-        return self.plan.settings.snapshot_threshold
-
-    def data_bytes(self, node: str) -> int:
-        """Return the size of the node's data folder."""
-        raise UnsupportedError("simulated nodes have no data folder")

@@ -10,7 +10,7 @@ from typing import NamedTuple
 from bench.core import phrases
 from bench.core.evidence import Evidence
 from bench.core.faults import Fault, Stop, Target
-from bench.core.faults.base import Hits
+from bench.core.faults.mechanisms import Hits
 from bench.core.timeline import FaultBegan, FaultEnded, Record, ScenarioFailed, Started, Stopped
 from faults.links import Link
 

@@ -5,14 +5,14 @@ Checks select records by their class and fields. A record's `phrase` is only for
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Literal, TypeVar
 
 import msgspec
 
 from bench.core import phrases
 from bench.core.faults import AnyFault, Target, Trigger
-from bench.core.faults.base import Hits
+from bench.core.faults.mechanisms import Hits
 from faults.disk.data_loss import DataLoss, DiskModel
 from faults.links import Link
 
@@ -405,6 +405,19 @@ AnyRecord = (
 )
 
 R = TypeVar("R", bound=Record)
+
+
+class Timeline(list[Record]):
+    """The records of a run in progress. `clock` returns the seconds since its start. Thread-safe."""
+
+    def __init__(self, clock: Callable[[], float]) -> None:
+        self.clock = clock
+        self.listeners: list[Callable[[Record], None]] = []
+
+    def record(self, record: Record) -> None:
+        self.append(record)
+        for listener in self.listeners:
+            listener(record)
 
 
 def select(timeline: Iterable[Record], kind: type[R]) -> Iterator[R]:

@@ -4,11 +4,16 @@ Each cluster has one Toxiproxy, which carries N*(N-1) directed links between nod
 get the addresses of the client links, so ``cut client n1`` also affects their own curl. The bench reads node status
 from the real ports, which no network fault affects.
 
-* `backend`: `LiveBackend` and `LiveCluster`. `capabilities`: the faults that they support.
-* `node`, `startup`, `exits`, `membership`: the life of a node.
-* `layout`, `ports`, `files`, `disks`, `rlimits`: node resources and their faults.
-* `connections`, `workers`: clients.
-* `log`, `message_counts`, `bypasses`, `statuses`, `monitoring`, `watchdog`, `waiting`: observation.
+Read from the top; each line builds on those above it. `backend` connects the parts, and none imports it.
+
+* `layout`, `ports`, `files`: the addresses and folders of a cluster. `capabilities`: the faults that it supports.
+* `node`: one node's process. `rlimits` and `versions` are two of its faults.
+* `links`: Toxiproxy and datagrams, with `message_counts` and `bypasses`. `disks`: the data folders.
+* `membership`: joins. `triggers`: faults at a file call or a log line.
+* `processes`: the starts, stops and exits of all nodes.
+* `connections`, `workers`: clients. `waiting`, `startup`: waits.
+* `statuses`, `log`, `watchdog`, `monitoring`: the observers of statuses, output, the bench itself and metrics.
+* `backend`: `LiveBackend` and `LiveCluster`.
 
 This package reaches nodes only through `bench.systems.protocol` and depends on no particular system.
 """

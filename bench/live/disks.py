@@ -1,32 +1,25 @@
-"""Disk faults of live nodes: faults of their calls while they run, and changes to their files between incarnations."""
+"""The data folders of live nodes, and the faults that change them between two incarnations."""
 
 from __future__ import annotations
 
 import random
 import stat
-from collections import Counter
-from collections.abc import Iterable
-from pathlib import Path
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import replace
 
-from bench.core.faults.base import Hits
-from faults.disk.damage import Damaged, damage_file
+from bench.core.case import Plan
+from bench.core.faults.mechanisms import Disks, Hits
+from bench.core.operations import Access, Operation
+from bench.core.timeline import FileDamaged, Timeline, UnsyncedDataLost, select
+from bench.live.node import LiveNode
+from bench.systems.protocol import System
+from faults.disk.damage import damage_file
 from faults.disk.data_loss import DataLoss
 from faults.disk.folder_trees import walk
-from faults.disk.power_loss import SyncTracker
-from faults.nodes import Damage, NodeState
+from faults.nodes import Damage
 from faults.processes import managed
-from faults.syscalls.interceptor import SyscallInterceptor
 
-
-def apply_disk_faults(interceptor: SyscallInterceptor | None, previous: NodeState, state: NodeState) -> None:
-    """Fill the disk, or make fsync stall or fail, as `state` requires."""
-    if interceptor is None:
-        return
-    if interceptor.space is not None:
-        interceptor.space.is_full = state.disk_full
-    interceptor.extra_s = state.disk_latency_ms / 1000
-    if state.fsync_fails != previous.fsync_fails:
-        interceptor.fails_next = state.fsync_fails
+COPY = "data-copy"
 
 
 def power_loss_hits(node: str, loss: DataLoss, *, is_unused: bool) -> Hits:
@@ -41,47 +34,90 @@ def power_loss_hits(node: str, loss: DataLoss, *, is_unused: bool) -> Hits:
     return hits
 
 
-class Disk:
-    """A node's data folder inside the run folder `root`. Change it only while the node is down."""
+class LiveDisks(Disks):
+    """The folders of `nodes`.
 
-    def __init__(self, synced: SyncTracker, root: Path) -> None:
-        self.synced = synced
-        self._data = synced.folder
-        self._copy = self._data.with_name("data-copy")
-        self._root = root
-        self.hits: Counter[str] = Counter()
-        """`SyscallInterceptor.hits` of all incarnations."""
-        self.incomplete = False
-        """Whether files were deleted, in which case the node may refuse to start."""
+    `restart` is called for a node whose present process cannot get a full disk, and `on_wipe` after each wipe.
+    """
 
-    def size_bytes(self) -> int:
-        """Return the size of the data. The node may be running."""
-        return sum(info.st_size for info in walk(self._data).values() if stat.S_ISREG(info.st_mode))
+    def __init__(
+        self,
+        nodes: Mapping[str, LiveNode],
+        system: System,
+        plan: Plan,
+        history: Iterable[Operation],
+        timeline: Timeline,
+        restart: Callable[[str], None],
+        on_wipe: Callable[[str], None],
+    ) -> None:
+        self._nodes, self._system, self._restart, self._on_wipe = nodes, system, restart, on_wipe
+        self._plan, self._history, self._timeline = plan, history, timeline
 
-    def state(self) -> object:
-        """Return the size and the time of the last write of each file. A backup keeps both."""
-        return {path: (it.st_size, it.st_mtime_ns) for path, it in walk(self._data).items() if stat.S_ISREG(it.st_mode)}
+    def compacts_after(self) -> int | None:
+        return self._system.compacts_after(self._plan)
 
-    def wipe(self) -> None:
-        managed.wipe(self._data, self._root)
-        self.incomplete = False
+    def size_bytes(self, node: str) -> int:
+        return sum(size for size, _ in self.state(node).values())
 
-    def back_up(self) -> None:
-        """Back up the data, replacing any earlier copy."""
-        managed.copy(self._data, self._copy, self._root)
+    def state(self, node: str) -> dict[object, tuple[int, int]]:
+        """Return the size and the time of the last write of each file. A copy keeps both."""
+        files = walk(self._nodes[node].plan.data).items()
+        return {path: (it.st_size, it.st_mtime_ns) for path, it in files if stat.S_ISREG(it.st_mode)}
 
-    def restore(self) -> None:
-        """Replace the data with the last copy."""
-        managed.copy(self._copy, self._data, self._root)
-        self.incomplete = False
+    def snapshots(self, node: str) -> list[str]:
+        plan = self._nodes[node].plan
+        return [str(path.relative_to(plan.data)) for path in self._system.snapshot_files(plan)]
 
-    def delete_files(self, files: Iterable[Path]) -> None:
-        for file in files:
-            file.unlink(missing_ok=True)
-        self.incomplete = True
+    def hits(self, node: str) -> Mapping[str, int]:
+        return self._nodes[node].disk_hits.copy()
 
-    def damage(self, damage: Damage, pattern: str, rng: random.Random) -> Damaged | None:
-        """Damage a matching file for good, so that no later power loss repairs it."""
-        damaged = damage_file(self._data, damage, pattern, rng)
-        self.synced.assume_synced()
-        return damaged
+    def prepare_full_disk(self, node: str) -> None:
+        live = self._nodes[node]
+        live.plan = replace(live.plan, disk_can_fill=True)
+        if live.pid is not None and (interceptor := live.interceptor) and interceptor.space is None:
+            self._restart(node)
+
+    def expect_power_loss(self, node: str) -> None:
+        self._nodes[node].synced.expect_power_loss()
+
+    def discard_unsynced(self, node: str) -> Hits:
+        synced, number = self._nodes[node].synced, len(list(select(self._timeline, UnsyncedDataLost)))
+        loss = synced.lose_power(random.Random(f"{self._plan.seed}/power loss/{number}"))
+        self._timeline.record(UnsyncedDataLost(self._timeline.clock(), node, synced.model, loss))
+        has_writes = any(op.ok and op.request.access is Access.WRITE for op in self._history)
+        is_unused = has_writes and not any(other.synced.was_written() for other in self._nodes.values())
+        return power_loss_hits(node, loss, is_unused=is_unused)
+
+    def copy(self, node: str) -> None:
+        managed.copy(data := self._nodes[node].plan.data, data.with_name(COPY), data.parent)
+        self.copied |= {node}
+
+    def restore(self, node: str) -> None:
+        managed.copy((data := self._nodes[node].plan.data).with_name(COPY), data, data.parent)
+        self._nodes[node].lacks_data = node in self.damaged
+
+    def wipe(self, node: str) -> None:
+        managed.wipe(data := self._nodes[node].plan.data, data.parent)
+        self._nodes[node].lacks_data = node in self.damaged
+        self._on_wipe(node)
+
+    def prepare_deletion(self, node: str, kind: str) -> Callable[[], None]:
+        def delete() -> None:
+            for file in self._system.data_files(self._nodes[node].plan)[kind]:
+                file.unlink(missing_ok=True)
+            self._nodes[node].lacks_data = True
+
+        if kind not in (kinds := self._system.data_files(self._nodes[node].plan)):
+            raise ValueError(f"{node} has no files called {kind}; there are {', '.join(kinds)}")
+        return delete
+
+    def damage(self, node: str, damage: Damage, pattern: str) -> int:
+        live, number = self._nodes[node], len(list(select(self._timeline, FileDamaged)))
+        pattern = self._system.checksummed_files if pattern == "*" else pattern
+        damaged = damage_file(live.plan.data, damage, pattern, random.Random(f"{self._plan.seed}/damage/{number}"))
+        live.synced.assume_synced()  # No later power loss must repair it.
+        if damaged is None:
+            return 0
+        self.damaged, live.lacks_data = self.damaged | {node}, True
+        self._timeline.record(FileDamaged(self._timeline.clock(), node, *damaged))
+        return damaged.length

@@ -7,9 +7,8 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from bench.checkers.logs import LogPatterns
-from bench.core.backend import Backend
 from bench.core.expected import Expected
-from bench.core.timeline import Logged
+from bench.core.timeline import Logged, Timeline
 from bench.systems.log_format import RunFormatter
 from faults.unpatched import time
 
@@ -20,10 +19,10 @@ MAX_MESSAGES = 10
 
 
 class ErrorScanner:
-    """Records in the backend's timeline the log lines that report an error, or that `expected` names."""
+    """Records in the timeline the log lines that report an error, or that `expected` names."""
 
-    def __init__(self, patterns: LogPatterns, expected: Iterable[Expected], backend: Backend) -> None:
-        self._patterns, self._backend = patterns, backend
+    def __init__(self, patterns: LogPatterns, expected: Iterable[Expected], timeline: Timeline) -> None:
+        self._patterns, self._timeline = patterns, timeline
         self._expected = [entry.log for entry in expected if entry.log]
         self._recent: dict[object, dict[str, float]] = {}
         """For each node and kind of line, the times of the messages that were just recorded."""
@@ -32,17 +31,17 @@ class ErrorScanner:
         """Record the line if it matters, unless it is a repetition or part of a flood."""
         if (found := self._patterns.search(line, self._expected)) is None:
             return
-        now_s, kind = self._backend.now_s, (node, found.match.re, found.expected)
+        now_s, kind = self._timeline.clock(), (node, found.match.re, found.expected)
         recent = {message: at_s for message, at_s in self._recent.get(kind, {}).items() if now_s - at_s < REPEAT_S}
         self._recent[kind] = recent
         if found.message not in recent and len(recent) < MAX_MESSAGES:
             recent[found.message] = now_s
-            self._backend.record(Logged(now_s, node, found.excerpt, found.pattern * found.is_panic, found.expected))
+            self._timeline.record(Logged(now_s, node, found.excerpt, found.pattern * found.is_panic, found.expected))
 
 
 def merged_log_handler(file: Path, zero_s: float) -> logging.Handler:
     """Return the handler for the merged log. Its records need a `node` attribute."""
-    stream = logging.FileHandler(file)
+    stream = logging.FileHandler(file, delay=True)
     stream.setFormatter(RunFormatter(zero_s, prefix="%(node)-4s "))
     return stream
 

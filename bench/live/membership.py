@@ -8,28 +8,24 @@ the same way: the cluster removes the node, its data is deleted, the cluster add
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
+from bench.core.backend import Backend
 from bench.core.errors import WaitTimeoutError
 from bench.core.operations import Join, Leave, Outcome, Request, Response, removals
 from bench.core.status import NodeStatus
 from bench.core.timeline import Evicted, Remark
 from bench.live.waiting import wait_until
 from bench.systems import BUILT_IN
-
-if TYPE_CHECKING:
-    from bench.live.backend import LiveBackend
+from faults.nodes import DOWN
 
 
 class Membership:
     """Adds nodes to the cluster, and tracks which ones may not be members."""
 
-    def __init__(self, backend: LiveBackend) -> None:
-        self._backend, self._joins_before_start = backend, backend.system.joins_before_start
+    def __init__(self, backend: Backend, *, joins_before_start: bool) -> None:
+        self._backend, self._joins_before_start = backend, joins_before_start
         self.waiting = {*backend.nodes} - {*backend.plan.members} if self._joins_before_start else set()
         """The nodes that must not start until they are added."""
-        self.added: set[str] = set()
-        """The nodes that were added on an empty disk, and so take no part in bootstrapping."""
         self._unconfirmed = set(self.waiting)
         self._wiped: set[str] = set()
         self._evicted: set[str] = set()
@@ -48,31 +44,29 @@ class Membership:
             missing = (node for node in backend.with_clients(backend.plan.members) if node not in status.members)
             previous, self._evicted = self._evicted, {node for node in missing if not self.is_outside(node)}
             for node in sorted(previous ^ self._evicted):
-                backend.record(Evicted(backend.now_s, node, is_back=node in previous))
+                backend.timeline.record(Evicted(backend.now_s, node, is_back=node in previous))
 
     def call(self, request: Request, send: Callable[[Request], Response]) -> Response:
         """Send a request, with the further steps that a join needs."""
         if isinstance(request, Join) and self._joins_before_start and self.is_outside(request.node):
             return self._add(request.node, send)
-        response = send(request)
-        if isinstance(request, Join) and (node := self._backend.processes.get(request.node)):
-            node.watch()  # An exit that is noticed only after the join would count as that of a member.
-        return response
+        return send(request)
 
     def _add(self, node: str, send: Callable[[Request], Response]) -> Response:
         backend = self._backend
         # The node may still be a member that the quorum needs, so it runs until it has certainly left.
         if (response := send(Leave(node))).outcome is not Outcome.OK:
             return response._replace(outcome=Outcome.FAILED)
-        with backend.node_faults.lock:
+        with backend.processes.faults.lock:
             self._hold_back(node)
-            backend.processes[node].kill_or_reap()
-            backend.processes[node].disk.wipe()
+            with backend.processes.faults.applied([node], DOWN):
+                backend.disks.wipe(node)
+                self._wiped.discard(node)  # This join is already under way.
         if (response := send(Join(node))).outcome is not Outcome.OK:
             return response
-        self.added.add(node)
+        backend.processes.founders.discard(node)
         self.waiting.discard(node)
-        backend.start(node)
+        backend.processes.start(node)
         timeout_s = backend.plan.settings.client_timeout_s * backend.plan.settings.patience
         try:
             wait_until(lambda: (it := backend.status(node)) and it.leader and node in it.members, "it votes", timeout_s)
@@ -92,7 +86,7 @@ class Membership:
 
     def prepare_start(self, node: str) -> bool:
         """Add the node again if it was wiped, and return whether it may start."""
-        if node in self._wiped and self._backend.node_faults.states[node].may_start:
+        if node in self._wiped and self._backend.processes.faults.states[node].may_start:
             self._add_wiped(node)
         return node not in self.waiting
 
@@ -107,4 +101,4 @@ class Membership:
         try:
             backend.wait_until(has_joined, f"{node} has joined again after it lost its data")
         except WaitTimeoutError as error:
-            backend.record(Remark(backend.now_s, str(error).partition(". ")[0]))
+            backend.timeline.record(Remark(backend.now_s, str(error).partition(". ")[0]))

@@ -3,47 +3,45 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator, Mapping
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Iterator, Mapping
 
+from bench.core.backend import Backend
 from bench.core.status import NodeStatus, members_of
 from bench.core.timeline import Remark
+from bench.live.files import RunFiles
 from bench.live.ports import Ports
 from bench.monitoring.prometheus import Prometheus, find_prometheus
 from faults.links import Address
-
-if TYPE_CHECKING:
-    from bench.live.backend import LiveBackend
 
 PROMETHEUS_BASE = 9090
 
 
 @contextlib.contextmanager
-def monitoring(backend: LiveBackend, speedup: int) -> Iterator[Prometheus]:
+def monitoring(backend: Backend, files: RunFiles, warn: Callable[[str], None], speedup: int) -> Iterator[Prometheus]:
     """Run a Prometheus that scrapes the nodes until the block ends. Raises UserError."""
     with contextlib.closing(Ports()) as ports:
         prometheus = Prometheus(
             find_prometheus(),
             ports.first_free(PROMETHEUS_BASE),
-            backend.recording.prometheus_folder,
-            backend.recording.prometheus_log,
+            files.prometheus_folder,
+            files.prometheus_log,
             get_targets=lambda: scrape_targets(backend, backend.statuses()),
-            on_exit=lambda why: backend.warn(f"monitoring stopped: {why}"),
+            on_exit=lambda why: warn(f"monitoring stopped: {why}"),
             speedup=speedup,
         )
         try:
             prometheus.start()
             words = f"{prometheus} monitors the nodes, with rule durations divided by {speedup}"
-            backend.record(Remark(backend.now_s, words))
+            backend.timeline.record(Remark(backend.now_s, words))
             yield prometheus
         finally:
             prometheus.stop()
 
 
-def scrape_targets(backend: LiveBackend, statuses: Mapping[str, NodeStatus | None]) -> dict[str, Address]:
+def scrape_targets(backend: Backend, statuses: Mapping[str, NodeStatus | None]) -> dict[str, Address]:
     """Return the metrics address of each member, including members that are down.
 
     These are the nodes' real ports, so Prometheus sees both sides of a partition.
     """
     members = members_of(statuses.values()) or backend.plan.members
-    return {node: backend.node_plan(node).listen for node in backend.nodes if node in members}
+    return {node: backend.links.client_route(node)[0] for node in backend.nodes if node in members}

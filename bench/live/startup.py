@@ -2,24 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Iterator
+from pathlib import Path
 
-from bench.core.backend import UP_DEADLINE_S
+from bench.core.backend import UP_DEADLINE_S, Backend
 from bench.core.errors import DidNotStartError, WaitTimeoutError
 from faults.nodes import HEALTHY
 
-if TYPE_CHECKING:
-    from bench.live.backend import LiveBackend
 
-
-def form_cluster(backend: LiveBackend) -> None:
-    """Initialise a new cluster, and wait until it is ready for faults. Raises WaitTimeoutError."""
-    why, reasons = "its nodes were slow to start", backend.system.form_cluster()
+def form_cluster(backend: Backend, reasons: Iterator[str], why_not_ready: Callable[[str], str], log: Path) -> None:
+    """Wait until all nodes respond, and `System.form_cluster` yields no more `reasons`. Raises WaitTimeoutError."""
+    why = "its nodes were slow to start"
 
     def is_formed() -> bool:
         nonlocal why
-        responding = [backend.responds(node) for node in backend.nodes]
+        responding = [backend.processes.responds(node) for node in backend.nodes]
         return all(responding) and not (why := next(reasons, ""))
 
     try:
@@ -27,13 +24,13 @@ def form_cluster(backend: LiveBackend) -> None:
     except DidNotStartError:
         raise
     except WaitTimeoutError:
-        if silent := next((node for node in backend.nodes if not backend.responds(node)), None):
-            why = f"{silent} has not started: {backend.system.why_not_ready(backend.node_plan(silent))}"
+        if silent := next((node for node in backend.nodes if not backend.processes.responds(node)), None):
+            why = f"{silent} has not started: {why_not_ready(silent)}"
         problem = f"the cluster was not ready after {UP_DEADLINE_S * backend.plan.settings.patience:g} s: {why}"
-        raise WaitTimeoutError(f"{problem}; see {backend.recording.log}, or raise --patience") from None
+        raise WaitTimeoutError(f"{problem}; see {log}, or raise --patience") from None
 
 
-def await_healthy_nodes(backend: LiveBackend) -> None:
+def await_healthy_nodes(backend: Backend) -> None:
     """Wait until all fault-free nodes respond. Raises WaitTimeoutError.
 
     Some systems take half a minute to start. Without this wait, short faults would end during startup and clients
@@ -43,9 +40,9 @@ def await_healthy_nodes(backend: LiveBackend) -> None:
         return
 
     def healthy() -> Iterator[str]:  # A trigger can hit a node at any moment of its start.
-        return (node for node in backend.nodes if backend.node_faults.states[node] == HEALTHY)
+        return (node for node in backend.nodes if backend.processes.faults.states[node] == HEALTHY)
 
-    backend.wait_until(lambda: all(map(backend.responds, healthy())), "every node responds", UP_DEADLINE_S)
+    backend.wait_until(lambda: all(map(backend.processes.responds, healthy())), "every node responds", UP_DEADLINE_S)
     # An open port is not enough: a node that never reports a status has not started or has a faulty adapter.
-    if {*healthy()} == {*backend.nodes} and not backend.membership.waiting:
+    if {*healthy()} == {*backend.nodes} and not any(map(backend.processes.is_removed, backend.nodes)):
         backend.wait_until(lambda: all(map(backend.status, healthy())), "every node reports its status", UP_DEADLINE_S)

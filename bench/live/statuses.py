@@ -41,7 +41,7 @@ class StatusLog:
             leader = status.node if status.role == "Leader" and status.term else self._leader
             if last != (content, incarnation) or leader != self._leader:
                 self._last[status.node], self._leader = (content, incarnation), leader
-                self._backend.record(status)
+                self._backend.timeline.record(status)
             if last and (last[0].role, last[0].term) != (status.role, status.term):
                 self.note_change()
 
@@ -68,7 +68,7 @@ class StatusLog:
             pause_s = min(PAUSE_SHARE * (backend.now_s - self._changed_s), MAX_PAUSE_S)
             if backend.has_been_ready and backend.now_s >= polled_s + pause_s:
                 # A query could hide a client that bypasses a faulty link: `bench.systems.direct_traffic`.
-                nodes = [node for node in backend.nodes if backend.link_faults.states[Link(CLIENT, node)] == UP]
+                nodes = [node for node in backend.nodes if backend.links.faults.states[Link(CLIENT, node)] == UP]
                 with contextlib.suppress(UserError):  # The recovery's own poll reports a bug in the description.
                     self.poll(nodes)
                 polled_s = backend.now_s
@@ -83,5 +83,5 @@ class StatusLog:
             self._digested = index, *applied
             for node in applied:
                 if (digest := self._digest(node, index)) is not None:
-                    backend.record(StateDigest(backend.now_s, node, index, digest))
+                    backend.timeline.record(StateDigest(backend.now_s, node, index, digest))
             self._digests_due_s = backend.now_s + DIGEST_PAUSE_FACTOR * (backend.now_s - began_s)

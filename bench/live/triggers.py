@@ -4,37 +4,31 @@ from __future__ import annotations
 
 import contextlib
 import threading
-from collections.abc import Collection, Iterator
+from collections.abc import Iterator, Mapping
 from functools import partial
-from typing import TYPE_CHECKING
 
 from bench.core.backend import Watch
-from bench.core.timeline import Triggered
+from bench.core.timeline import Timeline, Triggered
+from bench.live.node import LiveNode
+from faults.active import ActiveFaults
 from faults.disk.file_calls import FileCall
+from faults.nodes import NodeState
 from faults.syscalls.breakpoints import Breakpoint
-
-if TYPE_CHECKING:
-    from bench.live.backend import LiveBackend
 
 
 class Triggers:
     """The armed watches of a cluster. Each fires at most once, in a thread of its own. Thread-safe."""
 
-    def __init__(self, backend: LiveBackend) -> None:
-        self._backend = backend
+    def __init__(self, nodes: Mapping[str, LiveNode], faults: ActiveFaults[str, NodeState], timeline: Timeline) -> None:
+        self._nodes, self._faults, self._timeline = nodes, faults, timeline
         self._armed: list[Watch] = []
         self._firing: dict[Watch, threading.Thread] = {}
         self._errors: dict[Watch, BaseException] = {}
         self._lock = threading.Lock()
 
     @contextlib.contextmanager
-    def armed(self, watch: Watch, needs: Collection[str]) -> Iterator[None]:
-        """Do what `Backend.watching` says."""
-        for name, node in self._backend.processes.items():  # A process that is stopped at a call cannot be prepared.
-            if "full_disk" in needs:
-                self._backend.prepare_full_disk(name)
-            if "power_loss" in needs:
-                node.disk.synced.expect_power_loss()
+    def armed(self, watch: Watch) -> Iterator[None]:
+        """Wait for the watch's event during the block. Its end waits for the thread, and re-raises its error."""
         with self._lock:
             self._armed.append(watch)
             self._connect()
@@ -52,7 +46,7 @@ class Triggers:
     def _connect(self) -> None:
         """Look up the paths of file calls only while a watch needs them."""
         is_needed = any(watch.trigger.call for watch in self._armed)
-        for name, node in self._backend.processes.items():
+        for name, node in self._nodes.items():
             node.watcher.on_call = partial(self.on_event, name) if is_needed else None
 
     def on_event(self, node: str, event: FileCall | str) -> Breakpoint | None:
@@ -69,17 +63,16 @@ class Triggers:
             return point
 
     def _fire(self, watch: Watch, node: str, event: str, point: Breakpoint | None) -> None:
-        backend = self._backend
         if point and not point.wait():
             self._firing.pop(watch, None)  # Another fault was faster, so the watch waits for the next event.
             return
         try:
-            backend.record(Triggered(backend.now_s, node, watch.trigger, event[:300]))
+            self._timeline.record(Triggered(self._timeline.clock(), node, watch.trigger, event[:300]))
             watch.fire(node)
         except BaseException as error:  # noqa: BLE001
             self._errors[watch] = error
         finally:
-            with backend.node_faults.lock:
-                incarnation = backend.processes[node].incarnation
-                if point and incarnation and not backend.node_faults.states[node].paused:
+            with self._faults.lock:
+                incarnation = self._nodes[node].incarnation
+                if point and incarnation and not self._faults.states[node].paused:
                     incarnation.process.resume()

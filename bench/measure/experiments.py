@@ -135,12 +135,12 @@ def _lose_leader(cluster: LiveCluster, fault: Fault) -> list[float]:
 
 
 def _writer(cluster: LiveCluster) -> Writer:
-    addresses = {node: cluster.backend.node_plan(node).proxy for node in cluster.nodes}
+    addresses = {node: cluster.backend.processes[node].plan.proxy for node in cluster.nodes}
     return Writer(addresses, _puts(cluster))
 
 
 def _responses(cluster: LiveCluster, clients: int) -> Generator[TimedResponse, None, None]:
-    leader = cluster.backend.node_plan(cluster.wait_for_leader()).proxy
+    leader = cluster.backend.processes[cluster.wait_for_leader()].plan.proxy
     with closing(drive(leader, _puts(cluster), connections=clients)) as responses:
         for response in itertools.islice(responses, WARM_UP_WRITES, None):
             # Rejections are fast and would skew the result.

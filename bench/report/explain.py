@@ -43,7 +43,7 @@ def replay_with_causes(case: Case, visibility: Visibility = Visibility.WHITE_BOX
     if finding.check == RECOVERY:
         finding = replace(finding, indexes=recorder.first_divergence())
     if finding.verdict is Verdict.CRASH:
-        finding = replace(finding, indexes=cluster.backend.crash_indexes)
+        finding = replace(finding, indexes=cluster.backend.processes.crash_indexes)
         recorder.add_unprocessed(cluster.backend.world.run_digest.recent)
     if finding.objects:
         recorder.add_state(finding.nodes[0], finding.objects, at_s)

@@ -232,7 +232,7 @@ def _run(
         reasons = tuple(Finding(need, Verdict.SKIPPED, reason) for need, reason in unmet.items())
         return _store(recording, Findings(online=reasons))
 
-    cluster.backend.expect(scenario.needs)
+    cluster.backend.needs = scenario.needs
     interruption = None
     try:
         with preserving_interrupt():

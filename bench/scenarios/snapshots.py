@@ -111,7 +111,7 @@ def damaged_snapshot(cluster: Cluster) -> None:
         take_snapshot(cluster, victim)
     assert cluster.snapshots(victim) == RETAINED
     cluster.kill(victim)
-    cluster.begin(DamagedFile(victim, file=cluster.backend.snapshots(victim)[-1]))
+    cluster.begin(DamagedFile(victim, file=cluster.backend.disks.snapshots(victim)[-1]))
     restart_and_catch_up(cluster, victim)
     assert cluster.snapshots(victim) == RETAINED - 1
 

@@ -20,6 +20,7 @@ Modules
 * `node`, `environment`: one node, and the state that nodes share.
 * `world`, `settings`: the whole simulation and its configuration.
 * `backend`, `clients`: the `Backend` and the workload clients that scenarios use.
+* `mechanisms`: its processes, disks and links, as faults see them.
 * `observer`: hooks for every event. `invariants` checks events; `causal_recorder` collects them for explanations.
 * `digest`: the hash of a run. `flaws`: the seeded bugs.
 """

@@ -24,7 +24,7 @@ from bench.cluster.injector import Injector
 from bench.cluster.network import Network
 from bench.core.backend import Backend
 from bench.core.faults import Bandwidth, Cut, Delay
-from bench.core.faults.base import Hits
+from bench.core.faults.mechanisms import Hits
 from bench.core.timeline import FaultBegan, FaultEnded, Record
 from bench.live.ports import Ports
 from bench.live.waiting import wait_until
@@ -51,12 +51,14 @@ class ProxiedNetwork(Network):
         backend = SimpleNamespace(
             nodes=("a", "b"),
             now_s=0.0,
-            link_faults=self.proxies.faults,
-            record=self.timeline.append,
+            processes=None,
+            disks=None,
+            links=SimpleNamespace(
+                faults=self.proxies.faults, traffic=lambda links: dict.fromkeys(links, self.sent), unit="message"
+            ),
+            timeline=SimpleNamespace(record=self.timeline.append),
             require=lambda: None,
             resolve=str,
-            traffic=lambda links: dict.fromkeys(links, self.sent),
-            traffic_unit="message",
         )
         self.injector = Injector(cast("Backend", backend))
         super().__init__(cast("Backend", backend), self.injector)

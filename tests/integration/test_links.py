@@ -13,7 +13,7 @@ from bench.checkers import faults_hit
 from bench.control.commands import Commands
 from bench.core.case import Plan
 from bench.core.evidence import Evidence
-from bench.core.faults.base import Hits
+from bench.core.faults.mechanisms import Hits
 from bench.core.operations import Join, Outcome
 from bench.core.timeline import Bypassed, FaultEnded, select
 from bench.core.verdict import Finding, Verdict
@@ -55,7 +55,7 @@ def test_cut_isolates_a_member_that_rejoined_under_another_host_name(
 ) -> None:
     """Regression: links matched only one spelling of the address, so the node bypassed the cut."""
     victim = follower_of(cluster)
-    rejoin = Join(victim, f"{host}:{cluster.backend.node_plan(victim).peer.port}")
+    rejoin = Join(victim, f"{host}:{cluster.backend.processes[victim].plan.peer.port}")
     others = [node for node in cluster.nodes if node != victim]
     cluster.wait_until(lambda: cluster.client(cluster.wait_for_leader()).call(rejoin).ok, "the join succeeds")
     cluster.wait_until_converged()
@@ -75,7 +75,7 @@ def test_join_at_an_address_without_a_link_is_rejected(cluster: LiveCluster) -> 
 
     def steps(leader: str) -> None:
         victim = follower_of(cluster)
-        for port in (cluster.backend.node_plan(victim).listen.port, 9):
+        for port in (cluster.backend.processes[victim].plan.listen.port, 9):
             refused = cluster.client(leader).call(Join(victim, f"localhost:{port}"))
             assert (refused.outcome, refused.reason) == (Outcome.FAILED, "unreachable")
 
@@ -119,7 +119,7 @@ def test_bypass_of_a_cut_is_reported_and_makes_the_verdict_unknown(bypassing: Li
         assert commands.status()["links"]["cy->bo"] == "cut (blackhole), bypassed"
         assert commands.status()["links"]["ada->bo"] == "cut (blackhole)"
         assert commands.heal("cy", "bo")["bypassed"] == ["cy->bo"]
-    bo = bypassing.backend.node_plan("bo").peer
+    bo = bypassing.backend.processes["bo"].plan.peer
     bypasses = [record for record in select(bypassing.timeline, Bypassed) if record.link == Link("cy", "bo")]
     assert [record.detail.partition(";")[0] for record in bypasses] == [f"TCP {bo}"]
     finding = check_coverage(bypassing)

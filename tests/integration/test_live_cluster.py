@@ -80,7 +80,7 @@ def test_each_node_has_its_own_process_and_files(cluster: LiveCluster) -> None:
     pids = {cluster.backend.processes[node].pid for node in cluster.nodes}
     assert len(pids) == 3
     for node in cluster.nodes:
-        files = {path.name for path in cluster.backend.node_plan(node).folder.iterdir()}
+        files = {path.name for path in cluster.backend.processes[node].plan.folder.iterdir()}
         assert {"data", "node.log", "stdout.log", "trace.jsonl"} <= files
 
 
@@ -158,7 +158,7 @@ def test_nodes_use_planned_names_and_a_spare_waits_to_join(tmp_path: Path, toxip
         add_member(cluster, "C_3")
         cluster.wait_until_converged()
         addresses = cluster.wait_until(lambda: cluster.status(leader), "a status").addresses
-        assert addresses == {node: cluster.backend.address(node) for node in planned.nodes}
+        assert addresses == {node: cluster.backend.processes.address(node) for node in planned.nodes}
 
 
 def test_start_failure_includes_the_node_output(tmp_path: Path, toxiproxy: Path) -> None:
@@ -220,7 +220,7 @@ def test_node_restarts_when_its_full_disk_heals(cluster: LiveCluster) -> None:
 
 def test_node_that_exits_after_its_full_disk_healed_is_restarted(cluster: LiveCluster) -> None:
     for node in cluster.nodes:
-        cluster.backend.prepare_full_disk(node)  # This restarts the node, which would depose the leader later.
+        cluster.backend.disks.prepare_full_disk(node)  # This restarts the node, which would depose the leader later.
     cluster.wait_until_converged()
     node = cluster.wait_for_leader()
     with cluster.inject(FullDisk(node)):
@@ -237,7 +237,7 @@ def exits(cluster: LiveCluster) -> list[tuple[str, int | None]]:
 
 
 def crash_reasons(cluster: LiveCluster) -> list[str]:
-    cluster.backend.reap()
+    cluster.backend.processes.reap()
     return [finding.reason for finding in crashes(cluster.backend.evidence()) if finding.verdict is Verdict.CRASH]
 
 
@@ -256,7 +256,7 @@ def test_idle_node_survives_a_full_disk(cluster: LiveCluster) -> None:
     def steps(_: str) -> None:
         node = follower_of(cluster)
         cluster.wait_until_converged()
-        cluster.backend.prepare_full_disk(node)
+        cluster.backend.disks.prepare_full_disk(node)
         cluster.wait_until_converged()
         before = cluster.backend.processes[node].pid
         with cluster.inject(FullDisk(node)):
@@ -360,7 +360,7 @@ def test_cluster_forms_when_the_bootstrap_node_starts_last(tmp_path: Path, toxip
     with unopened(plan(3, profile="low-latency"), tmp_path, toxiproxy) as cluster, cluster.opened():
         with cluster.inject(Crash("n1")):
             for node in cluster.nodes:
-                cluster.backend.start(node)
+                cluster.backend.processes.start(node)
             assert [cluster.backend.processes[node].state for node in cluster.nodes] == ["down", "running", "running"]
             assert cluster.wait_until(lambda: cluster.status("n2"), "a status").members == ()
         write(cluster, "k")
@@ -456,11 +456,11 @@ def test_leftover_clients_and_faults_end_with_the_cluster(tmp_path: Path, toxipr
             cluster.wait_until(workers.acknowledged, "a write")
             cut.enter_context(cluster.network.isolated("n2"))
             pause.enter_context(cluster.inject(Pause("n2")))
-            ours = {tuple(cluster.backend.node_plan(node).proxy) for node in cluster.nodes}
+            ours = {tuple(cluster.backend.processes[node].plan.proxy) for node in cluster.nodes}
         assert workers.idle
         assert [thread for thread in set(threading.enumerate()) - threads if thread.name.startswith("client-")] == []
         assert {remote for _, remote in connections() - earlier} & ours == set()
-        for late in (lambda: client.put("late", "1"), lambda: cluster.backend.start("n1")):
+        for late in (lambda: client.put("late", "1"), lambda: cluster.backend.processes.start("n1")):
             with pytest.raises(UnsupportedError, match="has been stopped"):
                 late()
         with pytest.raises(UnsupportedError, match="has been stopped"):
@@ -495,8 +495,8 @@ def test_dead_toxiproxy_is_restarted_and_reported_without_a_link_change(cluster:
 @pytest.mark.parametrize("end", ["kill", "stop", "die"])
 def test_links_to_a_node_refuse_connections_until_it_listens_again(cluster: LiveCluster, end: str) -> None:
     victim, peer = "n2", "n1"
-    node_plan = cluster.backend.node_plan(victim)
-    listeners = [node_plan.proxy, cluster.backend.node_plan(peer).dial[node_plan.peer]]
+    node_plan = cluster.backend.processes[victim].plan
+    listeners = [node_plan.proxy, cluster.backend.processes[peer].plan.dial[node_plan.peer]]
 
     def refuses(listener: Address) -> bool:
         try:
@@ -531,7 +531,7 @@ def test_a_leader_keeps_its_links_until_it_has_handed_over(cluster: LiveCluster)
 def test_restart_raises_if_the_node_refuses_to_start(cluster: LiveCluster) -> None:
     victim = follower_of(cluster)
     cluster.kill(victim)
-    for file in cluster.backend.node_plan(victim).data.glob("raft.db*"):
+    for file in cluster.backend.processes[victim].plan.data.glob("raft.db*"):
         file.write_bytes(b"no database")
     with pytest.raises(DidNotStartError, match=f"{victim} did not start; last output: konsul: .*raft.db is damaged"):
         cluster.restart(victim)
@@ -550,7 +550,7 @@ def test_stolen_port_is_a_bench_failure_not_a_node_crash(cluster: LiveCluster) -
     victim = follower_of(cluster)
     cluster.kill(victim)
     with (
-        socket.create_server(cluster.backend.node_plan(victim).listen),
+        socket.create_server(cluster.backend.processes[victim].plan.listen),
         pytest.raises(DidNotStartError, match="cannot listen on"),
     ):
         cluster.restart(victim)

@@ -84,7 +84,7 @@ def run_query(cluster: LiveCluster, query: str) -> dict[str, float]:
 
 
 def test_metrics_pass_promtool_except_for_one_konsul_name(promtool: str, cluster: LiveCluster) -> None:
-    stdin = requests.get(f"http://{cluster.backend.node_plan('n1').listen}/metrics", timeout=10).content
+    stdin = requests.get(f"http://{cluster.backend.processes['n1'].plan.listen}/metrics", timeout=10).content
     result = run_promtool(promtool, "check", "metrics", stdin=stdin)
     warnings = (result.stdout + result.stderr).decode().splitlines()
     assert warnings == ['konsul_raft_peers_total non-counter metrics should not have "_total" suffix']

@@ -58,7 +58,7 @@ def test_a_crash_heads_the_run_with_the_last_output(play: Callable[[Cluster], No
 def test_an_exit_is_announced_once_and_a_kill_is_not(tmp_path: Path) -> None:
     def play(cluster: Cluster) -> None:
         assert isinstance(cluster, LiveCluster)
-        exits = cluster.backend.exits
+        exits = cluster.backend.processes
         cluster.kill("n2")
         crash(cluster)
         (announcement,) = wait_until(lambda: list(exits.announcements()), "an announcement")
@@ -89,12 +89,12 @@ def test_every_member_must_serve_or_redirect(
         for node in cluster.nodes * earlier_reads:
             cluster.client(node).get("a", consistent=True)
         for node, status in statuses.items():
-            (cluster.backend.node_plan(node).folder / "refuse").write_text(str(status))
+            (cluster.backend.processes[node].plan.folder / "refuse").write_text(str(status))
         if stall:
             with pytest.raises(StallError, match=stall):
                 FinalReads(cluster.backend, timeout_s=1).run()
             for node in statuses:
-                (cluster.backend.node_plan(node).folder / "refuse").unlink()
+                (cluster.backend.processes[node].plan.folder / "refuse").unlink()
 
     run = run_store(tmp_path, play, "{data}", nodes=3)
     assert run.verdict is Verdict.VALID, explain(run.stored)
@@ -107,7 +107,7 @@ def test_a_change_of_the_leader_does_not_show_that_followers_serve(tmp_path: Pat
         for node, key in itertools.product(("n2", "n1"), "abcdefgh"):
             cluster.client(node).get(key, consistent=True)
         for node in ("n2", "n3"):
-            (cluster.backend.node_plan(node).folder / "refuse").write_text("503")
+            (cluster.backend.processes[node].plan.folder / "refuse").write_text("503")
 
     run = run_store(tmp_path, play, "{data}", nodes=3)
     assert run.verdict is Verdict.VALID, explain(run.stored)

@@ -166,7 +166,7 @@ def web_servers(folder: Path, line_7: str = "") -> str:
 def test_files_and_actions_of_a_description(tmp_path: Path, toxiproxy: Path) -> None:
     planned = plan(2, system=web_servers(tmp_path), settings=Settings(patience=0.4))
     with unopened(planned, tmp_path / "runs", toxiproxy) as found, found:
-        n1, n2 = (found.backend.node_plan(node).data for node in found.nodes)
+        n1, n2 = (found.backend.processes[node].plan.data for node in found.nodes)
         assert [(data / "initialised").exists() for data in (n1, n2)] == [True, False]
         found.power_off(["n2"])
         found.restart("n2")
@@ -183,7 +183,7 @@ def test_files_and_actions_of_a_description(tmp_path: Path, toxiproxy: Path) -> 
 
 def test_a_cut_covers_every_port(tmp_path: Path, toxiproxy: Path) -> None:
     with unopened(plan(2, system=web_servers(tmp_path)), tmp_path / "runs", toxiproxy) as found, found:
-        n1, n2 = map(found.backend.node_plan, found.nodes)
+        n1, n2 = found.backend.processes.plans.values()
         urls = [f"http://{n1.dial[address]}" for address in (n2.ports["gossip"], n2.listen, n2.proxy)]
         assert all(requests.get(url, timeout=10).ok for url in urls)
         with found.network.isolated("n1", Mode.REFUSE):
@@ -374,19 +374,19 @@ def test_a_port_is_reachable_as_soon_as_it_listens(tmp_path: Path, toxiproxy: Pa
     with unopened(plan(2, system=str(tmp_path)), tmp_path / "runs", toxiproxy) as cluster, cluster:
 
         def errno_of_connect() -> int:
-            with socket.create_connection(cluster.backend.node_plan("n1").listen) as dialer:
+            with socket.create_connection(cluster.backend.processes["n1"].plan.listen) as dialer:
                 dialer.sendall(b"?")
                 return dialer.recv(1)[0]
 
         assert errno_of_connect() == errno.ECONNREFUSED
-        with socket.create_server(cluster.backend.node_plan("n2").peer):
+        with socket.create_server(cluster.backend.processes["n2"].plan.peer):
             assert errno_of_connect() == 0
 
 
 def test_files_of_the_first_start_survive_a_power_loss_of_a_bare_command(here: Path, toxiproxy: Path) -> None:
     (here / "first.sh").write_text('mkdir "$1/sub"; echo 1 | tee "$1/id" > "$1/sub/id"; echo up; exec sleep 60')
     with unopened(plan(1, system=command_system_name("sh first.sh {data}", "up")), here, toxiproxy) as found, found:
-        data = found.backend.node_plan("n1").data
+        data = found.backend.processes["n1"].plan.data
         (data / "later").write_text("1\n")
         found.backend.await_started()
         found.power_off(["n1"])

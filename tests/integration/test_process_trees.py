@@ -212,7 +212,7 @@ def test_halt_stops_the_young_processes_of_all_nodes(workdir: Path, toxiproxy: P
         unopened(plan(2, system=command_system_name("sh start.sh", "saved")), workdir, toxiproxy) as cluster,
         cluster,
     ):
-        cluster.backend.halt(cluster.nodes)
+        cluster.backend.processes.halt(cluster.nodes)
         scripts = [psutil.Process(cluster.backend.processes[node].pid) for node in cluster.nodes]
         children = [child for script in scripts for child in script.children()]
         wait_until(lambda: [child.status() for child in children] == [psutil.STATUS_STOPPED] * 2, "both have stopped")

@@ -55,7 +55,7 @@ def describe(folder: Path, mode: str = "", keys: str = TERMS) -> str:
 def switch(cluster: Cluster, node: str, mode: str) -> Path:
     """Return the file that turns on one of the register's `MODES` on this node."""
     assert isinstance(cluster, LiveCluster)
-    return cluster.backend.node_plan(node).data.with_name(mode)
+    return cluster.backend.processes[node].plan.data.with_name(mode)
 
 
 def run_toy(folder: Path, play: Play, mode: str = "", keys: str = TERMS) -> Run:

@@ -3,12 +3,19 @@
 from __future__ import annotations
 
 import ast
+import importlib
+import inspect
 from collections.abc import Iterator
 from pathlib import Path
 
+import grimp
 import pytest
+import rustworkx
+
+from bench.cluster import Cluster
 
 ROOT = Path(__file__).parents[2]
+PACKAGES = ("bench", "faults", "node")
 RAFT_STATE = {"current_term", "voted_for", "log", "role", "leader", "commit_index", "last_applied", "snapshot"}
 
 
@@ -47,3 +54,32 @@ def test_only_the_raft_core_assigns_its_state() -> None:
     )
     owners = {ast.unparse(node.value) for node in assigned if node.attr in RAFT_STATE}
     assert [owner for owner in owners if owner.endswith(("raft", "core"))] == []
+
+
+def test_imports_have_no_cycle_even_for_type_checking() -> None:
+    imports = grimp.build_graph(*PACKAGES, exclude_type_checking_imports=False, cache_dir=None)
+    graph: rustworkx.PyDiGraph[str, None] = rustworkx.PyDiGraph()
+    numbers = {module: graph.add_node(module) for module in imports.modules}
+    for module, number in numbers.items():
+        graph.add_edges_from_no_data(
+            [(number, numbers[it]) for it in imports.find_modules_directly_imported_by(module)]
+        )
+    cycles = (group for group in rustworkx.strongly_connected_components(graph) if len(group) > 1)
+    assert [sorted(graph[number] for number in cycle) for cycle in cycles] == []
+
+
+def test_no_module_has_over_500_lines() -> None:
+    files = (file for package in PACKAGES for file in (ROOT / package).rglob("*.py"))
+    assert [file for file in files if len(file.read_text().splitlines()) > 500] == []
+
+
+def test_only_the_cluster_has_over_30_public_methods() -> None:
+    def public_methods(kind: type) -> set[str]:
+        members = (item for base in kind.__mro__ if base.__module__.startswith(PACKAGES) for item in vars(base).items())
+        return {name for name, it in members if name[0] != "_" and (inspect.isroutine(it) or isinstance(it, property))}
+
+    modules = map(importlib.import_module, grimp.build_graph("bench", cache_dir=None).modules - {"bench.__main__"})
+    kinds = {kind for module in modules for _, kind in inspect.getmembers(module, inspect.isclass)}
+    large = {kind for kind in kinds if kind.__module__.startswith("bench") and len(public_methods(kind)) > 30}
+    assert Cluster in large
+    assert [kind for kind in large if not issubclass(kind, Cluster)] == []

@@ -4,6 +4,7 @@ A fault is data: schedules, the timeline and the control API store and send it a
 capability it needs, how it begins and ends, and how it is put into words.
 
 * `base`: `Fault`, and the `Trigger` at which one can begin.
+* `mechanisms`: the processes, disks and links on which a fault acts.
 * `nodes`: faults of processes, disks, clocks and addresses.
 * `links`: faults of the network.
 """

@@ -5,17 +5,15 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from fnmatch import fnmatchcase
-from typing import TYPE_CHECKING, Annotated, Any, ClassVar, NamedTuple
+from typing import Annotated, Any, ClassVar, NamedTuple
 
 import msgspec
 
+from bench.core.faults.mechanisms import Hits, Mechanisms
 from bench.core.phrases import describe_target, listed
 from faults.disk.file_calls import KINDS, FileCall
 from faults.errors import UserError
 from faults.links import Link
-
-if TYPE_CHECKING:
-    from bench.core.backend import Backend
 
 ROLES = {"leader": "Leader", "follower": "Follower"}
 """The roles that can stand for a node, each with its `NodeStatus.role`."""
@@ -34,17 +32,6 @@ Target = str | Link
 
 NODE = "node"
 """The unit of faults that have no amount but the number of their nodes."""
-
-
-class Hits(NamedTuple):
-    """The amount that a fault affected, such as 12 messages."""
-
-    amount: int
-    unit: str
-    missed: str = ""
-    """Why the fault could not have had its effect, and what to change. Empty if it could."""
-    by_chance: bool = False
-    """Whether it missed only because nothing happened meanwhile. In a random schedule, that is normal."""
 
 
 def combined_hits(each: Iterable[Hits | None]) -> Hits | None:
@@ -191,6 +178,6 @@ class Fault(Action, frozen=True, kw_only=True):
         """Return the nodes or links to disturb in a cluster of `nodes`. `resolve` turns a role into a node."""
         raise NotImplementedError
 
-    def begin(self, backend: Backend, targets: Sequence[Any]) -> Handle:
+    def begin(self, cluster: Mechanisms, targets: Sequence[Any]) -> Handle:
         """Disturb the targets, and return the handle that ends the fault."""
         raise NotImplementedError

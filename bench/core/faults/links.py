@@ -3,18 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Annotated, ClassVar
+from typing import Annotated, ClassVar
 
 import msgspec
 
 from bench.core import phrases
-from bench.core.faults.base import Fault, Handle, Hits, Milliseconds, Name
+from bench.core.faults.base import Fault, Handle, Milliseconds, Name
+from bench.core.faults.mechanisms import Hits, Mechanisms
 from faults import cuts
 from faults.errors import UserError
 from faults.links import CLIENT, Link, LinkState, Mode, client_links, peer_links
-
-if TYPE_CHECKING:
-    from bench.core.backend import Backend
 
 Probability = Annotated[float, msgspec.Meta(ge=0, le=1)]
 
@@ -30,20 +28,20 @@ class LinkFault(Fault, frozen=True):
         """The fault's share in the state of each link. The effects of overlapping faults add up."""
         raise NotImplementedError
 
-    def count_traffic(self, backend: Backend, links: Sequence[Link]) -> Mapping[Link, int]:
+    def count_traffic(self, cluster: Mechanisms, links: Sequence[Link]) -> Mapping[Link, int]:
         """Return for each link a counter that grows with the traffic that the fault affects."""
-        return backend.traffic(links)
+        return cluster.links.traffic(links)
 
-    def begin(self, backend: Backend, targets: Sequence[Link]) -> Handle:
+    def begin(self, cluster: Mechanisms, targets: Sequence[Link]) -> Handle:
         effect = self.effect
-        backend.link_faults.add(targets, effect)
-        before = self.count_traffic(backend, targets)
+        cluster.links.faults.add(targets, effect)
+        before = self.count_traffic(cluster, targets)
 
         def hits(links: Sequence[Link]) -> Hits:
-            sent = sum(count - before[link] for link, count in self.count_traffic(backend, links).items())
-            return Hits(sent, backend.traffic_unit)
+            sent = sum(count - before[link] for link, count in self.count_traffic(cluster, links).items())
+            return Hits(sent, cluster.links.unit)
 
-        return Handle(lambda links: backend.link_faults.remove(links, effect), hits)
+        return Handle(lambda links: cluster.links.faults.remove(links, effect), hits)
 
 
 class _OnLinks(LinkFault, frozen=True, kw_only=True):
@@ -161,8 +159,8 @@ class PacketLoss(_OnLinks, frozen=True, kw_only=True):
     def effect(self) -> LinkState:
         return LinkState(loss=self.loss)
 
-    def count_traffic(self, backend: Backend, links: Sequence[Link]) -> Mapping[Link, int]:
-        return backend.dropped_bytes(links)
+    def count_traffic(self, cluster: Mechanisms, links: Sequence[Link]) -> Mapping[Link, int]:
+        return cluster.links.dropped_bytes(links)
 
 
 class MessageFaults(LinkFault, frozen=True, kw_only=True):

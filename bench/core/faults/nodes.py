@@ -4,18 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
-from typing import TYPE_CHECKING, Annotated, ClassVar
+from functools import partial
+from typing import Annotated, ClassVar
 
 import msgspec
 
-from bench.core.faults.base import NODE, Fault, Handle, Hits, Milliseconds, Name, combined_hits
-from bench.core.operations import Join, Outcome
-from bench.core.phrases import counted, listed
+from bench.core.faults.base import NODE, Fault, Handle, Milliseconds, Name, combined_hits
+from bench.core.faults.mechanisms import Hits, Mechanisms
 from faults.errors import UserError
 from faults.nodes import DOWN, Damage, NodeState
-
-if TYPE_CHECKING:
-    from bench.core.backend import Backend
 
 CountHits = Callable[[], Hits]
 
@@ -38,21 +35,22 @@ class NodeFault(Fault, frozen=True):
         raise NotImplementedError
 
     @contextmanager
-    def inject(self, backend: Backend, node: str) -> Iterator[CountHits | None]:
+    def inject(self, cluster: Mechanisms, node: str) -> Iterator[CountHits | None]:
         """Disturb one node until the block ends. The block's value, if any, counts the fault's hits."""
         # A fault that precedes all starts delays or accompanies the node's first one.
-        is_hit, since = backend.has_process(node) or not backend.count_starts(), len(backend.timeline)
+        starts = cluster.processes.starts
+        is_hit, before = cluster.processes.exists(node) or not starts.total(), starts[node]
         missed = f"{node} was down when it was to be {self.state}; start it before this fault"
-        with backend.node_faults.applied([node], self.effect):
-            yield lambda: _on_node("" if is_hit or backend.count_starts(node, since) else missed)
+        with cluster.processes.faults.applied([node], self.effect):
+            yield lambda: _on_node("" if is_hit or starts[node] > before else missed)
 
     def find_targets(self, nodes: Sequence[str], resolve: Callable[[str], str]) -> Sequence[str]:
         return list(dict.fromkeys(map(resolve, self.named())))
 
-    def begin(self, backend: Backend, targets: Sequence[str]) -> Handle:
+    def begin(self, cluster: Mechanisms, targets: Sequence[str]) -> Handle:
         with ExitStack() as on_error:
             blocks = {node: on_error.enter_context(ExitStack()) for node in targets}
-            counters = {node: blocks[node].enter_context(self.inject(backend, node)) for node in targets}
+            counters = {node: blocks[node].enter_context(self.inject(cluster, node)) for node in targets}
             on_error.pop_all()
 
         def end(nodes: Sequence[str]) -> None:
@@ -90,13 +88,13 @@ class Crash(Stop, frozen=True):
         return "killed during its next fsync" if self.during_fsync else "killed"
 
     @contextmanager
-    def inject(self, backend: Backend, node: str) -> Iterator[CountHits | None]:
+    def inject(self, cluster: Mechanisms, node: str) -> Iterator[CountHits | None]:
         missed = f"{node} was not killed: it made no fsync in {{data}} meanwhile; keep its files there, and write more"
         if self.during_fsync:
-            with backend.killed_during_fsync(node) as was_killed:
+            with cluster.processes.killed_during_fsync(node) as was_killed:
                 yield lambda: _on_node("" if was_killed() else missed)
         else:
-            with super().inject(backend, node) as count_hits:
+            with super().inject(cluster, node) as count_hits:
                 yield count_hits
 
 
@@ -122,13 +120,13 @@ class Shutdown(Stop, frozen=True):
         return "upgraded and shut down" if self.upgrade else "shut down"
 
     @contextmanager
-    def inject(self, backend: Backend, node: str) -> Iterator[CountHits]:
+    def inject(self, cluster: Mechanisms, node: str) -> Iterator[CountHits]:
         if self.upgrade:
-            backend.set_version(node)
-        if was_running := backend.is_running(node):
-            backend.stop_gracefully(node)
+            cluster.processes.set_version(node)
+        if was_running := cluster.processes.is_running(node):
+            cluster.processes.stop_gracefully(node)
         missed = f"{node} was down or paused when it was to be shut down; start or resume it before this fault"
-        with super().inject(backend, node):
+        with super().inject(cluster, node):
             yield lambda: _on_node("" if was_running else missed)
 
 
@@ -144,14 +142,16 @@ class PowerLoss(Stop, frozen=True):
     def state(self) -> str:
         return "without power"
 
-    def begin(self, backend: Backend, targets: Sequence[str]) -> Handle:
-        backend.cut_power(targets)
-        return super().begin(backend, targets)
+    def begin(self, cluster: Mechanisms, targets: Sequence[str]) -> Handle:
+        for node in filter(cluster.processes.is_running, targets):
+            cluster.disks.expect_power_loss(node)
+        cluster.processes.halt(targets)
+        return super().begin(cluster, targets)
 
     @contextmanager
-    def inject(self, backend: Backend, node: str) -> Iterator[CountHits]:
-        with super().inject(backend, node):
-            hits = backend.discard_unsynced(node)
+    def inject(self, cluster: Mechanisms, node: str) -> Iterator[CountHits]:
+        with super().inject(cluster, node):
+            hits = cluster.disks.discard_unsynced(node)
             yield lambda: hits
 
 
@@ -179,14 +179,24 @@ class DiskLoss(Stop, frozen=True):
         return f"left with {'an older copy of its' if self.older else 'an empty'} disk"
 
     @contextmanager
-    def inject(self, backend: Backend, node: str) -> Iterator[CountHits]:
-        lose_data = backend.prepare_disk_loss(node, older=self.older, without=self.without)
+    def inject(self, cluster: Mechanisms, node: str) -> Iterator[CountHits]:
+        lose_data = self._prepare(cluster, node)
         missed = f"{node} lost nothing when it was {self.state}; keep its files in {{data}}, and write first"
-        with super().inject(backend, node):
-            before = backend.data_state(node)
+        with super().inject(cluster, node):
+            before = cluster.disks.state(node)
             lose_data()
-            hits = _on_node(missed if before is not None and before == backend.data_state(node) else "")
+            hits = _on_node(missed if before is not None and before == cluster.disks.state(node) else "")
             yield lambda: hits
+
+    def _prepare(self, cluster: Mechanisms, node: str) -> Callable[[], None]:
+        """Return the function that loses the data. Raises ValueError for a missing copy or unknown files."""
+        if self.without:
+            return cluster.disks.prepare_deletion(node, self.without)
+        if not self.older:
+            cluster.processes.founders.discard(node)
+        elif node not in cluster.disks.copied:
+            raise ValueError(f"there is no copy of the disk of {node}; kill {node} and copy its disk first")
+        return partial(cluster.disks.restore if self.older else cluster.disks.wipe, node)
 
 
 class DamagedFile(Stop, frozen=True):
@@ -209,13 +219,9 @@ class DamagedFile(Stop, frozen=True):
         return f"left with {what[self.damage]} {'a file' if self.file == '*' else self.file}"
 
     @contextmanager
-    def inject(self, backend: Backend, node: str) -> Iterator[CountHits]:
-        damaged = backend.alike(node, sorted(backend.damaged | {node}))
-        if 2 * len(damaged) >= len(members := backend.alike(node, backend.roles or backend.members())):
-            problem = f"{listed(damaged)} would be no minority of {counted(len(members), 'member')}"
-            raise UserError(f"cannot damage a file of {node}: {problem}; damage fewer nodes, or use more")
-        with super().inject(backend, node):
-            size = backend.damage_file(node, self.damage, self.file)
+    def inject(self, cluster: Mechanisms, node: str) -> Iterator[CountHits]:
+        with super().inject(cluster, node):
+            size = cluster.disks.damage(node, self.damage, self.file)
             advice = f"{node} has no data in a file {self.file} within {{data}}; keep its files there, and write first"
             yield lambda: Hits(size, "byte", "" if size else advice, by_chance=self.file == "*")
 
@@ -240,20 +246,20 @@ class DiskFault(NodeFault, frozen=True):
     node: Name
 
     COUNTER: ClassVar[str]
-    """The key in `Backend.disk_hits`."""
+    """The key in `Disks.hits`."""
     ADVICE: ClassVar[str] = (
         "made no fsync meanwhile; write while the fault lasts, and make the system call fsync, fdatasync or msync"
     )
 
     @contextmanager
-    def inject(self, backend: Backend, node: str) -> Iterator[CountHits | None]:
-        before = backend.disk_hits(node)
+    def inject(self, cluster: Mechanisms, node: str) -> Iterator[CountHits | None]:
+        before = cluster.disks.hits(node)
 
         def count_hits() -> Hits:
-            calls = (backend.disk_hits(node) or {}).get(self.COUNTER, 0) - (before or {}).get(self.COUNTER, 0)
+            calls = (cluster.disks.hits(node) or {}).get(self.COUNTER, 0) - (before or {}).get(self.COUNTER, 0)
             return Hits(calls, "call", "" if calls else f"{node} {self.ADVICE}", by_chance=True)
 
-        with super().inject(backend, node):
+        with super().inject(cluster, node):
             yield None if before is None else count_hits
 
 
@@ -296,9 +302,9 @@ class FullDisk(DiskFault, frozen=True):
     def effect(self) -> NodeState:
         return NodeState(disk_full=True)
 
-    def begin(self, backend: Backend, targets: Sequence[str]) -> Handle:
-        backend.prepare_full_disk(*targets)
-        return super().begin(backend, targets)
+    def begin(self, cluster: Mechanisms, targets: Sequence[str]) -> Handle:
+        cluster.disks.prepare_full_disk(*targets)
+        return super().begin(cluster, targets)
 
 
 class FailedFsync(DiskFault, frozen=True):
@@ -371,10 +377,10 @@ class ClockJump(NodeFault, frozen=True):
         return NodeState(clock_offset_s=self.offset_s)
 
     @contextmanager
-    def inject(self, backend: Backend, node: str) -> Iterator[CountHits]:
-        with super().inject(backend, node) as on_node:
+    def inject(self, cluster: Mechanisms, node: str) -> Iterator[CountHits]:
+        with super().inject(cluster, node) as on_node:
             assert on_node is not None
-            yield lambda: Hits(1, NODE, why) if (why := backend.why_clock_is_true(node)) else on_node()
+            yield lambda: Hits(1, NODE, why) if (why := cluster.processes.why_clock_is_true(node)) else on_node()
 
 
 class Move(NodeFault, frozen=True):
@@ -394,8 +400,8 @@ class Move(NodeFault, frozen=True):
         return "moved to another address"
 
     @contextmanager
-    def inject(self, backend: Backend, node: str) -> Iterator[CountHits]:
-        with backend.moved(node), backend.requesting("leader", Join(node), backend.now_s + self.for_s):
+    def inject(self, cluster: Mechanisms, node: str) -> Iterator[CountHits]:
+        with cluster.processes.moved(node, self.for_s):
             yield _on_node
 
 
@@ -412,15 +418,7 @@ class JoinAtWrongAddress(NodeFault, frozen=True):
         return "joined at a wrong address"
 
     @contextmanager
-    def inject(self, backend: Backend, node: str) -> Iterator[CountHits]:
-        def count_hits() -> Hits:
-            arrived = any(
-                it.request == Join(node, address) and it.outcome is not Outcome.FAILED for it in backend.history
-            )
-            return _on_node("" if arrived else f"no leader accepted the join of {node}; let the fault last longer")
-
-        with (
-            backend.wrong_address(node) as address,
-            backend.requesting("leader", Join(node, address), backend.now_s + self.for_s),
-        ):
-            yield count_hits
+    def inject(self, cluster: Mechanisms, node: str) -> Iterator[CountHits]:
+        missed = f"no leader accepted the join of {node}; let the fault last longer"
+        with cluster.processes.joined_at_wrong_address(node, self.for_s) as has_arrived:
+            yield lambda: _on_node("" if has_arrived() else missed)

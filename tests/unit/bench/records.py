@@ -6,7 +6,7 @@ import itertools
 import math
 
 from bench.core.faults import AnyFault, Target
-from bench.core.faults.base import Hits
+from bench.core.faults.mechanisms import Hits
 from bench.core.timeline import FaultBegan, FaultEnded, Record
 from faults.links import Link
 

@@ -114,7 +114,7 @@ def test_a_bench_failure_decides_only_a_run_that_would_pass(
     error: Exception | None, verdict: str, tmp_path: Path
 ) -> None:
     def play(cluster: Cluster) -> None:
-        cluster.backend.record(BenchFailed(cluster.now_s, STALL.detail))
+        cluster.backend.timeline.record(BenchFailed(cluster.now_s, STALL.detail))
         if error:
             raise error
 

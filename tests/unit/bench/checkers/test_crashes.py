@@ -11,7 +11,7 @@ from bench.checkers.logs import LogPatterns
 from bench.core.evidence import Evidence
 from bench.core.expected import Expected
 from bench.core.faults import Crash, DamagedFile, DiskLoss, FailedFsync, FullDisk, NoMemory, PowerLoss, Shutdown
-from bench.core.faults.base import Hits
+from bench.core.faults.mechanisms import Hits
 from bench.core.operations import Invoke, Operation, Outcome, Response
 from bench.core.timeline import BenchFailed, Exited, Killed, Logged, Record, ScenarioEnded, ShutDown, Started
 from bench.core.verdict import Finding, Verdict

@@ -26,7 +26,7 @@ from bench.core.faults import (
     Pause,
     SlowDisk,
 )
-from bench.core.faults.base import Hits
+from bench.core.faults.mechanisms import Hits
 from bench.core.operations import Operation, Outcome, Request, Response, Try
 from bench.core.timeline import (
     Killed,

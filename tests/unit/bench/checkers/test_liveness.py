@@ -459,7 +459,7 @@ def check_core(core: type[Raft], disturb: Callable[[SimulatedCluster, str], None
         workers = cluster.backend.workers([distinct_writes(1, 0), fresh_reads()], cluster.nodes, Rate(0.25))
         workers.start()
         cluster.backend.pass_time(cluster.now_s + 25)
-    cluster.backend.record(ScenarioEnded(cluster.now_s))
+    cluster.backend.timeline.record(ScenarioEnded(cluster.now_s))
     return healthy_majority_is_available(cluster.backend.evidence())
 
 
@@ -498,7 +498,7 @@ def test_outer_cut_stays_active_after_a_nested_one_ends() -> None:
             with cluster.network.cutting(peer_links(cluster.nodes)):
                 cluster.backend.pass_time(cluster.now_s + 1)
             cluster.backend.pass_time(cluster.now_s + 20)
-    cluster.backend.record(ScenarioEnded(cluster.now_s))
+    cluster.backend.timeline.record(ScenarioEnded(cluster.now_s))
     assert healthy_majority_is_available(cluster.backend.evidence()).verdict is Verdict.SKIPPED
 
 

@@ -51,7 +51,7 @@ def test_wait_for_leader_requires_a_strict_majority() -> None:
 def test_restart_during_startup_takes_the_full_startup_time() -> None:
     cluster = SimulatedCluster(plan(1, seed=1, settings=Settings(start_s=1.0)))
     with cluster.opened():
-        cluster.backend.start("n1")
+        cluster.backend.processes.start("n1")
         cluster.backend.pass_time(0.9)
         with cluster.inject(Crash("n1")):
             assert not cluster.is_running("n1")
@@ -201,7 +201,11 @@ class NeedsMajority(SimulatedBackend):
 
     def status(self, node: str) -> NodeStatus | None:
         cut = self.blockers().cut
-        peers = [peer for peer in self.nodes if peer != node and self.is_running(peer) and Link(node, peer) not in cut]
+        peers = [
+            peer
+            for peer in filter(self.processes.is_running, self.nodes)
+            if peer != node and Link(node, peer) not in cut
+        ]
         return super().status(node) if peers else None
 
 

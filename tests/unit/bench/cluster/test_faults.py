@@ -88,7 +88,10 @@ def test_fault_begins_and_ends_in_the_simulator_or_is_refused(fault: AnyFault) -
         assert targets
         periods = [(it.fault, it.target, it.since_s, it.until_s) for it in fault_periods(cluster.timeline)]
         assert periods == [(fault, target, began_s, ended_s) for target in targets]
-        assert (set(backend.node_faults.states.values()), set(cluster.network.state().values())) == ({HEALTHY}, {UP})
+        assert (set(backend.processes.faults.states.values()), set(cluster.network.state().values())) == (
+            {HEALTHY},
+            {UP},
+        )
         cluster.recover()
         assert_recovered(cluster)
 

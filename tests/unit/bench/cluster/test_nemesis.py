@@ -14,7 +14,7 @@ from bench.core.operations import AdminRequest, Join, Leave, TakeSnapshot, Trans
 from bench.core.periods import fault_periods
 from bench.core.schedule import Admin, AnyAction, Clients, Schedule
 from bench.core.status import NodeStatus
-from bench.core.timeline import Converged, Killed, Record, RecoveryEnded, select
+from bench.core.timeline import Converged, Killed, RecoveryEnded, select
 from bench.core.verdict import Verdict, by_precedence
 from bench.runs.checking import check_all
 from bench.simulated.backend import SimulatedBackend
@@ -89,15 +89,8 @@ def test_final_reads_are_served() -> None:
 class Starved(SimulatedBackend):
     """A cluster in which every wait overruns by eight seconds after convergence."""
 
-    late_s = 0.0
-
-    def record(self, record: Record) -> None:
-        super().record(record)
-        if isinstance(record, Converged):
-            self.late_s = 8.0
-
     def pass_time(self, until_s: float) -> None:
-        super().pass_time(until_s + self.late_s)
+        super().pass_time(until_s + 8.0 * any(select(self.timeline, Converged)))
 
 
 def test_served_requests_extend_the_recovery_deadline() -> None:
@@ -141,12 +134,12 @@ class LostMajority(SimulatedBackend):
     def pass_time(self, until_s: float) -> None:
         super().pass_time(until_s)
         for node in ("n2", "n3") if until_s >= BEFORE_S + 3.0 else ():
-            if self.has_process(node):
+            if self.processes.exists(node):
                 self.world.nodes[node].ended("injected exit")
 
     def status(self, node: str) -> NodeStatus | None:
         """Report no status once the majority is lost, so that the cluster never converges."""
-        return super().status(node) if self.has_process("n2") else None
+        return super().status(node) if self.processes.exists("n2") else None
 
 
 def test_crashed_majority_is_reported_as_crash_not_divergence() -> None:

@@ -24,7 +24,7 @@ from bench.core.faults import (
     Pause,
     SlowDisk,
 )
-from bench.core.faults.base import Hits
+from bench.core.faults.mechanisms import Hits
 from bench.core.periods import fault_periods
 from bench.core.schedule import AnyAction, Clients, Schedule
 from bench.core.timeline import FaultEnded, select

@@ -174,7 +174,11 @@ def test_server_responds_although_the_bench_has_many_files_open() -> None:
 def simulated_commands(on_change: Callable[[], None] = lambda: None) -> tuple[Commands, Any]:
     """Return commands on a simulated cluster that has the few live parts which they need."""
     cluster: Any = SimulatedCluster(plan(3))
-    cluster.backend.recording, cluster.backend.warnings, cluster.backend.scan_bypasses = MagicMock(), [], frozenset
+    cluster.backend.recording, cluster.backend.warnings, cluster.backend.links.scan_bypasses = (
+        MagicMock(),
+        [],
+        frozenset,
+    )
     cluster.backend.start_all()
     return Commands(cluster, lambda _: None, on_change), cluster
 

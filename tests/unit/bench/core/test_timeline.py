@@ -18,7 +18,7 @@ from bench.core.faults import (
     Pause,
     SlowDisk,
 )
-from bench.core.faults.base import Hits
+from bench.core.faults.mechanisms import Hits
 from bench.core.operations import Operation, Outcome, Response
 from bench.core.periods import active_faults
 from bench.core.timeline import (

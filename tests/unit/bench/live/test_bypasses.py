@@ -17,7 +17,7 @@ from bench.cluster import Cluster
 from bench.core.errors import ViolationError
 from bench.core.evidence import Evidence
 from bench.core.faults import Cut
-from bench.core.faults.base import Hits
+from bench.core.faults.mechanisms import Hits
 from bench.core.timeline import Bypassed, Record
 from bench.core.verdict import Check, Verdict
 from bench.live.bypasses import Bypasses
@@ -124,7 +124,7 @@ def test_finding_prefers_the_bypass_of_a_faulty_link() -> None:
 def test_bypass_is_a_note_on_a_failure(error: Exception, verdict: Verdict, tmp_path: Path) -> None:
     def play(cluster: Cluster) -> None:
         with cluster.network.isolated("n2"):
-            cluster.backend.record(Bypassed(cluster.now_s, Link("n1", "n2"), "here to there"))
+            cluster.backend.timeline.record(Bypassed(cluster.now_s, Link("n1", "n2"), "here to there"))
             raise error
 
     run = run_scenario(replace(SCENARIOS["three_nodes"], play=play), runs=tmp_path, world="simulated")

@@ -6,10 +6,8 @@ import logging
 import time
 
 from bench.checkers.logs import LogPatterns
-from bench.core.case import plan
-from bench.core.timeline import Logged, select
+from bench.core.timeline import Logged, Timeline, select
 from bench.live.log import MAX_MESSAGES, ErrorScanner, last_lines
-from bench.simulated.backend import SimulatedCluster
 from bench.systems.log_format import RunFormatter
 
 
@@ -29,13 +27,14 @@ def test_log_time_is_relative_to_the_start_of_the_run() -> None:
 
 def noted(lines: list[str]) -> list[str]:
     """Return the lines that are recorded as errors. "later" stands for a second without any line."""
-    cluster = SimulatedCluster(plan(1))
-    scanner = ErrorScanner(LogPatterns(), (), cluster.backend)
+    now_s = 0.0
+    timeline = Timeline(lambda: now_s)
+    scanner = ErrorScanner(LogPatterns(), (), timeline)
     for line in lines:
         if line == "later":
-            cluster.backend.pass_time(cluster.now_s + 1)
+            now_s += 1
         scanner.scan("n1", line)
-    return [error.line for error in select(cluster.timeline, Logged)]
+    return [error.line for error in select(timeline, Logged)]
 
 
 def test_only_panics_and_suspicious_lines_are_recorded() -> None:

@@ -357,12 +357,12 @@ class FailsToStart(SimulatedBackend):
 
 
 class ExitsOnStart(SimulatedBackend):
-    def start(self, node: str) -> None:
+    def start_all(self) -> None:
         sys.exit(3)
 
 
 class HangsOnStart(SimulatedBackend):
-    def start(self, node: str) -> None:
+    def start_all(self) -> None:
         threading.Event().wait()
 
 

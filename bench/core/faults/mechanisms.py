@@ -1,0 +1,194 @@
+"""The processes, disks and links on which faults act. The live and the simulated world each implement them.
+
+Methods take node names, not roles. One that is not implemented belongs to a capability that this world lacks
+(`bench.core.capabilities`), and is never called.
+"""
+
+from __future__ import annotations
+
+import abc
+from collections import Counter
+from collections.abc import Callable, Collection, Iterable, Mapping
+from contextlib import AbstractContextManager, nullcontext
+from typing import NamedTuple
+
+from faults.active import ActiveFaults
+from faults.links import Address, Link, LinkState
+from faults.nodes import HEALTHY, Damage, NodeState
+
+
+class Hits(NamedTuple):
+    """The amount that a fault affected, such as 12 messages."""
+
+    amount: int
+    unit: str
+    missed: str = ""
+    """Why the fault could not have had its effect, and what to change. Empty if it could."""
+    by_chance: bool = False
+    """Whether it missed only because nothing happened meanwhile. In a random schedule, that is normal."""
+
+
+class Processes(abc.ABC):
+    """The processes of a cluster's `nodes`, which follow their active `faults`."""
+
+    def __init__(self, nodes: Iterable[str], members: Iterable[str]) -> None:
+        self.faults = ActiveFaults(nodes, HEALTHY, self._enforce_all)
+        self.starts = Counter[str]()
+        self.founders = set(members)
+        """The nodes that bootstrap the cluster if they have no data. A node that was wiped is no longer one."""
+
+    def _enforce_all(self, previous: Mapping[str, NodeState]) -> None:
+        for node, state in previous.items():
+            self._enforce(node, state, self.faults.states[node])
+
+    @abc.abstractmethod
+    def _enforce(self, node: str, previous: NodeState, state: NodeState) -> None:
+        """Apply a change in the node's active faults."""
+
+    @abc.abstractmethod
+    def exists(self, node: str) -> bool:
+        """Return whether the node has a process or is about to get one."""
+
+    @abc.abstractmethod
+    def is_running(self, node: str) -> bool:
+        """Return whether the node is neither down nor paused."""
+
+    @abc.abstractmethod
+    def responds(self, node: str) -> bool:
+        """Return whether the node responds. Raises DidNotStartError if it never will."""
+
+    @abc.abstractmethod
+    def address(self, node: str) -> str:
+        """Return the address that the node advertises to its peers."""
+
+    def is_removed(self, node: str) -> bool:
+        """Return whether the node may have left the cluster, in a system that lets such a node exit."""
+        return False
+
+    def may_be_down(self, node: str) -> bool:
+        """Return whether the run does not depend on the node, as after its removal or damage to its files."""
+        return False
+
+    @abc.abstractmethod
+    def start(self, node: str) -> None:
+        """Start the node, unless it is already running or a fault keeps it down."""
+
+    @abc.abstractmethod
+    def stop_gracefully(self, node: str) -> None:
+        """Shut the node down gracefully and wait for it to exit."""
+
+    @abc.abstractmethod
+    def reap(self) -> list[str]:
+        """Record the exits so far, and return the nodes that are down and will not be restarted automatically."""
+
+    def supervised(self) -> AbstractContextManager[None]:
+        """Restart live nodes that crash during the block. Outside it, a crash ends a wait with NodeCrashedError."""
+        return nullcontext()
+
+    @abc.abstractmethod
+    def killed_during_fsync(self, node: str) -> AbstractContextManager[Callable[[], bool]]:
+        """Keep the node down from its next fsync until the block ends. The block's value returns whether that came."""
+
+    def halt(self, nodes: Collection[str], *, spare_helpers: bool = False) -> None:  # noqa: B027
+        """Freeze nodes that are about to be killed, so that they die at one instant although each kill takes time.
+
+        With `spare_helpers`, processes that were just forked run on until the kill, as they would after `kill -9 PID`.
+        """
+
+    @abc.abstractmethod
+    def set_version(self, node: str, system: str | None = None) -> None:
+        """Make the node run this version from its next start on; by default, the last one that the plan names."""
+
+    def why_clock_is_true(self, node: str) -> str:
+        """Return why the jump of the node's wall clock does not reach its processes, or "" if it does."""
+        raise NotImplementedError
+
+    def moved(self, node: str, for_s: float) -> AbstractContextManager[None]:
+        """Restart the node at a new address, and request that for `for_s`. The old one is dead until the block ends."""
+        raise NotImplementedError
+
+    def joined_at_wrong_address(self, node: str, for_s: float) -> AbstractContextManager[Callable[[], bool]]:
+        """Request an address that is dead until the block ends. The block's value returns whether a leader got that."""
+        raise NotImplementedError
+
+
+class Disks(abc.ABC):
+    """The data of a cluster's nodes. Change it only while its node is down."""
+
+    damaged: frozenset[str] = frozenset()
+    """The nodes that have had a damaged file."""
+    copied: frozenset[str] = frozenset()
+
+    @abc.abstractmethod
+    def compacts_after(self) -> int | None:
+        """Return the number of writes between two compactions of the log, if it is known."""
+
+    @abc.abstractmethod
+    def copy(self, node: str) -> None:
+        """Keep a copy of the node's data, replacing any earlier one, and add the node to `copied`."""
+
+    @abc.abstractmethod
+    def restore(self, node: str) -> None:
+        """Replace the node's data with its copy."""
+
+    @abc.abstractmethod
+    def wipe(self, node: str) -> None: ...
+
+    def prepare_full_disk(self, node: str) -> None:  # noqa: B027
+        """Make sure that the node's disk can become full. That may take a restart."""
+
+    def expect_power_loss(self, node: str) -> None:  # noqa: B027
+        """Note the synced state of a running node's files, which `discard_unsynced` will need."""
+
+    def discard_unsynced(self, node: str) -> Hits:
+        """Discard the node's unsynced writes, and count their bytes. A simulated kill has done so."""
+        return Hits(0, "unsynced byte")
+
+    def hits(self, node: str) -> Mapping[str, int] | None:
+        """Return how many of the node's calls were `slow`, `failed` or met a `full` disk, or None if unknown."""
+        return None
+
+    def state(self, node: str) -> object:
+        """Return a value that changes with the node's data, or None if there is no such value."""
+        return None
+
+    def prepare_deletion(self, node: str, kind: str) -> Callable[[], None]:
+        """Return a function that deletes the node's files of this kind. Raises ValueError for an unknown kind."""
+        raise NotImplementedError
+
+    def damage(self, node: str, damage: Damage, pattern: str) -> int:
+        """Damage a matching file, add the node to `damaged`, and return the number of bytes."""
+        raise NotImplementedError
+
+    def snapshots(self, node: str) -> list[str]:
+        """Return the paths of the node's snapshot files within its data folder, oldest first."""
+        raise NotImplementedError
+
+    def size_bytes(self, node: str) -> int:
+        raise NotImplementedError
+
+
+class Links(abc.ABC):
+    """The directed links between a cluster's nodes, and from its clients."""
+
+    faults: ActiveFaults[Link, LinkState]
+    unit = "message"
+    """The unit of `traffic`."""
+
+    @abc.abstractmethod
+    def traffic(self, links: Collection[Link]) -> Mapping[Link, int]:
+        """Return for each link between nodes a counter that grows with each message sent, delivered or not."""
+
+    def dropped_bytes(self, links: Collection[Link]) -> Mapping[Link, int]:
+        """Return for each link the bytes of all datagrams that faults have dropped."""
+        raise NotImplementedError
+
+    @abc.abstractmethod
+    def client_route(self, node: str) -> tuple[Address, Address]:
+        """Return the node's own client port, and the address of the link to it. Raises UnsupportedError."""
+
+
+class Mechanisms(NamedTuple):
+    processes: Processes
+    disks: Disks
+    links: Links

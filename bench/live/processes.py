@@ -1,0 +1,230 @@
+"""The processes of a live cluster: starts, stops, and the reaction to nodes that exit by themselves."""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import threading
+from collections import Counter
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from dataclasses import replace
+from typing import Literal, TypeVar
+
+from bench.checkers.crashes import is_crash
+from bench.core.backend import Backend, Watch
+from bench.core.errors import ClusterStoppedError, NodeCrashedError
+from bench.core.faults.base import Trigger
+from bench.core.faults.mechanisms import Processes
+from bench.core.timeline import (
+    Exited,
+    VersionSet,
+)
+from bench.live.links import LiveLinks
+from bench.live.log import last_lines
+from bench.live.membership import Membership
+from bench.live.node import LiveNode
+from bench.live.triggers import Triggers
+from bench.live.versions import fetch_version
+from bench.systems.protocol import NodePlan, RunningNode
+from faults.disk import sparse_files
+from faults.nodes import DOWN, NodeState
+from faults.processes.managed import pause_all, pause_all_but_helpers
+
+T = TypeVar("T")
+
+MAX_RESTARTS = 2
+"""A node that keeps exiting stays down after this many restarts, until a fault or the recovery starts it."""
+
+
+class LiveProcesses(Processes):
+    """The processes of `nodes`, whose output goes to `log`. The `backend` has the plan and the evidence.
+
+    A node is restarted after an expected exit. After a crash, `on_crash` applies.
+    """
+
+    def __init__(
+        self,
+        nodes: Mapping[str, LiveNode],
+        links: LiveLinks,
+        membership: Membership,
+        backend: Backend,
+        log: logging.Handler,
+    ) -> None:
+        super().__init__(backend.nodes, backend.plan.members)
+        self._nodes, self._links, self._membership, self._backend, self._log = nodes, links, membership, backend, log
+        self.triggers = Triggers(nodes, self.faults, backend.timeline)
+        self.on_crash: Literal["raise", "restart", "ignore"] = "raise"
+        """Each crash ends one wait, unless the run is `supervised` or a person controls the cluster."""
+        self._unraised: list[Exited] = []
+        self._restarts, self._is_closed = Counter[str](), False
+        self._announced: dict[str, RunningNode] = {}
+
+    def __getitem__(self, node: str) -> LiveNode:
+        return self._nodes[node]
+
+    @property
+    def plans(self) -> dict[str, NodePlan]:
+        return {name: node.plan for name, node in self._nodes.items()}
+
+    def exists(self, node: str) -> bool:
+        return self[node].pid is not None
+
+    def is_running(self, node: str) -> bool:
+        return self[node].state == "running"
+
+    def responds(self, node: str) -> bool:
+        if is_ready := self[node].is_ready():
+            self._links.proxies.open_links_to(node)
+            self[node].watch()
+        return is_ready or node in self._membership.waiting
+
+    def address(self, node: str) -> str:
+        return str(self[node].plan.peer)
+
+    def is_removed(self, node: str) -> bool:
+        return self._membership.is_outside(node)
+
+    def may_be_down(self, node: str) -> bool:
+        return self[node].phase in ("removed", "port taken") or self[node].lacks_data or self.is_removed(node)
+
+    # Starting and stopping
+
+    def start(self, node: str) -> None:
+        if not self._membership.prepare_start(node):
+            return
+        with self.faults.lock:
+            if self.exists(node) or not self.faults.states[node].may_start:
+                return
+            if self._is_closed:
+                raise ClusterStoppedError("the cluster has been stopped and accepts no more requests")
+            self._kill_or_reap(node)
+            self.starts[node] += 1
+            self._restarts[node] = 0
+            self[node].plan = replace(self[node].plan, datagram_filters=self._links.datagram_filters(node))
+            self[node].start(self.plans, self._log, bootstrap=node in self.founders)
+            if interceptor := self[node].interceptor:
+                interceptor.before_connect = self._links.proxies.open_if_listening
+
+    def stop_gracefully(self, node: str) -> None:
+        with self.faults.lock:
+            self._end(node, self[node].stop_gracefully)
+
+    def _kill_or_reap(self, node: str) -> Exited | None:
+        return self._end(node, self[node].kill_or_reap) if self[node].incarnation else None
+
+    def _end(self, node: str, stop: Callable[[], T]) -> T:
+        """Count the node's traffic and scan for bypasses while its connections are open, and then stop it."""
+        self._links.counts.end_incarnation(node)
+        self._links.scan_bypasses()
+        result = stop()
+        self._links.proxies.sync_with_nodes()
+        return result
+
+    def close(self) -> None:
+        """Kill all nodes for good."""
+        with self.faults.lock:
+            self._is_closed = True
+            try:
+                for name in self._nodes:
+                    self._kill_or_reap(name)
+            finally:
+                # An adapter that raises or hangs must not leave the other nodes running.
+                for incarnation in filter(None, [node.incarnation for node in self._nodes.values()]):
+                    incarnation.process.kill()
+        for node in self._nodes.values():
+            node.synced.close()
+            sparse_files.punch_holes(node.plan.data)
+
+    # Faults
+
+    def _enforce(self, node: str, previous: NodeState, state: NodeState) -> None:
+        self[node].enforce_on_disk(previous, state)
+        if state.down:
+            self._kill_or_reap(node)
+        elif state.paused and not previous.paused:
+            self._links.counts.read(node)
+        self[node].enforce_on_process(previous, state)
+        if not previous.may_start or (previous.may_stop_node and not state.may_stop_node):
+            self.start(node)
+
+    @contextlib.contextmanager
+    def killed_during_fsync(self, node: str) -> Iterator[Callable[[], bool]]:
+        def kill(name: str) -> None:
+            killed.set()
+            down.enter_context(self.faults.applied([name], DOWN))
+
+        trigger, killed = Trigger("sync"), threading.Event()
+        watch = Watch(trigger, lambda name, event: name == node and trigger.matches(event), kill)
+        with contextlib.ExitStack() as down, self.triggers.armed(watch):
+            yield killed.is_set
+
+    def halt(self, nodes: Collection[str], *, spare_helpers: bool = False) -> None:
+        for node in nodes:
+            self._links.counts.read(node)
+        programs = [incarnation.process for node in nodes if (incarnation := self[node].incarnation)]
+        (pause_all_but_helpers if spare_helpers else pause_all)(programs)
+
+    def why_clock_is_true(self, node: str) -> str:
+        return self[node].why_clock_is_true()
+
+    def set_version(self, node: str, system: str | None = None) -> None:
+        version = fetch_version(self._backend.plan.system, system)
+        self[node].plan = replace(self[node].plan, version=version)
+        self._backend.timeline.record(VersionSet(self._backend.now_s, node, version.name))
+
+    # Exits
+
+    @contextlib.contextmanager
+    def supervised(self) -> Iterator[None]:
+        previous, self.on_crash, self._unraised = self.on_crash, "restart", []
+        try:
+            yield
+        finally:
+            self.on_crash = previous
+
+    def poll(self, condition: Callable[[], T | None], what: str) -> T | None:
+        """Return the condition's value. If that is falsy and a node has crashed, raise NodeCrashedError instead."""
+        # Look first, so that the condition sees these exits: it may wait for one, or raise DidNotStartError.
+        exited = self._exited()
+        if (result := condition()) or self.on_crash == "ignore":
+            return result
+        for node in () if self._backend.has_been_ready else exited:
+            self.responds(node)  # Raises DidNotStartError.
+        self._reap(exited)
+        crashes, self._unraised = self._unraised, []
+        for crash in crashes:
+            raise NodeCrashedError(
+                f"{crash.node} {crash.phrase} while waiting until: {what}; last output: {crash.printed}"
+            )
+        return result
+
+    def _exited(self) -> list[str]:
+        """Return the nodes that have exited and are not reaped yet, unless the end of a fault will restart them."""
+        exited = (node for node in self._nodes.values() if node.has_exited)
+        return [node.name for node in exited if node.faults.may_start and not node.faults.may_stop_node]
+
+    def reap(self) -> list[str]:
+        self._reap(self._exited())
+        return [name for name, node in self._nodes.items() if node.incarnation is None]
+
+    def _reap(self, nodes: Iterable[str]) -> None:
+        """Record the exits of these nodes, and restart those that should run."""
+        for node in nodes:
+            with self.faults.lock:
+                if not self[node].has_exited or not (exited := self._kill_or_reap(node)) or self.may_be_down(node):
+                    continue
+                if self.on_crash != "restart" and is_crash(exited, self._backend.evidence()):
+                    self._unraised.append(exited)
+                elif (restarts := self._restarts[node]) < MAX_RESTARTS:
+                    self.start(node)
+                    self._restarts[node] = restarts + 1
+
+    def announcements(self) -> Iterator[str]:
+        """Describe each exit since the last call that the bench did not cause. Reaps nothing."""
+        with self.faults.lock:  # The bench holds it from its own kill until it has reaped the node.
+            exited = {name: node.incarnation for name, node in self._nodes.items() if node.has_exited}
+        for name, incarnation in exited.items():
+            if incarnation is not None and self._announced.get(name) is not incarnation:
+                self._announced[name] = incarnation
+                status = incarnation.process.exit_code
+                yield f"{name} exited with status {status}; last output: {last_lines(incarnation.printed())}"

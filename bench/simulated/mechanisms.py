@@ -1,0 +1,241 @@
+"""The simulated processes, disks and links on which faults act."""
+
+from __future__ import annotations
+
+import contextlib
+import inspect
+import itertools
+import traceback
+from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import ExitStack
+from dataclasses import replace
+from pathlib import Path
+
+from bench.checkers.clocks import drift_is_bounded
+from bench.core.backend import Backend
+from bench.core.errors import UnsupportedError, ViolationError
+from bench.core.faults.mechanisms import Disks, Links, Processes
+from bench.core.operations import Join, Outcome
+from bench.core.timeline import Exited, Killed, Started, Stopped
+from bench.simulated.node import SimulatedNode
+from bench.simulated.process import Process
+from bench.simulated.world import VirtualWorld
+from faults.links import CLIENT, Address, Link
+from faults.nodes import DOWN, HEALTHY, NodeState
+from node.raft import Entry, Raft
+
+NODE_PACKAGE = Path(inspect.getfile(Raft)).parents[1]
+
+
+class SimulatedLinks(Links):
+    def __init__(self, world: VirtualWorld) -> None:
+        self._network, self.faults = world.network, world.network.faults
+
+    def traffic(self, links: Collection[Link]) -> Mapping[Link, int]:
+        return {link: self._network.links[link].attempted for link in links if link.source != CLIENT}
+
+    def client_route(self, node: str) -> tuple[Address, Address]:
+        raise UnsupportedError("simulated nodes have no ports")
+
+
+class SimulatedDisks(Disks):
+    def __init__(self, nodes: Mapping[str, SimulatedNode], compacts_after: int) -> None:
+        self._nodes, self._compacts_after = nodes, compacts_after
+
+    def compacts_after(self) -> int:
+        return self._compacts_after
+
+    def copy(self, node: str) -> None:
+        self._nodes[node].copy_disk()
+        self.copied |= {node}
+
+    def restore(self, node: str) -> None:
+        self._nodes[node].restore_disk()
+
+    def wipe(self, node: str) -> None:
+        self._nodes[node].wipe()
+
+
+class SimulatedProcesses(Processes):
+    """The nodes of a `world`. The `backend` sends their joins, and lets time pass while one stops."""
+
+    def __init__(self, world: VirtualWorld, backend: Backend) -> None:
+        super().__init__(backend.nodes, backend.plan.members)
+        self._world, self._nodes, self._backend = world, world.nodes, backend
+        self._base_rates = {name: node.clock.rate for name, node in self._nodes.items()}
+        self._check_drift()
+        self._boot_random = self._world.engine.random("boots")
+        self._booting: dict[str, int] = {}
+        """The ID of each booting node's latest boot. Earlier boots are ignored."""
+        self._boots = itertools.count()
+        self._address_counter = itertools.count(1)
+        self.crash_indexes: tuple[int, ...] = ()
+        """The log index that a node was handling when it last raised an exception, if known."""
+
+    def is_running(self, node: str) -> bool:
+        return node in self._booting or self._nodes[node].running
+
+    def responds(self, node: str) -> bool:
+        return self._backend.status(node) is not None
+
+    def set_version(self, node: str, system: str | None = None) -> None:
+        self._backend.require("upgrades")
+
+    def address(self, node: str) -> str:
+        return self._nodes[node].address
+
+    def reap(self) -> list[str]:
+        down = [node for node in self._backend.nodes if not self.exists(node)]
+        for node in (node for node in down if self.faults.states[node] == HEALTHY):
+            own = (
+                it for it in reversed(self._backend.timeline) if isinstance(it, Started | Stopped) and it.node == node
+            )
+            if isinstance(next(own, None), Started):
+                self._backend.timeline.record(Exited(self._backend.now_s, node, printed="it stopped by itself"))
+        return down
+
+    @contextlib.contextmanager
+    def killed_during_fsync(self, node: str) -> Iterator[Callable[[], bool]]:
+        simulated = self._nodes[node]
+        pending, crashed, killed = ExitStack(), ExitStack(), False
+
+        def crash_torn() -> None:
+            nonlocal killed
+            killed = True
+            pending.close()
+            simulated.crash(torn=True)
+            self._backend.timeline.record(Killed(self._backend.now_s, node, during_fsync=True))
+            crashed.enter_context(self.faults.applied([node], DOWN))
+
+        simulated.disk.transactional = False
+        with crashed, pending:
+            pending.enter_context(self.faults.applied([node], NodeState(fsync_callbacks=(crash_torn,))))
+            yield lambda: killed
+
+    @contextlib.contextmanager
+    def moved(self, node: str, for_s: float) -> Iterator[None]:
+        simulated = self._nodes[node]
+        previous = self._world.addresses[node]
+        self._crash(node)
+        simulated.move(self._new_address(node))
+        self.start(node)
+        with self._joining(Join(node), for_s, unreachable=previous):
+            yield
+
+    @contextlib.contextmanager
+    def joined_at_wrong_address(self, node: str, for_s: float) -> Iterator[Callable[[], bool]]:
+        join = Join(node, self._new_address(node))
+        with self._joining(join, for_s, unreachable=frozenset((join.address,))):
+            yield lambda: any(op.request == join and op.outcome is not Outcome.FAILED for op in self._backend.history)
+
+    @contextlib.contextmanager
+    def _joining(self, join: Join, for_s: float, unreachable: frozenset[str]) -> Iterator[None]:
+        """Request the join during the block. Only then do the `unreachable` addresses lead to its node."""
+        try:
+            with self._backend.requesting("leader", join, self._backend.now_s + for_s):
+                yield
+        finally:
+            self._nodes[join.node].add_addresses(unreachable)
+
+    def _new_address(self, node: str) -> str:
+        return f"{node}:{7000 + next(self._address_counter)}"
+
+    def _enforce(self, node: str, previous: NodeState, state: NodeState) -> None:
+        simulated = self._nodes[node]
+        simulated.disk.full, simulated.disk.extra_s = state.disk_full, state.disk_latency_ms / 1000
+        if state.fsync_fails != previous.fsync_fails:
+            simulated.disk.fails_next = state.fsync_fails
+        if state.fsync_callbacks != previous.fsync_callbacks:
+            simulated.at_next_fsync = state.at_next_fsync
+        if state.clock_rate != previous.clock_rate:
+            self._set_clock_rate(node, self._base_rates[node] if state.clock_rate is None else state.clock_rate)
+        if state.down:
+            self._crash(node)
+        if state.paused != previous.paused:
+            # A resumed node processes its inbox immediately.
+            with self.running_nodes():
+                (simulated.pause if state.paused else simulated.resume)()
+        if state.may_start and (not previous.may_start or previous.fsync_fails > state.fsync_fails):
+            self.start(node)
+
+    def _set_clock_rate(self, node: str, rate: float) -> None:
+        self._nodes[node].set_clock_rate(rate)
+        self._check_drift()
+
+    def _check_drift(self) -> None:
+        """Notify the observer if the clocks drift more than leases tolerate."""
+        if not drift_is_bounded([node.clock.rate for node in self._nodes.values()]):
+            self._world.observer.clocks_differ()
+
+    def _crash(self, node: str) -> None:
+        if self.exists(node):
+            self._booting.pop(node, None)
+            self._nodes[node].crash()
+            self._backend.timeline.record(Killed(self._backend.now_s, node))
+
+    def stop_gracefully(self, node: str) -> None:
+        simulated = self._nodes[node]
+        simulated.stop()
+        self._backend.wait_until(lambda: simulated.process is None, f"{node} has handed over and stopped")
+
+    def exists(self, node: str) -> bool:
+        return node in self._booting or self._nodes[node].process is not None
+
+    def start(self, node: str) -> None:
+        if self.exists(node) or not self.faults.states[node].may_start:
+            return
+        bootstrap, start_s = node in self.founders, self._backend.plan.settings.start_s
+        if not start_s:
+            self._start_process(node, bootstrap)
+            return
+        self._booting[node] = boot = next(self._boots)
+        self._world.engine.after(start_s * (1 + self._boot_random.random()), self._on_booted, (node, boot, bootstrap))
+
+    def _on_booted(self, booted: tuple[str, int, bool]) -> None:
+        node, boot, bootstrap = booted
+        if self._booting.get(node) == boot:
+            del self._booting[node]
+            if self.faults.states[node].may_start:
+                self._start_process(node, bootstrap)
+
+    def _start_process(self, node: str, bootstrap: bool) -> None:
+        self.starts[node] += 1
+        self._backend.timeline.record(Started(self._backend.now_s, node))
+        with self.running_nodes():
+            self._nodes[node].start(
+                self._world.initial_configuration(self._backend.plan.members)
+                if bootstrap and node == self._backend.plan.members[0]
+                else None
+            )
+
+    @contextlib.contextmanager
+    def running_nodes(self) -> Iterator[None]:
+        """Record violations, and turn an exception in node code into a crash. Wrap every call that runs nodes.
+
+        Exceptions from the bench or a scenario propagate unchanged.
+        """
+        try:
+            yield
+        except ViolationError as error:
+            error.finding = replace(error.finding, at_s=self._backend.now_s)
+            self._backend.violation = self._backend.violation or error
+            raise
+        except Exception as error:
+            if not self._crash_at(error):
+                raise
+
+    def _crash_at(self, error: Exception) -> bool:
+        """Stop the node whose code raised the error. Return False if it came from elsewhere."""
+        where = traceback.extract_tb(error.__traceback__)[-1]
+        scopes = [frame.f_locals for frame, _ in traceback.walk_tb(error.__traceback__)]
+        owners = [it for scope in scopes if isinstance(it := scope.get("self"), Process | SimulatedNode)]
+        if NODE_PACKAGE not in Path(where.filename).parents or not owners:
+            return False
+        entry = scopes[-1].get("entry")
+        index = entry.index if isinstance(entry, Entry) else scopes[-1].get("index")
+        self.crash_indexes = (index,) if isinstance(index, int) else ()
+        node = owners[0].raft.id if isinstance(owners[0], Process) else owners[0].name
+        printed = f"{type(error).__name__} in {where.name}, line {where.lineno}: {error}".removesuffix(": ")
+        self._backend.timeline.record(Exited(self._backend.now_s, node, printed=printed))
+        self._nodes[node].crash()
+        return True

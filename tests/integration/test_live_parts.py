@@ -1,0 +1,143 @@
+"""The parts of `bench.live`, each without a cluster: one process or none, and no `LiveBackend`."""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from unittest.mock import MagicMock
+
+import pytest
+
+from bench.core.backend import Watch
+from bench.core.case import plan
+from bench.core.errors import NodeCrashedError, WaitTimeoutError
+from bench.core.faults import Trigger
+from bench.core.operations import Join, Leave, Outcome, Request, Response
+from bench.core.timeline import Exited, FileDamaged, Killed, Started, Timeline, Triggered, select
+from bench.live.disks import LiveDisks
+from bench.live.links import LiveLinks
+from bench.live.membership import Membership
+from bench.live.node import LiveNode
+from bench.live.ports import Ports
+from bench.live.processes import MAX_RESTARTS, LiveProcesses
+from bench.live.startup import form_cluster
+from bench.live.triggers import Triggers
+from bench.live.waiting import wait_until
+from bench.simulated.backend import SimulatedBackend, SimulatedCluster
+from bench.systems import find_system
+from bench.systems.protocol import NodePlan
+from faults.active import ActiveFaults
+from faults.links import UP, Link, LinkState, Mode
+from faults.nodes import HEALTHY, Damage
+
+DESCRIPTION = """
+command = "sh -c 'test -e {folder}/fail && exit 7; exec sleep 600'"
+ports = { client = "clients", peer = "peers", gossip = "peers over udp" }
+"""
+
+
+class OneNode:
+    """The node n1 and the values that it needs. Its program exits with 7 once `fail` exists."""
+
+    def __init__(self, folder: Path, ports: Ports) -> None:
+        (folder / "system.toml").write_text(DESCRIPTION)
+        (own := folder / "nodes" / "n1").mkdir(parents=True)
+        self.system, self.timeline, self.fail = find_system(str(folder)), Timeline(time.monotonic), own / "fail"
+        self.faults = ActiveFaults(["n1"], HEALTHY, lambda _: None)
+        at = {name: ports.first_free(20_000) for name in ("client", "peer", "gossip")}
+        layout = NodePlan("n1", at["client"], at["client"], at["peer"], own, own / "trace", 0.0, {}, at)
+        self.node = LiveNode(layout, plan(1), self.system, self.timeline, self.faults, lambda _: "member")
+        self.nodes = {"n1": self.node}
+
+    def processes(self) -> LiveProcesses:
+        backend = SimulatedBackend(plan(1))  # It supplies the plan, and starts no node.
+        membership, links = Membership(backend, joins_before_start=False), MagicMock(datagram_filters=lambda _: {})
+        return LiveProcesses(self.nodes, links, membership, backend, logging.NullHandler())
+
+
+@pytest.fixture
+def one(tmp_path: Path, ports: Ports, interceptor: None) -> Iterator[OneNode]:
+    yield (one := OneNode(tmp_path, ports))
+    one.node.kill_or_reap()
+    one.node.synced.close()
+
+
+def test_a_node_returns_its_own_exit_but_not_a_kill(one: OneNode) -> None:
+    one.node.start({"n1": one.node.plan}, logging.NullHandler(), bootstrap=True)
+    assert one.node.kill_or_reap() is None
+    one.fail.touch()
+    one.node.start({"n1": one.node.plan}, logging.NullHandler(), bootstrap=True)
+    wait_until(lambda: one.node.has_exited, "n1 exits")
+    exited = one.node.kill_or_reap()
+    assert exited is not None
+    assert exited.exit_code == 7
+    assert list(map(type, one.timeline)) == [Started, Killed, Started, Exited]
+
+
+def test_a_crash_ends_a_wait_and_its_node_stays_down(one: OneNode) -> None:
+    one.fail.touch()
+    (processes := one.processes()).start("n1")
+    with pytest.raises(NodeCrashedError, match="n1 exited with status 7 while waiting until: never"):
+        wait_until(lambda: processes.poll(lambda: False, "never"), "the crash")
+    assert (processes.reap(), processes.starts["n1"]) == (["n1"], 1)
+
+
+def test_a_supervised_node_that_keeps_crashing_gets_a_few_restarts(one: OneNode) -> None:
+    one.fail.touch()
+    with (processes := one.processes()).supervised():
+        processes.start("n1")
+        wait_until(processes.reap, "n1 stays down")
+    assert len(list(select(one.timeline, Exited))) == 1 + MAX_RESTARTS
+
+
+def test_disks_damage_restore_and_wipe_a_folder(one: OneNode) -> None:
+    wiped, file = list[str](), one.node.plan.data / "log"
+    disks = LiveDisks(one.nodes, one.system, plan(1), (), one.timeline, pytest.fail, wiped.append)
+    file.parent.mkdir(exist_ok=True)
+    file.write_bytes(b"entries")
+    disks.copy("n1")
+    assert disks.damage("n1", Damage.FLIP, "*") == 1
+    assert file.read_bytes() != b"entries"
+    assert ({*disks.damaged}, list(map(type, one.timeline))) == ({"n1"}, [FileDamaged])
+    disks.restore("n1")
+    assert file.read_bytes() == b"entries"
+    disks.wipe("n1")
+    assert (file.exists(), wiped) == (False, ["n1"])
+
+
+def test_links_drop_and_count_datagrams_only_during_a_cut(one: OneNode) -> None:
+    links, link = LiveLinks(one.nodes, one.system, one.timeline, seed=0), Link("n2", "n1")
+    links.faults = ActiveFaults([link], UP, lambda _: None)
+    (drops,) = links.datagram_filters("n2").values()
+    with links.faults.applied([link], LinkState(cut=Mode.BLACKHOLE)):
+        assert drops(100)
+    assert not drops(10)
+    assert links.dropped_bytes([link]) == {link: 100}
+
+
+def test_a_trigger_fires_once(one: OneNode) -> None:
+    triggers, trigger, fired = Triggers(one.nodes, one.faults, one.timeline), Trigger(log="snapshot"), list[str]()
+    with triggers.armed(Watch(trigger, lambda _, event: trigger.matches(event), fired.append)):
+        for line in ("starting", "snapshot 1", "snapshot 2"):
+            triggers.on_event("n1", line)
+    assert (fired, [it.what for it in select(one.timeline, Triggered)]) == (["n1"], ["snapshot 1"])
+
+
+def test_a_spare_may_start_only_after_a_leave_and_a_join_that_succeeds() -> None:
+    def refuse_join(request: Request) -> Response:
+        sent.append(request)
+        return Response(Outcome.FAILED if isinstance(request, Join) else Outcome.OK)
+
+    membership, sent = Membership(SimulatedBackend(plan(1, spare=1)), joins_before_start=True), list[Request]()
+    assert membership.call(Join("n2"), refuse_join).outcome is Outcome.FAILED
+    assert sent == [Leave("n2"), Join("n2")]
+    assert [membership.prepare_start(node) for node in ("n1", "n2")] == [True, False]
+
+
+def test_a_cluster_that_never_forms_gives_its_last_reason() -> None:
+    with SimulatedCluster(plan(1)) as cluster:
+        form_cluster(cluster.backend, iter(["no leader yet"]), str, Path("log"))
+        with pytest.raises(WaitTimeoutError, match="not ready after 60 s: no leader; see log"):
+            form_cluster(cluster.backend, iter(lambda: "no leader", ""), str, Path("log"))
