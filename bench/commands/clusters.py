@@ -25,7 +25,7 @@ DOWN_DEADLINE_S = 30
 @click.command("clusters", epilog=f"Example: {PROGRAM} clusters")
 def clusters_command() -> None:
     """List the running clusters, each with its process ID and the folder of its run."""
-    lines = [f"{name}  {entry.pid}  {entry.folder}" for name, entry in registry.running_entries()]
+    lines = [f"{name}  {entry.pid}  {entry.folder}" for name, entry in registry.running().items()]
     click.echo("\n".join(lines) or f"no cluster is running; start one with: {PROGRAM} up 3")
 
 
@@ -44,7 +44,13 @@ def down_command(ctx: click.Context, stop_all: bool, name: str) -> None:
     if ctx.get_parameter_source("name") is not ParameterSource.DEFAULT:
         raise click.UsageError("--all and --name conflict; use one of them")
     names = registry.running()
-    failed = [cluster for cluster in names if not _try_stop(cluster)]
+    failed = []
+    for cluster in names:
+        try:
+            _stop(cluster, " --all")
+        except UserError as error:  # The others must still be stopped.
+            click.echo(f"bench: {error}", err=True)
+            failed.append(cluster)
     if not names:
         click.echo("no cluster is running")
     if failed:
@@ -66,13 +72,3 @@ def _stop(name: str, options: str) -> None:
     wait_until(has_stopped, f"{name} has stopped (it is safe to kill -9 its process)", DOWN_DEADLINE_S)
     click.echo(f"{name} is down; ended: {', '.join([*response['nodes'], 'Toxiproxy'])}")
     click.echo(storage_summary(run))
-
-
-def _try_stop(name: str) -> bool:
-    """Stop one cluster. Print a UserError instead of raising it, so that the others are still stopped."""
-    try:
-        _stop(name, " --all")
-    except UserError as error:
-        click.echo(f"bench: {error}", err=True)
-        return False
-    return True

@@ -36,7 +36,7 @@ def doctor_command(system: str | None) -> None:
     sources = [(f"toxiproxy-server: {name}", found, detail) for name, found, detail in describe_sources()]
     for group, missing_colour in (
         (rows, "red"),
-        ([*sources, *systems, _prometheus(), _interceptor(), _clock()], "dim"),
+        ([*sources, *systems, _probe("Prometheus", find_prometheus), _interceptor(), _clock()], "dim"),
     ):
         for item, ok, detail in group:
             mark = "?" if detail.startswith("not checked") else "[green]ok[/]" if ok else f"[{missing_colour}]no[/]"
@@ -48,22 +48,17 @@ def doctor_command(system: str | None) -> None:
     sys.exit(0 if all(ok for _, ok, _ in rows) else 2)
 
 
+def _probe(item: str, find: Callable[[], object]) -> tuple[str, bool, str]:
+    """Return the item's row, with the result of `find` or its error as the detail."""
+    try:
+        return item, True, str(find())
+    except UserError as error:
+        return item, False, str(error)
+
+
 def _system(name: str) -> tuple[str, bool, str]:
-    try:
-        with console(stderr=True).status(escape(f"looking for {name}")):
-            detail = find_system(name).installation(lambda _: None)
-    except UserError as error:
-        return f"system {name}", False, str(error)
-    return f"system {name}", True, detail
-
-
-def _prometheus() -> tuple[str, bool, str]:
-    """Look for Prometheus, which only alerts need."""
-    try:
-        path = find_prometheus()
-    except UserError as error:
-        return "Prometheus", False, str(error)
-    return "Prometheus", True, str(path)
+    with console(stderr=True).status(escape(f"looking for {name}")):
+        return _probe(f"system {name}", lambda: find_system(name).installation(lambda _: None))
 
 
 def _interceptor() -> tuple[str, bool, str]:
@@ -79,16 +74,9 @@ def _clock() -> tuple[str, bool, str]:
 
 def _environment() -> list[tuple[str, bool, str]]:
     """Check the folders and variables that `up` and `run` need."""
-    probes: dict[str, Callable[[], object]] = {
-        "version": lambda: f"sources {code_digest()[:8]}, Python {platform.python_version()}",
-        "runs folder": lambda: runs_folder().absolute(),
-        "state folder": state_folder,
-        VARIABLE: configured_server,
-    }
-    rows = []
-    for item, probe in probes.items():
-        try:
-            rows.append((item, True, str(probe())))
-        except UserError as error:
-            rows.append((item, False, str(error)))
-    return rows
+    return [
+        _probe("version", lambda: f"sources {code_digest()[:8]}, Python {platform.python_version()}"),
+        _probe("runs folder", lambda: runs_folder().absolute()),
+        _probe("state folder", state_folder),
+        _probe(VARIABLE, configured_server),
+    ]

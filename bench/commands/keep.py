@@ -6,8 +6,9 @@ import contextlib
 import os
 import signal
 import sys
-from collections.abc import Callable, Iterator
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
 
 from rich.status import Status
 
@@ -25,9 +26,6 @@ from bench.runs.runner import Run, run_scenario
 from bench.scenarios import Scenario
 from faults.processes.signals import handled
 
-if TYPE_CHECKING:
-    from bench.control.api import Control
-
 SUGGESTED_COMMANDS = ("status", "logs", "down")
 
 
@@ -39,25 +37,30 @@ def keeping_runner(progress: Status) -> Callable[..., Run]:
     state_folder()
 
     def run_and_keep(scenario: Scenario, **options: Any) -> Run:
-        exit_signals: list[int] = []
+        exit_signal: int | None = None
 
         def keep(cluster: Cluster, finding: Finding) -> None:
-            with _paused(progress):
-                exit_signals.extend(keep_cluster(cluster, finding))
+            nonlocal exit_signal
+            progress.stop()
+            try:
+                exit_signal = keep_cluster(cluster, finding)
+            finally:
+                with contextlib.suppress(OSError):
+                    progress.start()
 
-        run = run_scenario(scenario, world="live", on_failure=keep, **options)
-        if exit_signals:
+        run = run_scenario(scenario, on_failure=keep, **options)
+        if exit_signal:
             # Exit only now that the run is stored.
             write_report(run.folder)
             print_last(f"{run.verdict}; evidence in\n  {run.folder}")
-            sys.exit(SIGNAL_EXIT_BASE + exit_signals[0])
+            sys.exit(SIGNAL_EXIT_BASE + exit_signal)
         return run
 
     return run_and_keep
 
 
-def keep_cluster(cluster: Cluster, finding: Finding) -> list[int]:
-    """Serve the cluster until the user stops it. Return the signals that should also end the program."""
+def keep_cluster(cluster: Cluster, finding: Finding) -> int | None:
+    """Serve the cluster until the user stops it. Return the signal that should also end the program, if any."""
     from bench.control.serving import SIGNALS, Shutdown, serving  # Slow to import.
 
     assert isinstance(cluster, LiveCluster)
@@ -65,33 +68,21 @@ def keep_cluster(cluster: Cluster, finding: Finding) -> list[int]:
     cluster.backend.stop_recording()
     name, shutdown = f"kept-{os.getpid()}", Shutdown()
     with handled(SIGNALS, shutdown.on_signal), registry.reserved(name), serving(name, cluster, shutdown) as control:
-        _print_instructions(name, control, finding, cluster)
+        _print_instructions(name, control.commands.status(), finding, cluster.backend.recording.folder)
         print_last(f"{shutdown.wait()}; checking the run")
-    return [number for number in (signal.SIGTERM, signal.SIGHUP) if number == shutdown.signal_number]
+    return None if shutdown.signal_number == signal.SIGINT else shutdown.signal_number
 
 
-@contextlib.contextmanager
-def _paused(progress: Status) -> Iterator[None]:
-    progress.stop()
-    try:
-        yield
-    finally:
-        with contextlib.suppress(OSError):
-            progress.start()
-
-
-def _print_instructions(name: str, control: Control, finding: Finding, cluster: LiveCluster) -> None:
+def _print_instructions(name: str, status: dict[str, Any], finding: Finding, folder: Path) -> None:
     out = console()
-    print_lines(
-        out, f"{store.read(cluster.backend.recording.folder).manifest.name} failed; its cluster is still running:"
-    )
+    print_lines(out, f"{store.read(folder).manifest.name} failed; its cluster is still running:")
     for line in terminal.finding(finding):
         print_lines(out, f"  {line}")
-    out.print(cluster_table(control.commands.status()), soft_wrap=not out.is_terminal)
+    out.print(cluster_table(status), soft_wrap=not out.is_terminal)
     print_lines(out, "from another terminal:")
     for command in SUGGESTED_COMMANDS:
         print_lines(out, f"  {PROGRAM} {command} --name {name}")
     print_lines(out, "logs and data:")
-    print_lines(out, f"  {cluster.backend.recording.folder}")
+    print_lines(out, f"  {folder}")
     print_lines(out, "stop it with Ctrl-C or down; the run records nothing from here on")
     sys.stdout.flush()

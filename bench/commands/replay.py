@@ -34,7 +34,7 @@ from bench.runs import case_file
 from bench.runs.runner import LEFT_OUT, Run, run_scenario
 from bench.scenarios.files import select_scenarios
 from bench.search.trial import Trial
-from bench.search.worlds import WORLDS, World
+from bench.search.worlds import Live, Simulated, World
 from bench.systems import BUILT_IN
 from faults.disk.data_loss import DiskModel
 from faults.errors import UserError
@@ -127,7 +127,8 @@ def prepare_world(world: str | None, system: str, name: str, visibility: Visibil
     runs = runs_folder().absolute()
     if world == "live":
         fetch_programs(system)
-    return WORLDS[world](runs, name, visibility, jobs)
+        return Live(runs, name, visibility, jobs)
+    return Simulated(runs, name, visibility, jobs)
 
 
 def follow(out: Console, trials: Iterable[Trial]) -> Iterator[Trial]:

@@ -15,7 +15,6 @@ from pathlib import Path
 import click
 from rich.console import Console
 from rich.markup import escape
-from rich.status import Status
 from rich.table import Table
 
 from bench import PROGRAM
@@ -40,7 +39,7 @@ from bench.report import terminal
 from bench.runs.runner import Run, run_scenario
 from bench.scenarios import SCENARIOS, Scenario
 from bench.scenarios.files import select_scenarios
-from bench.search.seeds import format_seeds, parse_seeds, select_seeds
+from bench.search.seeds import format_ranges, parse_seeds, ranges_of, select_seeds
 from bench.systems import BUILT_IN, find_system
 from faults.disk.data_loss import DiskModel
 
@@ -60,9 +59,7 @@ def list_command(names: tuple[str, ...], every: bool) -> None:
 
     NAMES are scenarios, families, patterns or files, as for `run`. The default is all built-in scenarios.
     """
-    table = Table(box=None, pad_edge=False)
-    for heading in ("scenario", "nodes", "description"):
-        table.add_column(heading)
+    table = Table("scenario", "nodes", "description", box=None, pad_edge=False)
     families: dict[tuple[Path | None, str], list[Scenario]] = {}
     for scenario in select_scenarios(names) if names else SCENARIOS.values():
         families.setdefault((scenario.file, scenario.name if every else scenario.family), []).append(scenario)
@@ -120,12 +117,20 @@ def run_command(
         find_system(system or BUILT_IN).check_size(nodes)
     chosen_seeds = parse_seeds("0" if seed is None else seed) if seeds is None else select_seeds(seeds)
     with stdout_for_json(as_json) as stdout:
-        chosen = [_require_size(scenario, nodes) for scenario in select_scenarios(scenarios)]
+        chosen = select_scenarios(scenarios)
+        for scenario in chosen:
+            if nodes is not None and nodes < scenario.minimum:
+                raise click.UsageError(f"{scenario.name} needs at least {scenario.minimum} nodes")
         folder = runs_folder().absolute()
         out, report = console(stderr=as_json), Report(world, profile, flaw, folder, waiting=chosen)
         with writing_report(report, stdout if as_json else None, junit), out.status("starting") as progress:
+            if world == "live":
+                progress.stop()
+                fetch_programs(system or BUILT_IN)
+                progress.start()
             runner = partial(
-                _runner_for(world, progress, keep, system or BUILT_IN),
+                keeping_runner(progress) if keep else run_scenario,
+                world=world,
                 runs=folder,
                 nodes=nodes,
                 profile=profile,
@@ -144,11 +149,6 @@ def run_command(
                 if report.runs:
                     print_lines(out, "\n".join(_summary(report)))
     _exit(out, worst(run.verdict for run in report.runs).exit_status)
-
-
-def _abbreviate(names: Iterable[str]) -> str:
-    listed, more = (all_names := list(names))[:MAX_LISTED], len(all_names) - MAX_LISTED
-    return ", ".join(listed) + (f" and {more} more" if more > 0 else "")
 
 
 def _with_progress(seeds: Iterable[int], title: str, update: Callable[[str], None]) -> Iterator[int]:
@@ -193,21 +193,6 @@ def _reject_conflicting_options(
             raise click.UsageError(message)
 
 
-def _require_size(scenario: Scenario, nodes: int | None) -> Scenario:
-    if nodes is not None and nodes < scenario.minimum:
-        raise click.UsageError(f"{scenario.name} needs at least {scenario.minimum} nodes")
-    return scenario
-
-
-def _runner_for(world: str, progress: Status, keep: bool, system: str) -> Callable[..., Run]:
-    if world == "simulated":
-        return partial(run_scenario, world="simulated")
-    progress.stop()
-    fetch_programs(system)
-    progress.start()
-    return keeping_runner(progress) if keep else partial(run_scenario, world="live")
-
-
 def _describe(name: str, runs: Mapping[int, Run]) -> str:
     """Summarise the runs of one scenario, given by seed."""
     *earlier, last = runs.values()
@@ -216,7 +201,7 @@ def _describe(name: str, runs: Mapping[int, Run]) -> str:
     if not earlier:
         return name
     failures = [
-        f"{len(seeds)} of {len(runs)} seeds {label}: {format_seeds(seeds)}"
+        f"{len(seeds)} of {len(runs)} seeds {label}: {format_ranges(ranges_of(seeds))}"
         for verdict, label in FAILURE_LABELS.items()
         if (seeds := [seed for seed, run in runs.items() if run.verdict is verdict])
     ]
@@ -230,17 +215,17 @@ def _summary(report: Report) -> Iterator[str]:
     yield f"{verdicts[Verdict.VALID]} of {verdicts.total()} VALID{skipped}; evidence in\n  {report.evidence}"
     yield from terminal.expected(sum((run.coverage.expected for run in report.runs), Counter[str]()))
     failed = [run for run in report.runs if run.verdict in FAILURE_LABELS]
-    for title, group in itertools.groupby(failed[:MAX_LISTED], key=_headline):
+    for title, group in itertools.groupby(
+        failed[:MAX_LISTED], lambda it: f"{it.verdict:8} {it.name}: {it.decisive.reason}"
+    ):
         yield title
         yield from (f"  {run.folder}" for run in group)
     if len(failed) > MAX_LISTED:
         yield f"and {len(failed) - MAX_LISTED} more"
     if report.waiting:
-        yield f"not run: {_abbreviate(scenario.name for scenario in report.waiting)}"
-
-
-def _headline(run: Run) -> str:
-    return f"{run.verdict:8} {run.name}: {run.decisive.reason}"
+        names = ", ".join(scenario.name for scenario in report.waiting[:MAX_LISTED])
+        more = len(report.waiting) - MAX_LISTED
+        yield f"not run: {names} and {more} more" if more > 0 else f"not run: {names}"
 
 
 def _exit(out: Console, status: int) -> None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import webbrowser
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from typing import Literal
 
 import click
 import msgspec
@@ -17,6 +16,7 @@ from bench import PROGRAM
 from bench.commands.campaign import merge_command
 from bench.commands.options import runs_path
 from bench.commands.output import VERDICT_COLOURS, console, print_lines
+from bench.core.phrases import counted
 from bench.report import drawing, page, terminal, writer
 from bench.runs import store
 from bench.runs.store import RunState, StoredRun
@@ -90,17 +90,15 @@ def _prune(folder: Path, keep: int) -> None:
         for run, size_bytes in store.prune(folder, keep):
             click.echo(printable(f"removed {run.id}  {run.manifest.name}  {decimal(size_bytes)}"))
             count, freed = count + 1, freed + size_bytes
-    runs = "1 run" if count == 1 else f"{count} runs"
-    click.echo(f"{runs} removed, {decimal(freed)} freed" if count else "nothing to remove")
+    click.echo(f"{counted(count, 'run')} removed, {decimal(freed)} freed" if count else "nothing to remove")
 
 
 def _table(runs: tuple[StoredRun, ...]) -> Table:
     table = Table(box=None, pad_edge=False)
     for heading in ("run", "name", "world", "verdict", "age", "size"):
+        is_number = heading in ("age", "size")
         # On a narrow terminal, wrap the name and never the ID.
-        wraps, right = heading == "name", heading in ("age", "size")
-        justify: Literal["left", "right"] = "right" if right else "left"
-        table.add_column(heading, justify=justify, no_wrap=not wraps, overflow="fold")
+        table.add_column(heading, justify="right" if is_number else "left", no_wrap=heading != "name", overflow="fold")
     for run in runs:
         verdict = run.manifest.verdict
         colour = VERDICT_COLOURS[verdict] if verdict is not None else "dim"

@@ -149,24 +149,19 @@ def _run(cluster_plan: Plan, profile: str, runs: Path, options: UpOptions) -> No
             signal.signal(number, shutdown.on_signal)
     system = find_system(cluster_plan.system)
     trace_checks = () if system.why_unsupported("traces") else SAFETY
-    new_recording = store.Recording(
-        runs,
-        Manifest(
-            kind=RunKind.UP,
-            name=f"up-{options.name}",
-            world="live",
-            plan=cluster_plan,
-            profile=profile,
-            leases=system.why_unsupported("lease") is None,
-            guarantees=dict(system.guarantees),
-            expected=system.expected,
-            # Only a later `check` command runs these, so that shutdown stays fast.
-            checks=tuple(
-                map(name_of, (*trace_checks, *default_workload(system).checks, *NODE_CHECKS, no_bench_failure))
-            ),
-        ),
+    manifest = Manifest(
+        kind=RunKind.UP,
+        name=f"up-{options.name}",
+        world="live",
+        plan=cluster_plan,
+        profile=profile,
+        leases=system.why_unsupported("lease") is None,
+        guarantees=dict(system.guarantees),
+        expected=system.expected,
+        # Only a later `check` command runs these, so that shutdown stays fast.
+        checks=tuple(map(name_of, (*trace_checks, *default_workload(system).checks, *NODE_CHECKS, no_bench_failure))),
     )
-    with new_recording as recording:
+    with store.Recording(runs, manifest) as recording:
         cluster = LiveCluster(cluster_plan, recording, system=system, server=toxiproxy)
         cluster.backend.needs = ["full_disk"] if options.full_disk else []
         with contextlib.ExitStack() as exits:
@@ -196,7 +191,10 @@ def _serve(cluster: LiveCluster, options: UpOptions, shutdown: Shutdown, out: Co
         # Until now, errors went to the parent process.
         redirect_output(cluster.backend.recording.folder / store.OUTPUT)
     if options.alerts_faster is not None:
-        _start_prometheus(cluster, options.alerts_faster, out)
+        try:
+            cluster.monitor(options.alerts_faster)
+        except UserError as error:
+            print_lines(out, f"running without Prometheus: {error}")
     with serving(options.name, cluster, shutdown) as control:
         try:
             _print_instructions(cluster, options.name, leader, seconds, out)
@@ -210,13 +208,6 @@ def _serve(cluster: LiveCluster, options: UpOptions, shutdown: Shutdown, out: Co
             if error.errno != errno.EIO:  # The terminal is gone.
                 raise
             return OUTPUT_CLOSED
-
-
-def _start_prometheus(cluster: LiveCluster, alerts_faster: int, out: Console) -> None:
-    try:
-        cluster.monitor(alerts_faster)
-    except UserError as error:
-        print_lines(out, f"running without Prometheus: {error}")
 
 
 def _first_write(cluster: LiveCluster) -> str | None:

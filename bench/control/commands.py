@@ -54,12 +54,10 @@ class Commands:
         fields = [(p.name, p.annotation, msgspec.NODEFAULT if p.default is p.empty else p.default) for p in parameters]
 
         def perform(request: msgspec.Struct) -> dict[str, Any]:
-            n_warnings, n_records = len(self._cluster.backend.warnings), len(self._cluster.timeline)
+            n_warnings, n_records = len(self._backend.warnings), len(self._cluster.timeline)
             try:
-                return {
-                    **method(**msgspec.structs.asdict(request)),
-                    "warnings": self._cluster.backend.warnings[n_warnings:],
-                }
+                response = method(**msgspec.structs.asdict(request))
+                return {**response, "warnings": self._backend.warnings[n_warnings:]}
             finally:
                 if len(self._cluster.timeline) > n_records:
                     self._on_change()
@@ -68,20 +66,18 @@ class Commands:
 
     def status(self, *, scan_bypasses: bool = True) -> dict[str, Any]:
         """Return the state of nodes, links, alerts and background activity. `scan_bypasses` makes it slower."""
-        cluster = self._cluster
+        cluster, links = self._cluster, self._backend.links
         statuses = cluster.statuses()
         members, leader = _reported_members(statuses.values()), leader_among(statuses.values())
-        state, bypassed = (
-            cluster.backend.links.proxies.state(),
-            cluster.backend.links.scan_bypasses() if scan_bypasses else cluster.backend.links.bypasses.links,
-        )
+        state = links.proxies.state()
+        bypassed = links.scan_bypasses() if scan_bypasses else links.bypasses.links
         descriptions = {link: f"{state[link]}{', bypassed' * (link in bypassed)}" for link in state}
         labels = {str(link): link_label(state[link], bypassed=link in bypassed) for link in state}
         rows, has_progress = [], cluster.why_unsupported("applied_index") is None
         for node in cluster.nodes:
             status, process = statuses[node], cluster.backend.processes[node]
             faults = [it.fault for it in cluster.injector.active(node) if not isinstance(it.fault, Pause)]
-            address = str(cluster.backend.processes[node].plan.proxy)
+            address = str(process.plan.proxy)
             rows.append(
                 {
                     "node": node,
@@ -90,7 +86,7 @@ class Commands:
                     "faults": [
                         fault.state for fault in faults if process.pid or not isinstance(fault, Stop | FailedFsync)
                     ],
-                    "version": version.name if (version := cluster.backend.processes[node].plan.version) else None,
+                    "version": version.name if (version := process.plan.version) else None,
                     "member": members.get(node),
                     "role": status.role if status else None,
                     "term": (status.term or None) if status and cluster.why_unsupported("terms") is None else None,
@@ -99,7 +95,7 @@ class Commands:
                     "applied_index": status.applied_index if status and has_progress else None,
                     "http": f"http://{address}" if cluster.backend.system.speaks_http else None,
                     "address": address,
-                    "folder": str(cluster.backend.processes[node].plan.folder),
+                    "folder": str(process.plan.folder),
                 }
             )
         recording, prometheus = cluster.backend.recording, self._backend.prometheus
@@ -203,10 +199,10 @@ class Commands:
 
     def _call(self, node: str | None, request: Get | Put | Delete) -> Operation:
         """Send a request, following redirects. Raises ValueError unless it succeeds."""
-        self._cluster.backend.aim_at(request.key)
+        self._backend.aim_at(request.key)
         operation = self._cluster.client(self._first_node(node), follow_redirects=True).call(request)
         if operation.outcome is not Outcome.OK:
-            raise ValueError(not_served(operation, describe_blockers(self._cluster.backend.blockers())))
+            raise ValueError(not_served(operation, describe_blockers(self._backend.blockers())))
         return operation
 
     def _first_node(self, name: str | None) -> str:
@@ -251,7 +247,7 @@ class Commands:
         """Request shutdown, and return the nodes that will stop."""
         stopping = [node for node in self._cluster.nodes if self._backend.processes.exists(node)]
         self._on_down(by)
-        return {"nodes": stopping, "folder": str(self._cluster.backend.recording.folder)}
+        return {"nodes": stopping, "folder": str(self._backend.recording.folder)}
 
 
 def _reported_members(statuses: Iterable[NodeStatus | None]) -> dict[str, str]:

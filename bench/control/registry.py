@@ -106,27 +106,18 @@ def is_taken(name: str) -> bool:
     return False
 
 
-def running() -> list[str]:
-    return [name for name, _ in running_entries()]
-
-
-def running_entries() -> list[tuple[str, RegistryEntry]]:
+def running() -> dict[str, RegistryEntry]:
     """Return the running clusters, sorted by name."""
     names = sorted(file.stem for file in (state_folder() / "clusters").glob("*.json"))
-    entries = ((name, look_up(name)) for name in names if NAME.fullmatch(name))
-    return [(name, entry) for name, entry in entries if entry is not None]
+    return {name: entry for name in names if NAME.fullmatch(name) and (entry := look_up(name))}
 
 
-def check_name(name: str) -> str:
+def _file(name: str) -> Path:
     if not NAME.fullmatch(name):
         raise UserError(
             f"{name!r} cannot name a cluster; use 1 to 32 of a-z, 0-9 and '-', starting with a letter or digit"
         )
-    return name
-
-
-def _file(name: str) -> Path:
-    return state_folder() / "clusters" / f"{check_name(name)}.json"
+    return state_folder() / "clusters" / f"{name}.json"
 
 
 def _lock_file(name: str) -> Path:

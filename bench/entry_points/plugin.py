@@ -201,11 +201,8 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
 def pytest_terminal_summary(terminalreporter: Any) -> None:
     reports = (report for group in terminalreporter.stats.values() for report in group)
     checked = [report for report in reports if "cluster_verdict" in dict(getattr(report, "user_properties", ()))]
-    if (
-        checked
-        and (file := os.environ.get("GITHUB_STEP_SUMMARY"))
-        and not hasattr(terminalreporter.config, "workerinput")
-    ):
+    is_xdist_worker = hasattr(terminalreporter.config, "workerinput")
+    if checked and not is_xdist_worker and (file := os.environ.get("GITHUB_STEP_SUMMARY")):
         from bench.pytest_plugin.reporting import summary_table
 
         with Path(file).open("a", encoding="utf-8") as summary:

@@ -10,13 +10,12 @@ length.
 from __future__ import annotations
 
 import contextlib
-import itertools
 import math
 import selectors
 import socket
 import threading
 import time
-from collections.abc import Generator, Iterable, Iterator, Mapping
+from collections.abc import Generator, Iterator, Mapping
 from http import HTTPStatus
 from typing import NamedTuple, Self
 
@@ -51,42 +50,25 @@ class TimedResponse(NamedTuple):
         return (self.received_s - self.sent_s) * 1000
 
 
-def drive(address: Address, requests: Iterable[bytes], *, connections: int = 1) -> Generator[TimedResponse, None, None]:
-    """Send `requests`, one at a time on each connection, and yield the responses.
+def drive(address: Address, requests: Iterator[bytes], *, connections: int) -> Generator[TimedResponse, None, None]:
+    """Send the endless `requests`, one at a time on each connection, and yield the responses.
 
     Raises OSError if a connection breaks or no response arrives within `RESPONSE_TIMEOUT_S`.
     """
-    unsent = iter(requests)
     with selectors.DefaultSelector() as selector:
         try:
-            for request in itertools.islice(unsent, connections):
-                connection = Connection(address)
-                selector.register(connection.socket, selectors.EVENT_READ, connection)
-                connection.send(request)
-            while selector.get_map():
-                yield from _read_responses(selector, unsent)
+            for _ in range(connections):
+                Connection(address, selector).send(next(requests))
+            while ready := selector.select(RESPONSE_TIMEOUT_S):
+                for key, _ in ready:
+                    connection: Connection = key.data
+                    if response := connection.receive():
+                        connection.send(next(requests))
+                        yield response
+            raise TimeoutError(f"no response for {RESPONSE_TIMEOUT_S:g} s")
         finally:
             for key in list(selector.get_map().values()):
                 key.data.close()
-
-
-def _read_responses(selector: selectors.BaseSelector, unsent: Iterator[bytes]) -> Iterator[TimedResponse]:
-    """Yield complete responses. Their connections send the next request, or close if none is left."""
-    ready = selector.select(RESPONSE_TIMEOUT_S)
-    if not ready:
-        raise TimeoutError(f"no response for {RESPONSE_TIMEOUT_S:g} s")
-    for key, _ in ready:
-        connection: Connection = key.data
-        response = connection.receive()
-        if response is None:
-            continue
-        request = next(unsent, None)
-        if request is None:
-            selector.unregister(connection.socket)
-            connection.close()
-        else:
-            connection.send(request)
-        yield response
 
 
 class Acknowledged(NamedTuple):
@@ -152,7 +134,8 @@ class Writer:
             self._pending_since_s[node] = now_s
             # A node that is down closes the connection, or refuses it.
             with contextlib.suppress(OSError):
-                connection = self._idle[node].pop() if self._idle[node] else self._connect(node)
+                idle = self._idle[node]
+                connection = idle.pop() if idle else Connection(self._nodes[node], self._selector)
                 self._pending[connection] = node
                 connection.send(next(self._requests))
         oldest = next(iter(self._pending), None)
@@ -167,11 +150,6 @@ class Writer:
         if self._served_by is not None and self.acknowledged[-1].received_s > now_s - SWITCH_AFTER * self._retry_s:
             return [self._served_by]
         return list(self._rotation)
-
-    def _connect(self, node: str) -> Connection:
-        connection = Connection(self._nodes[node])
-        self._selector.register(connection.socket, selectors.EVENT_READ, connection)
-        return connection
 
     def _receive(self, connection: Connection) -> None:
         try:
@@ -199,9 +177,10 @@ class Writer:
 
 
 class Connection:
-    def __init__(self, address: Address) -> None:
+    def __init__(self, address: Address, selector: selectors.BaseSelector) -> None:
         self.socket = socket.create_connection(address, timeout=RESPONSE_TIMEOUT_S)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        selector.register(self.socket, selectors.EVENT_READ, self)
         self._received = b""
         self.sent_s = 0.0
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Sequence
 from contextlib import chdir
 from pathlib import Path
@@ -10,6 +9,7 @@ from typing import NamedTuple
 
 import pytest
 
+from bench.commands.options import runs_path
 from bench.search.seeds import parse_seeds
 from bench.systems import BUILT_IN, absolute_name
 from faults.errors import UserError, require_known
@@ -53,9 +53,7 @@ def read(config: pytest.Config) -> Options:
             world=require_known("world", world, ("live", "simulated")) if world else None,
             seeds=parse_seeds(seeds) if seeds else (),
             patience=float(patience) if patience else None,
-            runs=folder_of("runs") / runs
-            if runs
-            else config.invocation_params.dir / (os.environ.get("BENCH_RUNS") or "runs"),
+            runs=folder_of("runs") / runs if runs else config.invocation_params.dir / runs_path(),
             stores_valid_runs=bool(runs),
             keep=keep,
         )

@@ -141,8 +141,8 @@ class ClusterRun:
         if self._result is None:
             outcome = self._play(error)
             may_fail = error is None or outcome.verdict is Verdict.SKIPPED
-            if final := self._why_unusable(outcome) if self._is_shared else outcome:
-                _report(item, self._end(final), may_fail=may_fail)
+            if not self._is_shared or self._is_unusable(outcome):
+                _report(item, self._end(outcome), may_fail=may_fail)
             else:
                 if self._outcome.at_s is None:  # The module's run keeps its first failure.
                     self._outcome = replace(outcome, verdict=Verdict.VALID) if may_fail else outcome
@@ -170,21 +170,21 @@ class ClusterRun:
         if self._error is not None:
             raise self._error
 
-    def _why_unusable(self, outcome: Finding) -> Finding | None:
-        """Return the outcome if it ends a shared cluster, or None; a failed assertion alone does not."""
+    def _is_unusable(self, outcome: Finding) -> bool:
+        """Return whether the outcome ends a shared cluster; a failed assertion alone does not."""
         has_failed = outcome.verdict.exit_status and (self._error is None or self._options.keep)
-        return outcome if has_failed or self.cluster.backend.violation or self._violation_so_far() else None
+        return bool(has_failed or self.cluster.backend.violation or self._violation_so_far())
 
     def _violation_so_far(self) -> Finding | None:
         return runner.violation_so_far(self._scenario, self.cluster, self._recording)
 
     def _end(self, outcome: Finding) -> Run:
-        self._outcome, signals = outcome, []
+        self._outcome, exit_signal = outcome, None
         if self._options.keep and (failure := outcome if outcome.verdict.exit_status else self._violation_so_far()):
             with _uncaptured(self._config):
-                signals = keep_cluster(self.cluster, failure)
+                exit_signal = keep_cluster(self.cluster, failure)
         run = self._conclude()
-        if signals:
+        if exit_signal:
             pytest.exit(f"terminated; evidence in {run.folder}")
         return run
 

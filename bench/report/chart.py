@@ -94,9 +94,7 @@ def _violation_window(
     if not pins or not (invoked_s or final_burst_s):
         return None
     violation_s = min(pin.at_s for pin in pins)
-    since_s, until_s = (
-        (min(*invoked_s, violation_s), violation_s) if invoked_s else final_burst_s or (violation_s, violation_s)
-    )
+    since_s, until_s = final_burst_s if final_burst_s and not invoked_s else (min(*invoked_s, violation_s), violation_s)
     margin_s = max((until_s - since_s) * MARGIN, (to_s - from_s) / 10_000)
     return max(from_s, since_s - margin_s), min(to_s, until_s + margin_s)
 
@@ -116,14 +114,12 @@ def _idle_periods(
 
 
 def _bands(faults: Iterable[Span]) -> Iterator[Span]:
-    overlapping: list[Span] = []
+    groups: list[list[Span]] = []
     for span in sorted(faults, key=lambda span: span.from_s):
-        if overlapping and span.from_s > max(other.to_s for other in overlapping):
-            yield _band(overlapping)
-            overlapping = []
-        overlapping.append(span)
-    if overlapping:
-        yield _band(overlapping)
+        if not groups or span.from_s > max(other.to_s for other in groups[-1]):
+            groups.append([])
+        groups[-1].append(span)
+    return map(_band, groups)
 
 
 def _band(overlapping: Sequence[Span]) -> Span:

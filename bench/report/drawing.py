@@ -109,17 +109,18 @@ class _Drawing:
         self.chart = chart
         self.axis = list(_axis(chart))
         self.top = LINE_HEIGHT * (len(chart.pins) + 1) + 6
-        self.tops: list[int] = []
+        self.lanes: list[tuple[Lane, int]] = []
+        """Each lane with the y of its top."""
         self.titles: dict[Group, int] = {}
         y = self.top
         for lane in chart.lanes:
             if lane.group not in self.titles:
                 self.titles[lane.group] = y + LINE_HEIGHT
                 y += LINE_HEIGHT + 5
-            self.tops.append(y)
+            self.lanes.append((lane, y))
             y += LANE_STYLES[lane.group].height
         self.bottom = y + 4
-        self.kinds: dict[str, None] = {}
+        self.kinds: set[str] = set()
         """The CSS classes used so far, for the legend."""
 
     def document(self, styles: str) -> Iterator[str]:
@@ -152,7 +153,7 @@ class _Drawing:
     def _names(self) -> Iterator[str]:
         for group, baseline in self.titles.items():
             yield f'<text class="title" x="{LEFT}" y="{baseline}">{LANE_STYLES[group].title}</text>'
-        for lane, top in self._lanes():
+        for lane, top in self.lanes:
             _, height, above = LANE_STYLES[lane.group]
             if lane.name:
                 middle = top + (15 if lane.group is Group.NODES else height // 2 + 4)
@@ -191,7 +192,7 @@ class _Drawing:
         yield '</g><g class="time">'
         for band in self.chart.bands:
             yield self._rect(band, self.top, self.bottom - self.top)
-        for lane, top in self._lanes():
+        for lane, top in self.lanes:
             yield from self._node_lane(lane, top) if lane.group is Group.NODES else self._plain_lane(lane, top)
         yield from self._messages()
         for span in self._idle_spans():
@@ -205,7 +206,7 @@ class _Drawing:
             yield self._label(
                 Span(pin.at_s, pin.at_s, "broken", label=label), LINE_HEIGHT * (number + 1) - 2, free=True
             )
-        for lane, top in self._lanes():
+        for lane, top in self.lanes:
             yield from self._labels(lane, top)
         yield from (self._label(span, self.top + LINE_HEIGHT, free=False) for span in self._idle_spans())
         yield "</g>"
@@ -215,9 +216,6 @@ class _Drawing:
             length = f"{until_s - since_s:.0f} s"
             yield Span(since_s, until_s, "idle", f"{length} in which nothing succeeded or changed", f"+{length}")
 
-    def _lanes(self) -> Iterator[tuple[Lane, int]]:
-        return zip(self.chart.lanes, self.tops, strict=True)
-
     def _node_lane(self, lane: Lane, top: int) -> Iterator[str]:
         """Draw a node's roles, with its commits and faults below."""
         if lane.steps:
@@ -225,12 +223,12 @@ class _Drawing:
         for span in lane.spans:
             yield self._rect(span, *((top + 22, 12) if span.kind in BELOW_ROLE else (top + 2, 18)))
         for mark in lane.marks:
-            self.kinds[mark.kind] = None
+            self.kinds.add(mark.kind)
             d = f"M{self.x(mark.at_s)} {top + 20}h0"
             yield f'<path class="mark {mark.kind}" d="{d}">{_title(f"{lane.name} {mark.text}, {mark.at_s:.4f}")}</path>'
 
     def _commits(self, steps: Iterable[Step], bottom: int) -> str:
-        self.kinds["commits"] = None
+        self.kinds.add("commits")
         highest = max((step.commit_index for lane in self.chart.lanes for step in lane.steps), default=1)
         segments = [f"H{self.x(step.at_s)}V{_number(bottom - 10 * step.commit_index / highest)}" for step in steps]
         return f'<path class="commits" d="M0 {bottom}{"".join(segments)}H{WIDTH}V{bottom}z"/>'
@@ -248,12 +246,12 @@ class _Drawing:
         return f'<rect class="column" {place}>{_title(column.text)}</rect>'
 
     def _rect(self, span: Span, y: int, height: int) -> str:
-        self.kinds[span.kind.partition(" ")[0]] = None
+        self.kinds.add(span.kind.partition(" ")[0])
         place = f'x="{self.x(span.from_s)}" y="{y}" width="{self.width(span)}" height="{height}"'
         return f'<rect class="{span.kind}" {place}>{_title(span.text)}</rect>'
 
     def _messages(self) -> Iterator[str]:
-        tops = {lane.name: top for lane, top in self._lanes() if lane.group is Group.NODES}
+        tops = {lane.name: top for lane, top in self.lanes if lane.group is Group.NODES}
         heads, window_s = [], self._message_window_s()
         hidden = HIDDEN if window_s < self.chart.to_s - self.chart.from_s else ""
         yield f'<g class="messages" data-closer="{window_s:.6f}"{hidden}>'
@@ -285,7 +283,7 @@ class _Drawing:
             kind, segment = "lost", f"V{from_y + (to_y - from_y) * 0.4:g}"
         else:
             kind, segment = "message", f"L{self.x(message.arrived_s)} {to_y}"
-        self.kinds[kind] = None
+        self.kinds.add(kind)
         return f'<path class="{kind}" d="M{sent} {from_y}{segment}">{_title(message.text)}</path>'
 
     # Labels

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import textwrap
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
@@ -43,17 +44,13 @@ def summarize_links(nodes: Sequence[str], faulty: Mapping[Link, Sequence[str]], 
     partition = split(*groups)
     modes = sorted({cuts[link] for link in partition})
     if groups:
-        yield from textwrap.wrap(_partition(groups, modes), width, subsequent_indent=GAP)
+        suffix = "" if modes == [CUT_LABELS[Mode.BLACKHOLE]] else f" ({', '.join(modes)})"
+        sides = " | ".join("{" + " ".join(group) + "}" for group in groups)
+        yield from textwrap.wrap(f"partition{suffix}: {sides}", width, subsequent_indent=GAP)
     # Omit cuts that the partition line describes fully.
     covered = partition if len(modes) == 1 else ()
     rest = {link: labels[1:] if link in covered else labels for link, labels in faulty.items()}
     yield from _matrix(nodes, {link: "+".join(labels) for link, labels in rest.items() if labels}, width)
-
-
-def _partition(groups: Sequence[Sequence[str]], modes: Sequence[str]) -> str:
-    suffix = "" if modes == [CUT_LABELS[Mode.BLACKHOLE]] else f" ({', '.join(modes)})"
-    sides = [" ".join(group) for group in groups]
-    return f"partition{suffix}: {' | '.join(f'{{{side}}}' for side in sides)}"
 
 
 def _matrix(nodes: Sequence[str], cells: Mapping[Link, str], width: int) -> Iterator[str]:
@@ -66,7 +63,8 @@ def _matrix(nodes: Sequence[str], cells: Mapping[Link, str], width: int) -> Iter
     ]
     margin, remaining = _padded([CORNER, *rows]), [_padded(column) for column in columns]
     while remaining:
-        fits = max(1, sum(1 for end in range(len(remaining)) if _width([margin, *remaining[: end + 1]]) <= width))
+        widths = itertools.accumulate(len(GAP + column[0]) for column in remaining)
+        fits = max(1, sum(len(margin[0]) + total <= width for total in widths))
         for line in zip(margin, *remaining[:fits], strict=True):
             yield GAP.join(line).rstrip()
         remaining = remaining[fits:]
@@ -74,7 +72,3 @@ def _matrix(nodes: Sequence[str], cells: Mapping[Link, str], width: int) -> Iter
 
 def _padded(column: Sequence[str]) -> list[str]:
     return [text.ljust(max(map(len, column))) for text in column]
-
-
-def _width(columns: Sequence[Sequence[str]]) -> int:
-    return len(GAP.join(column[0] for column in columns))

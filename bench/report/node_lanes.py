@@ -171,17 +171,11 @@ def _commit_steps(trace: Iterable[TraceRecord], from_s: float, to_s: float) -> I
 
 def votes(traces: Mapping[str, Iterable[TraceRecord]]) -> Iterator[Message]:
     """Yield the votes that elected a leader. Traces have no arrival times, so each is drawn as arriving at the win."""
-    cast = [
-        (node, record)
-        for node, trace in traces.items()
-        for record in trace
-        if record["event"] == "vote" and record["candidate"] != node
-    ]
-    for leader, trace in traces.items():
-        for won in trace:
-            if won["event"] != "role" or won["role"] != "Leader":
-                continue
-            for node, vote in cast:
-                if (vote["candidate"], vote["term"]) == (leader, won["term"]) and vote["at_s"] <= won["at_s"]:
-                    text = f"the vote of {node} for {leader} in term {won['term']}, arrived by {won['at_s']:.4f}"
-                    yield Message(node, vote["at_s"], leader, won["at_s"], text)
+    records = [(node, record) for node, trace in traces.items() for record in trace]
+    wins = [(node, record) for node, record in records if record["event"] == "role" and record["role"] == "Leader"]
+    cast = [(node, record) for node, record in records if record["event"] == "vote" and record["candidate"] != node]
+    for leader, won in wins:
+        for node, vote in cast:
+            if (vote["candidate"], vote["term"]) == (leader, won["term"]) and vote["at_s"] <= won["at_s"]:
+                text = f"the vote of {node} for {leader} in term {won['term']}, arrived by {won['at_s']:.4f}"
+                yield Message(node, vote["at_s"], leader, won["at_s"], text)

@@ -32,7 +32,6 @@ from bench.simulated import invariants
 from bench.simulated.flaws import about
 
 STATIC = Path(__file__).with_name("static")
-LOG_TAIL = 20
 VERDICT_SUMMARIES = {
     None: "The run has not been checked yet.",
     Verdict.UNKNOWN: "No violation was found, but some checks were inconclusive.",
@@ -82,7 +81,7 @@ def page(view: RunView) -> str:
         faults=terminal.faults(view.case).splitlines() if view.case is not None else [],
         attached=attached,
         commands=dict(_next_commands(view, attached)),
-        log=view.run.log_tail(LOG_TAIL),
+        log=view.run.log_tail(terminal.LOG_TAIL),
     )
 
 
@@ -108,10 +107,8 @@ def _next_commands(view: RunView, attached: EmbeddedCase | None) -> Iterator[tup
     if run.state is RunState.ENDED and manifest.verdict is None:
         yield "to check the run", terminal.command("check", run.folder)
     if attached is not None and first_violation(view.findings):
-        yield (
-            "to shrink the case",
-            terminal.command("shrink", attached.file, *terminal.world_options(manifest.world, manifest.plan.system)),
-        )
+        options = terminal.world_options(manifest.world, manifest.plan.system)
+        yield "to shrink the case", terminal.command("shrink", attached.file, *options)
 
 
 def _finding_view(finding: Finding, view: RunView) -> FindingView:

@@ -126,7 +126,6 @@ def finding(finding: Finding, evidence: Evidence | None = None) -> Iterator[str]
 def repeat_command(run: StoredRun) -> str:
     """Return the command that repeats the run, or "" if there is none."""
     manifest = run.manifest
-    world = [] if manifest.world == "live" else ["--world", manifest.world]
     match manifest.kind:
         case _ if manifest.command:
             # Quoted again, so that a forged manifest cannot add a second command.
@@ -135,7 +134,7 @@ def repeat_command(run: StoredRun) -> str:
             name = (
                 f"{relative_path(Path(manifest.file))}::{manifest.name}" if manifest.file is not None else manifest.name
             )
-            options = [*world, *([] if manifest.world == "live" else ["--seed", str(manifest.plan.seed)])]
+            options = [] if manifest.world == "live" else ["--world", manifest.world, "--seed", str(manifest.plan.seed)]
             options += ["--nodes", str(manifest.nodes)] if manifest.nodes is not None else []
             options += ["--profile", manifest.profile] if manifest.profile not in (None, DEFAULT_PROFILE) else []
             options += ["--limit", f"{manifest.limit_s:g}s"] if manifest.limit_s is not None else []

@@ -369,11 +369,10 @@ def _collect(cluster: Cluster, recording: Recording) -> str | None:
     recording.end_writes()
     if not isinstance(cluster, SimulatedCluster):
         return None
-    for node, trace in cluster.backend.evidence().traces.items():
+    evidence = cluster.backend.evidence()
+    for node, trace in evidence.traces.items():
         recording.trace(node, trace)
-    recording.log.write_text(
-        "".join(f"{line}\n" for line in listing.log(cluster.backend.evidence(), cluster.backend.world.log))
-    )
+    recording.log.write_text("".join(f"{line}\n" for line in listing.log(evidence, cluster.backend.world.log)))
     return cluster.backend.world.run_digest.digest()
 
 

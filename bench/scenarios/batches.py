@@ -25,7 +25,7 @@ def batches(cluster: Cluster) -> None:
     """Batches are set, replaced and deleted atomically, and rejected whole if one key's version does not match."""
 
     def run_operations(client: Client, key: str) -> Sequence[Operation]:
-        keys = [f"{key}-{number}" for number in range(BATCH_SIZE)]
+        keys = _keys(key)
         created = client.set_all(dict.fromkeys(keys, "a"))
         versions = dict.fromkeys(keys, created.modify_index or 0)
         refused = client.set_all(dict.fromkeys(keys, "b"), versions | {keys[-1]: 1})

@@ -43,11 +43,7 @@ def redirected_clients(cluster: Cluster) -> None:
         transfer_leadership(cluster, leader)
         for node in cluster.nodes:
             put_via(cluster, node, f"{leader}-{node}")
-    redirects = {
-        (operation.node, operation.response.redirect_to)
-        for operation in cluster.history
-        if operation.response.redirect_to
-    }
+    redirects = {(op.node, op.response.redirect_to) for op in cluster.history if op.response.redirect_to}
     assert redirects, "no client was redirected"
     invalid = [f"{node} to {target}" for node, target in redirects if target == node or target not in cluster.nodes]
     assert not invalid, f"invalid redirects: {invalid}"

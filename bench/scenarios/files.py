@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from pathlib import Path
-from types import ModuleType
 
 from bench import PROGRAM
 from bench.scenarios import SCENARIOS
@@ -37,14 +36,10 @@ def select_scenarios(arguments: Iterable[str]) -> list[Scenario]:
 def load(path: Path) -> dict[str, Scenario]:
     """Return the file's scenarios by name, in definition order. Raises UserError and UserCodeError."""
     module = execute_file(path)
-    return {name: replace(scenario, file=path) for name, scenario in _require_scenarios(module, path).items()}
-
-
-def _require_scenarios(module: ModuleType, path: Path) -> dict[str, Scenario]:
     try:
         scenarios = gather(module)
     except UserError as error:
         raise UserError(f"{path}: {error}") from error
     if not scenarios:
         raise UserError(f"{path} has no scenario; decorate a function with @scenario from bench.scenarios")
-    return scenarios
+    return {name: replace(scenario, file=path) for name, scenario in scenarios.items()}

@@ -57,7 +57,7 @@ def generate(rng: random.Random, nodes: int, *, length_s: float = DEFAULT_LENGTH
     count = rng.randint(1, 3) if is_sparse else rng.randint(4, 10)
     if length_s >= DENSE_S:
         count = round(count * length_s / DEFAULT_LENGTH_S)
-    for pattern in rng.choices([s for s, _ in _PATTERNS], [w for _, w in _PATTERNS], k=count):
+    for pattern in rng.choices(list(_PATTERNS), list(_PATTERNS.values()), k=count):
         faults += pattern(sampler, round(rng.uniform(0.3, length_s * 0.8), 3))
     faults += [
         Admin(**sampler.span(rng.uniform(0.3, 3), 3, 5), node="leader", request=Join(name))
@@ -399,33 +399,33 @@ def _snapshots(draw: _Sampler, at_s: float) -> list[AnyAction]:
     return faults
 
 
-_PATTERNS: tuple[tuple[Callable[[_Sampler, float], list[AnyAction]], int], ...] = (
-    (_isolation, 5),
-    (_minority, 4),
-    (_split, 3),
-    (_partial_partition, 3),
-    (_crash, 5),
-    (_power_failure, 2),
-    (_leader_churn, 3),
-    (_voter_restarts, 2),
-    (_late_votes, 2),
-    (_stale_append_response, 2),
-    (_pause, 2),
-    (_paused_leader, 2),
-    (_divergent_log_after_snapshot, 2),
-    (_full_restart, 2),
-    (_old_leader_returns, 3),
-    (_noise, 3),
-    (_delay, 3),
-    (_limit, 3),
-    (_slow_disk, 3),
-    (_full_disk, 2),
-    (_drift, 1),
-    (_membership_change, 4),
-    (_move, 2),
-    (_wrong_address, 2),
-    (_transfer, 3),
-    (_late_timeout_now, 2),
-    (_snapshots, 4),
-)
+_PATTERNS: dict[Callable[[_Sampler, float], list[AnyAction]], int] = {
+    _isolation: 5,
+    _minority: 4,
+    _split: 3,
+    _partial_partition: 3,
+    _crash: 5,
+    _power_failure: 2,
+    _leader_churn: 3,
+    _voter_restarts: 2,
+    _late_votes: 2,
+    _stale_append_response: 2,
+    _pause: 2,
+    _paused_leader: 2,
+    _divergent_log_after_snapshot: 2,
+    _full_restart: 2,
+    _old_leader_returns: 3,
+    _noise: 3,
+    _delay: 3,
+    _limit: 3,
+    _slow_disk: 3,
+    _full_disk: 2,
+    _drift: 1,
+    _membership_change: 4,
+    _move: 2,
+    _wrong_address: 2,
+    _transfer: 3,
+    _late_timeout_now: 2,
+    _snapshots: 4,
+}
 """The fault patterns and their weights."""

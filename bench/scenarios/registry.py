@@ -170,14 +170,9 @@ def find(name: str, among: Mapping[str, Scenario], listing: str = f"{PROGRAM} li
 
     If none matches, raises a UserError that suggests the command `listing`.
     """
-    matchers: list[Callable[[Scenario], bool]] = [
-        lambda scenario: name in (scenario.name, scenario.family),
-        lambda _: name == ALL,
-        lambda scenario: _matches_glob(scenario, name),
-    ]
-    for matches in matchers:
-        if selected := [scenario for scenario in among.values() if matches(scenario)]:
-            return selected
+    named = [scenario for scenario in among.values() if name in (scenario.name, scenario.family)]
+    if selected := named or [scenario for scenario in among.values() if name == ALL or _matches_glob(scenario, name)]:
+        return selected
     known = {*among, *(scenario.family for scenario in among.values())}
     similar = difflib.get_close_matches(name, known, n=3)
     hint = f"; did you mean {', '.join(similar)}?" if similar else "."

@@ -100,16 +100,14 @@ def background_requests(cluster: Cluster, requests: Mapping[str, Request]) -> It
 def read_newest(cluster: Cluster, key: str, among: Sequence[str] | None = None) -> str | None:
     """Return the value of a linearizable read, with retries. If the system reports no leader, try each node."""
     cluster.backend.aim_at(key)
-    reads: list[Operation] = []
     turns = itertools.cycle(cluster.backend.with_clients(among or cluster.nodes))
 
-    def try_read() -> bool:
+    def try_read() -> Operation | None:
         node = cluster.wait_for_leader(among=among) if cluster.why_unsupported("leader") is None else next(turns)
-        reads.append(cluster.client(node).get(key, consistent=True))
-        return reads[-1].outcome is Outcome.OK
+        read = cluster.client(node).get(key, consistent=True)
+        return read if read.ok else None
 
-    cluster.wait_until(try_read, f"a leader reads {key}")
-    value: str | None = reads[-1].value
+    value: str | None = cluster.wait_until(try_read, f"a leader reads {key}").value
     return value
 
 
@@ -216,8 +214,7 @@ def play_faults(
 
 def members(cluster: Cluster) -> tuple[str, ...]:
     """Return the members according to the leader."""
-    status = cluster.wait_until(lambda: cluster.status(cluster.wait_for_leader()), "a leader reports its status")
-    return status.members if status else ()
+    return cluster.wait_until(lambda: cluster.status(cluster.wait_for_leader()), "a leader reports its status").members
 
 
 def followers(cluster: Cluster, leader: str) -> list[str]:

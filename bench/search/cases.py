@@ -81,18 +81,16 @@ class SearchSpace(NamedTuple):
             without = unsupported_here(system)
         if flaw and "flaws" in without:
             raise UserError(f"cannot seed a bug into {system}: --flaw works only with the bundled node")
-        if system != BUILT_IN:
-            adapter = find_system(system)
-            if reason := adapter.why_unsupported("workload"):
-                raise UserError(f"there is nothing to check: {reason}")
-            adapter.check_size(nodes or adapter.nodes)
-            nodes = nodes or len(adapter.roles) or None
-            most_nodes = nodes or max(LARGE_CLUSTER, adapter.nodes)
-            nodes, patience = nodes or max(3, adapter.nodes), patience or adapter.patience
-            clients = clients or MAX_CLIENTS
-        space = cls(nodes or 5, flaw, length_s, visibility, without, system, clients, patience or 1.0, world)
         if system == BUILT_IN:
-            return space
+            return cls(nodes or 5, flaw, length_s, visibility, without, system, clients, patience or 1.0, world)
+        adapter = find_system(system)
+        if reason := adapter.why_unsupported("workload"):
+            raise UserError(f"there is nothing to check: {reason}")
+        adapter.check_size(nodes or adapter.nodes)
+        nodes = nodes or len(adapter.roles)
+        most_nodes = nodes or max(LARGE_CLUSTER, adapter.nodes)
+        nodes, patience = nodes or max(3, adapter.nodes), patience or adapter.patience or 1.0
+        space = cls(nodes, flaw, length_s, visibility, without, system, clients or MAX_CLIENTS, patience, world)
         alike = (it.name for it in supported_workloads(adapter) if it.checks == default_workload(adapter).checks)
         return space._replace(most_nodes=most_nodes, workloads=tuple(alike), operations=tuple(adapter.operations))
 
@@ -206,18 +204,13 @@ def settings_of(seed: int) -> Settings:
     )
 
 
-def schedule_of(seed: int, nodes: int, length_s: float | None = None) -> Schedule:
-    """Return the seed's schedule. Its length is random unless given."""
-    rng = random.Random(f"{seed}/schedule")
-    default_s = rng.choice(LENGTHS_S)
-    return generate(rng, nodes, length_s=length_s or default_s)
-
-
 def case_of(seed: int, nodes: int, flaw: str | None = None, length_s: float | None = None) -> Case:
-    rng = random.Random(f"{seed}/workload")
+    """Return the seed's case. The length of its schedule is random unless given."""
+    rng, schedule_rng = random.Random(f"{seed}/workload"), random.Random(f"{seed}/schedule")
+    default_s = schedule_rng.choice(LENGTHS_S)
     (workload,) = rng.choices([name for name, _ in WORKLOADS], [weight for _, weight in WORKLOADS])
     return Case(
-        schedule=schedule_of(seed, nodes, length_s),
+        schedule=generate(schedule_rng, nodes, length_s=length_s or default_s),
         settings=settings_of(seed),
         seed=seed,
         workload=workload,

@@ -114,20 +114,18 @@ class Search:
 
     def _count(self, trials: Iterable[Trial]) -> None:
         for trial in trials:
-            if (
-                trial.case.scenario
-                and trial.run
-                and any(it.reason.startswith(NOT_REACHED) for it in trial.run.findings)
-            ):
+            if trial.run is None:
+                continue
+            if trial.case.scenario and any(it.reason.startswith(NOT_REACHED) for it in trial.run.findings):
                 self.not_reached.add(trial.case.scenario)
-            if trial.run and trial.is_decided:
+            if trial.is_decided:
                 self.coverage += trial.run.coverage
                 self.kinds[trial.case.kind] += 1
                 self.stored += trial.by_kind()
                 for finding in trial.run.findings:
                     if finding.verdict is not Verdict.SKIPPED or finding.check not in self.checks:
                         self.checks[finding.check] = finding
-            elif trial.run:
+            else:
                 self.coverage += Coverage(expected=trial.run.coverage.expected)
 
     def _results(self, workers: Workers, run_case: RunCase, deadline_s: float) -> Iterator[list[Trial]]:

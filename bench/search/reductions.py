@@ -85,8 +85,7 @@ def _decimal_places(seconds: float) -> int:
 
 
 def truncate_at(case: Case, end_s: float) -> Iterator[Case]:
-    kept = (fault for fault in case.schedule.faults if fault.at_s < end_s)
-    faults = [_with_duration(fault, min(fault.for_s, end_s - fault.at_s)) for fault in kept]
+    faults = [_ending_by(fault, end_s) for fault in case.schedule.faults if fault.at_s < end_s]
     return _with_faults(case, faults, length_s=round(min(end_s, case.schedule.length_s), 3))
 
 
@@ -201,7 +200,7 @@ def _less_waiting(case: Case) -> Iterator[Case]:
         for shift_s in (idle_s, round(idle_s / 2, 1)):
             later = [msgspec.structs.replace(other, at_s=round(other.at_s - shift_s, 3)) for other in faults[first:]]
             end_s = round(case.schedule.length_s - shift_s, 3)
-            before = [_with_duration(other, min(other.for_s, end_s - other.at_s)) for other in faults[:first]]
+            before = [_ending_by(other, end_s) for other in faults[:first]]
             yield from _with_faults(case, (*before, *later), length_s=end_s)
 
 
@@ -241,33 +240,31 @@ def _less_ambiguous(case: Case) -> Iterator[Case]:
 
 Reduce = Callable[[Case], Iterator[Case]]
 
-PASSES: Mapping[Reduce, bool] = {
-    _earlier_end: False,
-    _fewer_faults: False,
-    _fewer_nodes: False,
-    _fewer_clients: False,
-    _default_settings: False,
-    _simpler_workload: False,
-    _less_waiting: False,
-    _default_fault_fields: False,
-    _shorter_faults: False,
-    _rounder_times: False,
-    _less_ambiguous: False,
-    remove_one: True,
-}
-"""The passes in order, each with whether to try other seeds too. That is slow, so only the last pass does it."""
+PASSES: Sequence[Reduce] = (
+    _earlier_end,
+    _fewer_faults,
+    _fewer_nodes,
+    _fewer_clients,
+    _default_settings,
+    _simpler_workload,
+    _less_waiting,
+    _default_fault_fields,
+    _shorter_faults,
+    _rounder_times,
+    _less_ambiguous,
+    remove_one,
+)
 
 
-def live_passes(case: Case, fewest_nodes: int = 1) -> Mapping[Reduce, bool]:
+def live_passes(case: Case, fewest_nodes: int) -> Sequence[Reduce]:
     """Return the passes for live runs, which are too slow for all of `PASSES`. A scenario cannot be reduced."""
 
     def large_enough(reduce: Reduce) -> Reduce:
         return lambda larger: (variant for variant in reduce(larger) if len(variant.schedule.nodes) >= fewest_nodes)
 
     if case.scenario or case.has_crash_points:
-        return {_fewer_points: False}
-    passes = _fewer_faults, _earlier_end, _fewer_clients, *map(large_enough, (_fewer_nodes, remove_one))
-    return dict.fromkeys(passes, False)
+        return (_fewer_points,)
+    return _fewer_faults, _earlier_end, _fewer_clients, *map(large_enough, (_fewer_nodes, remove_one))
 
 
 # Helpers
@@ -293,8 +290,8 @@ def _replace_fault(case: Case, fault: AnyAction, **changes: Any) -> Iterator[Cas
     return _with_faults(case, [replacement if other is fault else other for other in case.schedule.faults])
 
 
-def _with_duration(fault: AnyAction, for_s: float) -> AnyAction:
-    return msgspec.structs.replace(fault, for_s=round(for_s, 3))
+def _ending_by(fault: AnyAction, end_s: float) -> AnyAction:
+    return msgspec.structs.replace(fault, for_s=round(min(fault.for_s, end_s - fault.at_s), 3))
 
 
 def _renamed(fault: AnyAction, names: Mapping[str, str | None]) -> AnyAction | None:

@@ -44,12 +44,8 @@ def shard_of(seeds: Sequence[int], shard: str) -> Sequence[int]:
     return seeds[len(seeds) * (index - 1) // shards : len(seeds) * index // shards]
 
 
-def format_seeds(seeds: Sequence[int]) -> str:
-    """Return seeds as ranges, shortened if there are many."""
-    return format_ranges(ranges_of(seeds))
-
-
 def format_ranges(ranges: Ranges) -> str:
+    """Return the ranges as text, shortened if there are many."""
     shown = ", ".join(f"{first}-{last}" if last > first else str(first) for first, last in ranges[:MAX_RANGES_SHOWN])
     more = count(ranges[MAX_RANGES_SHOWN:])
     return f"{shown} and {more} more" if more else shown

@@ -9,20 +9,20 @@ cases.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
 import msgspec
 
 from bench.core.case import Case
-from bench.search.reductions import PASSES, Reduce, size, truncate_at
+from bench.search.reductions import PASSES, Reduce, remove_one, size, truncate_at
 from bench.search.trial import Trial
 
 CaseRunner = Callable[[Iterable[Case]], Iterator[Trial | None]]
 """Runs cases and yields each one's trial, or None to reject it, in order. It may run ahead of the consumer."""
 
 SEEDS = (0, 1, 2)
-"""Seeds to try in addition to the case's own."""
+"""Seeds to try in addition to the case's own. That is slow, so only the pass `remove_one` does it."""
 
 
 @dataclass(frozen=True)
@@ -39,14 +39,14 @@ class ShrinkProgress:
 
 
 def shrink(
-    original: Trial, run_cases: CaseRunner, seeds: Iterable[int] = SEEDS, passes: Mapping[Reduce, bool] = PASSES
+    original: Trial, run_cases: CaseRunner, seeds: Iterable[int] = SEEDS, passes: Sequence[Reduce] = PASSES
 ) -> Iterator[ShrinkProgress]:
     """Shrink a case, yielding the progress after each try. The caller can stop at any time and keep the last result."""
     progress, rejected, seeds = ShrinkProgress(original), {original.case}, tuple(seeds)
     while not progress.minimal:
         before = progress.trial
-        for reduce, vary_seed in {_truncate_at(before): False, **passes}.items():
-            for step in _apply_reduction(progress, reduce, run_cases, seeds if vary_seed else (), rejected):
+        for reduce in (_truncate_at(before), *passes):
+            for step in _apply_reduction(progress, reduce, run_cases, seeds if reduce is remove_one else (), rejected):
                 progress = step
                 yield progress
         progress = replace(progress, minimal=progress.trial is before)

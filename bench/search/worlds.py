@@ -168,9 +168,6 @@ class Live(World):
                 yield replace(trial, case=case)
 
 
-WORLDS: dict[str, type[World]] = {Simulated.NAME: Simulated, Live.NAME: Live}
-
-
 def rounds_of(case: Case) -> int:
     """Return how many times a live attempt repeats the schedule."""
     if case.scenario or case.has_crash_points:

@@ -25,7 +25,6 @@ from bench.simulated.clients import SimulatedWorkers
 from bench.simulated.invariants import Invariants
 from bench.simulated.mechanisms import SimulatedDisks, SimulatedLinks, SimulatedProcesses
 from bench.simulated.network import NEGLIGIBLE_DELAY_MS
-from bench.simulated.node import SimulatedNode
 from bench.simulated.observer import Observer
 from bench.simulated.settings import world_settings
 from bench.simulated.world import VirtualWorld
@@ -85,8 +84,24 @@ class SimulatedBackend(Backend):
         return NOT_SIMULATED.get(need) or why_no_function(need)
 
     def status(self, node: str) -> NodeStatus | None:
+        """Return the status that the node would report over HTTP."""
         simulated = self.world.nodes[node]
-        return _status_of(simulated, self.world.engine.now) if simulated.running else None
+        if simulated.process is None or simulated.process.paused:
+            return None
+        status, now = simulated.process.status, simulated.clock.at(self.now_s)
+        return NodeStatus(
+            name=node,
+            role=status.state_at(now),
+            term=status.term,
+            leader=status.leader_at(now),
+            last_index=status.last_index,
+            commit_index=status.commit_index,
+            applied_index=status.applied_index,
+            log_digest=status.digest.hex(),
+            addresses={server.id: server.address for server in status.configuration.servers},
+            learners=status.configuration.learners,
+            snapshot_index=status.snapshot_index,
+        )
 
     def poll_statuses(self, *, at_once: bool = False) -> None:
         """Record each status that leads or has changed, unless the invariants check each one as it is published."""
@@ -101,9 +116,8 @@ class SimulatedBackend(Backend):
     def _poll_status(self, node: str) -> Status | None:
         """Read the fields directly: this is called often, and `status` takes five times as long."""
         simulated, now_s = self.world.nodes[node], self.now_s
-        if not simulated.running:
+        if simulated.process is None or simulated.process.paused:
             return None
-        assert simulated.process is not None
         status = simulated.process.status
         role, members, digest = status.state_at(simulated.clock.at(now_s)), status.configuration, status.digest.hex()
         return Status(
@@ -137,9 +151,7 @@ class SimulatedBackend(Backend):
         completed: list[Operation] = []
         self.world.call(client, node, request, completed.append)
         # This wait always succeeds, because a client timeout also completes the operation.
-        return self.wait_until(
-            lambda: completed[0] if completed else None, f"a response to {describe_request(request)}", math.inf
-        )
+        return self.wait_until(lambda: completed, f"a response to {describe_request(request)}", math.inf)[0]
 
     def _create_workers(self, clients: Sequence[tuple[int, OpGenerator]], nodes: Sequence[str], rate: Rate) -> Workers:
         return SimulatedWorkers(self.world, clients, nodes, rate=rate, resolve=self.resolve)
@@ -183,22 +195,3 @@ class SimulatedCluster(Cluster):
 
     def __init__(self, plan: Plan, recorder: Recorder | None = None, **options: Any) -> None:
         super().__init__(SimulatedBackend(plan, recorder, **options))
-
-
-def _status_of(node: SimulatedNode, now_s: float) -> NodeStatus:
-    """Return the status that the node would report over HTTP."""
-    assert node.process is not None
-    status, now = node.process.status, node.clock.at(now_s)
-    return NodeStatus(
-        name=node.name,
-        role=status.state_at(now),
-        term=status.term,
-        leader=status.leader_at(now),
-        last_index=status.last_index,
-        commit_index=status.commit_index,
-        applied_index=status.applied_index,
-        log_digest=status.digest.hex(),
-        addresses={server.id: server.address for server in status.configuration.servers},
-        learners=status.configuration.learners,
-        snapshot_index=status.snapshot_index,
-    )

@@ -13,17 +13,17 @@ from typing import Any, NamedTuple
 import msgspec
 
 from bench.core.evidence import TraceRecord
-from bench.core.operations import Outcome
+from bench.core.operations import Outcome, Response
 from bench.core.phrases import describe_request, listed, short
 from bench.core.timeline import Record, Stopped, select
 from bench.events import Event, Kind, event_of, of_traces
 from bench.simulated.clock import DriftingClock
 from bench.simulated.digest import DigestEvent
-from bench.simulated.invariants.ledger import Disk
+from bench.simulated.invariants.ledger import Disk, parts
 from bench.simulated.observer import Observer, PeerItem
-from bench.simulated.requests import Replied
+from bench.simulated.requests import ClientCall
 from bench.workloads.key_value.requests import WriteRequest
-from node.machine.kv import Batch, Command, Decision, DeleteKey, KeyValueStore, Result, SetKey
+from node.machine.kv import Command, Decision, DeleteKey, KeyValueStore, Result, SetKey
 from node.machine.state_machine import FrozenState
 from node.raft import (
     AppendEntries,
@@ -228,8 +228,8 @@ class CausalRecorder(Observer):
         if result.status is Decision.DONE:
             self._commands[name].append((at_s, entry))
 
-    def replied(self, name: str, replied: Replied) -> None:
-        response, write = replied.response, replied.request.request
+    def replied(self, name: str, request: ClientCall, response: Response, at_s: float) -> None:
+        write = request.request
         if (
             not isinstance(write, WriteRequest)
             or response.outcome is Outcome.UNKNOWN
@@ -239,8 +239,8 @@ class CausalRecorder(Observer):
         ok = response.outcome is Outcome.OK
         index = response.modify_index if ok else self._write_indexes.get((write.client_id, write.sequence))
         if index is not None:
-            text = f"{'acknowledged' if ok else 'rejected'} client {replied.request.client}'s {describe_request(write)}"
-            self._events.append(Event(replied.at_s, (name,), text, Kind.RESPONSE, entries=(index,)))
+            text = f"{'acknowledged' if ok else 'rejected'} client {request.client}'s {describe_request(write)}"
+            self._events.append(Event(at_s, (name,), text, Kind.RESPONSE, entries=(index,)))
 
     # Disk writes
 
@@ -352,5 +352,4 @@ def _describe_entry(entry: Entry) -> str:
 
 
 def _key_changes(entry: Entry) -> tuple[SetKey | DeleteKey, ...]:
-    operation = Command.decode(entry.data).operation
-    return operation.operations if isinstance(operation, Batch) else (operation,)
+    return parts(Command.decode(entry.data).operation)

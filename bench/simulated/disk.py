@@ -51,11 +51,6 @@ class Content:
             del self.entries[write.entries[0].index - self.base_index - 1 :]
             self.entries += write.entries
 
-    def keep(self, snapshot: Snapshot) -> None:
-        """Store the snapshot, unless a newer one has arrived from the leader."""
-        if self.snapshot is None or self.snapshot.meta.index <= snapshot.meta.index:
-            self.snapshot = snapshot
-
     def compact(self, first_kept: int) -> None:
         """Delete the entries before `first_kept` that the snapshot covers."""
         dropped = min(first_kept - 1, self.snapshot.meta.index if self.snapshot else 0) - self.base_index
@@ -102,7 +97,9 @@ class SimulatedDisk:
         """Persist a snapshot and return its index; no older one is kept as a fallback. Raises DiskError."""
         if self.full:
             raise DiskError(NO_SPACE)
-        self._synced.keep(snapshot)
+        stored = self._synced.snapshot
+        if stored is None or stored.meta.index <= snapshot.meta.index:  # A newer one may have come from the leader.
+            self._synced.snapshot = snapshot
         return snapshot.meta.index
 
     def compact(self, first_kept: int) -> None:

@@ -49,8 +49,6 @@ class Environment:
             self._settle(call, requests.CONNECTION_LOST)
 
     def _settle(self, call: ClientCall, response: Response) -> None:
-        if not call.settled:
-            call.settled = True
-            del self._outstanding[id(call)]
+        if self._outstanding.pop(id(call), None) is not None:
             self.changed = True
-            call.done(call, response)
+            call.done(response)

@@ -19,7 +19,7 @@ from bench.simulated import requests
 from bench.simulated.clock import DriftingClock
 from bench.simulated.environment import Environment
 from bench.simulated.process import Process
-from bench.simulated.requests import ClientCall, Replied, parse_request
+from bench.simulated.requests import ClientCall, parse_request
 from bench.workloads.key_value.requests import Freshness, Get, GetAll
 from node.client_requests import REQUEST_TIMEOUTS_S, ClientResponse, Read
 from node.raft import LogPosition
@@ -91,8 +91,9 @@ class SimulatedHttpServer:
         world = self._world
         if answer.error is None:
             world.observer.answered(self._name, request, answer, world.engine.now)
-        if answer.position is not None:
-            self._record_position(request, answer.position)
+        is_stale_read = isinstance(request.request, Get | GetAll) and request.freshness is Freshness.STALE
+        if answer.position is not None and not is_stale_read:
+            world.acknowledged_index = max(world.acknowledged_index, answer.position.index)
         if answer.until_s == math.inf:
             self._respond(answer)
             return
@@ -117,7 +118,7 @@ class SimulatedHttpServer:
 
     def _handle(self, request: ClientCall) -> None:
         process, engine = self._process, self._world.engine
-        _, _, http_request, server_request = parse_request(request.request)
+        _, http_request, server_request = parse_request(request.request)
         if isinstance(server_request, Reply):
             self._reject(request, server_request)
             return
@@ -159,7 +160,7 @@ class SimulatedHttpServer:
     def _respond(self, answer: ClientResponse) -> None:
         request: ClientCall = answer.to
         self._unsent.pop(id(request), None)
-        _, endpoint, http_request, _ = parse_request(request.request)
+        endpoint, http_request, _ = parse_request(request.request)
         now = self._clock.at(self._world.engine.now)
         self._reply(request, reply_to(endpoint, http_request, answer, self._process.status, now))
 
@@ -169,11 +170,5 @@ class SimulatedHttpServer:
         request.answered = True
         world = self._world
         response = requests.parse_reply(reply, request.request, world.served_at)
-        replied = Replied(request, response, world.engine.now)
-        world.observer.replied(self._name, replied)
+        world.observer.replied(self._name, request, response, world.engine.now)
         self._send((request, response))
-
-    def _record_position(self, request: ClientCall, position: LogPosition) -> None:
-        """Track the highest log index returned to a client, ignoring stale reads."""
-        if not isinstance(request.request, Get | GetAll) or request.freshness is not Freshness.STALE:
-            self._world.acknowledged_index = max(self._world.acknowledged_index, position.index)

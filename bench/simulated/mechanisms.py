@@ -135,7 +135,7 @@ class SimulatedProcesses(Processes):
             with self._backend.requesting("leader", join, self._backend.now_s + for_s):
                 yield
         finally:
-            self._nodes[join.node].add_addresses(unreachable)
+            self._world.addresses[join.node] |= unreachable
 
     def _new_address(self, node: str) -> str:
         return f"{node}:{7000 + next(self._address_counter)}"
@@ -148,7 +148,8 @@ class SimulatedProcesses(Processes):
         if state.fsync_callbacks != previous.fsync_callbacks:
             simulated.at_next_fsync = state.at_next_fsync
         if state.clock_rate != previous.clock_rate:
-            self._set_clock_rate(node, self._base_rates[node] if state.clock_rate is None else state.clock_rate)
+            simulated.set_clock_rate(self._base_rates[node] if state.clock_rate is None else state.clock_rate)
+            self._check_drift()
         if state.down:
             self._crash(node)
         if state.paused != previous.paused:
@@ -157,10 +158,6 @@ class SimulatedProcesses(Processes):
                 (simulated.pause if state.paused else simulated.resume)()
         if state.may_start and (not previous.may_start or previous.fsync_fails > state.fsync_fails):
             self.start(node)
-
-    def _set_clock_rate(self, node: str, rate: float) -> None:
-        self._nodes[node].set_clock_rate(rate)
-        self._check_drift()
 
     def _check_drift(self) -> None:
         """Notify the observer if the clocks drift more than leases tolerate."""
@@ -184,7 +181,8 @@ class SimulatedProcesses(Processes):
     def start(self, node: str) -> None:
         if self.exists(node) or not self.faults.states[node].may_start:
             return
-        bootstrap, start_s = node in self.founders, self._backend.plan.settings.start_s
+        plan = self._backend.plan
+        bootstrap, start_s = node in self.founders and node == plan.members[0], plan.settings.start_s
         if not start_s:
             self._start_process(node, bootstrap)
             return
@@ -201,12 +199,9 @@ class SimulatedProcesses(Processes):
     def _start_process(self, node: str, bootstrap: bool) -> None:
         self.starts[node] += 1
         self._backend.timeline.record(Started(self._backend.now_s, node))
+        first = self._world.initial_configuration(self._backend.plan.members) if bootstrap else None
         with self.running_nodes():
-            self._nodes[node].start(
-                self._world.initial_configuration(self._backend.plan.members)
-                if bootstrap and node == self._backend.plan.members[0]
-                else None
-            )
+            self._nodes[node].start(first)
 
     @contextlib.contextmanager
     def running_nodes(self) -> Iterator[None]:

@@ -89,7 +89,7 @@ class Stream:
         if not self.is_open:
             return
         link = self.link
-        if link.holding:
+        if link.state.cut is Mode.HOLD:
             link.held.append(item)
             return
         link.receive(item)
@@ -103,7 +103,7 @@ class Stream:
 
     def arrive_tracked(self, number: int) -> None:
         """Deliver a tracked message. It stays in flight while the link is held."""
-        if not self.is_open or self.link.holding:
+        if not self.is_open or self.link.state.cut is Mode.HOLD:
             return
         sent = self.unanswered.pop(number)
         self.unanswered_bytes -= sent.size
@@ -126,7 +126,6 @@ class SimulatedLink:
         "bounds",
         "faulty",
         "held",
-        "holding",
         "link",
         "notify_sender",
         "receive",
@@ -144,7 +143,6 @@ class SimulatedLink:
         self.attempted = 0
         """The number of messages sent while the link was faulty."""
         self.faulty = False
-        self.holding = False
         self.held: list[Any] = []
         """Messages that were in flight when the hold began."""
         self.bounds = bounds
@@ -157,7 +155,9 @@ class SimulatedLink:
 
     def send(self, item: Any) -> None:
         if self.faulty:
-            self._send_faulty(item)
+            self.attempted += 1
+            if self.state.cut not in LOSSY_CUTS and self._random() >= self.state.loss:
+                self._enqueue(item)
             return
         chance = self._random()
         engine, stream = self._engine, self._stream
@@ -166,11 +166,6 @@ class SimulatedLink:
             when_s = stream.last_s
         stream.last_s = when_s
         engine.at(when_s, stream.arrive, item)
-
-    def _send_faulty(self, item: Any) -> None:
-        self.attempted += 1
-        if self.state.cut not in LOSSY_CUTS and self._random() >= self.state.loss:
-            self._enqueue(item)
 
     def _enqueue(self, item: Any) -> None:
         bounds, size = self.bounds, _wire_size(item)
@@ -218,11 +213,10 @@ class SimulatedLink:
                 self.close()
             elif state.cut is Mode.REFUSE or former.cut in LOSSY_CUTS:
                 self.reset(peer_down=state.cut is Mode.REFUSE)
-            self.holding = state.cut is Mode.HOLD
         self.faulty = state != UP
         self.drain()
         limit_changed = former.rate_kib_s not in (None, state.rate_kib_s)
-        if not self.holding and (former.cut is Mode.HOLD or limit_changed):
+        if state.cut is not Mode.HOLD and (former.cut is Mode.HOLD or limit_changed):
             self._resend_pending()
 
     def close(self) -> None:
@@ -272,7 +266,6 @@ class SimulatedNetwork:
         After each change of faults, `on_change` gets the nodes whose client connections it broke.
         """
         names = tuple(nodes)
-        self._engine = engine
         self._on_change = on_change
         links = (*client_links(names), *peer_links(names))
         self.faults = ActiveFaults(links, UP, self._enforce)

@@ -15,7 +15,6 @@ from bench.simulated.disk import Content, Save, SimulatedDisk
 from bench.simulated.environment import Environment
 from bench.simulated.http_server import SimulatedHttpServer
 from bench.simulated.network import Envelope, client_address, initial_address
-from bench.simulated.observer import Observer
 from bench.simulated.process import Process
 from bench.simulated.requests import ClientCall
 from node.client_requests import ClientResponse
@@ -43,13 +42,12 @@ class ObservedMachine(StateMachine):
         self._machine = machine
         self.store = machine.store
         self._name = name
-        self._observer: Observer = world.observer
-        self._engine = world.engine
+        self._world = world
 
     def apply(self, entry: Entry) -> Result | None:
         result = self._machine.apply(entry)
         self.digest = self._machine.digest
-        observer, now_s = self._observer, self._engine.now
+        observer, now_s = self._world.observer, self._world.engine.now
         observer.applied(self._name, entry, self.digest, now_s)
         if result is not None:
             observer.performed(self._name, entry, result, self.store, now_s)
@@ -83,7 +81,6 @@ class SimulatedNode:
         "name",
         "process",
         "records",
-        "started",
     )
 
     def __init__(self, name: str, world: Environment) -> None:
@@ -102,7 +99,6 @@ class SimulatedNode:
         self._links = world.network.from_node[name]
         self._responses = world.network.responses[name]
         self.process: Process | None = None
-        self.started = False
         self.at_next_fsync: Callable[[], None] | None = None
         """A callback to run during the next fsync, unless cleared first."""
         self.records: list[TraceRecord] = []
@@ -128,7 +124,6 @@ class SimulatedNode:
         assert self.process is None, f"{self.name} is already running"
         world = self._world
         self._incarnations += 1
-        self.started = True
         server = self._load_server()
         self.process = Process(
             server,
@@ -226,10 +221,6 @@ class SimulatedNode:
         self._world.served_at[client_address(address)] = self.name
         self._world.network.disconnect(self.name)
 
-    def add_addresses(self, addresses: frozenset[str]) -> None:
-        """Route these addresses to this node too."""
-        self._world.addresses[self.name] |= addresses
-
     def pause(self) -> None:
         if self.process is not None:
             self.process.pause()
@@ -258,18 +249,14 @@ class SimulatedNode:
                 world.run_digest.note((world.engine.now, self.name, item.messages[0]))
                 process.deliver(item)
         elif type(item) is ClientCall:
-            self._receive_request(item)
+            world.run_digest.note((world.engine.now, self.name, item.request))
+            if self._http is None:
+                self._responses.send((item, requests.CONNECTION_LOST))
+            else:
+                self._http.receive(item)
         elif process is not None:
             world.log_line(self.name, CONNECTION_LOG_LINES[type(item)].format(item.peer))
             process.deliver(item)
-
-    def _receive_request(self, request: ClientCall) -> None:
-        world = self._world
-        world.run_digest.note((world.engine.now, self.name, request.request))
-        if self._http is None:
-            self._responses.send((request, requests.CONNECTION_LOST))
-        else:
-            self._http.receive(request)
 
     # Callbacks from the process
 
@@ -346,10 +333,10 @@ class SimulatedNode:
         self._world.changed = True
 
     def ended(self, reason: str) -> None:
-        if not reason and self._http is not None:
-            self._http.finish()
         if reason:
             self._world.log_line(self.name, reason)
+        elif self._http is not None:
+            self._http.finish()
         self.crash()
 
 

@@ -9,8 +9,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from bench.core.evidence import TraceRecord
+from bench.core.operations import Response
 from bench.simulated.clock import DriftingClock
-from bench.simulated.requests import ClientCall, Replied
+from bench.simulated.requests import ClientCall
 from node.client_requests import ClientResponse
 from node.machine.kv import KeyValueStore, Result
 from node.machine.state_machine import FrozenState
@@ -94,7 +95,7 @@ class Observer:
     def timed_out(self, name: str, request: ClientCall, busy: bool, at_s: float) -> None:
         """Handle a request timeout on a running node. A `busy` node may not have read the request yet."""
 
-    def replied(self, name: str, replied: Replied) -> None:
+    def replied(self, name: str, request: ClientCall, response: Response, at_s: float) -> None:
         """Handle an outgoing HTTP reply. It may get lost, and its client may have timed out."""
 
     def never_answered(self, name: str, request: ClientCall) -> None:

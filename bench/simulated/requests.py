@@ -34,8 +34,6 @@ PREFIX_ROUTES = [
 
 
 class ParsedRequest(NamedTuple):
-    target: str
-    """The path and the query, as the client wrote them."""
     endpoint: Endpoint
     http_request: HttpRequest
     server_request: ClientRequest | Reply
@@ -52,11 +50,11 @@ def parse_request(request: Request) -> ParsedRequest:
     received = HttpRequest(path, dict(parse_qsl(query, keep_blank_values=True)), query, name)
     try:
         received = received._replace(body=_body_of(sent, endpoint))
-        return ParsedRequest(sent.path, endpoint, received, endpoint.parse_request(received))
+        return ParsedRequest(endpoint, received, endpoint.parse_request(received))
     except msgspec.ValidationError as error:
-        return ParsedRequest(sent.path, endpoint, received, invalid_body(error).reply)
+        return ParsedRequest(endpoint, received, invalid_body(error).reply)
     except ApiError as error:
-        return ParsedRequest(sent.path, endpoint, received, error.reply)
+        return ParsedRequest(endpoint, received, error.reply)
 
 
 def _body_of(sent: http_request.HttpRequest, endpoint: Endpoint) -> object:
@@ -84,12 +82,11 @@ class ClientCall:
     request: Request
     required_index: int
     """The highest log index returned to any client before this call began."""
-    done: Callable[[ClientCall, Response], None]
+    done: Callable[[Response], None]
     applied_index: int = sys.maxsize
     """The node's applied index when the request arrived."""
     answered: bool = False
     """Whether the node has replied. The reply may be in flight or lost."""
-    settled: bool = False
 
     @property
     def server_request(self) -> ClientRequest:
@@ -102,14 +99,6 @@ class ClientCall:
     def freshness(self) -> Freshness:
         """The freshness that the client requested, regardless of how the node parsed it."""
         return self.request.freshness if isinstance(self.request, Get) else Freshness.STALE
-
-
-class Replied(msgspec.Struct, frozen=True):
-    """A node's reply, as the client parses it."""
-
-    request: ClientCall
-    response: Response
-    at_s: float
 
 
 def parse_reply(reply: Reply, request: Request, served_at: Mapping[str, str]) -> Response:

@@ -61,8 +61,10 @@ class VirtualWorld(Environment):
         """Send a client request to a node. Call `done` with the operation when it completes or times out."""
         number = self.history.invoked(client, node, request, self.engine.now)
 
-        def settled(call: ClientCall, response: Response) -> None:
-            done(self._record(number, call, response))
+        def settled(response: Response) -> None:
+            now_s = self.engine.now
+            self.run_digest.note((now_s, "client", (client, response.outcome, response.result, response.modify_index)))
+            done(self.history.completed(number, response, now_s))
 
         if isinstance(request, Join) and not request.address:
             request = msgspec.structs.replace(request, address=self.nodes[request.node].address)
@@ -73,8 +75,3 @@ class VirtualWorld(Environment):
 
     def _time_out(self, call: ClientCall) -> None:
         self._settle(call, requests.NO_RESPONSE)
-
-    def _record(self, number: int, call: ClientCall, response: Response) -> Operation:
-        now_s = self.engine.now
-        self.run_digest.note((now_s, "client", (call.client, response.outcome, response.result, response.modify_index)))
-        return self.history.completed(number, response, now_s)

@@ -182,18 +182,12 @@ Body = bytes | Mapping[str, object]
 def parse_response(request: Request, status: int, body: Body, redirect: str = "") -> Response:
     """Convert an HTTP response to the operation's outcome."""
     try:
-        return (
-            _parse_success(request, body)
-            if status < HTTPStatus.MULTIPLE_CHOICES
-            else _parse_error(request, status, body, redirect)
-        )
+        if status >= HTTPStatus.MULTIPLE_CHOICES:
+            return _parse_error(request, status, body, redirect)
+        decoder, convert = PARSERS[type(request)]
+        return convert(_decode(decoder, body))
     except UNREADABLE as error:
         return Response(Outcome.UNKNOWN, f"status {status}, malformed body: {error}")
-
-
-def _parse_success(request: Request, body: Body) -> Response:
-    decoder, convert = PARSERS[type(request)]
-    return convert(_decode(decoder, body))
 
 
 def _parse_error(request: Request, status: int, body: Body, redirect: str) -> Response:

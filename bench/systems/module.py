@@ -72,8 +72,7 @@ class NodeProcess:
             self._handler: Any = multiprocessing_logging.MultiProcessingHandler(
                 f"log-of-{name}", _NodeLogForwarder(stream, name)
             )
-            log = (folder / "node.log", zero_s)
-            arguments = (module, dict(env), self._output, log, self._handler.queue)
+            arguments = (module, dict(env), self._output, zero_s, self._handler.queue)
             self.process: ManagedProcess = launch(run_module, arguments, name=name, interceptor=interceptor)
             close_write_end(self._handler.queue)
 
@@ -106,14 +105,14 @@ def drain_log(handler: Any, timeout_s: float) -> bool:
     return not receiver.is_alive()
 
 
-def run_module(module: str, env: dict[str, str], output: Path, log: tuple[Path, float], queue: Any) -> None:
-    """Run ``python -m module`` in the child with exactly this environment. `log` is (file, time origin)."""
+def run_module(module: str, env: dict[str, str], output: Path, zero_s: float, queue: Any) -> None:
+    """Run ``python -m module`` in the child with exactly this environment. Its log goes next to `output`."""
     redirect_output(output)
     faulthandler.register(signal.SIGUSR1)
     os.environ.clear()
     os.environ.update(env)
-    file = logging.FileHandler(log[0])
-    file.setFormatter(RunFormatter(log[1]))
+    file = logging.FileHandler(output.with_name("node.log"))
+    file.setFormatter(RunFormatter(zero_s))
     logging.getLogger().handlers[:] = [file, logging.handlers.QueueHandler(queue)]
     # The module is preloaded on purpose, for a fast start.
     warnings.filterwarnings("ignore", ".* found in sys.modules after import of package", RuntimeWarning)

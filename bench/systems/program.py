@@ -50,9 +50,9 @@ class ProgramProcess:
         *,
         node: NodePlan,
         stream: logging.Handler,
-        env: Mapping[str, str] | None = None,
-        folder: Path | None = None,
-        log_files: Sequence[str] = (),
+        env: Mapping[str, str],
+        folder: Path,
+        log_files: Sequence[str],
     ) -> None:
         self._output = node.folder / "stdout.log"
         self._output.touch(mode=0o600)
@@ -69,7 +69,7 @@ class ProgramProcess:
         self._pipe, self._writer, pipe_path = _open_pipe()
         self._idle_s = 0.0 if log_files else IDLE_S
         self.process: ManagedProcess = launch_program(
-            argv, env=env or {}, output=pipe_path, name=node.name, interceptor=interceptor, folder=folder
+            argv, env=env, output=pipe_path, name=node.name, interceptor=interceptor, folder=folder
         )
         self._exited = threading.Event()
         self._reader = threading.Thread(target=self._forward_output, name=f"log-of-{node.name}", daemon=True)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import mmap
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
@@ -66,7 +66,10 @@ class _Trace:
 
     def since(self, at_s: float) -> tuple[TraceRecord, ...]:
         """Return the records since `at_s`, plus earlier `STATE_EVENTS`."""
-        self._records += [record for record in _records(self._new_lines()) if record["event"] not in IGNORED_EVENTS]
+        for line in self._new_lines():
+            with contextlib.suppress(msgspec.MsgspecError):  # A kill can truncate a line.
+                if (record := _decode(line))["event"] not in IGNORED_EVENTS:
+                    self._records.append(record)
         self._records = [
             record for record in self._records if record["at_s"] >= at_s or record["event"] in STATE_EVENTS
         ]
@@ -82,10 +85,3 @@ class _Trace:
             state_offsets = sorted(trace.rfind(f'"event":"{event}"'.encode(), offset, first) for event in STATE_EVENTS)
             lines = [trace[trace.rfind(b"\n", 0, at) + 1 : trace.find(b"\n", at)] for at in state_offsets if at >= 0]
             return lines + trace[first : self._read_bytes].splitlines()
-
-
-def _records(lines: Iterable[bytes]) -> Iterator[TraceRecord]:
-    """Decode the lines, skipping any that were truncated by a kill."""
-    for line in lines:
-        with contextlib.suppress(msgspec.MsgspecError):
-            yield _decode(line)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -33,7 +32,6 @@ from node.raft import (
     SteppedDown,
     TimeoutNow,
 )
-from node.raft.snapshot import Data
 from node.raft.transitions import Role
 from node.rounds import PeerUnreachable
 
@@ -331,10 +329,6 @@ def accepts(message: Message, item: observer.PeerItem) -> bool:
         and message.success
         and (message.recipient, message.sent_at_s) == (item.sender, item.sent_at_s)
     )
-
-
-def checksum(content: Data) -> bytes:
-    return hashlib.blake2b(content, digest_size=16).digest()
 
 
 def parts(operation: SetKey | DeleteKey | Batch) -> tuple[SetKey | DeleteKey, ...]:

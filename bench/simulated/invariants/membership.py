@@ -30,13 +30,8 @@ def new_voter_has_log(ledger: Ledger, step: Step) -> None:
         if isinstance(change, MembershipChanged) and step.role is Role.LEADER and change.index > 1:
             for name in set(change.voters) - set(step.before.voters):
                 if name not in ledger.disks or not ledger.disks[name].last_index:
-                    reason = f"{step.name} makes {name} a voter in entry {change.index}"
-                    violated(
-                        new_voter_has_log,
-                        f"{reason}, but {name} has no log yet",
-                        [step.name, name],
-                        change.index,
-                    )
+                    reason = f"{step.name} makes {name} a voter in entry {change.index}, but {name} has no log yet"
+                    violated(new_voter_has_log, reason, [step.name, name], change.index)
 
 
 def campaigns_until_removal_commits(ledger: Ledger, step: Step) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import math
 from collections.abc import Sequence
 
@@ -10,7 +11,7 @@ from bench.core.errors import ViolationError
 from bench.core.evidence import TraceRecord
 from bench.simulated.clock import DriftingClock
 from bench.simulated.invariants import admin_requests, clients, commits, elections, liveness, logs, membership
-from bench.simulated.invariants.ledger import AppliedCommand, Ledger, Step, checksum
+from bench.simulated.invariants.ledger import AppliedCommand, Ledger, Step
 from bench.simulated.invariants.status import status_matches_trace
 from bench.simulated.observer import Observer, PeerItem
 from bench.simulated.requests import ClientCall
@@ -162,7 +163,7 @@ class Invariants(Observer):
         self._check_state_machine(name, index, content.encode())
 
     def _check_state_machine(self, name: str, index: int, data: Data) -> None:
-        state_checksum = checksum(data)
+        state_checksum = hashlib.blake2b(data, digest_size=16).digest()
         clients.state_machines_agree(self.ledger, name, index, state_checksum)
         self.ledger.checksums[index] = state_checksum
 

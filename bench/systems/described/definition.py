@@ -31,7 +31,7 @@ class Definition:
         for key, values in GUARANTEES.items():
             if value := fill(getattr(self.description, key), self.release.fields).replace(" ", "-"):
                 if value not in values:
-                    raise UserError(self.at(key, f"there is no {key} {value!r}; there are {', '.join(values)}"))
+                    raise self.error_at(key, f"there is no {key} {value!r}; there are {', '.join(values)}")
                 yield key, value
 
     @cached_property
@@ -41,7 +41,7 @@ class Definition:
         if not description.client:
             return None
         if not (self.folder / description.client).is_file():
-            raise UserError(self.at("client", f"there is no file {self.folder / description.client}"))
+            raise self.error_at("client", f"there is no file {self.folder / description.client}")
         client = ClientFile(self.folder / description.client, description.requires)
         named = (
             action.client or name for name, action in description.actions.items() if not action.path + action.command
@@ -51,9 +51,7 @@ class Definition:
         closest = max(functions, key=lambda needs: len(served.intersection(needs)) / len(needs))
         for name in ("connect", *(need for need in closest if need not in served and not client.workload), *named):
             if name not in client.functions:
-                raise UserError(
-                    self.at("client", f"{description.client} has no function {name}; define it in that file")
-                )
+                raise self.error_at("client", f"{description.client} has no function {name}; define it in that file")
         return client
 
     @cached_property
@@ -85,6 +83,9 @@ class Definition:
     def at(self, key: str, problem: str) -> str:
         """Prefix a problem with the position of the key in the description."""
         return f"{locate(self._source, f'at {key}: {problem}')}: {problem}" if self._source.is_file() else problem
+
+    def error_at(self, key: str, problem: str) -> UserError:
+        return UserError(self.at(key, problem))
 
     def at_action(self, name: str, problem: str) -> str:
         """Prefix a problem with the position of the table or function, unless it has one."""

@@ -126,38 +126,34 @@ def _compiled(json_path: str) -> ParsedResult:
     return jmespath.compile(to_jmespath(json_path))
 
 
-class TemplateConnection(HttpConnection):
-    """A client of a described system. Requests without a template raise UnsupportedError."""
+class DescribedConnection(HttpConnection):
+    """A connection that passes each request to its action, or else to its HTTP template, or else to its function."""
 
-    def __init__(self, description: Description, client: Address, timeout_s: float) -> None:
+    def __init__(
+        self,
+        description: Description,
+        client: Address,
+        timeout_s: float,
+        functions: Connection | None,
+        act: Callable[[AdminRequest], Response],
+    ) -> None:
         super().__init__(client, timeout_s)
-        self._description = description
+        self._description, self._functions, self._act = description, functions, act
 
-    def serves(self, request: Request) -> bool:
-        return request.function in templates_of(self._description)
+    def call(self, request: Request) -> Response:
+        if isinstance(request, AdminRequest):
+            return self._act(request)
+        if self._functions is None or request.function in templates_of(self._description):
+            return super().call(request)
+        return self._functions.call(request)
+
+    def close(self) -> None:
+        super().close()
+        if self._functions is not None:
+            self._functions.close()
 
     def _build(self, request: Request) -> HttpRequest:
         return build_request(self._description, request)
 
     def _parse(self, request: Request, response: HttpResponse) -> Response:
         return parse_response(self._description, request, response.status_code, response.content)
-
-
-class Dispatcher:
-    """A connection that passes each request to its action, or else to its HTTP template, or else to its function."""
-
-    def __init__(
-        self, templates: TemplateConnection, functions: Connection | None, act: Callable[[AdminRequest], Response]
-    ) -> None:
-        self._templates, self._functions, self._act = templates, functions, act
-
-    def call(self, request: Request) -> Response:
-        if isinstance(request, AdminRequest):
-            return self._act(request)
-        if self._functions is None or self._templates.serves(request):
-            return self._templates.call(request)
-        return self._functions.call(request)
-
-    def close(self) -> None:
-        for connection in filter(None, (self._templates, self._functions)):
-            connection.close()

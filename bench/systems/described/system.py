@@ -27,7 +27,7 @@ from bench.systems.described import helpers, probes
 from bench.systems.described.capabilities import why_lacking
 from bench.systems.described.definition import Definition
 from bench.systems.described.functions import CallError, FunctionConnection
-from bench.systems.described.http import Dispatcher, TemplateConnection, build_request, curl_command, templates_of
+from bench.systems.described.http import DescribedConnection, build_request, curl_command, templates_of
 from bench.systems.described.node import (
     DescribedNode,
     Fields,
@@ -128,9 +128,7 @@ class DescribedSystem(System):
             try:
                 find()
             except (UserError, UnavailableError) as error:
-                raise UserError(
-                    self._definition.at(key, f"{error}; {self._description.requires}".rstrip("; "))
-                ) from None
+                raise self._definition.error_at(key, f"{error}; {self._description.requires}".rstrip("; ")) from None
 
     def installation(self, progress: Progress) -> str:
         self.fetch(progress)
@@ -170,7 +168,7 @@ class DescribedSystem(System):
                 description, self._definition.folder, self._definition.client, node, fields, stream, self._traffic
             )
         except UserError as error:
-            raise UserError(self._definition.at("command", str(error))) from None
+            raise self._definition.error_at("command", str(error)) from None
         self._begin_after_start([node.name] if self._is_initialised else [])
         return self._nodes[node.name]
 
@@ -179,12 +177,12 @@ class DescribedSystem(System):
 
     def check_size(self, size: int) -> None:
         if self.roles and size != len(self.roles):
-            raise UserError(
-                self._definition.at("roles", f"the roles have {len(self.roles)} nodes, not {size}; use that number")
+            raise self._definition.error_at(
+                "roles", f"the roles have {len(self.roles)} nodes, not {size}; use that number"
             )
         if size < self.nodes:
-            raise UserError(
-                self._definition.at("nodes", f"the cluster needs at least {self.nodes} nodes, not {size}; use more")
+            raise self._definition.error_at(
+                "nodes", f"the cluster needs at least {self.nodes} nodes, not {size}; use more"
             )
 
     def ports_of(self, node: str) -> tuple[str, Sequence[str]]:
@@ -231,9 +229,8 @@ class DescribedSystem(System):
         return True
 
     def is_ready(self, node: NodePlan) -> bool:
-        return (
-            (running := self._nodes.get(node.name)) is not None and running.has_started() and not running.why_unfinished
-        )
+        running = self._nodes.get(node.name)
+        return running is not None and running.has_started() and not running.why_unfinished
 
     def why_not_ready(self, node: NodePlan) -> str:
         if (running := self._nodes.get(node.name)) is None:
@@ -276,10 +273,10 @@ class DescribedSystem(System):
     # Client requests
 
     def connect(self, node: NodePlan, peers: Mapping[str, NodePlan], timeout_s: float) -> Connection:
-        templates = TemplateConnection(self._description, node.proxy, timeout_s)
         client = self._definition.client
         functions = FunctionConnection(client, node.proxy, self._fields(node), timeout_s) if client else None
-        return Dispatcher(templates, functions, partial(self._administer, node.name, timeout_s))
+        act = partial(self._administer, node.name, timeout_s)
+        return DescribedConnection(self._description, node.proxy, timeout_s, functions, act)
 
     def _administer(self, node: str, timeout_s: float, request: AdminRequest) -> Response:
         if (reason := self.why_unsupported(request.function)) is not None:
@@ -321,12 +318,10 @@ class DescribedSystem(System):
         return self._statuses.read(node.name, self._plan.members, key) if self.is_ready(node) else None
 
     def digest(self, node: NodePlan, index: int) -> str | None:
-        with contextlib.suppress(CallError):
-            if (
-                "digest" in self._definition.functions
-                and (digest := self._nodes[node.name].invoke("digest", [index])) is not None
-            ):
-                return str(digest)
+        if "digest" in self._definition.functions:
+            with contextlib.suppress(CallError):
+                digest = self._nodes[node.name].invoke("digest", [index])
+                return None if digest is None else str(digest)
         return None
 
     def messages_sent(self, node: NodePlan) -> Mapping[Address, int] | None:
@@ -348,7 +343,7 @@ class DescribedSystem(System):
     def compacts_after(self, cluster: Plan) -> int | None:
         writes = fill(str(self._description.compacts_after), self.release.fields | settings_fields(cluster.settings))
         if writes and not writes.isdecimal():
-            raise UserError(self._definition.at("compacts_after", f"{writes!r} is not a number of writes"))
+            raise self._definition.error_at("compacts_after", f"{writes!r} is not a number of writes")
         return int(writes) if writes else None
 
     def snapshot_files(self, node: NodePlan) -> list[Path]:

@@ -118,15 +118,9 @@ class StoreState(NamedTuple):
             if all(key in new_first_keys for key, _ in exclusion)
         )
         kept = tuple(sorted((key, value) for key, value in new.items() if value is not None))
-        new_write = (
-            VisibleWrite(kept, self.last, math.inf)
-            if reported_index is None
-            else VisibleWrite(kept, reported_index, reported_index)
-        )
-        writes = (
-            write._replace(high=min(write.high, new_write.high)) for write in (*remaining, new_write) if write.kept
-        )
-        return StoreState(self.last if reported_index is None else reported_index, tuple(writes), exclusions)
+        low, high = (self.last, math.inf) if reported_index is None else (reported_index, reported_index)
+        earlier = tuple(write._replace(high=min(write.high, high)) for write in remaining if write.kept)
+        return StoreState(low, (*earlier, VisibleWrite(kept, low, high)) if kept else earlier, exclusions)
 
 
 def _key_of(call: Call) -> str:
@@ -148,31 +142,27 @@ The argument of `cas_index` is (value, expected index). The argument of `delete`
 BATCHES = ("set_all", "delete_all")
 
 
-def _or_illegal(log: StoreState | None) -> Any:
-    return ILLEGAL if log is None else log
-
-
 def _write(log: StoreState, call: Call) -> Any:
     """Apply all items of a write, or none if a condition fails."""
     items = ITEMS[call.function](call)
     if _is_refused(call):
-        return _or_illegal(_refused(log, call, items, call.version))
+        return _refused(log, call, items) or ILLEGAL
     before = log.assume_match(items)
     if before is None or (call.function == "delete" and log.last_write_to(items[0].key) is None):
         return ILLEGAL
     narrowed = before.with_exclusions(log.exclusions)
-    return _or_illegal(narrowed and narrowed.after_write(items, call.version if call.known else None))
+    return (narrowed and narrowed.after_write(items, call.version if call.known else None)) or ILLEGAL
 
 
-def _refused(log: StoreState, call: Call, items: Sequence[Item], actual_index: int | None) -> StoreState | None:
+def _refused(log: StoreState, call: Call, items: Sequence[Item]) -> StoreState | None:
     key, expected = (items[0].key, items[0].expected_index) if items else ("", None)
     # Deleting an absent key is refused regardless of the expected index.
     absent = call.function == "delete" and log.last_write_to(key) is None
-    if actual_index is None or call.function in BATCHES:
+    if call.version is None or call.function in BATCHES:
         return log if absent else log.assume_mismatch(items)
-    if expected in (None, actual_index) and not (absent and actual_index == 0):
+    if expected in (None, call.version) and not (absent and call.version == 0):
         return None
-    narrowed = log.assuming_index(key, actual_index)
+    narrowed = log.assuming_index(key, call.version)
     return narrowed and narrowed.with_exclusions(log.exclusions)
 
 
@@ -180,7 +170,7 @@ def _get(log: StoreState, call: Call) -> Any:
     if not call.known:
         return log
     narrowed = log.assuming_index(_key_of(call), call.version) if call.response == log.value(_key_of(call)) else None
-    return _or_illegal(narrowed if narrowed is None or narrowed == log else narrowed.with_exclusions(log.exclusions))
+    return (narrowed if narrowed is None or narrowed == log else narrowed.with_exclusions(log.exclusions)) or ILLEGAL
 
 
 def _get_all(log: StoreState, call: Call) -> Any:
@@ -288,11 +278,10 @@ def _resolve_from_reads(calls: Sequence[Call]) -> Sequence[Call]:
                 writers[item.key, item.value].append(number)
     resolved = list(calls)
     for (key, value, index), read_completed_s in observed.items():
-        candidates = [(number, resolved[number]) for number in writers.get((key, value), ())]
         candidates = [
             (number, call)
-            for number, call in candidates
-            if call.version in (None, index) and call.invoked_s <= read_completed_s
+            for number in writers.get((key, value), ())
+            if (call := resolved[number]).version in (None, index) and call.invoked_s <= read_completed_s
         ]
         if len({_anonymize(call) for _, call in candidates}) == 1:
             number, call = candidates[0]
@@ -307,11 +296,10 @@ def _anonymize(call: Call) -> Call:
 
 
 def keys_of(call: Call) -> tuple[str, ...]:
-    match call.function:
-        case function if function in BATCHES:
-            return tuple(item.key for item in call.value) or ("",)
-        case "get_all":
-            return tuple(call.value) or ("",)
+    if call.function in BATCHES:
+        return tuple(item.key for item in call.value) or ("",)
+    if call.function == "get_all":
+        return tuple(call.value) or ("",)
     return (_key_of(call),)
 
 

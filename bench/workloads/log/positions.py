@@ -93,11 +93,8 @@ class _Log:
         """Name the anomaly. An acknowledged entry has left the position if no node's last read has it there."""
         remaining = {op.node: value for op, _, value in claims if entries_of(op)}.values()
         gone = [it for it in claims if it[2] is not None and it[2] not in remaining and self._acknowledgements(it[2])]
-        first = (
-            min(gone, key=lambda it: bool(entries_of(it[0])))
-            if gone
-            else next(it for it in claims if it[2] is not None)
-        )
+        oldest = next(it for it in claims if it[2] is not None)
+        first = min(gone, key=lambda it: bool(entries_of(it[0])), default=oldest)
         other = next(claim for claim in claims if claim[2] != first[2])
         elsewhere = [it for at, it in self._places[first[2] or ""].items() if at != first[1]]
         if gone and elsewhere:

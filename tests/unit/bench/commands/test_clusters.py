@@ -88,9 +88,9 @@ def test_killed_bench_is_not_listed_when_its_pid_is_reused() -> None:
     ) as bench:
         assert bench.stdout is not None
         bench.stdout.readline()
-        assert registry.running() == ["default"]
+        assert list(registry.running()) == ["default"]
         bench.kill()
-    assert registry.running() == []
+    assert list(registry.running()) == []
     with registry.reserved("default"):
         pass
 
@@ -115,7 +115,7 @@ def test_damaged_state_file_is_ignored_and_replaceable(
     damage: Callable[[Path], object], clusters: dict[str, Recording], runs: Path
 ) -> None:
     damage(runs.parent / "state" / "clusters" / "default.json")
-    assert registry.running() == sorted(clusters)
+    assert list(registry.running()) == sorted(clusters)
     entry = registry.RegistryEntry("http://127.0.0.1:9", "x", 1, "folder")
     with registry.reserved("default"):
         registry.register("default", entry)

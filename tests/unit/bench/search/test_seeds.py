@@ -2,7 +2,7 @@
 
 import pytest
 
-from bench.search.seeds import format_seeds, parse_seeds
+from bench.search.seeds import format_ranges, parse_seeds, ranges_of
 from faults.errors import UserError
 
 
@@ -18,5 +18,5 @@ def test_invalid_seeds_are_refused(text: str) -> None:
 
 
 def test_seeds_are_shown_as_at_most_ten_ranges() -> None:
-    assert format_seeds([0, 5, 7, 8, 9]) == "0, 5, 7-9"
-    assert format_seeds(range(0, 30, 2)).endswith("16, 18 and 5 more")
+    assert format_ranges(ranges_of([0, 5, 7, 8, 9])) == "0, 5, 7-9"
+    assert format_ranges(ranges_of(range(0, 30, 2))).endswith("16, 18 and 5 more")

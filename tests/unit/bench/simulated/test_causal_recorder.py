@@ -14,7 +14,7 @@ from bench.report.explain import explain_case
 from bench.runs import case_file
 from bench.search.trial import detect, run_trial
 from bench.simulated.causal_recorder import CausalRecorder
-from bench.simulated.requests import ClientCall, Replied
+from bench.simulated.requests import ClientCall
 from bench.workloads.key_value.requests import Put
 from node.raft import Entry, EntryKind
 
@@ -50,7 +50,7 @@ def test_acknowledgement_is_recorded_but_timeout_is_not() -> None:
     recorder = CausalRecorder()
     request = ClientCall(7, "n1", Put("k", "v"), 0, lambda *_: None)
     for response in (Response(Outcome.OK, modify_index=3), Response(Outcome.UNKNOWN, "timeout")):
-        recorder.replied("n1", Replied(request, response, 1.0))
+        recorder.replied("n1", request, response, 1.0)
     (event,) = recorder.events()
     assert (str(event), event.entries) == ("n1 acknowledged client 7's put k = v", (3,))
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from bench.core.operations import Operation, Outcome, Request, Transfer
+from bench.core.operations import Operation, Outcome, Request, Response, Transfer
 from bench.simulated.observer import Observer
-from bench.simulated.requests import ClientCall, Replied, parse_request
+from bench.simulated.requests import ClientCall, parse_request
 from bench.simulated.world import VirtualWorld
 from bench.workloads.key_value.requests import Freshness, Get, GetAll, Item, Put, SetAll
 from node.client_requests import RESPONSE_TIMEOUT_S, ClientResponse, Consistency, Read, Write
@@ -79,10 +79,10 @@ def test_request_during_a_pause_is_handled_after_it() -> None:
 
 class ReplyRecorder(Observer):
     def __init__(self) -> None:
-        self.replies: list[Replied] = []
+        self.replies: list[Response] = []
 
-    def replied(self, name: str, replied: Replied) -> None:
-        self.replies.append(replied)
+    def replied(self, name: str, request: ClientCall, response: Response, at_s: float) -> None:
+        self.replies.append(response)
 
 
 def test_pause_beyond_the_timeout_gives_an_unknown_outcome() -> None:
@@ -97,7 +97,7 @@ def test_pause_beyond_the_timeout_gives_an_unknown_outcome() -> None:
     assert observer.replies == []
     world.nodes[leader].resume()
     pass_time(world, 0.1)
-    assert [replied.response.outcome for replied in observer.replies] == [Outcome.UNKNOWN]
+    assert [response.outcome for response in observer.replies] == [Outcome.UNKNOWN]
 
 
 def test_batch_with_partial_cas_indexes_is_rejected() -> None:
@@ -109,7 +109,7 @@ def test_batch_with_partial_cas_indexes_is_rejected() -> None:
 def test_requests_are_parsed_by_the_real_endpoints() -> None:
     parsed = parse_request(Put("a/b?c", "v", client_id="me", sequence=2))
     assert parsed.server_request == Write(Command(SetKey("a/b?c", "v"), "me", 2).encode())
-    assert parsed.target == "/kv/a%2Fb%3Fc"
+    assert parsed.http_request.path == "/kv/a/b?c"
     assert parse_request(Get("k", Freshness.LINEARIZABLE)).server_request == Read(("k",), Consistency.CONSISTENT)
     assert parse_request(GetAll(("a", "b"))).server_request == Read(("a", "b"))
     assert isinstance(parse_request(SetAll((Item("a", "1"), Item("b", "2", 0)))).server_request, Reply)

@@ -334,7 +334,7 @@ def test_member_with_a_wrong_address_is_unreachable_until_it_is_routed() -> None
     assert call(world, leader, Join(follower, "nowhere:1")).outcome is Outcome.OK
     put(world, leader)
     assert (last_synced(world, leader), last_synced(world, follower)) == (4, 2)
-    world.nodes[follower].add_addresses(frozenset(("nowhere:1",)))
+    world.addresses[follower] |= {"nowhere:1"}
     pass_time(world, 1.0)
     assert last_synced(world, follower) == 4
 

@@ -8,6 +8,7 @@ import socket
 import threading
 from contextlib import closing
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -17,7 +18,7 @@ from bench.runs.case_file import load
 from bench.runs.runner import prepare
 from bench.scenarios import SCENARIOS
 from bench.systems import SHIPPED, find_system
-from bench.systems.described.http import TemplateConnection, build_request, parse_response
+from bench.systems.described.http import DescribedConnection, build_request, parse_response
 from bench.systems.described.node import follow_version
 from bench.systems.described.releases import Release
 from bench.systems.described.schema import ACTIONS, Description, read
@@ -340,7 +341,7 @@ def test_header_accepts_unicode_value(tmp_path: Path) -> None:
         thread = threading.Thread(target=serve, args=(listener,), daemon=True)
         thread.start()
         with closing(
-            TemplateConnection(load_description(tmp_path, text), Address(*listener.getsockname()), 10)
+            DescribedConnection(load_description(tmp_path, text), Address(*listener.getsockname()), 10, None, Mock())
         ) as connection:
             assert connection.call(Put("k", "ключ")).outcome is Outcome.OK
         thread.join()

@@ -17,7 +17,7 @@ FIRST = Configuration.first([("a", "a:1"), ("b", "b:1"), ("c", "c:1")])
 
 
 def client_call(request: Request, *, required_index: int = 0) -> ClientCall:
-    return ClientCall(1, "a", request, required_index, lambda request, response: None)
+    return ClientCall(1, "a", request, required_index, lambda response: None)
 
 
 def committed(*configurations: Configuration) -> Ledger:
