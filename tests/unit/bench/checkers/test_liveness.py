@@ -289,7 +289,7 @@ def test_one_node_with_the_configuration_is_enough() -> None:
 def test_disk_loss_or_bench_failure_is_a_note(timeline: list[Record], expected: str) -> None:
     finding = check(timeline=timeline)
     assert finding.verdict is Verdict.OUTAGE
-    assert expected in finding.notes[-1]
+    assert expected in "\n".join(finding.notes)
 
 
 def test_bypassed_faulty_link_hides_no_outage() -> None:

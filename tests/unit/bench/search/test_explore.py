@@ -18,7 +18,7 @@ from bench.core.case import Case, Settings
 from bench.core.faults import Bandwidth, Crash, Cut, Delay, FullDisk, JoinAtWrongAddress, Move, Pause, SlowDisk
 from bench.core.operations import Leave, Outcome
 from bench.core.schedule import Admin, AnyAction, Clients, Schedule
-from bench.core.verdict import Fingerprint, Visibility
+from bench.core.verdict import Fingerprint, Verdict, Visibility
 from bench.live.capabilities import UNSUPPORTED
 from bench.runs import case_file
 from bench.search.campaign import Exploration
@@ -308,7 +308,7 @@ def test_crash_finding_includes_exception_message(
         raise error
 
     monkeypatch.setattr(KeyValueStore, "apply", as_node_code(die))
-    (violation,) = explore(range(1), SearchSpace()).failures
+    (violation,) = (it for it in explore(range(1), SearchSpace()).failures if it.finding.verdict is Verdict.CRASH)
     died = f"{type(error).__name__} in die, line {die.__code__.co_firstlineno + 1}{suffix}"
     node, _, message = violation.finding.reason.partition(" crashed: ")
     assert (violation.finding.check, message) == ("no_node_crashes", died)
