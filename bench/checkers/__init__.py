@@ -4,7 +4,7 @@ A finding says what happened, and no check changes another's verdict. INVALID ci
 other. VALID covers only what was examined: a check with nothing to examine is SKIPPED, and one whose evidence is
 incomplete is UNKNOWN.
 
-* `elections`: one leader at a time, prompt leadership transfer, no disruptive elections.
+* `elections`, `leaderships`: one leader at a time, prompt leadership transfer, no disruptive elections.
 * `traces`, `trace_rules`, `trace_state`: every traced transition is legal in Raft.
 * `statuses`: the polled node statuses do not contradict each other.
 * `linearizability`: calls have a legal order under a model. Uses `models` and `order_search`.

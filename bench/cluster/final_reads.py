@@ -15,7 +15,7 @@ from bench.core.backend import RETRY_RATE, Backend
 from bench.core.errors import WaitTimeoutError
 from bench.core.operations import Access, Join, Operation, Request
 from bench.core.phrases import describe_request, listed
-from bench.core.status import divergence, have_converged, lagging, leader_among, members_of
+from bench.core.status import NodeStatus, divergence, have_converged, lagging, leader_among, members_of
 from bench.core.timeline import Converged, Evicted, FaultBegan, Killed, Remark, Stall, Status, Stopped, select
 from bench.core.workload import FULL_SPEED, FinalSteps, OpGenerator, Rate, Workload
 from bench.workloads import default_workload
@@ -35,15 +35,18 @@ def has_converged(backend: Backend) -> bool:
     Nodes that report no applied index only need to respond and agree on the leader, and nothing is recorded.
     """
     since_s = backend.now_s
-    statuses = {node: backend.status(node) for node in backend.nodes if backend.processes.is_running(node)}
+    statuses = _running_statuses(backend)
     if not backend.supports("leader"):
         return None not in statuses.values()
     converged, leader = have_converged(statuses), leader_among(statuses.values())
     if converged and leader is not None and backend.supports("applied_index"):
-        backend.timeline.record(
-            Converged(backend.now_s, since_s, tuple(node for node in leader.members if node in statuses))
-        )
+        members = tuple(node for node in leader.members if node in statuses)
+        backend.timeline.record(Converged(backend.now_s, since_s, members))
     return converged
+
+
+def _running_statuses(backend: Backend) -> dict[str, NodeStatus | None]:
+    return {node: backend.status(node) for node in backend.nodes if backend.processes.is_running(node)}
 
 
 def recovery_timeout_s(backend: Backend) -> float:
@@ -66,7 +69,7 @@ class FinalReads:
     """
 
     def __init__(self, backend: Backend, workload: Workload | None = None, timeout_s: float | None = None) -> None:
-        self._backend = backend
+        self._backend, self._processes = backend, backend.processes
         self._workload = workload or default_workload(backend)
         self._timeout_s = timeout_s or recovery_timeout_s(backend)
         self._deadline_s = backend.deadline_s(self._timeout_s)
@@ -103,7 +106,7 @@ class FinalReads:
         self._deadline_s = max(self._deadline_s, self._backend.deadline_s(self._timeout_s))
 
     def _down(self) -> list[str]:
-        return [node for node in self._backend.processes.reap() if not self._backend.processes.may_be_down(node)]
+        return [node for node in self._processes.reap() if not self._processes.may_be_down(node)]
 
     def _has_expired(self) -> bool:
         """Return whether the deadline has passed. Raises StallError if too many nodes stay down for a wait to help."""
@@ -125,12 +128,8 @@ class FinalReads:
             corrected_s: dict[str, float] = {}
             while self._misaddressed_members() or not has_converged(backend):
                 if self._has_expired():
-                    statuses = {
-                        node: backend.status(node) for node in backend.nodes if backend.processes.is_running(node)
-                    }
-                    if silent := [
-                        node for node, it in statuses.items() if not it and not backend.processes.is_removed(node)
-                    ]:
+                    statuses, is_removed = _running_statuses(backend), self._processes.is_removed
+                    if silent := [node for node, it in statuses.items() if not it and not is_removed(node)]:
                         raise self._stall(f"{listed(silent)} did not respond", silent)
                     raise self._stall(divergence(statuses.values()), lagging(statuses))
                 for node in self._misaddressed_members():
@@ -143,9 +142,7 @@ class FinalReads:
     def _misaddressed_members(self) -> list[str]:
         backend = self._backend
         leader = backend.leader() if backend.supports("moves") else None
-        return (
-            [node for node, at in leader.addresses.items() if at != backend.processes.address(node)] if leader else []
-        )
+        return [node for node, at in leader.addresses.items() if at != self._processes.address(node)] if leader else []
 
     # Final reads
 
@@ -183,12 +180,8 @@ class FinalReads:
                 self.read_back()
 
     def _serving_nodes(self) -> list[str]:
-        backend = self._backend
-        return backend.with_clients(
-            node
-            for node in backend.nodes
-            if backend.processes.is_running(node) and not backend.processes.is_removed(node)
-        )
+        running = filter(self._processes.is_running, self._backend.nodes)
+        return self._backend.with_clients(node for node in running if not self._processes.is_removed(node))
 
     def _drain(self, steps: FinalSteps, nodes: Sequence[str]) -> None:
         """Send the requests one by one, until they end. Each new response extends the deadline."""
@@ -237,11 +230,8 @@ class FinalReads:
     def _voters(self) -> set[str]:
         backend = self._backend
         roles = members_of(backend.statuses().values()) or dict.fromkeys(backend.plan.members, "voter")
-        return {
-            node
-            for node in self._serving_nodes()
-            if roles.get(node) == "voter" and not backend.processes.may_be_down(node)
-        }
+        voters = (node for node in self._serving_nodes() if roles.get(node) == "voter")
+        return {node for node in voters if not self._processes.may_be_down(node)}
 
     def _await_members(self, since_s: float) -> bool:
         """Wait until every voter has served or redirected a read since `since_s`. Return whether that took retries.
@@ -305,9 +295,8 @@ class FinalReads:
         Each success extends the deadline, so a long list is no outage.
         """
         backend, attempts, served = self._backend, list[Operation](), 0
-        nodes = nodes or (
-            ["leader"] if backend.supports("leader") and backend.supports("one_leader") else backend.nodes
-        )
+        has_one_leader = backend.supports("leader") and backend.supports("one_leader")
+        nodes = nodes or (["leader"] if has_one_leader else backend.nodes)
         remaining = iter(requests)
         workers = backend.workers([_retry_until_ok(remaining, attempts) for _ in requests[:MAX_READERS]], nodes, rate)
         workers.start(at_once=True)

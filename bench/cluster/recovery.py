@@ -18,7 +18,6 @@ from bench.core.timeline import FaultBegan, RecoveryEnded, Remark, Remedy, Stall
 from bench.core.verdict import Verdict
 from bench.core.workload import OpGenerator, Rate, Workload
 from bench.workloads import default_workload
-from faults.nodes import DOWN
 
 LONGER = 3
 """The second wait, as a multiple of the first."""
@@ -43,13 +42,13 @@ class Recovery:
     """The recovery of one cluster. `workload` supplies the requests; by default, it is the system's first."""
 
     def __init__(self, backend: Backend, injector: Injector, workload: Workload | None = None) -> None:
-        self._backend, self._injector = backend, injector
+        self._backend, self._processes, self._injector = backend, backend.processes, injector
         self._workload = workload or default_workload(backend)
 
     def is_done(self) -> bool:
         """Return whether a recovery has ended, and no fault, start, exit or request has followed."""
         backend = self._backend
-        backend.processes.reap()
+        self._processes.reap()
         changes = RecoveryEnded | FaultBegan | Started | Stopped
         last = next((it for it in reversed(backend.timeline) if isinstance(it, changes)), None)
         return isinstance(last, RecoveryEnded) and all(op.invoked_s < last.at_s for op in backend.history)
@@ -65,7 +64,7 @@ class Recovery:
         backend = self._backend
         for workers in backend.all_workers:
             workers.stop()
-        with backend.processes.supervised():
+        with self._processes.supervised():
             self._heal()
             since_s, stall = backend.now_s, self._attempt()
             remedy = self._escalate() if stall else None
@@ -73,11 +72,11 @@ class Recovery:
 
     def _heal(self) -> None:
         backend, injector = self._backend, self._injector
-        nodes = [node for node in backend.nodes if not backend.processes.is_removed(node)]
+        nodes = [node for node in backend.nodes if not self._processes.is_removed(node)]
         injector.heal([*nodes, *backend.links.faults.states], lambda fault: not isinstance(fault, DamagedFile))
-        for node in backend.processes.reap():
-            if not backend.processes.may_be_down(node):
-                backend.processes.start(node)
+        for node in self._processes.reap():
+            if not self._processes.may_be_down(node):
+                self._processes.start(node)
         # A damaged node may have lost entries, so it must not vote before the others have committed without it.
         if any(isinstance(it.fault, DamagedFile) for it in injector.active()) and self._await_write():
             injector.heal(nodes, lambda _: True)
@@ -94,28 +93,23 @@ class Recovery:
     def _escalate(self) -> Remedy:
         """Try each remedy for a stall, and return the one that helps."""
         backend, reads = self._backend, FinalReads(self._backend, self._workload)
-        if damaged := sorted(filter(backend.processes.is_running, backend.disks.damaged)):
+        if damaged := sorted(filter(self._processes.is_running, backend.disks.damaged)):
             self._await_write()  # A damaged node may stay out, but the history must show if it blocks the others.
             reads.read_what_is_served()
             for node in damaged:
                 self._injector.begin(Crash(node))
             if not self._attempt():
                 return "without damaged nodes"
-        backend.timeline.record(
-            Remark(backend.now_s, "waited longer, because the healed cluster had missed its deadline")
-        )
+        backend.timeline.record(Remark(backend.now_s, "waited longer, because the cluster had stalled"))
         if not self._attempt(LONGER):
             return "longer wait"
         if self._workload.drain and has_lost_a_write(backend, self._workload):
             return "data is lost"
         reads.read_what_is_served()  # A restart can erase the evidence.
         backend.timeline.record(Remark(backend.now_s, "restarted all nodes, because waiting had not helped"))
-        nodes = [
-            node for node in backend.nodes if backend.processes.exists(node) or not backend.processes.may_be_down(node)
-        ]
-        backend.processes.halt(nodes)
-        with backend.processes.faults.applied(nodes, DOWN):
-            pass
+        nodes = [it for it in backend.nodes if self._processes.exists(it) or not self._processes.may_be_down(it)]
+        self._processes.halt(nodes)
+        self._processes.restart(nodes)
         if not self._attempt():
             return "restart"
         reads.read_what_is_served()

@@ -1,7 +1,7 @@
 """The protocol that the live and the simulated world implement.
 
 The nemesis, the recovery and the user's `bench.cluster.Cluster` reach time, statuses and clients only through a
-`Backend`, and faults reach only its `processes`, `disks` and `links`. Its methods take node names, not roles.
+`Backend`, and faults reach only its `processes`, `disks` and `links`.
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ Each cluster has one Toxiproxy, which carries N*(N-1) directed links between nod
 get the addresses of the client links, so ``cut client n1`` also affects their own curl. The bench reads node status
 from the real ports, which no network fault affects.
 
-Read from the top; each line builds on those above it. `backend` connects the parts, and none imports it.
+Read from the top. `backend` connects the parts, and none imports it.
 
 * `layout`, `ports`, `files`: the addresses and folders of a cluster. `capabilities`: the faults that it supports.
 * `node`: one node's process. `rlimits` and `versions` are two of its faults.
@@ -15,5 +15,5 @@ Read from the top; each line builds on those above it. `backend` connects the pa
 * `statuses`, `log`, `watchdog`, `monitoring`: the observers of statuses, output, the bench itself and metrics.
 * `backend`: `LiveBackend` and `LiveCluster`.
 
-This package reaches nodes only through `bench.systems.protocol` and depends on no particular system.
+This package reaches nodes only through `bench.systems.protocol`.
 """

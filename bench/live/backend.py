@@ -8,6 +8,7 @@ import random
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import closing
 from dataclasses import replace
+from itertools import chain
 from pathlib import Path
 from typing import TypeVar
 
@@ -56,7 +57,6 @@ from bench.monitoring.prometheus import Prometheus
 from bench.systems.protocol import Connection, System
 from faults.links import Link
 from faults.network.toxiproxy import ToxiproxyServer
-from faults.nodes import DOWN
 from faults.processes.managed import allow_open_files
 from faults.unpatched import direct_loopback, time
 
@@ -121,10 +121,11 @@ class LiveBackend(Backend):
             exits.callback(self._connections.close)
             toxiproxy.start()
             self.links.proxies.sync_with_nodes()
-            watchdog = Watchdog(lambda: (*self._maintain(), *exited_helpers()), self._on_failure, files.folder)
+            watchdog = Watchdog(lambda: chain(self._maintain(), exited_helpers()), self._on_failure, files.folder)
             exits.callback(watchdog.close)
             exits.enter_context(self._statuses.polling())
             self._monitoring = exits.enter_context(contextlib.ExitStack())
+            exits.callback(setattr, self.processes, "is_closing", True)
             yield
 
     def stop_recording(self) -> None:
@@ -231,8 +232,7 @@ class LiveBackend(Backend):
         processes = self.processes
         self._warn(warning := f"{node} was restarted to intercept its writes; to avoid that, {DECLARE_FULL_DISK}")
         self.timeline.record(Remark(self.now_s, warning))
-        with processes.faults.applied([node], DOWN):
-            pass
+        processes.restart([node])
         with contextlib.suppress(WaitTimeoutError):  # Some systems respond only while they have a majority.
             self.wait_until(lambda: processes.responds(node) or not processes.is_running(node), f"{node} responds")
 
@@ -276,7 +276,7 @@ class LiveBackend(Backend):
     def await_started(self) -> float:
         began_s = self.now_s
         self._form_cluster()
-        await_healthy_nodes(self)
+        await_healthy_nodes(self, held_back=self._membership.waiting)
         self._on_ready()
         return self.now_s - began_s
 

@@ -42,9 +42,9 @@ class LiveLinks(Links):
         self.counts = MessageCounts(lambda node: self._nodes[node].messages_sent(), routes)
         self.proxies = ToxiproxyNetwork(server, routes, self._on_restart, self._down, both_ways=self._system.both_ways)
         self.faults = self.proxies.faults
-        with ThreadPoolExecutor(1, "bypasses") as self._scanner:
+        with ThreadPoolExecutor(1, "bypasses") as self._scanner, contextlib.ExitStack() as end:
+            end.callback(self.wait_for_scan)
             yield
-            self.wait_for_scan()
 
     def _down(self) -> list[str]:
         return [name for name, node in self._nodes.items() if node.pid is None]

@@ -59,9 +59,11 @@ class Membership:
             return response._replace(outcome=Outcome.FAILED)
         with backend.processes.faults.lock:
             self._hold_back(node)
+            was_wiped = self._wiped & {node}
             with backend.processes.faults.applied([node], DOWN):
                 backend.disks.wipe(node)
-                self._wiped.discard(node)  # This join is already under way.
+                self._wiped.discard(node)  # This wipe must not begin a second join.
+            self._wiped |= was_wiped
         if (response := send(Join(node))).outcome is not Outcome.OK:
             return response
         backend.processes.founders.discard(node)

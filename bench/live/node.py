@@ -1,4 +1,4 @@
-"""One live node through all its incarnations. It knows neither the links nor the other nodes."""
+"""One live node through all its incarnations: its process, and the faults that act on it."""
 
 from __future__ import annotations
 
@@ -42,15 +42,16 @@ class LiveNode:
     def __init__(
         self,
         plan: NodePlan,
-        cluster: Plan,
+        cluster_plan: Plan,
         system: System,
         timeline: Timeline,
         faults: ActiveFaults[str, NodeState],
         phase_of: Callable[[str], Phase],
     ) -> None:
-        self._cluster, self._system, self._timeline = cluster, system, timeline
+        self._cluster_plan, self._system, self._timeline = cluster_plan, system, timeline
         self.name, self._faults, self._phase_of = plan.name, faults, phase_of
-        self.synced, self.watcher = SyncTracker(plan.data, cluster.settings.disk or system.disk), FileWatcher(plan.data)
+        self.synced = SyncTracker(plan.data, cluster_plan.settings.disk or system.disk)
+        self.watcher = FileWatcher(plan.data)
         self.plan = replace(plan, synced=self.synced, watcher=self.watcher)
         self.disk_hits = Counter[str]()
         """`SyscallInterceptor.hits` of all incarnations."""
@@ -157,10 +158,15 @@ class LiveNode:
         self._check_ports()
         has_clients = self.name not in self._system.without_clients
         self._timeline.record(Started(self._timeline.clock(), self.name, self.plan.role, has_clients))
-        self.incarnation = self._system.start(self.plan, self._cluster, peers=peers, bootstrap=bootstrap, stream=log)
+        self.incarnation = self._system.start(
+            self.plan, self._cluster_plan, peers=peers, bootstrap=bootstrap, stream=log
+        )
         if interceptor := self.interceptor:
             interceptor.hits = self.disk_hits
         self.enforce_on_disk(HEALTHY, self.faults)
+
+    def note_version(self) -> None:
+        """Begin to collect the files that the new process uses, if its version differs from the last one's."""
         launch, last = self._system.launch(self.plan), self._footprint
         if launch and (last is None or last.version != launch.version):
             self._footprint, self._old_footprint = Footprint(launch, self.plan.folder), self._old_footprint or last
@@ -176,7 +182,7 @@ class LiveNode:
         incarnation = self.incarnation
         assert incarnation is not None
         self.observe_version()
-        since_s, grace_s = self._timeline.clock(), STOP_DEADLINE_S * self._cluster.settings.patience
+        since_s, grace_s = self._timeline.clock(), STOP_DEADLINE_S * self._cluster_plan.settings.patience
         forced = incarnation.process.stop(grace_s, lambda: self._system.stop(self.plan))
         incarnation.drain_log()
         self.incarnation = None

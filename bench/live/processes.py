@@ -56,7 +56,7 @@ class LiveProcesses(Processes):
         self.on_crash: Literal["raise", "restart", "ignore"] = "raise"
         """Each crash ends one wait, unless the run is `supervised` or a person controls the cluster."""
         self._unraised: list[Exited] = []
-        self._restarts, self._is_closed = Counter[str](), False
+        self._restarts, self.is_closing = Counter[str](), False
         self._announced: dict[str, RunningNode] = {}
 
     def __getitem__(self, node: str) -> LiveNode:
@@ -95,7 +95,7 @@ class LiveProcesses(Processes):
         with self.faults.lock:
             if self.exists(node) or not self.faults.states[node].may_start:
                 return
-            if self._is_closed:
+            if self.is_closing:
                 raise ClusterStoppedError("the cluster has been stopped and accepts no more requests")
             self._kill_or_reap(node)
             self.starts[node] += 1
@@ -104,6 +104,7 @@ class LiveProcesses(Processes):
             self[node].start(self.plans, self._log, bootstrap=node in self.founders)
             if interceptor := self[node].interceptor:
                 interceptor.before_connect = self._links.proxies.open_if_listening
+            self[node].note_version()
 
     def stop_gracefully(self, node: str) -> None:
         with self.faults.lock:
@@ -123,7 +124,6 @@ class LiveProcesses(Processes):
     def close(self) -> None:
         """Kill all nodes for good."""
         with self.faults.lock:
-            self._is_closed = True
             try:
                 for name in self._nodes:
                     self._kill_or_reap(name)

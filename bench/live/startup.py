@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from pathlib import Path
 
 from bench.core.backend import UP_DEADLINE_S, Backend
@@ -30,8 +30,8 @@ def form_cluster(backend: Backend, reasons: Iterator[str], why_not_ready: Callab
         raise WaitTimeoutError(f"{problem}; see {log}, or raise --patience") from None
 
 
-def await_healthy_nodes(backend: Backend) -> None:
-    """Wait until all fault-free nodes respond. Raises WaitTimeoutError.
+def await_healthy_nodes(backend: Backend, held_back: Collection[str]) -> None:
+    """Wait until all fault-free nodes respond, but for those `held_back` until a join. Raises WaitTimeoutError.
 
     Some systems take half a minute to start. Without this wait, short faults would end during startup and clients
     would use only the fastest node. Does not wait if links are cut, because an isolated node may not respond.
@@ -44,5 +44,5 @@ def await_healthy_nodes(backend: Backend) -> None:
 
     backend.wait_until(lambda: all(map(backend.processes.responds, healthy())), "every node responds", UP_DEADLINE_S)
     # An open port is not enough: a node that never reports a status has not started or has a faulty adapter.
-    if {*healthy()} == {*backend.nodes} and not any(map(backend.processes.is_removed, backend.nodes)):
+    if {*healthy()} == {*backend.nodes} and not held_back:
         backend.wait_until(lambda: all(map(backend.status, healthy())), "every node reports its status", UP_DEADLINE_S)

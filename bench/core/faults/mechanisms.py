@@ -1,20 +1,19 @@
 """The processes, disks and links on which faults act. The live and the simulated world each implement them.
 
-Methods take node names, not roles. One that is not implemented belongs to a capability that this world lacks
-(`bench.core.capabilities`), and is never called.
+Methods take node names, not roles. A world implements the optional ones only for the faults that it supports.
 """
 
 from __future__ import annotations
 
 import abc
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from typing import NamedTuple
 
 from faults.active import ActiveFaults
 from faults.links import Address, Link, LinkState
-from faults.nodes import HEALTHY, Damage, NodeState
+from faults.nodes import DOWN, HEALTHY, Damage, NodeState
 
 
 class Hits(NamedTuple):
@@ -73,6 +72,11 @@ class Processes(abc.ABC):
     def start(self, node: str) -> None:
         """Start the node, unless it is already running or a fault keeps it down."""
 
+    def restart(self, nodes: Sequence[str]) -> None:
+        """Kill all of these nodes, and then start them."""
+        self.faults.add(nodes, DOWN)
+        self.faults.remove(nodes, DOWN)
+
     @abc.abstractmethod
     def stop_gracefully(self, node: str) -> None:
         """Shut the node down gracefully and wait for it to exit."""
@@ -104,7 +108,7 @@ class Processes(abc.ABC):
         raise NotImplementedError
 
     def moved(self, node: str, for_s: float) -> AbstractContextManager[None]:
-        """Restart the node at a new address, and request that for `for_s`. The old one is dead until the block ends."""
+        """Restart the node at a new address, and send joins for `for_s`. The old one is dead until the block ends."""
         raise NotImplementedError
 
     def joined_at_wrong_address(self, node: str, for_s: float) -> AbstractContextManager[Callable[[], bool]]:
