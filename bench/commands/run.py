@@ -118,9 +118,8 @@ def run_command(
     chosen_seeds = parse_seeds("0" if seed is None else seed) if seeds is None else select_seeds(seeds)
     with stdout_for_json(as_json) as stdout:
         chosen = select_scenarios(scenarios)
-        for scenario in chosen:
-            if nodes is not None and nodes < scenario.minimum:
-                raise click.UsageError(f"{scenario.name} needs at least {scenario.minimum} nodes")
+        if larger := [scenario for scenario in chosen if nodes and nodes < scenario.minimum]:
+            raise click.UsageError(f"{larger[0].name} needs at least {larger[0].minimum} nodes")
         folder = runs_folder().absolute()
         out, report = console(stderr=as_json), Report(world, profile, flaw, folder, waiting=chosen)
         with writing_report(report, stdout if as_json else None, junit), out.status("starting") as progress:
