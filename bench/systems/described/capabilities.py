@@ -11,7 +11,7 @@ from bench.workloads import FUNCTIONS
 
 class Requirement(NamedTuple):
     has: str
-    """What the description must have, in Markdown. Empty if no description can meet the requirement."""
+    """The required keys and functions, in Markdown. Empty if no description can meet the requirement."""
     enables: tuple[str, ...]
     advice: str
     """The message if the requirement is not met."""
