@@ -224,7 +224,7 @@ def test_node_that_exits_after_its_full_disk_healed_is_restarted(cluster: LiveCl
     cluster.wait_until_converged()
     node = cluster.wait_for_leader()
     with cluster.inject(FullDisk(node)):
-        assert cluster.client(node).put("k", "v").outcome is not Outcome.OK
+        cluster.client(node).put("k", "v")  # If it was deposed, it fails on the new leader's first entry.
     back = "it has died because its disk was full, and runs again"
     cluster.wait_until(lambda: node in dict(exits(cluster)) and cluster.is_running(node), back)
     cluster.wait_until(partial(cluster.caught_up, node), f"{node} has caught up")
@@ -520,10 +520,9 @@ def test_links_to_a_node_refuse_connections_until_it_listens_again(cluster: Live
 
 
 def test_a_leader_keeps_its_links_until_it_has_handed_over(cluster: LiveCluster) -> None:
-    leader = cluster.wait_for_leader()
     with cluster.network.delayed(peer_links(cluster.nodes), 30):
         cluster.wait_until_converged()
-        cluster.shut_down(leader)
+        cluster.shut_down(cluster.wait_for_leader())
         cluster.wait_for_leader()
     assert leadership_transfer_is_prompt(cluster.backend.recording.evidence()).verdict is Verdict.VALID
 
