@@ -11,6 +11,7 @@ from pathlib import Path
 import psutil
 
 from bench.core.case import Plan
+from bench.core.errors import WaitTimeoutError
 from bench.live.backend import LiveCluster
 from bench.live.waiting import wait_until
 from bench.runs import store
@@ -28,7 +29,7 @@ def unopened(planned: Plan, folder: Path, toxiproxy: Path) -> Iterator[LiveClust
 
 
 def under_one_leader(leadership: Callable[[], tuple[str, int] | None], steps: Callable[[str], None]) -> None:
-    """Call `steps` with the leader's name, and again if an assertion fails and that leadership has ended.
+    """Call `steps` with the leader's name, and again if an assertion or wait fails and that leadership has ended.
 
     On a busy machine a correct leader can lose its lease at any time. `leadership` returns the leader and its term.
     """
@@ -36,7 +37,7 @@ def under_one_leader(leadership: Callable[[], tuple[str, int] | None], steps: Ca
         before = wait_until(leadership, "a leader")
         try:
             steps(before[0])
-        except AssertionError:
+        except (AssertionError, WaitTimeoutError):
             if not remaining or leadership() == before:
                 raise
         else:

@@ -110,18 +110,25 @@ def make_leader(cluster: LiveCluster, node: str) -> None:
 
 
 def test_bypass_of_a_cut_is_reported_and_makes_the_verdict_unknown(bypassing: LiveCluster) -> None:
-    make_leader(bypassing, "cy")
     commands = Commands(bypassing, lambda _: None)
-    with bypassing.network.isolated("bo"):
-        before = applied(bypassing, "bo")
-        write(bypassing, "heard", among=["cy", "ada"])
-        bypassing.wait_until(lambda: applied(bypassing, "bo") > before, "bo applies the write despite the cut")
-        assert commands.status()["links"]["cy->bo"] == "cut (blackhole), bypassed"
-        assert commands.status()["links"]["ada->bo"] == "cut (blackhole)"
-        assert commands.heal("cy", "bo")["bypassed"] == ["cy->bo"]
+
+    def leadership() -> tuple[str, int] | None:
+        make_leader(bypassing, "cy")
+        return leadership_of(bypassing)()
+
+    def steps(_: str) -> None:
+        with bypassing.network.isolated("bo"):
+            before = applied(bypassing, "bo")
+            write(bypassing, "heard", among=["cy", "ada"])
+            bypassing.wait_until(lambda: applied(bypassing, "bo") > before, "bo applies the write despite the cut")
+            assert commands.status()["links"]["cy->bo"] == "cut (blackhole), bypassed"
+            assert commands.status()["links"]["ada->bo"] == "cut (blackhole)"
+            assert commands.heal("cy", "bo")["bypassed"] == ["cy->bo"]
+
+    under_one_leader(leadership, steps)
     bo = bypassing.backend.processes["bo"].plan.peer
     bypasses = [record for record in select(bypassing.timeline, Bypassed) if record.link == Link("cy", "bo")]
-    assert [record.detail.partition(";")[0] for record in bypasses] == [f"TCP {bo}"]
+    assert {record.detail.partition(";")[0] for record in bypasses} == {f"TCP {bo}"}
     finding = check_coverage(bypassing)
     assert finding.verdict is Verdict.UNKNOWN
     assert bypasses[0].detail in finding.reason

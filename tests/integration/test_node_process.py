@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import signal
 import socket
 import subprocess
 import sys
@@ -11,32 +10,27 @@ import pytest
 import requests
 
 from bench.live.waiting import wait_until
-from tests.integration.shell import ROOT, Shell, leader_of
+from tests.integration.live import under_one_leader
+from tests.integration.shell import ROOT, Cluster, Shell, leader_of
 
 
 def test_cluster_grows_to_three_and_survives_leader_kill(shell: Shell) -> None:
     """Start one node, join two, write through a follower, kill the leader, and read."""
-    ports = [shell.free_port() for _ in range(3)]
-    first, url1 = shell.start("node1", ports[0], KONSUL_RAFT_BOOTSTRAP="true")
-    wait_until(lambda: leader_of(url1) == "node1", "node1 leads alone")
-    others = {name: shell.start(name, port)[1] for name, port in zip(("node2", "node3"), ports[1:], strict=True)}
-    for name, port in zip(others, ports[1:], strict=True):
-        body = f'{{"node_id": "{name}", "address": "127.0.0.1:{port}"}}'
-        joined = requests.post(f"{url1}/cluster/join", data=body, timeout=20)
-        assert joined.json() == {"status": "ok"}
-    peers = requests.get(f"{url1}/cluster/peers", timeout=5).json()
-    assert [(peer["id"], peer["state"]) for peer in peers["peers"]] == [
-        ("node1", "Voter"),
-        ("node2", "Voter"),
-        ("node3", "Voter"),
-    ]
-    followed = requests.put(f"{others['node2']}/kv/a", data='{"value": "1"}', timeout=10)
-    assert [response.status_code for response in followed.history] == [307]
-    assert followed.status_code == 200
-    first.send_signal(signal.SIGKILL)
-    wait_until(lambda: leader_of(others["node2"]) in ("node2", "node3"), "another leader")
+    cluster = Cluster(shell, 3)
+
+    def steps(leader: str) -> None:
+        peers = cluster.call(leader, "GET", "/cluster/peers").json()["peers"]
+        assert [(peer["id"], peer["state"]) for peer in peers] == [("n1", "Voter"), ("n2", "Voter"), ("n3", "Voter")]
+        follower = min(cluster.urls.keys() - {leader})
+        followed = requests.put(f"{cluster.urls[follower]}/kv/a", data='{"value": "1"}', timeout=10)
+        assert [response.status_code for response in (*followed.history, followed)] == [307, 200]
+
+    under_one_leader(cluster.leadership, steps)
+    killed = cluster.leader()
+    cluster.kill(killed)
+    (follower,) = cluster.urls.keys() - {killed, cluster.leader()}
     # A default read is local, and a follower gets the commit index only with the next message.
-    wait_until(lambda: requests.get(f"{others['node3']}/kv/a", timeout=5).json().get("value") == "1", "the value")
+    wait_until(lambda: cluster.call(follower, "GET", "/kv/a").json().get("value") == "1", "the value")
 
 
 def test_node_exits_cleanly_on_sigterm(shell: Shell) -> None:
