@@ -195,6 +195,9 @@ class FinalReads:
                 if op.ok and (response := (node, msgspec.json.encode([request, op.value]))) not in responses:
                     responses.add(response)
                     self._extend_deadline()
+                elif node in self._processes.reap():
+                    self.read_back()  # Start over with the nodes that are left.
+                    return
                 elif self._has_expired():
                     problem = op.reason or "its response stayed incomplete"
                     raise self._stall(f"the final reads stalled at {describe_request(request)} on {node}: {problem}")

@@ -56,3 +56,19 @@ def test_drain_that_is_never_served_stalls() -> None:
 
     with pytest.raises(StallError, match=r"the final reads stalled at .*missing"):
         recover(steps)
+
+
+def test_drain_starts_over_without_a_node_that_goes_down() -> None:
+    """Regression: a damaged node exited just after its start, and the wait for it counted as an outage."""
+    with SimulatedCluster(plan(3, seed=1)) as cluster:
+        victim = min(set(cluster.nodes) - {cluster.wait_for_leader()})
+
+        def steps(_: object, nodes: Sequence[str]) -> FinalSteps:
+            if victim in nodes:
+                cluster.kill(victim)
+            for node in nodes:
+                while not (yield node, Get("x")).ok:
+                    pass
+
+        FinalReads(cluster.backend, replace(WORKLOADS["keys"], drain=steps), TIMEOUT_S).read_back()
+        assert {op.node for op in cluster.history if op.ok} == set(cluster.nodes) - {victim}
