@@ -15,6 +15,7 @@ from bench.corpus import THIRD_PARTY_BUGS
 from bench.report.terminal import explain
 from bench.runs.runner import run_scenario
 from bench.scenarios import SCENARIOS
+from bench.search.worlds import REPRODUCTION_TRIES
 from bench.systems import SHIPPED, find_system
 from faults.errors import UserError
 from tests.marks import long_except
@@ -104,10 +105,18 @@ def test_a_queue_and_an_eventual_store_survive_the_loss_of_the_leader(system: st
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("name", sorted(THIRD_PARTY_BUGS.keys() - {"etcd_13766"}))  # That one needs several tries.
 def test_a_bug_shows_on_the_affected_version_only(name: str, tmp_path: Path) -> None:
+    """Some of these bugs are races, which only every second replay hits; docs/found/README.md has the rates."""
     bug = THIRD_PARTY_BUGS[name]
     require(bug.affected)
-    result = CliRunner().invoke(cli, ["replay", name, "--json"], env={"BENCH_RUNS": str(tmp_path)})
-    verdicts = {run["system"]: run["verdict"] for run in json.loads(result.stdout)}
-    assert verdicts == {bug.affected: NO_PROOFS.get(name, "INVALID"), **({bug.fixed: "VALID"} if bug.fixed else {})}, (
-        result.stderr
-    )
+
+    def replay(system: str) -> str:
+        result = CliRunner().invoke(
+            cli, ["replay", name, "--system", system, "--json"], env={"BENCH_RUNS": str(tmp_path)}
+        )
+        print(result.stderr)
+        (run,) = json.loads(result.stdout)
+        return str(run["verdict"])
+
+    verdicts = (replay(bug.affected) for _ in range(REPRODUCTION_TRIES))
+    assert next((verdict for verdict in verdicts if verdict != "VALID"), "VALID") == NO_PROOFS.get(name, "INVALID")
+    assert not bug.fixed or replay(bug.fixed) == "VALID"
