@@ -167,7 +167,7 @@ def test_start_failure_includes_the_node_output(tmp_path: Path, toxiproxy: Path)
         unopened(planned, tmp_path, toxiproxy) as cluster,
         pytest.raises(
             WaitTimeoutError,
-            match="n1 did not start; last output: konsul: KONSUL_RAFT_FLAW is 'no_such_flaw'",
+            match=r"n\d did not start; last output: konsul: KONSUL_RAFT_FLAW is 'no_such_flaw'",
         ),
     ):
         cluster.__enter__()

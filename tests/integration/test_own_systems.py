@@ -251,7 +251,7 @@ def left_behind() -> list[psutil.Process]:
         (
             "./garbage",
             DidNotStartError,
-            "n1 did not start; last output: .*garbage cannot be run: Exec format",
+            r"n\d did not start; last output: .*garbage cannot be run: Exec format",
         ),
         ("sh -c 'echo no licence; exit 3'", DidNotStartError, "did not start; last output: no licence"),
         ("sh leaves.sh", DidNotStartError, "did not start: it exited with status 0, .* in the foreground"),
