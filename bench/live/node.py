@@ -253,7 +253,7 @@ class LiveNode:
                 failures[pid] = str(error)
         return failures
 
-    def why_clock_is_true(self) -> str:
+    def why_clock_jump_missed(self) -> str:
         """Return why a process of the node escapes the jump of its clock, or "" if none does."""
         with self._faults.lock:
             failures = self._set_clock() if self.faults.clock_offset_s else {}

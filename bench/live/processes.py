@@ -164,8 +164,8 @@ class LiveProcesses(Processes):
         programs = [incarnation.process for node in nodes if (incarnation := self[node].incarnation)]
         (pause_all_but_helpers if spare_helpers else pause_all)(programs)
 
-    def why_clock_is_true(self, node: str) -> str:
-        return self[node].why_clock_is_true()
+    def why_clock_jump_missed(self, node: str) -> str:
+        return self[node].why_clock_jump_missed()
 
     def set_version(self, node: str, system: str | None = None) -> None:
         version = fetch_version(self._backend.plan.system, system)

@@ -103,7 +103,7 @@ class Processes(abc.ABC):
     def set_version(self, node: str, system: str | None = None) -> None:
         """Make the node run this version from its next start on; by default, the last one that the plan names."""
 
-    def why_clock_is_true(self, node: str) -> str:
+    def why_clock_jump_missed(self, node: str) -> str:
         """Return why the jump of the node's wall clock does not reach its processes, or "" if it does."""
         raise NotImplementedError
 

@@ -380,7 +380,7 @@ class ClockJump(NodeFault, frozen=True):
     def inject(self, cluster: Mechanisms, node: str) -> Iterator[CountHits]:
         with super().inject(cluster, node) as on_node:
             assert on_node is not None
-            yield lambda: Hits(1, NODE, why) if (why := cluster.processes.why_clock_is_true(node)) else on_node()
+            yield lambda: Hits(1, NODE, why) if (why := cluster.processes.why_clock_jump_missed(node)) else on_node()
 
 
 class Move(NodeFault, frozen=True):
