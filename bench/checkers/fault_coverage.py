@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import itertools
 import math
 from bisect import bisect_left
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 
+from bench.checkers.availability import gaps_of
+from bench.checkers.majorities import majorities
 from bench.core.coverage import Coverage
 from bench.core.evidence import Evidence
 from bench.core.faults import Fault, LinkFault, MessageFaults, Target
@@ -22,8 +25,8 @@ from bench.core.timeline import (
     FaultArmed,
     FaultBegan,
     FaultEnded,
-    PointsSearched,
     PortTaken,
+    RoundEnded,
     Started,
     UnsyncedDataLost,
     VersionRan,
@@ -33,7 +36,6 @@ from bench.core.verdict import Finding, Verdict
 from faults.links import CLIENT, Link
 
 MAX_LOSSES_SHOWN = 3
-NO_POINTS = "no node created, synced, renamed or removed a file in {data}; make the command keep all data there"
 
 
 def faults_hit(evidence: Evidence) -> Finding:
@@ -51,12 +53,8 @@ def _check_hits(check: str, evidence: Evidence, *, allows_chance: bool) -> Findi
         return Finding(check, Verdict.UNKNOWN, bypass)
     if missed := _missed_upgrade(evidence, allows_chance=allows_chance):
         return Finding(check, Verdict.UNKNOWN, missed)
-    for searched in evidence.records(PointsSearched):
-        if not searched.seen:
-            return Finding(check, Verdict.UNKNOWN, NO_POINTS)
-        if searched.named and not searched.tried:
-            reason = f"no node reached the crash point {searched.named[0]!r}; the details list those that nodes reached"
-            return Finding(check, Verdict.UNKNOWN, reason, details=searched.seen)
+    if (rounds := list(evidence.records(RoundEnded))) and all(it.missed for it in rounds):
+        return Finding(check, Verdict.UNKNOWN, f"no round reached its state; {rounds[-1].turn}: {rounds[-1].missed}")
     each = list(_hits(evidence))
     if not each:
         return Finding(check, Verdict.SKIPPED, "no fault was injected")
@@ -94,21 +92,33 @@ def _missed_upgrade(evidence: Evidence, *, allows_chance: bool) -> str:
 
 
 def coverage_of(evidence: Evidence) -> Coverage:
-    """Count the run's faults, crash points and operations. An operator's request counts as a fault."""
+    """Count the run's faults, rounds and operations. An operator's request counts as a fault."""
     faults = [(fault.kind, hits.missed if hits else "") for fault, hits in _hits(evidence)]
     faults += [("upgrades", "") for ran in evidence.records(VersionRan) if ran.changes]
     admin = (op for op in evidence.history if op.request.access is Access.ADMIN)
     requests = {op.request: op for op in sorted(admin, key=lambda op: op.ok)}  # Retries count once.
     faults += [(op.request.function, "" if op.ok else f"it was refused: {op.reason}") for op in requests.values()]
-    searches = list(evidence.records(PointsSearched))
+    rounds, milliseconds = tuple(evidence.records(RoundEnded)), Counter[str]()
+    if rounds:
+        times_s = itertools.pairwise((0, rounds[0].since_s, rounds[-1].at_s, evidence.timeline[-1].at_s))
+        for part, (since_s, until_s) in zip(("starts", "rounds", "endings"), times_s, strict=True):
+            milliseconds[part] = round(1000 * (until_s - since_s))
     return Coverage(
         played=Counter(kind for kind, _ in faults),
         hit=Counter(kind for kind, missed in faults if not missed),
         misses={kind: missed for kind, missed in faults if missed},
-        points_seen=frozenset((search.kind, point) for search in searches for point in search.seen),
-        points_tried=frozenset((search.kind, point) for search in searches for point in search.tried),
+        rounds=rounds,
+        longest_outage=max(_outages(evidence, rounds), default=(0.0, "")),
+        milliseconds=milliseconds,
         acknowledged=sum(op.ok for op in evidence.history),
     )
+
+
+def _outages(evidence: Evidence, rounds: Sequence[RoundEnded]) -> Iterator[tuple[float, str]]:
+    """Yield the length and the round of the longer gaps between writes, as far as a majority was healthy."""
+    for gap, majority in itertools.product(gaps_of(evidence)[: 3 * len(rounds)], majorities(evidence)):
+        since_s, until_s = max(gap.since_s, majority.since_s), min(gap.until_s, majority.until_s)
+        yield from ((until_s - since_s, it.turn.name) for it in rounds if it.since_s <= since_s < min(it.at_s, until_s))
 
 
 def no_bench_failure(evidence: Evidence) -> Finding:

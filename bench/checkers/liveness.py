@@ -42,6 +42,7 @@ SLOWING = Delay | Bandwidth | PacketLoss | MessageFaults | SlowDisk | ClockJump 
 REMEDIES: dict[Remedy | None, tuple[str, str]] = {
     "longer wait": ("late", "served only after {:.0f} s"),
     "restart": ("only after a restart", "served only after a restart of all nodes, {:.0f} s after the faults"),
+    "no restart": ("never", "not back in service after {:.0f} s"),
     "none": ("never", "not back in service after {:.0f} s and a restart of all nodes"),
 }
 """The kind of outage and its phrase, by the step of the recovery that helped."""

@@ -2,7 +2,7 @@
 
 * `cluster`: `Cluster`, which scenarios, pytest and the control API use. `network` and `client` are parts of it.
 * `injector`: the start and end of every fault, and their records.
-* `nemesis`: the runner of a case's schedule. `compaction` and `crash_points` are two of its steps.
+* `nemesis`: the runner of a case's schedule.
 * `recovery`: the ending of every run: heal, wait, wait longer, restart all nodes. `final_reads`: its reads.
 """
 

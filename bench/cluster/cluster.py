@@ -221,6 +221,7 @@ class Cluster:
         """
         if wipe + older + bool(without) > 1:
             raise ValueError("wipe, older and without are mutually exclusive; choose one")
+        self.backend.require("restart")
         node = self.resolve(node)
         if wipe or older or without:
             self.begin(DiskLoss(node, older, without))
@@ -231,6 +232,7 @@ class Cluster:
 
     def restart_killed(self) -> None:
         """Start all killed nodes, and then wait until they respond. Some systems respond only once a majority runs."""
+        self.backend.require("restart")
         self._restart([node for node, state in self.backend.processes.faults.states.items() if state.down])
 
     def pause(self, node: str) -> str:

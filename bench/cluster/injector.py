@@ -14,7 +14,7 @@ import msgspec
 
 from bench.core.backend import Backend, Watch
 from bench.core.errors import WaitTimeoutError
-from bench.core.faults import AnyFault, DamagedFile, Fault, Stop, Target, Trigger
+from bench.core.faults import AnyFault, DamagedFile, Fault, LinkFault, Stop, Target, Trigger
 from bench.core.faults.base import ANY, ROLES, Handle
 from bench.core.faults.mechanisms import Hits, Mechanisms
 from bench.core.phrases import counted, listed
@@ -169,7 +169,9 @@ class Injector:
 
         number, targets, waiting = next(self._numbers), tuple(sorted(watched)), contextlib.ExitStack()
         backend.timeline.record(FaultArmed(backend.now_s, number, cast("AnyFault", fault)))
-        waiting.enter_context(backend.watching(Watch(trigger, accepts, fire), fault.needs))
+        waiting.enter_context(
+            backend.watching(Watch(trigger, accepts, fire, holds=not isinstance(fault, LinkFault)), fault.needs)
+        )
         return self._add(Injection(number, fault, targets, Handle(end, hits)))
 
     def _end(self, injection: Injection, targets: Collection[Target] | None) -> None:

@@ -16,23 +16,18 @@ from functools import partial
 import msgspec
 
 from bench.cluster.cluster import Cluster
-from bench.cluster.compaction import Texts, fill_log
-from bench.cluster.crash_points import PointSearch
-from bench.cluster.final_reads import FinalReads
-from bench.cluster.recovery import await_write
 from bench.core.case import Case
 from bench.core.faults import Crash, DamagedFile
 from bench.core.faults.base import ROLES
 from bench.core.operations import Access, Join, Leave, Request, Transfer
 from bench.core.phrases import describe_target
-from bench.core.schedule import Admin, AnyAction, Clients, CrashPoints, FillLog, Read, Step, Write
+from bench.core.schedule import Admin, AnyAction, Clients
 from bench.core.workload import OpGenerator, Rate
 from bench.workloads import find_workload, make_generator
 
 PAUSE_S = 0.25
 """Default pause between a response and the next request: about ten operations a second from three clients."""
 STATUS_POLL_S = 0.1
-STEP_NAME = "step"
 
 
 class Nemesis:
@@ -48,20 +43,19 @@ class Nemesis:
         """Heap of pending actions, ordered by schedule time."""
         self._tiebreaker = itertools.count()
         self._client_numbers = itertools.count()
-        self._step_attempts = itertools.count()
         self._began_s = 0.0
         """The cluster's time at schedule time 0."""
 
-    def play(self) -> None:
+    def play(self, *, start_nodes: bool = True) -> None:
         """Start the nodes and run the schedule. A live node that crashes is restarted. Raises ViolationError."""
         schedule = self._case.schedule
         self._began_s = self._backend.now_s
         with self._backend.processes.supervised(), ExitStack() as active:
             for action in schedule.faults:
                 self._at(action.at_s, partial(self._begin, action, active))
-            if self._backend.supports("bootstrap_faults") and not any(isinstance(a, Step) for a in schedule.faults):
+            if start_nodes and self._backend.supports("bootstrap_faults"):
                 self._at(0.0, self._start_all)  # After the faults at time 0, which may keep a node down.
-            else:
+            elif start_nodes:
                 self._start_all()
             self._at(STATUS_POLL_S, partial(self._poll_statuses, STATUS_POLL_S))
             self._pass_time(schedule.length_s)
@@ -112,17 +106,6 @@ class Nemesis:
                 )
                 until_s = self._began_s + action.at_s + action.for_s
                 return self._backend.requesting(target, self._resolve_request(request), until_s)
-            case Write():
-                texts = [(STEP_NAME, lambda: f"step-{next(self._step_attempts)}")]
-                await_write(self._backend, partial(self._writer, texts))
-            case Read():
-                read = self._workload.read
-                reads = [read(STEP_NAME)] if read else self._workload.final_reads(self._backend.history)
-                FinalReads(self._backend).read_everywhere(reads)
-            case FillLog(margin=margin):
-                fill_log(self._cluster, margin, self._random("fill"), self._writer)
-            case CrashPoints():
-                PointSearch(self._cluster, action, self._workload, self._writer).play()
             case DamagedFile(on=None):
                 return self._damaged(action)
             case fault:
@@ -161,7 +144,7 @@ class Nemesis:
             return name
         if not self._backend.supports("one_leader"):
             writes = (op.request for op in reversed(list(self._backend.history)) if op.request.access is Access.WRITE)
-            self._backend.aim_at(next((write.key for write in writes if hasattr(write, "key")), STEP_NAME))
+            self._backend.aim_at(next((write.key for write in writes if hasattr(write, "key")), "x"))
         leader, nodes = self._backend.leader(), among or self._backend.nodes
         if leader is not None and name == "leader":
             return leader.name
@@ -195,16 +178,6 @@ class Nemesis:
     def _new_client(self, *, retries: bool) -> OpGenerator:
         number = next(self._client_numbers)
         return make_generator(self._workload, number, self._random(f"client/{number}"), retries=retries)
-
-    def _writer(self, texts: Texts) -> OpGenerator:
-        """Return a client that writes the texts. If the workload has no such write, return one of its usual clients."""
-
-        def writes(write: Callable[[str, str], Request]) -> OpGenerator:
-            for name, new_text in texts:
-                while not (yield write(name, new_text())).ok:
-                    pass
-
-        return writes(self._workload.write) if self._workload.write else self._new_client(retries=False)
 
     def _random(self, name: str) -> random.Random:
         """Return an independent random stream, unaffected by draws from the others."""

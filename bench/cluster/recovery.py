@@ -7,13 +7,14 @@ from __future__ import annotations
 
 import itertools
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 from bench.checkers.majorities import majorities
 from bench.cluster.final_reads import POLL_S, FinalReads, StallError, recovery_timeout_s
 from bench.cluster.injector import Injector
 from bench.core.backend import Backend
 from bench.core.faults import Crash, DamagedFile
+from bench.core.operations import Request
 from bench.core.timeline import FaultBegan, RecoveryEnded, Remark, Remedy, Stall, Started, Stopped, select
 from bench.core.verdict import Verdict
 from bench.core.workload import OpGenerator, Rate, Workload
@@ -22,20 +23,6 @@ from bench.workloads import default_workload
 LONGER = 3
 """The second wait, as a multiple of the first."""
 WRITE_RATE = Rate(0.05)
-
-
-def await_write(backend: Backend, new_writer: Callable[[], OpGenerator]) -> bool:
-    """Keep a client on each node until one write is acknowledged or the deadline passes, and return whether it was."""
-    deadline_s = backend.deadline_s(recovery_timeout_s(backend))
-    writers = [backend.workers([new_writer()], [node], WRITE_RATE) for node in backend.with_clients(backend.nodes)]
-    for writer in writers:
-        writer.start(at_once=True)
-    while not (is_served := any(writer.acknowledged() for writer in writers)) and backend.now_s < deadline_s:
-        backend.poll_statuses()
-        backend.pass_time(backend.now_s + POLL_S)
-    for writer in writers:
-        writer.stop()
-    return is_served
 
 
 class Recovery:
@@ -59,7 +46,7 @@ class Recovery:
         if any(majority.until_s >= evidence.end_s for majority in majorities(evidence)):
             self._await_write()
 
-    def run(self) -> None:
+    def run(self, more_reads: Callable[[], Sequence[Request]] = tuple) -> None:
         """Run the whole recovery, and record its result. Raises ViolationError for an invariant of the simulator."""
         backend = self._backend
         for workers in backend.all_workers:
@@ -68,6 +55,8 @@ class Recovery:
             self._heal()
             since_s, stall = backend.now_s, self._attempt()
             remedy = self._escalate() if stall else None
+            if reads := more_reads():
+                FinalReads(backend, self._workload).read_everywhere(reads)
             backend.timeline.record(RecoveryEnded(backend.now_s, since_s, stall, remedy))
 
     def _heal(self) -> None:
@@ -103,9 +92,12 @@ class Recovery:
         backend.timeline.record(Remark(backend.now_s, "waited longer, because the cluster had stalled"))
         if not self._attempt(LONGER):
             return "longer wait"
-        if self._workload.drain and has_lost_a_write(backend, self._workload):
+        checks = self._workload.final_checks if self._workload.drain else ()
+        if any(check(backend.evidence()).verdict is Verdict.INVALID for check in checks):
             return "data is lost"
         reads.read_what_is_served()  # A restart can erase the evidence.
+        if not backend.supports("restart"):
+            return "no restart"
         backend.timeline.record(Remark(backend.now_s, "restarted all nodes, because waiting had not helped"))
         nodes = [it for it in backend.nodes if self._processes.exists(it) or not self._processes.may_be_down(it)]
         self._processes.halt(nodes)
@@ -116,6 +108,7 @@ class Recovery:
         return "none"
 
     def _await_write(self) -> bool:
+        """Keep a client on each node until one write is acknowledged, and return False at the deadline."""
         backend, workload = self._backend, self._workload
 
         def new_writer() -> OpGenerator:
@@ -127,10 +120,15 @@ class Recovery:
                 if (yield workload.write(f"probe-{number}-{attempt}", "kept")).ok:
                     return
 
-        return all(map(backend.supports, workload.needs)) and await_write(backend, new_writer)
-
-
-def has_lost_a_write(backend: Backend, workload: Workload) -> bool:
-    """Return whether the reads so far prove a loss. More faults would then only delay the verdict."""
-    evidence = backend.evidence()
-    return any(check(evidence).verdict is Verdict.INVALID for check in workload.final_checks)
+        if not all(map(backend.supports, workload.needs)):
+            return False
+        deadline_s = backend.deadline_s(recovery_timeout_s(backend))
+        writers = [backend.workers([new_writer()], [node], WRITE_RATE) for node in backend.with_clients(backend.nodes)]
+        for writer in writers:
+            writer.start(at_once=True)
+        while not (is_served := any(writer.acknowledged() for writer in writers)) and backend.now_s < deadline_s:
+            backend.poll_statuses()
+            backend.pass_time(backend.now_s + POLL_S)
+        for writer in writers:
+            writer.stop()
+        return is_served

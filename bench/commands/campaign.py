@@ -16,6 +16,7 @@ from bench.core.phrases import counted
 from bench.core.verdict import worst
 from bench.report import terminal
 from bench.search.campaign import Campaign, Failure, merge
+from bench.search.reductions import size
 from bench.search.seeds import count, format_ranges
 
 
@@ -53,7 +54,10 @@ def print_campaign(out: Console, campaign: Campaign, *, merged: bool = False) ->
     if merged and campaign.unreported:
         lines.append(f"  no shard reported {format_ranges(campaign.unreported)}; add its folder, or run it again")
     for failure in result.failures:
-        seeds, faults = counted(count(failure.seeds), "seed"), counted(len(failure.case.schedule.faults), "fault")
+        seeds, faults = (
+            counted(count(failure.seeds), "seed"),
+            counted(size(failure.case).faults, "round" if failure.case.rounds else "fault"),
+        )
         lines.append(
             f"  {failure.finding.verdict} {failure.finding.fingerprint}: {seeds}; the smallest case has {faults}"
         )

@@ -98,7 +98,7 @@ def _check_run(run: StoredRun, scenarios: Path | None, system: str | None) -> Ve
 
 
 def _checks_of(file: Path, name: str) -> tuple[Check, ...]:
-    from bench.scenarios.files import load  # Slow to import.
+    from bench.runs.scenario_files import load  # Slow to import.
 
     scenarios = load(file.absolute())
     if name not in scenarios:

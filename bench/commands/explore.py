@@ -6,7 +6,6 @@ import json
 import math
 import sys
 import time
-from collections.abc import Sequence
 from contextlib import ExitStack, closing
 from dataclasses import replace
 from functools import partial
@@ -14,6 +13,7 @@ from functools import partial
 import click
 import msgspec
 from rich.console import Console
+from rich.markup import escape
 
 from bench import PROGRAM
 from bench.commands.campaign import campaign_as_json, print_campaign, replay_command
@@ -33,33 +33,33 @@ from bench.commands.shrink import shrink_and_print
 from bench.commands.summary import summary_text, write_summary_page
 from bench.core.phrases import counted
 from bench.core.verdict import Fingerprint, Verdict, Visibility
+from bench.live.capabilities import unsupported_live
 from bench.report import terminal
+from bench.runs.scenario_files import known_rounds
 from bench.runs.store import CASE, SMALLEST
 from bench.search.cases import SearchSpace
 from bench.search.explore import Search
-from bench.search.plan import scenarios_for
 from bench.search.seeds import count, format_ranges, ranges_of, select_seeds, shard_of
+from bench.search.selection import faults_left_out, select_rounds
 from bench.search.summary import summarise
-from bench.systems import BUILT_IN
+from bench.systems import BUILT_IN, find_system
 from faults.disk.data_loss import DiskModel
 from faults.errors import UserError
 from faults.processes.signals import preserving_interrupt
 
-SAMPLE_SEEDS = 100
 PIPED_PROGRESS_EVERY_S = 30.0
 
 
 @click.command("explore", epilog=f"Example: {PROGRAM} explore --nodes 3 --flaw no_prev_check")
 @case_options
-@click.option("--nodes", type=click.IntRange(2, 9), help="The cluster size; by default 5, or 3 for other systems.")
+@click.option("--nodes", type=click.IntRange(2, 9), help="The cluster size; by default 5 simulated, and 3 to 5 live.")
 @click.option("--seeds", default="1000", show_default=True, help="How many seeds (1000), or which (0-999 or 0,5,7-9).")
 @patience_option
 @disk_option
 @flaw_option
-@click.option(
-    "--length", type=click.IntRange(1, 3600), metavar="SECONDS", help="Schedule length; by default set by the seed."
-)
-@click.option("--clients", type=click.IntRange(1, 256), help="The most clients at once; 24 for third-party systems.")
+@click.option("--length", type=click.IntRange(1, 3600), metavar="SECONDS", help="Simulated only: the schedule length.")
+@click.option("--faults", default="", metavar="NAMES", help="Only these faults (cut,pause), or all but those (-crash).")
+@click.option("--rounds", default="", metavar="NAMES", help="Live only: the same for rounds. FILE.py adds your own.")
 @click.option("--for", "limit_ms", type=Milliseconds(), help="Stop exploring after this time, such as 10m.")
 @click.option("--keep-going", is_flag=True, help="Continue past INVALID, and then shrink one case of each kind.")
 @click.option("--shard", metavar="K/N", help="Run the Kth of N parts of the seeds as a campaign; see `runs merge`.")
@@ -78,7 +78,8 @@ def explore_command(
     flaw: str | None,
     visibility: Visibility | None,
     length: int | None,
-    clients: int | None,
+    faults: str,
+    rounds: str,
     limit_ms: int | None,
     jobs: int | None,
     keep_going: bool,
@@ -91,9 +92,9 @@ def explore_command(
 ) -> None:
     """Inject faults until a case is INVALID, and say what was tested.
 
-    Each seed gives one case: a random schedule of faults under client load or, for a third-party system, also a
-    built-in scenario, a search of crash points or a fault sequence. The search records each kind of CRASH and OUTAGE,
-    and goes on. At its end the worst case is shrunk, explained, and written to its run's folder.
+    Each seed gives one case: in the simulator a random schedule of faults, and on real processes one cluster that lives
+    through many rounds under load. The search records each kind of CRASH and OUTAGE, and goes on. At its end the worst
+    case is shrunk, explained, and written to its run's folder.
 
     --keep-going, --shard or --dask starts a campaign, which continues past INVALID and keeps the smallest case of
     each. The same command resumes it after an interruption.
@@ -103,12 +104,18 @@ def explore_command(
     system, visibility = system or BUILT_IN, visibility or Visibility.WHITE_BOX
     length_s = None if length is None else float(length)  # 1 and 1.0 would give different campaign IDs.
     world = world_for(world, system)
-    space = SearchSpace.of(world, system, visibility, nodes, flaw, length_s, clients, patience)._replace(disk=disk)
-    space = space._replace(first_seed=min(chosen)) if space.has_plan else space
+    if length if world == "live" else rounds:
+        raise UserError("--length is for the simulator's schedules, and --rounds for real processes; see --world")
+    without = unsupported_live(system) if visibility is Visibility.TRACES else frozenset()
+    patience, left_out = patience or find_system(system).patience or 1.0, faults_left_out(_names(faults))
+    space = SearchSpace(nodes or 5, flaw, length_s, visibility, without, system, patience, disk, left_out)
+    round_file = next((name for name in _names(rounds) if name.endswith(".py")), None)
+    prepared = replace(prepare_world(world, system, "explore", visibility, jobs, round_file), keep_all=keep_all)
+    if world == "live":
+        names = [name for name in _names(rounds) if name != round_file]
+        space = space.with_rounds(select_rounds(names, known_rounds(prepared.round_file)), nodes)
     keep_going = keep_going or shard is not None or dask is not None
-    prepared = replace(prepare_world(world, system, "explore", visibility, jobs), keep_all=keep_all)
     search = Search(space, prepared, ranges_of(chosen), shard=ranges_of(own_seeds), keep_going=keep_going)
-    _progress(_describe_cases(space, own_seeds))
     began_s, ended_s = time.monotonic(), None
     try:
         _explore(out, search, dask, math.inf if limit_ms is None else limit_ms / 1000)
@@ -126,6 +133,10 @@ def explore_command(
     sys.exit(search.verdict.exit_status)
 
 
+def _names(option: str) -> list[str]:
+    return [name.strip() for name in option.split(",") if name.strip()]
+
+
 def _progress(text: str) -> None:
     print_lines(console(stderr=True), text)
 
@@ -136,17 +147,6 @@ def _print_summary(out: Console, search: Search, seconds: float) -> dict[str, ob
     page = write_summary_page(summary, search.world.runs / search.world.name)
     print_lines(out, f"{summary_text(summary)}\nthis summary as a page\n  {page}")
     return {"summary": msgspec.to_builtins(summary), "page": str(page)}
-
-
-def _describe_cases(space: SearchSpace, seeds: Sequence[int]) -> str:
-    """Describe the length and load of the cases, from a sample of the seeds."""
-    if space.has_plan:
-        scenarios = counted(len(scenarios_for(space.without, space.most_nodes)), "scenario")
-        return f"playing {scenarios}, crash points, fault sequences and random schedules by turns"
-    schedules = [space.case_of(seed).schedule for seed in seeds[:SAMPLE_SEEDS]]
-    lengths = " or ".join(f"{length_s:g}" for length_s in sorted({schedule.length_s for schedule in schedules}))
-    clients = counted(max(schedule.peak_clients for schedule in schedules), "client")
-    return f"cases last {lengths} s (--length) and have up to {clients} at once (--clients)"
 
 
 def _explore(out: Console, search: Search, dask: str | None, limit_s: float) -> None:
@@ -168,7 +168,9 @@ def _explore(out: Console, search: Search, dask: str | None, limit_s: float) -> 
                     reported.add(failure.finding.fingerprint)
                     where = replay_command(campaign, failure) if campaign else f"at seed {failure.case.seed}; going on"
                     print_lines(out, f"{next(terminal.finding(failure.finding))}\n  {where}")
-            status.update(progress := f"exploring: {count(search.total.seeds)} of {count(search.seeds)} seeds")
+            playing = f"; playing {', '.join(search.playing)}" * bool(search.playing)
+            progress = f"exploring: {count(search.total.seeds)} of {count(search.seeds)} seeds{playing}"
+            status.update(escape(progress))
             if not out.is_terminal and time.monotonic() > printed_s + PIPED_PROGRESS_EVERY_S:
                 _progress(progress)
                 printed_s = time.monotonic()
@@ -181,7 +183,7 @@ def _print_total(out: Console, search: Search) -> None:
         verdict = f"{search.verdict:7}" if first is None else f"{total.verdict} at seed {first},"
         unknown = f"; no verdict for seeds {format_ranges(total.unknown)}" if total.unknown else ""
         cases = f"{counted(count(total.seeds), 'schedule')} of {search.space.nodes} nodes"
-        cases = f"after {counted(count(total.seeds), 'case')}" if search.space.has_plan else cases
+        cases = f"after {counted(count(total.seeds), 'case')}" if search.space.rounds else cases
         print_lines(out, f"{verdict} {cases}{unknown}")
     if total.cpu_s:
         print_lines(out, f"        {total.virtual_s:.0f} s of virtual time, {total.speed} times real time on each core")

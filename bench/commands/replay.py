@@ -7,6 +7,7 @@ import sys
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
+from pathlib import Path
 
 import click
 from rich.console import Console
@@ -26,18 +27,23 @@ from bench.commands.options import (
 from bench.commands.output import console, print_lines, write_report
 from bench.commands.prerequisites import fetch_programs
 from bench.core.case import Case
+from bench.core.phrases import counted
 from bench.core.verdict import Verdict, Visibility, distinct_violations, worst
 from bench.corpus import THIRD_PARTY_BUGS
 from bench.report import terminal
 from bench.report.run_view import view_of
 from bench.runs import case_file
 from bench.runs.runner import LEFT_OUT, Run, run_scenario
-from bench.scenarios.files import select_scenarios
+from bench.runs.scenario_files import select_scenarios
 from bench.search.trial import Trial
 from bench.search.worlds import Live, Simulated, World
 from bench.systems import BUILT_IN
 from faults.disk.data_loss import DiskModel
 from faults.errors import UserError
+
+round_file_option = click.option(
+    "--rounds", "round_file", metavar="FILE.py", help="Your own rounds, if the case has any."
+)
 
 
 @click.command("replay", epilog=f"Example: {PROGRAM} replay case.json --world live --tries 10")
@@ -46,7 +52,8 @@ from faults.errors import UserError
 @patience_option
 @disk_option
 @click.option("--tries", type=click.IntRange(1), default=1, help="Live only: run it N times and count failures.")
-@click.option("--rounds", type=click.IntRange(1, 100), default=1, help="Repeat the schedule N times in each run.")
+@click.option("--repeat", type=click.IntRange(1, 100), help="Play the rounds or the schedule up to N times in a run.")
+@round_file_option
 @json_option
 def replay_command(
     source: str,
@@ -56,7 +63,8 @@ def replay_command(
     disk: DiskModel | None,
     visibility: Visibility | None,
     tries: int,
-    rounds: int,
+    repeat: int | None,
+    round_file: str | None,
     jobs: int | None,
     wants_json: bool,
 ) -> None:
@@ -70,8 +78,8 @@ def replay_command(
     if source in THIRD_PARTY_BUGS:
         sys.exit(_replay_bug(source, system, patience, tries, wants_json).exit_status)
     case, name, stored_visibility = case_file.find(source, system, runs_path())
-    case, out = case.with_patience(patience).with_disk(disk).repeated(rounds), console(stderr=wants_json)
-    prepared = prepare_world(world, case.system, name, visibility or stored_visibility, jobs)
+    case, out = case.with_patience(patience).with_disk(disk).repeated(repeat or case.repeat), console(stderr=wants_json)
+    prepared = prepare_world(world, case.system, name, visibility or stored_visibility, jobs, round_file)
     if prepared.IS_DETERMINISTIC and tries > 1:
         raise UserError("--tries is for --world live: simulated runs are deterministic")
     done: list[Run] = []
@@ -121,14 +129,15 @@ def _replay_bug(name: str, system: str | None, patience: float | None, tries: in
     return worst(run.verdict for _, run in done)
 
 
-def prepare_world(world: str | None, system: str, name: str, visibility: Visibility, jobs: int | None) -> World:
+def prepare_world(
+    world: str | None, system: str, name: str, visibility: Visibility, jobs: int | None, round_file: str | None = None
+) -> World:
     """Return the world for cases of `system`, after fetching the programs that it needs. Raises UserError."""
     require_simulatable(world := world_for(world, system), system)
-    runs = runs_folder().absolute()
+    runs, file = runs_folder().absolute(), Path(round_file).absolute() if round_file else None
     if world == "live":
         fetch_programs(system)
-        return Live(runs, name, visibility, jobs)
-    return Simulated(runs, name, visibility, jobs)
+    return (Live if world == "live" else Simulated)(runs, name, visibility, jobs, round_file=file)
 
 
 def follow(out: Console, trials: Iterable[Trial]) -> Iterator[Trial]:
@@ -145,7 +154,7 @@ def print_trial(out: Console, trial: Trial) -> None:
         return
     if run.digest is None:
         why = "" if run.verdict is Verdict.VALID else f": {trial.fingerprint or trial.finding.reason}"
-        played = trial.case.scenario or trial.case.kind
+        played = counted(len(run.coverage.rounds), "round") if trial.case.rounds else "schedule"
         print_lines(out, f"{run.verdict:8}{run.seconds:5.1f} s  {run.folder.name}  {played}{why}")
     if run.folder.exists():
         write_report(run.folder)

@@ -37,8 +37,8 @@ from bench.commands.prerequisites import fetch_programs
 from bench.core.verdict import Verdict, worst
 from bench.report import terminal
 from bench.runs.runner import Run, run_scenario
-from bench.scenarios import SCENARIOS, Scenario
-from bench.scenarios.files import select_scenarios
+from bench.runs.scenario_files import select_scenarios
+from bench.scenarios import Scenario
 from bench.search.seeds import format_ranges, parse_seeds, ranges_of, select_seeds
 from bench.systems import BUILT_IN, find_system
 from faults.disk.data_loss import DiskModel
@@ -55,13 +55,13 @@ FAILURE_LABELS = {verdict: f"were {verdict}" for verdict in Verdict if verdict.e
 @click.argument("names", nargs=-1)
 @click.option("--all", "every", is_flag=True, help="List each variant of a parametrized scenario (a family).")
 def list_command(names: tuple[str, ...], every: bool) -> None:
-    """List scenarios and their descriptions.
+    """List scenarios and rounds, with their descriptions.
 
-    NAMES are scenarios, families, patterns or files, as for `run`. The default is all built-in scenarios.
+    NAMES are scenarios, families, patterns or files, as for `run`. The default is all built-in ones.
     """
     table = Table("scenario", "nodes", "description", box=None, pad_edge=False)
     families: dict[tuple[Path | None, str], list[Scenario]] = {}
-    for scenario in select_scenarios(names) if names else SCENARIOS.values():
+    for scenario in select_scenarios(names or ["all"]):
         families.setdefault((scenario.file, scenario.name if every else scenario.family), []).append(scenario)
     for (_, name), members in families.items():
         sizes = ", ".join(map(str, sorted({member.nodes for member in members})))
@@ -104,7 +104,7 @@ def run_command(
     as_json: bool,
     junit: Path | None,
 ) -> None:
-    """Run and check SCENARIOS, each on a new cluster.
+    """Run and check SCENARIOS or rounds, each on a new cluster.
 
     SCENARIOS are names, families, `all`, or patterns such as 'split_*', in which brackets are literal. FILE.py selects
     all scenarios in your own file, and FILE.py::NAME one of them.

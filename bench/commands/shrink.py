@@ -11,16 +11,16 @@ from rich.console import Console
 from bench import PROGRAM
 from bench.commands.options import Milliseconds, case_options, runs_path
 from bench.commands.output import console, print_lines
-from bench.commands.replay import follow, prepare_world, print_run
+from bench.commands.replay import follow, prepare_world, print_run, round_file_option
 from bench.core.case import Case
 from bench.core.phrases import counted
-from bench.core.verdict import Visibility, first_violation
+from bench.core.verdict import Visibility
 from bench.report import terminal
 from bench.runs import case_file, store
 from bench.search.reductions import size
 from bench.search.shrink import ShrinkProgress
 from bench.search.trial import Trial
-from bench.search.worlds import Live, World, rounds_of
+from bench.search.worlds import Live, World
 from faults.errors import UserError
 
 REPLAY_SHARE = 0.5
@@ -30,24 +30,29 @@ REPLAY_SHARE = 0.5
 @click.command("shrink", epilog=f"Example: {PROGRAM} shrink last --for 5m")
 @click.argument("source", metavar="CASE|RUN")
 @case_options
+@round_file_option
 @click.option("--for", "limit_ms", type=Milliseconds(), help="The time limit; by default 1m simulated, 5m live.")
 def shrink_command(
     source: str,
     world: str | None,
     system: str | None,
     visibility: Visibility | None,
+    round_file: str | None,
     limit_ms: int | None,
     jobs: int | None,
 ) -> None:
     """Reduce a failing case to the faults that cause the failure.
 
-    Faults, nodes, clients and settings are removed for as long as the case fails in the same way. Each smaller case is
+    Rounds, faults, nodes, clients and settings are removed while the case fails in the same way. Each smaller case is
     saved at once, and Ctrl-C ends the search with the smallest so far.
 
     CASE is a file; RUN is an ID from `runs`, a run's folder, or `last`.
     """
     case, name, stored_visibility = case_file.find(source, system, runs_path())
-    out, prepared = console(), prepare_world(world, case.system, name, visibility or stored_visibility, jobs)
+    out, prepared = (
+        console(),
+        prepare_world(world, case.system, name, visibility or stored_visibility, jobs, round_file),
+    )
     *_, last = follow(out, prepared.reproduce(case))
     if not last.violation:
         raise UserError(f"nothing to shrink: the case is {last.finding.verdict}; see: {PROGRAM} replay")
@@ -65,8 +70,7 @@ def shrink_and_print(out: Console, world: World, failed: Trial, limit_ms: int | 
             out, f"{next(terminal.finding(failed.finding))}\nthe case as found\n  {terminal.repeat_command(stored)}"
         )
         deadline_s, goal = time.monotonic() + limit_s, f"{_describe_size(failed.case)} for up to {limit_s:g} s"
-        shrinking = f"shrinking {goal}; Ctrl-C keeps the smallest case so far"
-        print_lines(out, "a scenario is as small as it can be; replaying it" if failed.case.scenario else shrinking)
+        print_lines(out, f"shrinking {goal}; Ctrl-C keeps the smallest case so far")
         with suppress(KeyboardInterrupt), closing(world.shrink(failed)) as steps, out.status("shrinking") as progress:
             for step in steps:
                 if step.case is not best.case:
@@ -76,13 +80,11 @@ def shrink_and_print(out: Console, world: World, failed: Trial, limit_ms: int | 
                 if time.monotonic() > deadline_s:
                     break
         end = "nothing more can be removed" if best.minimal else "`shrink` may reduce it further"
-        if not best.case.scenario:
-            print_lines(out, f"shrunk to {_describe_size(best.case)} in {counted(best.tries, 'try', 'tries')}; {end}")
+        print_lines(out, f"shrunk to {_describe_size(best.case)} in {counted(best.tries, 'try', 'tries')}; {end}")
         if isinstance(world, Live):
             _print_replay_rate(out, world, best.trial, REPLAY_SHARE * limit_s)
     print_run(out, best.trial.run or world.record(best.case), best.case)
-    rounds = [] if world.IS_DETERMINISTIC or rounds_of(best.case) == 1 else ["--rounds", str(rounds_of(best.case))]
-    command = terminal.replay_command_for(file, stored.manifest, *rounds)
+    command = terminal.replay_command_for(file, stored.manifest)
     print_lines(out, f"to reproduce the smallest case, whose file you can edit or keep as a test\n  {command}")
     return best.trial
 
@@ -91,7 +93,7 @@ def _print_replay_rate(out: Console, world: Live, smallest: Trial, limit_s: floa
     deadline_s, recurred = time.monotonic() + limit_s, list[bool]()
     with suppress(KeyboardInterrupt), closing(world.replays(smallest.case)) as trials, out.status("replaying it"):
         for trial in trials:
-            recurred.append(bool(trial.run and first_violation(trial.run.findings, smallest.fingerprint)))
+            recurred.append(any(it.repeats(smallest) for it in trial.by_kind()))
             if time.monotonic() > deadline_s:
                 break
     print_lines(out, f"the smallest case failed again in {sum(recurred)} of {counted(len(recurred), 'replay')}")
@@ -99,7 +101,7 @@ def _print_replay_rate(out: Console, world: Live, smallest: Trial, limit_s: floa
 
 def _describe_size(case: Case) -> str:
     faults, nodes, clients, *_ = size(case)
-    if case.has_crash_points:
-        return f"{counted(faults, 'crash point')} on {counted(nodes, 'node')}"
+    if case.rounds:
+        return f"{counted(faults, 'round')} on {counted(nodes, 'node')}"
     cluster = f"{counted(nodes, 'node')} and {counted(clients, 'client')}"
     return f"{counted(faults, 'fault')} in {case.schedule.length_s:g} s on {cluster}"

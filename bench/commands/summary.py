@@ -21,11 +21,14 @@ def summary_text(summary: Summary) -> str:
     headline, *totals = _totals(summary)
     lines = [f"{summary.verdict:8}{headline}", *(f"{'':8}{line}" for line in totals)]
     for it in summary.violations:
-        lines.append(f"{it.verdict:8}{counted(it.cases, 'case')}: {it.reason}")
+        lines.append(f"{it.verdict:8}{counted(it.cases, 'case')}{it.round and f', in {it.round}'}: {it.reason}")
         lines += (f"{'':8}{line}" for line in (*(f"note: {note}" for note in it.notes), it.report))
-    if summary.faults:
-        lines.append(f"{'fault':20}{'played':>7}{'hit':>6}  found")
-        lines += (f"{row.fault:20}{row.played:7}{row.hit:6}  {', '.join(row.found)}".rstrip() for row in summary.faults)
+    if summary.rounds:
+        lines.append(f"{'round':36}played reached  time  {'found':8} public bugs of this kind")
+    for row in summary.rounds:
+        counts = f"{row.played:6}{row.reached:8}{row.seconds:4.0f} s"
+        lines.append(f"{row.round:36}{counts}  {' '.join(row.found):8} {row.sources}".rstrip())
+    lines += _footer(summary)
     return "\n".join([*lines, "not tested", *(f"  {gap}: {remedy}" for gap, remedy in summary.not_tested.items())])
 
 
@@ -33,19 +36,31 @@ def write_summary_page(summary: Summary, folder: Path) -> Path:
     """Write the page into the folder of the search's runs, and return its path. Raises OSError."""
     file = folder / f"summary-{datetime.now(UTC):%Y%m%dT%H%M%SZ}-{os.getpid()}.html"
     violations = [(it, urllib.parse.quote(os.path.relpath(it.report, folder))) for it in summary.violations]
-    fields = msgspec.structs.asdict(summary) | {"totals": list(_totals(summary)), "violations": violations}
+    fields = msgspec.structs.asdict(summary) | {
+        "totals": [*_totals(summary), *_footer(summary)],
+        "violations": violations,
+    }
     folder.mkdir(parents=True, exist_ok=True)
     write_atomically(file, template("search.html").render(fields).encode())
     return file
 
 
 def _totals(summary: Summary) -> Iterator[str]:
-    kinds = ", ".join(counted(number, kind) for kind, number in summary.cases.items())
     undecided = f", and {summary.undecided} without a verdict" if summary.undecided else ""
     cases = counted(sum(summary.cases.values()), "case")
-    yield f"{cases} in {summary.seconds:.0f} s{kinds and f' ({kinds})'}{undecided}"
+    played, reached = sum(it.played for it in summary.rounds), sum(it.reached for it in summary.rounds)
+    yield f"{cases} in {summary.seconds:.0f} s{undecided}; {reached} of {counted(played, 'round')} reached their state"
     if summary.why_unknown:
         yield summary.why_unknown
     points = f"{summary.points_tried} of {counted(summary.points_seen, 'crash point')} tried"
     yield f"{counted(summary.acknowledged, 'operation')} acknowledged{f'; {points}' * bool(summary.points_seen)}"
     yield from terminal.expected(summary.expected)
+
+
+def _footer(summary: Summary) -> Iterator[str]:
+    if summary.faults:
+        yield f"faults that hit: {', '.join(f'{it.fault} {it.hit} of {it.played}' for it in summary.faults)}"
+    if summary.longest_outage[1]:
+        yield "longest outage of a healthy majority: {:.1f} s, in {}".format(*summary.longest_outage)
+    if summary.time_shares:
+        yield f"time: {', '.join(f'{part} {share:.0%}' for part, share in summary.time_shares.items())}"

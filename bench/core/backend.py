@@ -9,6 +9,7 @@ from __future__ import annotations
 import abc
 import contextlib
 import itertools
+import math
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
@@ -66,6 +67,8 @@ class Watch:
     trigger: Trigger
     accepts: Callable[[str, FileCall | str], bool]
     fire: Callable[[str], None]
+    holds: bool = True
+    """Whether the call first waits for the program's other threads (`faults.syscalls.breakpoints`)."""
 
 
 class Recorder(Protocol):
@@ -84,6 +87,12 @@ class Backend(abc.ABC):
     links: Links
     needs: Collection[str] = ()
     """The capabilities that the run will use. Set them before the cluster is opened."""
+    left_out: Collection[str] = ()
+    """The capabilities that the run must not use."""
+    ends_s = math.inf
+    """The time at which the run is cut short."""
+    operations: Sequence[str] = ()
+    """The names that `Perform` accepts."""
     chosen_workload: Workload | None = None
     """The workload that the user has picked or written, if any."""
     roles: Mapping[str, str] = {}
@@ -103,6 +112,8 @@ class Backend(abc.ABC):
         self.timeline.listeners += [recorder.add_to_timeline] if recorder is not None else []
         self.all_workers: list[Workers] = []
         self.client_numbers = itertools.count()
+        self.client_timeouts_s: dict[int, float] = {}
+        """The timeouts of live clients that do not have that of the settings."""
 
     @abc.abstractmethod
     def evidence(self) -> Evidence:
@@ -113,12 +124,12 @@ class Backend(abc.ABC):
         """Return why the cluster lacks a capability (`bench.core.capabilities`), or None if it has it."""
 
     def supports(self, need: str) -> bool:
-        return self.why_unsupported(need) is None
+        return need not in self.left_out and self.why_unsupported(need) is None
 
     def require(self, *needs: str) -> None:
         """Raise UnsupportedError if the cluster lacks one of the capabilities."""
-        for reason in filter(None, map(self.why_unsupported, needs)):
-            raise UnsupportedError(reason)
+        for need in itertools.filterfalse(self.supports, needs):
+            raise UnsupportedError(self.why_unsupported(need) or f"the case leaves out {need}")
 
     # Time
 
@@ -233,13 +244,16 @@ class Backend(abc.ABC):
     def call(self, client: int, node: str, request: Request) -> Operation:
         """Send a request as `client` and wait for the outcome."""
 
-    def workers(self, generators: Iterable[OpGenerator], nodes: Sequence[str], rate: Rate = FULL_SPEED) -> Workers:
+    def workers(
+        self, generators: Iterable[OpGenerator], nodes: Sequence[str], rate: Rate = FULL_SPEED, timeout_s: float = 0
+    ) -> Workers:
         """Create one background client per generator. Each runs until it is stopped or its generator ends.
 
         Unless a response is final, the client moves to the next of `nodes`. Roles are resolved for each request.
         """
-        nodes = self.with_clients(nodes) or nodes
-        workers = self._create_workers([(next(self.client_numbers), each) for each in generators], nodes, rate)
+        clients = [(next(self.client_numbers), each) for each in generators]
+        self.client_timeouts_s |= {number: timeout_s for number, _ in clients if timeout_s}
+        workers = self._create_workers(clients, self.with_clients(nodes) or nodes, rate)
         self.all_workers.append(workers)
         return workers
 

@@ -4,6 +4,13 @@ Each client function of a workload (`bench.workloads.FUNCTIONS`) is a capability
 """
 
 CAPABILITIES = {
+    "crash": "a node is killed",
+    "shutdown": "a node stops gracefully",
+    "restart": "a node keeps its state on a disk, and can start again",
+    "pause": "a node is frozen",
+    "cut": "a link carries nothing",
+    "delay": "a link has more latency",
+    "bandwidth": "a link has less bandwidth",
     "slow_disk": "a node's fsyncs are delayed",
     "full_disk": "a node runs out of disk space",
     "failed_fsync": "a single fsync fails",
@@ -38,6 +45,7 @@ CAPABILITIES = {
     "workload": "clients have something to send",
     "single_writes": "a scenario sends one write of the workload",
     "identical_nodes": "all nodes have one role, so any majority of them can serve",
+    "odd_size": "two majorities can share a single node",
     "leader": "a node reports the leader",
     "one_leader": "one node leads all keys",
     "terms": "a node reports its term",
@@ -50,6 +58,7 @@ CAPABILITIES = {
 }
 """`Cluster.why_unsupported` tests for one."""
 
+STOPS = ("crash", "shutdown")
 NEEDS_INTERCEPTOR = (
     *("slow_disk", "full_disk", "failed_fsync", "crash_during_fsync", "power_loss"),
     *("file_calls", "after_file_calls"),

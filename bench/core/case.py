@@ -1,7 +1,7 @@
 """Cases: all the inputs of a run, in one editable JSON file.
 
-A case combines a fault schedule, a workload and a cluster `Plan`. `bench.cluster.nemesis` runs it on any cluster. A
-simulated run is reproducible to the byte; a live run repeats the schedule as closely as the machine allows.
+A case is one cluster's life: a `Plan`, a workload, and either rounds (`bench.rounds`) or a fault schedule
+(`bench.cluster.nemesis`). A simulated run is reproducible to the byte; a live run only as far as the machine allows.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from bench.core.encodings import decode
 from bench.core.faults import Damage
 from bench.core.faults.base import Name
 from bench.core.operations import AdminRequest
-from bench.core.schedule import AnyAction, CrashPoints, Schedule, Step
+from bench.core.schedule import MAX_NODES, AnyAction, Schedule
 from faults.disk.data_loss import DiskModel
 from faults.errors import UserError
 from faults.links import Mode
@@ -150,10 +150,32 @@ def plan(
     )
 
 
-class Case(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """All the inputs of a run. Raises UserError for an unsupported version."""
+class Turn(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """One play of a round."""
 
-    schedule: Schedule
+    name: str
+    seed: int = 0
+    point: str = ""
+    """For a round with a crash point, a wildcard for its call. By default the round chooses one."""
+
+    def __str__(self) -> str:
+        return f"{self.name} at `{self.point}`" if self.point else self.name
+
+
+class LoadSize(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The number of writers during rounds, which is at least one per node, and the size of their larger values."""
+
+    writers: Annotated[int, msgspec.Meta(ge=1, le=64)] = 6
+    value_bytes: Annotated[int, msgspec.Meta(ge=0, le=100_000)] = 600
+
+
+NO_SCHEDULE = Schedule(nodes=("none",), members=("none",), length_s=0, faults=())
+
+
+class Case(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """All the inputs of a run. Raises UserError for an unsupported version, or unless it has rounds or a schedule."""
+
+    schedule: Schedule = NO_SCHEDULE
     settings: Settings = Settings()
     seed: Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)] = 0
     workload: str = "mixed"
@@ -164,35 +186,33 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     """Whether clients retry each request until its outcome is known. Retried writes are idempotent."""
     system: str = "konsul"
     flaw: str | None = None
-    scenario: str | None = None
-    """A built-in scenario to play in place of the faults, on as many nodes. It brings its own settings and clients."""
+    rounds: tuple[Turn, ...] = ()
+    nodes: Annotated[int, msgspec.Meta(ge=1, le=MAX_NODES)] = 3
+    """The size of the cluster for rounds. A schedule names its own nodes."""
+    load: LoadSize = LoadSize()
+    left_out: tuple[str, ...] = ()
+    """The kinds of faults that no round may inject."""
+    repeat: Annotated[int, msgspec.Meta(ge=1, le=1000)] = 1
+    """The most times that the rounds are played. The first violation ends that."""
     version: int = VERSION
 
     def __post_init__(self) -> None:
         if self.version != VERSION:
             raise UserError(f"unsupported case version {self.version}; this program reads version {VERSION}")
+        if bool(self.rounds) == (self.schedule != NO_SCHEDULE):
+            raise UserError("a case has either `rounds` or a `schedule`; give one of them")
 
     @property
     def plan(self) -> Plan:
+        names = plan(self.nodes) if self.rounds else self.schedule
         return Plan(
-            nodes=self.schedule.nodes,
-            members=self.schedule.members,
+            nodes=names.nodes,
+            members=names.members,
             settings=self.settings,
             seed=self.seed,
             system=self.system,
             flaw=self.flaw,
         )
-
-    @property
-    def kind(self) -> str:
-        """The way in which the case was made, for display."""
-        if self.scenario or self.has_crash_points:
-            return "scenario" if self.scenario else "crash-point run"
-        return "sequence" if any(isinstance(action, Step) for action in self.schedule.faults) else "random schedule"
-
-    @property
-    def has_crash_points(self) -> bool:
-        return any(isinstance(action, CrashPoints) for action in self.schedule.faults)
 
     @property
     def needs(self) -> tuple[str, ...]:
@@ -205,8 +225,10 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     def with_patience(self, patience: float | None) -> Case:
         return msgspec.structs.replace(self, settings=self.settings.with_patience(patience))
 
-    def repeated(self, rounds: int) -> Case:
-        return self if rounds == 1 else msgspec.structs.replace(self, schedule=self.schedule.repeated(rounds))
+    def repeated(self, times: int) -> Case:
+        if self.rounds:
+            return msgspec.structs.replace(self, repeat=times)
+        return msgspec.structs.replace(self, schedule=self.schedule.repeated(times))
 
     def with_disk(self, disk: DiskModel | None) -> Case:
         return msgspec.structs.replace(self, settings=self.settings.with_disk(disk))
@@ -217,13 +239,15 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
         return msgspec.structs.replace(self, schedule=msgspec.structs.replace(self.schedule, faults=kept))
 
     def to_json(self) -> bytes:
-        """Return JSON with one fault per line, and only the settings that differ from their defaults."""
-        encode, fields = msgspec.json.encode, msgspec.structs.asdict(self)
-        head = {name: value for name, value in fields.items() if name not in ("settings", "schedule")}
-        if self.scenario is None:
-            del head["scenario"]
-        parts = encode(head)[:-1], encode(self.settings), self.schedule.to_json().rstrip()
-        return b'%s,\n"settings": %s,\n"schedule": %s}\n' % parts
+        """Return JSON with one round or fault per line, and only the settings that differ from their defaults."""
+        encode, name, body = msgspec.json.encode, b"schedule", self.schedule.to_json().rstrip()
+        fields = ["seed", "workload", "rate_per_s", "retries", "system", "flaw", "version"]
+        if self.rounds:
+            name, body = b"rounds", b"[\n%s\n]" % b",\n".join(b"  " + encode(turn) for turn in self.rounds)
+            fields = ["system", "flaw", "seed", "nodes", "workload", "load", "left_out", "repeat", "version"]
+            fields = [field for field in fields if getattr(self, field)]
+        head = encode({field: getattr(self, field) for field in fields})[:-1]
+        return b'%s,\n"settings": %s,\n"%s": %s}\n' % (head, encode(self.settings), name, body)
 
     @classmethod
     def from_json(cls, data: bytes) -> Case:

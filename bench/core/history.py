@@ -15,7 +15,7 @@ from typing import Any
 
 import msgspec
 
-from bench.core.operations import NO_RESPONSE, Invoke, Operation, Outcome, Request, Response
+from bench.core.operations import NO_RESPONSE, Access, Invoke, Operation, Outcome, Request, Response
 from faults.errors import error_at_line
 
 
@@ -56,12 +56,16 @@ class History:
         self._numbers = itertools.count()
         self._pending: dict[int, Operation] = {}
         self._finished: list[Operation] = []
+        self.admin: dict[int, Operation] = {}
+        """The operators' requests by number, which saves a search through a long history."""
 
     def invoked(self, client: int, node: str, request: Request, at_s: float) -> int:
         """Record a request before it is sent, and return its number. Raises UserError for invalid arguments."""
         request.validate()
         number = next(self._numbers)
         self._pending[number] = Operation(client, node, request, NO_RESPONSE, at_s, math.inf)
+        if request.access is Access.ADMIN:
+            self.admin[number] = self._pending[number]
         if self._write is not None:
             stored = Invoke(request.function, request.arguments, request.access, **_request_id(request))
             self._write(Invoked(at_s, number, client, node, stored))
@@ -72,6 +76,8 @@ class History:
         if self._write is not None:
             self._write(Completed(at_s, number, *response))
         operation = msgspec.structs.replace(self._pending[number], response=response, completed_s=at_s)
+        if number in self.admin:
+            self.admin[number] = operation
         # In this order, so that a concurrent reader sees the request twice rather than not at all.
         self._finished.append(operation)
         del self._pending[number]

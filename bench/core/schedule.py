@@ -9,15 +9,15 @@ Either can name a role instead of a node. The nemesis resolves it when the actio
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
-from typing import Annotated, ClassVar, Literal
+from collections.abc import Iterator
+from typing import Annotated, ClassVar
 
 import msgspec
 
 from bench.core.faults import AnyFault, Fault
 from bench.core.faults.base import ANY, ROLES, Action, Name, Seconds
 from bench.core.operations import AdminRequest, Join, Leave, Transfer
-from bench.core.phrases import counted, describe_request, describe_target
+from bench.core.phrases import describe_request, describe_target
 from faults.errors import UserError
 from faults.links import CLIENT
 
@@ -34,58 +34,6 @@ class Clients(Action, frozen=True, kw_only=True):
     @property
     def phrase(self) -> str:
         return f"{self.number} client{'s write and read' if self.number > 1 else ' writes and reads'}"
-
-
-class Step(Action, frozen=True):
-    """Client requests for which the schedule waits, so that a sequence works with any election timeout."""
-
-    BLOCKS: ClassVar[bool] = True
-
-
-class Write(Step, frozen=True, kw_only=True):
-    """A write of one fixed key, tried on every node until one acknowledges it or the recovery deadline passes."""
-
-    phrase: ClassVar[str] = "the schedule waits for one write"
-
-
-class Read(Step, frozen=True, kw_only=True):
-    """Linearizable reads of the key of `Write`, on every running node."""
-
-    phrase: ClassVar[str] = "the schedule waits for a read on every node"
-
-
-class FillLog(Step, frozen=True, kw_only=True):
-    """Bulk writes that stop `margin` writes before the system compacts its log."""
-
-    margin: Annotated[int, msgspec.Meta(ge=0, le=10_000)]
-
-    @property
-    def phrase(self) -> str:
-        return f"the log is filled until {counted(self.margin, 'write')} before a compaction"
-
-
-class CrashPoints(Step, frozen=True, kw_only=True):
-    """Rounds with a fault at each kind of file call, for about `limit_s` (`bench.cluster.crash_points`)."""
-
-    kind: Literal["kill", "power", "full"]
-    """A kill after the call, a power loss before it, or a full disk from then on."""
-    points: Annotated[tuple[str, ...], msgspec.Meta(min_length=1)] = ("*",)
-    """Wildcards for the points to try, such as ``serving: rename *``."""
-    share: Annotated[float, msgspec.Meta(gt=0, le=1)] = 1.0
-    """The share of those points that the seed selects. A system can have more points than one case has time for."""
-    tries: Annotated[int, msgspec.Meta(ge=1, le=100)] = 1
-    """The number of faults at each point."""
-    limit_s: Annotated[float, msgspec.Meta(gt=0, le=100)] = 40.0
-
-    @property
-    def needs(self) -> tuple[str, ...]:
-        return ("file_calls", {"kill": "after_file_calls", "power": "power_loss", "full": "full_disk"}[self.kind])
-
-    @property
-    def phrase(self) -> str:
-        fault = {"kill": "is killed after", "power": "loses power before", "full": "runs out of disk space at"}
-        which = "each" if self.share == 1 else f"{self.share:.0%}"
-        return f"a node {fault[self.kind]} {which} of the calls {', '.join(f'`{point}`' for point in self.points)}"
 
 
 class Admin(Action, frozen=True, kw_only=True):
@@ -115,7 +63,7 @@ class Admin(Action, frozen=True, kw_only=True):
         return f"{describe_target(self.node)} gets the request: {describe_request(self.request)}"
 
 
-AnyAction = AnyFault | Clients | Write | Read | FillLog | CrashPoints | Admin
+AnyAction = AnyFault | Clients | Admin
 
 
 class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -152,21 +100,6 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
                 f"{where} lasts until {fault.at_s + fault.for_s:g} s, but the schedule ends at {self.length_s:g} s"
             )
 
-    @property
-    def peak_clients(self) -> int:
-        """The largest number of clients that run at once."""
-        return max((_clients_at(self.faults, fault.at_s) for fault in self.faults), default=0)
-
-    def limited_to(self, clients: int) -> Schedule:
-        """Return the schedule with at most this many clients at once. Later groups shrink or are dropped."""
-        faults: list[AnyAction] = []
-        for fault in self.faults:
-            if not isinstance(fault, Clients):
-                faults.append(fault)
-            elif number := min(fault.number, clients - _clients_at(faults, fault.at_s)):
-                faults.append(msgspec.structs.replace(fault, number=number))
-        return msgspec.structs.replace(self, faults=tuple(faults))
-
     def stretched(self, factor: float) -> Schedule:
         """Return the schedule with all start times and durations multiplied by `factor`."""
         faults = tuple(
@@ -177,10 +110,9 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
 
     def repeated(self, times: int) -> Schedule:
         """Return the schedule repeated `times` times in a row."""
-        rounds = range(times)
         faults = [
             msgspec.structs.replace(fault, at_s=round(fault.at_s + number * self.length_s, 6))
-            for number in rounds
+            for number in range(times)
             for fault in self.faults
         ]
         return msgspec.structs.replace(self, length_s=self.length_s * times, faults=tuple(faults))
@@ -190,7 +122,3 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
         lines = b",\n".join(b"  " + msgspec.json.encode(fault) for fault in self.faults)
         head = {key: value for key, value in msgspec.to_builtins(self).items() if key != "faults"}
         return msgspec.json.encode(head)[:-1] + b', "faults": [\n' + lines + b"\n]}\n"
-
-
-def _clients_at(faults: Collection[AnyAction], at_s: float) -> int:
-    return sum(fault.number for fault in faults if isinstance(fault, Clients) and 0 <= at_s - fault.at_s < fault.for_s)

@@ -11,6 +11,7 @@ from typing import Literal, TypeVar
 import msgspec
 
 from bench.core import phrases
+from bench.core.case import Turn
 from bench.core.faults import AnyFault, Target, Trigger
 from bench.core.faults.mechanisms import Hits
 from faults.disk.data_loss import DataLoss, DiskModel
@@ -71,19 +72,19 @@ class Triggered(NodeRecord, frozen=True):
         return f"{'had just made' if self.trigger.after else 'was about to make'} the call `{self.what}`"
 
 
-class PointsSearched(Record, frozen=True):
-    """The result of a `CrashPoints` step."""
+class RoundEnded(Record, frozen=True):
+    """The end of a round that began at `since_s`, once its faults are healed."""
 
-    kind: str
-    seen: tuple[str, ...]
-    tried: dict[str, float]
-    """The time of the first fault at each point, in order."""
-    named: tuple[str, ...] = ()
-    """The points that the step asked for, unless it asked for whole phases."""
+    since_s: float
+    turn: Turn
+    missed: str = ""
+    """Why it did not reach its state."""
+    points: tuple[str, ...] = ()
+    """The crash points that it saw."""
 
     @property
     def phrase(self) -> str:
-        return f"tried {len(self.tried)} of {phrases.counted(len(self.seen), 'crash point')}"
+        return f"ended the round {self.turn}{self.missed and f' before its state: {self.missed}'}"
 
 
 class FaultEnded(Record, frozen=True):
@@ -308,7 +309,7 @@ class Stall(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     details: tuple[str, ...] = ()
 
 
-Remedy = Literal["without damaged nodes", "longer wait", "restart", "none", "data is lost"]
+Remedy = Literal["without damaged nodes", "longer wait", "restart", "no restart", "none", "data is lost"]
 """The step that ended a stall. The last value means that nodes served, and the reads waited for a lost write."""
 
 
@@ -379,7 +380,7 @@ AnyRecord = (
     FaultBegan
     | FaultArmed
     | Triggered
-    | PointsSearched
+    | RoundEnded
     | FaultEnded
     | UnsyncedDataLost
     | FileDamaged

@@ -47,10 +47,11 @@ class Workload:
     given the history and the running nodes. If it repeats itself until the deadline, it is ended and the checks decide.
     `final_reads` still serve while faults are active."""
     write: Callable[[str, str], Request] | None = None
-    """Returns a write of a text under a name that no client uses, for the steps of a schedule and for filling the log.
-    Without it, these run the generator."""
+    """Returns a write of a text under a name that no client uses. Without it, the load of rounds runs the generator."""
+    rewrites: Callable[[Operation, str], Sequence[Request]] = lambda *_: ()
+    """Returns the other requests that can replace such an acknowledged write, given a new text."""
     read: Callable[[str], Request] | None = None
-    """Returns the fresh read of such a name, whose result is the text. Without it, steps send the final reads."""
+    """Returns the fresh read of such a name, whose result is the text."""
     probes: tuple[Request, ...] = ()
     """Requests that a healthy cluster must serve, in this order."""
     request_types: tuple[type[Request], ...] = ()

@@ -78,7 +78,7 @@ class LiveBackend(Backend):
         super().__init__(plan, recording)
         self.recording, self.system, self._toxiproxy_binary = recording, system, server
         self.roles, self.without_clients = system.roles, system.without_clients
-        self.chosen_workload = system.chosen_workload
+        self.chosen_workload, self.operations = system.chosen_workload, system.operations
         self.warnings: list[str] = []
         """Problems of the bench itself to show to the user, such as a Toxiproxy restart."""
         self.prometheus: Prometheus | None = None
@@ -251,8 +251,9 @@ class LiveBackend(Backend):
         rng = random.Random(f"{self.plan.seed}/workers/{len(self.all_workers)}")
         return LiveWorkers(clients, nodes, self.call, rate=rate, rng=rng)
 
-    def _connect(self, node: str) -> Connection:
-        return self.system.connect(self._nodes[node].plan, self.processes.plans, self.plan.settings.client_timeout_s)
+    def _connect(self, client: int, node: str) -> Connection:
+        timeout_s = self.client_timeouts_s.get(client, self.plan.settings.client_timeout_s)
+        return self.system.connect(self._nodes[node].plan, self.processes.plans, timeout_s)
 
     # Time
 

@@ -16,7 +16,7 @@ MAX_IDLE = 128
 class Connections:
     """A pool of connections opened by `connect`. Thread-safe if each client sends one request at a time."""
 
-    def __init__(self, connect: Callable[[str], Connection]) -> None:
+    def __init__(self, connect: Callable[[int, str], Connection]) -> None:
         self._connect = connect
         self._idle: dict[tuple[int, str], Connection] = {}
         """Least recently used first."""
@@ -26,7 +26,7 @@ class Connections:
     def call(self, client: int, node: str, request: Request) -> Response:
         with self._lock:
             connection = self._idle.pop((client, node), None)
-        connection = connection or self._connect(node)
+        connection = connection or self._connect(client, node)
         try:
             return connection.call(request)
         finally:

@@ -56,9 +56,6 @@ class LiveDisks(Disks):
     def compacts_after(self) -> int | None:
         return self._system.compacts_after(self._plan)
 
-    def size_bytes(self, node: str) -> int:
-        return sum(size for size, _ in self.state(node).values())
-
     def state(self, node: str) -> dict[object, tuple[int, int]]:
         """Return the size and the time of the last write of each file. A copy keeps both."""
         files = walk(self._nodes[node].plan.data).items()

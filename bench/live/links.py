@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import contextlib
 import random
+import threading
 from collections import Counter
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
 
-from bench.core.faults.mechanisms import Links
+from bench.core.faults.mechanisms import CountTraffic, Links
 from bench.core.timeline import (
     BenchFailed,
     Bypassed,
@@ -24,6 +25,7 @@ from faults.network.proxies import ToxiproxyNetwork
 from faults.network.toxiproxy import ToxiproxyServer
 from faults.syscalls.interceptor import DatagramFilters
 
+FIRST_COUNT_S = 0.05
 STAY_BEHIND = "make the nodes advertise {public}, or give the client's library cluster.network.address_map()"
 
 
@@ -43,6 +45,8 @@ class LiveLinks(Links):
         self.proxies = ToxiproxyNetwork(server, routes, self._on_restart, self._down, both_ways=self._system.both_ways)
         self.faults = self.proxies.faults
         with ThreadPoolExecutor(1, "bypasses") as self._scanner, contextlib.ExitStack() as end:
+            self._counters, self._closing = end.enter_context(ThreadPoolExecutor(4, "traffic")), threading.Event()
+            end.callback(self._closing.set)
             end.callback(self.wait_for_scan)
             yield
 
@@ -69,6 +73,30 @@ class LiveLinks(Links):
             self._scan_client_links()
         dropped, returned = self.dropped_bytes(links), self.proxies.returned_bytes(links)
         return {link: sent + dropped[link] + returned[link] for link, sent in self.counts.totals(links).items()}
+
+    def count_before_stop(self, node: str) -> None:
+        """Count the traffic of a node that is about to be paused or killed, unless faults must not wait for that."""
+        if not self.counts_in_background:
+            self.counts.read(node)
+
+    def count_from_now(self, links: Sequence[Link], count: CountTraffic) -> Callable[[Sequence[Link]], int]:
+        if not self.counts_in_background:
+            return super().count_from_now(links, count)
+
+        def count_until_hit() -> None:
+            before, pause_s = count(links), FIRST_COUNT_S
+            while not (sent.total() or self._closing.wait(pause_s)) and UP not in map(self.faults.states.get, links):
+                sent.update({link: max(0, total - before[link]) for link, total in count(links).items()})
+                pause_s *= 2
+
+        def hits(some: Sequence[Link]) -> int:
+            if counting.done():
+                counting.result()  # Re-raises its error.
+            return sum(sent[link] for link in some)
+
+        sent = Counter[Link]()
+        counting = self._counters.submit(count_until_hit)
+        return hits
 
     # Datagrams
 
@@ -103,7 +131,8 @@ class LiveLinks(Links):
 
     def scan_in_background(self) -> None:
         """Scan without delaying a scenario, which may be measuring the time of a recovery."""
-        if any(node.pid for node in self._nodes.values()):
+        is_busy = self.counts_in_background and self._last_scan and not self._last_scan.done()
+        if any(node.pid for node in self._nodes.values()) and not is_busy:
             self.wait_for_scan()
             self._last_scan = self._scanner.submit(self.scan_bypasses)
 

@@ -33,7 +33,7 @@ class Membership:
     def is_outside(self, node: str) -> bool:
         """Return whether the node may not be a member, in a system that lets such a node exit."""
         backend = self._backend
-        history = () if backend.plan.system == BUILT_IN else backend.history
+        history = () if backend.plan.system == BUILT_IN else list(backend.history.admin.values())
         is_removed = any(name == node and backend.now_s < until_s for name, _, until_s in removals(history))
         return is_removed or node in self._unconfirmed
 

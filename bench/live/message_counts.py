@@ -22,6 +22,7 @@ class MessageCounts:
         self._routes = routes
         self._ended: Counter[tuple[str, Address]] = Counter()
         self._running: dict[str, Mapping[Address, int]] = {}
+        self._incarnations = Counter[str]()
         self._lock = threading.Lock()
 
     def totals(self, links: Collection[Link]) -> Mapping[Link, int]:
@@ -37,14 +38,14 @@ class MessageCounts:
 
     def read(self, node: str) -> None:
         """Refresh the node's counts, or keep the last ones if it does not respond."""
-        counts = self._read_node(node)
-        if counts is not None:
-            with self._lock:
+        incarnation, counts = self._incarnations[node], self._read_node(node)
+        with self._lock:
+            if counts is not None and incarnation == self._incarnations[node]:
                 self._running[node] = counts
 
     def end_incarnation(self, node: str) -> None:
-        """Save the node's final counts. Call this just before killing it."""
-        self.read(node)
+        """Save the node's last counts. Call this when it has stopped."""
         with self._lock:
+            self._incarnations[node] += 1
             for address, count in self._running.pop(node, {}).items():
                 self._ended[node, address] += count

@@ -85,12 +85,16 @@ class LiveProcesses(Processes):
         return self._membership.is_outside(node)
 
     def may_be_down(self, node: str) -> bool:
-        return self[node].phase in ("removed", "port taken") or self[node].lacks_data or self.is_removed(node)
+        lacks_data = self[node].lacks_data or self._has_lost_its_memory(node)
+        return self[node].phase in ("removed", "port taken") or lacks_data or self.is_removed(node)
+
+    def _has_lost_its_memory(self, node: str) -> bool:
+        return self.starts[node] > 0 and not self.exists(node) and not self._backend.supports("restart")
 
     # Starting and stopping
 
     def start(self, node: str) -> None:
-        if not self._membership.prepare_start(node):
+        if self._has_lost_its_memory(node) or not self._membership.prepare_start(node):
             return
         with self.faults.lock:
             if self.exists(node) or not self.faults.states[node].may_start:
@@ -115,9 +119,10 @@ class LiveProcesses(Processes):
 
     def _end(self, node: str, stop: Callable[[], T]) -> T:
         """Count the node's traffic and scan for bypasses while its connections are open, and then stop it."""
-        self._links.counts.end_incarnation(node)
+        self._links.count_before_stop(node)
         self._links.scan_bypasses()
         result = stop()
+        self._links.counts.end_incarnation(node)
         self._links.proxies.sync_with_nodes()
         return result
 
@@ -142,7 +147,7 @@ class LiveProcesses(Processes):
         if state.down:
             self._kill_or_reap(node)
         elif state.paused and not previous.paused:
-            self._links.counts.read(node)
+            self._links.count_before_stop(node)
         self[node].enforce_on_process(previous, state)
         if not previous.may_start or (previous.may_stop_node and not state.may_stop_node):
             self.start(node)
@@ -160,7 +165,7 @@ class LiveProcesses(Processes):
 
     def halt(self, nodes: Collection[str], *, spare_helpers: bool = False) -> None:
         for node in nodes:
-            self._links.counts.read(node)
+            self._links.count_before_stop(node)
         programs = [incarnation.process for node in nodes if (incarnation := self[node].incarnation)]
         (pause_all_but_helpers if spare_helpers else pause_all)(programs)
 

@@ -55,7 +55,7 @@ class Triggers:
             waiting = (watch for watch in self._armed if watch not in self._firing)
             if (watch := next((watch for watch in waiting if watch.accepts(node, event)), None)) is None:
                 return None
-            point = None if isinstance(event, str) else Breakpoint(after=watch.trigger.after)
+            point = None if isinstance(event, str) else Breakpoint(after=watch.trigger.after, holds=watch.holds)
             self._firing[watch] = threading.Thread(
                 target=self._fire, args=(watch, node, str(event), point), name="trigger", daemon=True
             )

@@ -204,7 +204,8 @@ def replay_case(item: pytest.Item, system: str | Path) -> None:
         case = case_file.load(item.path, configured if replaces else None).with_patience(options.patience)
         world = options.world or ("simulated" if case.system == BUILT_IN else "live")
         case = case.on(_fetch(item.config, case.system, world))
-        run = runner.run_case(case, runs=options.runs, world=world, name=item.path.name.removesuffix(".case.json"))
+        name, own = item.path.name.removesuffix(".case.json"), next(item.path.parent.glob("rounds.py"), None)
+        run = runner.run_case(case, runs=options.runs, world=world, name=name, round_file=own if case.rounds else None)
         _report(item, run, may_fail=True)
         for finding in run.findings:  # Passing without one of its faults proves nothing.
             if finding.rule == runner.LEFT_OUT or run.verdict is Verdict.SKIPPED:

@@ -62,6 +62,7 @@ def _replay(case: Case | None, manifest: Manifest, operations: int) -> Replay:
     """Replay a short simulated case, if the code is unchanged and so gives the same run."""
     if (
         case is None
+        or case.rounds
         or manifest.world == "live"
         or manifest.machine.code != code_digest()
         or operations > MAX_REPLAY_OPERATIONS

@@ -71,9 +71,10 @@ def header(manifest: Manifest) -> list[str]:
 
 
 def faults(case: Case) -> str:
-    schedule, nodes = case.schedule, listed(case.schedule.nodes)
-    if case.scenario:
-        return f"the scenario {case.scenario} on {nodes}"
+    schedule, nodes = case.schedule, listed(case.plan.nodes)
+    if case.rounds:
+        repeated = f", up to {case.repeat} times" * (case.repeat > 1)
+        return _section(f"{counted(len(case.rounds), 'round')} on {nodes}{repeated}", map(str, case.rounds))
     if not schedule.faults:
         return f"no fault is needed: it fails as soon as the cluster of {nodes} starts"
     title = f"{counted(len(schedule.faults), 'fault')} in {schedule.length_s:g} s of {nodes}"
@@ -149,6 +150,7 @@ def repeat_command(run: StoredRun) -> str:
 
 def replay_command_for(file: Path, manifest: Manifest, *options: str) -> str:
     """Return the command that replays the case with the manifest's world, system and visibility."""
+    options += ("--rounds", str(relative_path(Path(manifest.file)))) if manifest.file else ()
     return replay_command(file, manifest.visibility, *world_options(manifest.world, manifest.plan.system), *options)
 
 

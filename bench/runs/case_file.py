@@ -8,7 +8,6 @@ from bench.core.case import Case
 from bench.core.verdict import Visibility
 from bench.corpus import BUGS
 from bench.runs import store
-from bench.scenarios import SCENARIOS
 from bench.systems import find_system, is_path, is_shipped
 from bench.workloads import WORKLOADS
 from bench.workloads.own import OWN
@@ -37,8 +36,6 @@ def read(file: Path) -> Case:
         if case.system.isalnum() and not is_path(case.system):
             find_system(case.system)  # A plain word loads no file of the user's.
         require_known("workload", case.workload, [*WORKLOADS, OWN])
-        if case.scenario is not None:
-            require_known("scenario", case.scenario, SCENARIOS)
         if case.flaw is not None:
             require_known("flaw", case.flaw, BUGS)
     except UserError as error:

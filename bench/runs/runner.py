@@ -2,7 +2,7 @@
 
     start the cluster -> play the scenario -> recover -> stop the cluster -> collect evidence -> check -> store
 
-`_run` implements these steps. A case is wrapped in a scenario that runs `bench.cluster.nemesis`. Errors, such as a node
+`_run` implements these steps. A scenario wraps the rounds or the schedule of a case. Errors, such as a node
 that does not start, make the run UNKNOWN, so that later runs continue. Only Ctrl-C and a full disk raise exceptions.
 """
 
@@ -11,7 +11,7 @@ from __future__ import annotations
 import math
 import traceback
 from collections import Counter
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -25,13 +25,14 @@ from bench.checkers.fault_coverage import coverage_of
 from bench.cluster import Cluster
 from bench.cluster.nemesis import Nemesis
 from bench.cluster.recovery import Recovery
+from bench.core.capabilities import CAPABILITIES
 from bench.core.case import Case
 from bench.core.coverage import Coverage
 from bench.core.errors import DidNotStartError, NodeCrashedError, UnsupportedError, ViolationError, WaitTimeoutError
 from bench.core.faults import Fault
 from bench.core.operations import Outcome
-from bench.core.schedule import Admin, CrashPoints
-from bench.core.timeline import PortTaken, ScenarioFailed, select
+from bench.core.schedule import Admin
+from bench.core.timeline import PortTaken, RoundEnded, ScenarioFailed, select
 from bench.core.verdict import (
     Check,
     Finding,
@@ -45,26 +46,30 @@ from bench.core.verdict import (
 from bench.core.workload import Workload
 from bench.events import listing
 from bench.live.backend import LiveCluster
+from bench.rounds import ROUNDS, Round
+from bench.rounds.runner import Budget, RoundRunner
 from bench.runs import checking, store
 from bench.runs.checking import OUTCOME
 from bench.runs.manifest import Manifest, RunKind
+from bench.runs.scenario_files import known_rounds
 from bench.runs.store import Findings, Recording, StoredRun
 from bench.scenarios import SCENARIOS
 from bench.scenarios.registry import LIMIT_S, Scenario
 from bench.simulated.backend import SimulatedCluster, observer_for
 from bench.systems import BUILT_IN, find_system
+from bench.systems.protocol import System
 from bench.user_code.timeouts import TimeLimitError, time_limit
 from bench.user_code.tracebacks import error_details, headline, line_of, user_traceback
-from bench.workloads import find_workload, needs_of
+from bench.workloads import FUNCTIONS, find_workload, needs_of
 from faults.disk.data_loss import DiskModel
 from faults.errors import DISK_FULL_ERRNOS, UserError
 from faults.install.download import find_server
 from faults.processes.signals import preserving_interrupt
+from faults.unpatched import time
 
 START_STOP_LIMIT_S = 120.0
 """The time limit for starting a cluster, and again for stopping it."""
 MAX_PENDING_SHOWN = 5
-NOT_REACHED = "did not reach its state"
 LEFT_OUT = "left out"
 """The `rule` of the finding for the faults of a case that the cluster cannot inject."""
 TIME_LIMIT, FAILED_WAIT = "time limit", "wait"
@@ -102,6 +107,17 @@ class Run:
         violation = first_violation(self.findings)
         return None if violation is None else violation.fingerprint
 
+    def as_played(self, case: Case) -> Case:
+        """Return the case with the rounds of this run, and the crash points that they chose."""
+        played = tuple(ended.turn for ended in self.coverage.rounds)
+        return msgspec.structs.replace(case, rounds=played, repeat=1) if played else case
+
+    def round_of(self, finding: Finding) -> RoundEnded | None:
+        """Return the round in which a violation showed. For one in the ending, return that of its first operation."""
+        times_s = [it.invoked_s for it in finding.operations] + [finding.since_s or finding.at_s or math.inf]
+        at_s = times_s[-1] if any(times_s[-1] <= it.at_s for it in self.coverage.rounds) else min(times_s)
+        return next((it for it in reversed(self.coverage.rounds) if it.since_s <= at_s), None)
+
     @property
     def stored(self) -> StoredRun:
         """The run as it is on disk. Raises UserError if its folder was removed."""
@@ -135,7 +151,7 @@ def prepare(
     disk: DiskModel | None = None,
 ) -> tuple[Scenario, Manifest, list[Finding]]:
     """Adapt the scenario to the system. Return it with its manifest, and a finding for each check that is skipped."""
-    adapter = find_system(system)
+    check_unsupported(adapter := find_system(system))
     scenario = replace(scenario, settings=scenario.settings.with_patience(patience or adapter.patience).with_disk(disk))
     why_no_traces = adapter.why_unsupported("traces")
     visibility = Visibility.BLACK_BOX if why_no_traces else Visibility.WHITE_BOX
@@ -170,15 +186,24 @@ def prepare(
 
 
 def run_case(
-    case: Case, *, runs: Path, world: str, name: str = "case", visibility: Visibility = Visibility.WHITE_BOX
+    case: Case,
+    *,
+    runs: Path,
+    world: str,
+    name: str = "case",
+    visibility: Visibility = Visibility.WHITE_BOX,
+    round_file: Path | None = None,
+    budget: Budget | None = None,
 ) -> Run:
     """Run the case on a new cluster in the "live" or the "simulated" world, and store the run under `runs`.
 
     Faults that the cluster cannot inject are left out, and SKIPPED findings list them. If that leaves none, the run is
-    UNKNOWN. Clients retry only if the system deduplicates writes.
+    UNKNOWN. Clients retry only if the system deduplicates writes. `round_file` has the user's own rounds. Under the
+    `budget` of a search, the run stores only the rounds that it has played. Raises UserError for an unknown round.
     """
-    if case.scenario is not None:
-        return _run_scenario_case(case, SCENARIOS[case.scenario], runs, world, name)
+    known = known_rounds(round_file)
+    for unknown in sorted({turn.name for turn in case.rounds} - known.keys()):
+        raise UserError(f"there is no round {unknown!r}; see `list --all`, or pass its file with --rounds")
     workload = find_workload(case.workload, adapter := find_system(case.system))
     if adapter.why_unsupported("traces") is not None:
         visibility = Visibility.BLACK_BOX
@@ -188,6 +213,7 @@ def run_case(
     manifest = Manifest(
         kind=RunKind.CASE,
         name=name,
+        file=str(round_file) if round_file else None,
         world=world,
         plan=case.plan,
         checks=tuple(map(checking.name_of, checks)),
@@ -198,26 +224,51 @@ def run_case(
     )
     with Recording(runs, manifest) as recording:
         cluster = new_cluster(recording)
-        unmet = unmet_needs(cluster, case.needs)
-        skipped = [_skipped_faults(case, need, reason) for need, reason in unmet.items()]
-        retries = case.retries and cluster.backend.supports("deduplication")
-        case = msgspec.structs.replace(case.without(frozenset(unmet)), retries=retries)
-        if unmet and not any(isinstance(action, Fault | CrashPoints | Admin) for action in case.schedule.faults):
-            advice = "add --world live" if world != "live" else "see the SKIPPED findings"
-            skipped.append(Finding(some_fault_hit.__name__, Verdict.UNKNOWN, f"every fault was left out; {advice}"))
+        case, skipped = _without_unmet_needs(case, cluster, world)
         recording.store_case(case)
-        return _run(_as_scenario(case, workload, name, checks), cluster, recording, skipped)
+        scenario = _as_scenario(case, workload, name, checks)
+        if case.rounds:
+            scenario = _with_rounds(scenario, case, known, budget)
+            # Intercepting every write is slow and needs a restart, so only a case that asks for it fills a disk.
+            cluster.backend.left_out = {*case.left_out, "full_disk"} - {*scenario.needs}
+        cluster.backend.ends_s = budget.ends_at - time.time() if budget else math.inf
+        run = _run(scenario, cluster, recording, skipped)
+        if budget and run.coverage.rounds:
+            recording.store_case(run.as_played(case))
+        return run
 
 
-def _run_scenario_case(case: Case, scenario: Scenario, runs: Path, world: str, name: str) -> Run:
-    if world != "live":
-        raise UserError(f"the case is a scenario on real processes; add --world live, or use: run {scenario.name}")
-    nodes, settings = max(len(case.plan.members), scenario.minimum), case.settings
-    options: dict[str, Any] = {"seed": case.seed, "system": case.system, "flaw": case.flaw, "disk": settings.disk}
-    scenario, manifest, skipped = prepare(scenario, world=world, nodes=nodes, patience=settings.patience, **options)
-    with Recording(runs, msgspec.structs.replace(manifest, kind=RunKind.CASE, name=name)) as recording:
-        recording.store_case(case)
-        return _run(scenario, new_cluster(recording), recording, skipped)
+def _without_unmet_needs(case: Case, cluster: Cluster, world: str) -> tuple[Case, list[Finding]]:
+    unmet = unmet_needs(cluster, case.needs)
+    skipped = [_skipped_faults(case, need, reason) for need, reason in unmet.items()]
+    retries = case.retries and cluster.backend.supports("deduplication")
+    case = msgspec.structs.replace(case.without(frozenset(unmet)), retries=retries)
+    if unmet and not any(isinstance(action, Fault | Admin) for action in case.schedule.faults):
+        advice = "add --world live" if world != "live" else "see the SKIPPED findings"
+        skipped.append(Finding(some_fault_hit.__name__, Verdict.UNKNOWN, f"every fault was left out; {advice}"))
+    return case, skipped
+
+
+def _with_rounds(scenario: Scenario, case: Case, known: Mapping[str, Round], budget: Budget | None) -> Scenario:
+    def play_rounds(cluster: Cluster) -> None:
+        def check() -> Finding | None:
+            return first_violation(checking.check_all(checks, cluster.backend.evidence(), lambda it, seen: it(seen)))
+
+        runner = RoundRunner(cluster, find_workload(case.workload, cluster.backend), case.load)
+        runner.play_case(case, {name: it.steer for name, it in known.items()}, check, budget)
+
+    checks = [check for check in scenario.checks if check not in checking.TRACE_CHECKS]
+    needs = (*scenario.needs, *(need for turn in case.rounds for need in known[turn.name].needs))
+    limit_s = scenario.limit_s * (1 + len(case.rounds) * case.repeat / 10)
+    scenario = replace(scenario, description="the rounds were played", starts_nodes=True)
+    return replace(scenario, play=play_rounds, needs=tuple(dict.fromkeys(needs)), limit_s=limit_s)
+
+
+def check_unsupported(system: System) -> None:
+    """Raise UserError if the description's `unsupported` has a name that is neither a capability nor a round."""
+    system.check_unsupported(
+        dict.fromkeys((*CAPABILITIES, *FUNCTIONS, *(it.family for it in ROUNDS.values()), *ROUNDS))
+    )
 
 
 def _run(
@@ -254,7 +305,7 @@ def conclude(
     evidence = recording.evidence()
 
     if outcome.verdict is Verdict.FAILED and recording.manifest.kind is RunKind.CASE:  # A case only steers.
-        outcome = replace(outcome, verdict=Verdict.UNKNOWN, reason=f"{NOT_REACHED}: {outcome.reason}")
+        outcome = replace(outcome, verdict=Verdict.UNKNOWN, reason=f"did not reach its state: {outcome.reason}")
     checked = checking.check_all(scenario.checks, evidence)
     if outcome.verdict is Verdict.SKIPPED and not first_violation(checked):
         checked = ()
@@ -286,7 +337,7 @@ def _start_play_stop(
     cluster.injector.keep_on_failure.enabled = on_failure is not None or scenario.name in SCENARIOS
     try:
         with ExitStack() as stop_limit, ExitStack() as running:
-            with time_limit(limit_s):
+            with time_limit(min(limit_s, cluster.backend.ends_s)):
                 running.enter_context(cluster if scenario.starts_nodes else cluster.opened())
             # This callback starts the time limit just before the cluster stops; `stop_limit` cancels it afterwards.
             running.callback(lambda: stop_limit.enter_context(time_limit(limit_s)))
@@ -315,8 +366,9 @@ def play(scenario: Scenario, cluster: Cluster) -> Finding:
     A violated invariant is INVALID, and a failed assertion or wait is FAILED. A missing capability is SKIPPED. Any
     other exception, or exceeding the time limit, is UNKNOWN.
     """
+    limit_s = min(scenario.limit_s, max(0.1, cluster.backend.ends_s - cluster.now_s))
     try:
-        with time_limit(scenario.limit_s):
+        with time_limit(limit_s):
             scenario.play(cluster)
             cluster.backend.check_clients()
     except ViolationError as error:
@@ -333,7 +385,7 @@ def play(scenario: Scenario, cluster: Cluster) -> Finding:
     except UnsupportedError as error:
         return Finding(OUTCOME, Verdict.SKIPPED, str(error))
     except TimeLimitError as error:
-        return _timed_out(cluster, error, f"it did not end within {scenario.limit_s:g} s")
+        return _timed_out(cluster, error, f"it did not end within {limit_s:.4g} s")
     except BaseException as error:
         if _ends_all_runs(error):
             raise

@@ -8,8 +8,8 @@ cluster lacks a capability listed in `needs`. The same function runs on live and
 A family is a scenario with parameters. ``split_brain[leader_alone-both_ways-hold]`` selects one combination, and
 ``split_brain`` selects all.
 
-`MODULES` lists the modules that define scenarios. `steps` has shared helpers, `registry` the decorator and lookup,
-`files` the loader for user files, and `asserts` the assertion rewriting.
+`MODULES` lists the modules that define scenarios. `steps` has shared helpers, and `registry` the decorator and lookup.
+A test that only steers, and asserts nothing, is a round: see `bench.rounds`.
 """
 
 from dataclasses import replace
@@ -79,33 +79,18 @@ MODULES = (
     "alerts",
 )
 
-WITHOUT_LEADER = (
-    "atomic_batch_reads",
-    "faults_at_random",
-    "flapping_network",
-    "manual_snapshot",
-    "power_loss",
-    "simultaneous_restart[all_nodes]",
-    "slow_disks",
-    "snapshots_under_writes",
-)
+WITHOUT_LEADER = ("atomic_batch_reads", "faults_at_random", "manual_snapshot", "simultaneous_restart[all_nodes]")
 """The built-in scenarios and families that also run on a system that reports no leader."""
 
 
 ABOUT_KEYS = (
-    *("consistency", "batches", "alerts", "random_faults", "frozen_clock", "clock_jumps", "redirected_clients"),
+    *("consistency", "batches", "alerts", "random_faults", "frozen_clock", "redirected_clients"),
     *("removed_node", "memory_pressure", "hung_disk", "ten_thousand_keys"),
 )
 """The modules and families that bring their own requests. All others run with the system's workload."""
-WITHOUT_SINGLE_WRITES = (
-    *("kill_leader", "rolling_restart", "power_loss", "flapping_network", "graceful_rolling_restart", "slow_disks"),
-    *("rolling_upgrade", "full_disk", "failed_fsync", "slow_disk", "damaged_file", "leave_during_partition"),
-)
+WITHOUT_SINGLE_WRITES = ("kill_leader", "graceful_rolling_restart")
 """The families whose clients only run the workload's generator."""
-FOR_IDENTICAL_NODES = (
-    *("snapshots", "batches", "conflicting_tails", "simultaneous_restart", "flapping_network"),
-    *("leave_during_partition", "leadership_transfer"),
-)
+FOR_IDENTICAL_NODES = ("snapshots", "batches", "simultaneous_restart", "leadership_transfer")
 """The modules and families that treat all nodes alike, besides those with more than three."""
 
 

@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
-
 from bench.cluster import Cluster
-from bench.core.errors import WaitTimeoutError
 from bench.core.faults import ClockDrift
 from bench.core.operations import Outcome
 from bench.scenarios.registry import scenario
@@ -53,27 +50,3 @@ def frozen_clock(cluster: Cluster) -> None:
     cluster.heal(old)
     cluster.wait_until_converged()
     assert read_newest(cluster, "x") == "new"
-
-
-@scenario(nodes=3, needs=["clock_jump"])
-def clock_jumps(cluster: Cluster) -> None:
-    """No acknowledged write is lost when the leader's wall clock jumps an hour ahead or back, and returns.
-
-    One key is overwritten across each jump, which reveals a system that orders writes by their timestamps.
-    """
-
-    def overwrite(value: str) -> None:
-        if not any(map(cluster.why_unsupported, ("put", "get"))):
-            put(cluster, "overwritten", value)
-            read_newest(cluster, "overwritten")
-
-    with verified_writes(cluster) as load:
-        for hours in (1, -1):
-            write_more(cluster, load)
-            overwrite(f"before {hours:+} h")
-            # Progress is not required meanwhile, because the kernel's timers do not jump (see `ClockJump`).
-            with cluster.clock_offset(cluster.wait_for_leader(), hours=hours), suppress(WaitTimeoutError):
-                overwrite(f"during {hours:+} h")
-                write_more(cluster, load, 100)
-        write_more(cluster, load)
-        overwrite("afterwards")

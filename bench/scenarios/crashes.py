@@ -1,16 +1,15 @@
-"""Scenarios with crashes, power loss, disk faults and memory pressure."""
+"""Scenarios with crashes, lost or hung disks and memory pressure."""
 
 from __future__ import annotations
 
 import itertools
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 
 from bench.cluster import Cluster
-from bench.core.backend import Workers
-from bench.core.errors import DidNotStartError, WaitTimeoutError
-from bench.core.faults import Damage, DamagedFile, FailedFsync, FullDisk, NoMemory
+from bench.core.errors import DidNotStartError
+from bench.core.faults import NoMemory
 from bench.core.operations import Access
 from bench.core.workload import OpGenerator
 from bench.scenarios.registry import scenario
@@ -25,11 +24,8 @@ from bench.scenarios.steps import (
     write_then_restart,
 )
 from bench.workloads.key_value.requests import Put
-from faults.links import peer_links
 
 LARGE_VALUE = "x" * 10_000
-DAMAGE_ROUNDS = 3
-"""A node never reads some parts of its files, so damage that it survives is repeated elsewhere."""
 
 
 @scenario(nodes=3)
@@ -43,37 +39,6 @@ def kill_leader(cluster: Cluster) -> None:
         write_more(cluster, load)
         cluster.restart(old)
         cluster.wait_until(lambda: cluster.status(old) is not None, f"{old} responds again")
-
-
-@scenario(nodes=3)
-def rolling_restart(cluster: Cluster) -> None:
-    """Killing and restarting each node in turn under load loses no acknowledged write."""
-    cluster.wait_for_leader()
-    with verified_writes(cluster) as load:
-        for node in cluster.nodes:
-            write_more(cluster, load)
-            cluster.restart(node)
-            cluster.wait_for_leader()
-            cluster.wait_until(partial(cluster.caught_up, node), f"{node} has caught up")
-
-
-@scenario(nodes=5)
-def staggered_return(cluster: Cluster) -> None:
-    """Two nodes that missed a write get it when they return one by one, with a change of leader in between.
-
-    Each node returns first once, so that some leader has itself had to catch up.
-    """
-    for first, second in itertools.pairwise((*cluster.nodes, cluster.nodes[0])):
-        write(cluster, f"before-{first}")
-        cluster.kill(first)
-        cluster.kill(second)
-        write(cluster, f"missed-{first}")
-        cluster.restart(first)
-        cluster.wait_until_converged()
-        old = cluster.kill(write(cluster, f"after-{first}"))
-        cluster.wait_for_leader(other_than=old)
-        cluster.restart(second)
-        cluster.recover()
 
 
 def _assert_no_write_succeeds(cluster: Cluster) -> None:
@@ -112,16 +77,6 @@ def simultaneous_restart(cluster: Cluster, victims_of: Callable[[Cluster], list[
         write_more(cluster, load)
 
 
-@scenario(nodes=3, needs=["power_loss"])
-def power_loss(cluster: Cluster) -> None:
-    """Acknowledged writes survive a simultaneous power loss on all nodes."""
-    with verified_writes(cluster) as load:
-        write_more(cluster, load)
-        cluster.power_off(cluster.nodes)
-        cluster.restart_killed()
-        write_more(cluster, load)
-
-
 @scenario(nodes=5, needs=["strong_consistency"])
 def cascading_failures(cluster: Cluster) -> None:
     """When successive leaders are killed, the cluster accepts writes only while a majority is up."""
@@ -139,50 +94,12 @@ def cascading_failures(cluster: Cluster) -> None:
             restart_and_catch_up(cluster, node)
 
 
-@scenario(nodes=5)
-def several_faults_at_once(cluster: Cluster) -> None:
-    """No acknowledged write is lost with one node killed, one paused and one behind slow links."""
-    old = write(cluster, "before")
-    dead, paused, delayed, *_ = (node for node in cluster.nodes if node != old)
-    slow = {link for link in peer_links(cluster.nodes) if delayed in (link.source, link.target)}
-    with verified_writes(cluster) as load, cluster.network.delayed(slow, latency_ms=40, jitter_ms=20):
-        cluster.pause(paused)
-        cluster.kill(dead)
-        write_more(cluster, load)
-        cluster.restart(dead)
-        cluster.kill(old)
-        cluster.resume(paused)
-        cluster.wait_for_leader(other_than=old)
-        write_more(cluster, load)
-        cluster.restart(old)
-
-
 def leader(cluster: Cluster) -> str:
     return cluster.wait_for_leader()
 
 
 def follower(cluster: Cluster) -> str:
     return all_followers(cluster)[0]
-
-
-each_victim = partial(scenario, nodes=3, each={"victim_of": [leader, follower]})
-"""Like `scenario`, but defines two variants: the fault hits the leader in one and a follower in the other."""
-
-
-@each_victim(needs=["full_disk"])
-def full_disk(cluster: Cluster, victim_of: Callable[[Cluster], str]) -> None:
-    """A full disk on one node loses no acknowledged write, and the others continue when that node exits."""
-    with verified_writes(cluster) as load:
-        write_more(cluster, load)
-        write_then_restart(cluster, load, inject_until_exit(cluster, FullDisk(victim_of(cluster))))
-
-
-@each_victim(needs=["failed_fsync"])
-def failed_fsync(cluster: Cluster, victim_of: Callable[[Cluster], str]) -> None:
-    """A failed fsync on one node loses no acknowledged write, and the others continue when that node exits."""
-    with verified_writes(cluster) as load:
-        write_more(cluster, load)
-        write_then_restart(cluster, load, inject_until_exit(cluster, FailedFsync(victim_of(cluster))))
 
 
 @scenario(nodes=3, needs=["older_disk"])
@@ -214,25 +131,7 @@ def lost_log(cluster: Cluster) -> None:
     cluster.restart(victim, wipe=True)
 
 
-@scenario(nodes=3, needs=["damaged_files"], each={"damage": list(Damage)})
-def damaged_file(cluster: Cluster, damage: Damage) -> None:
-    """A node with a damaged file repairs it or refuses to start, and never serves or spreads wrong data."""
-    victim = cluster.nodes[cluster.plan.seed % len(cluster.nodes)]
-    for _ in range(DAMAGE_ROUNDS):
-        with verified_writes(cluster) as load:
-            write_more(cluster, load)
-            cluster.begin(DamagedFile(victim, damage))
-            write_more(cluster, load)  # The other nodes then have every write.
-            cluster.restart(victim)
-            write_more(cluster, load)
-            for node in cluster.nodes:  # The victim may become leader.
-                if node != victim and cluster.is_running(victim):
-                    cluster.restart(node)
-        if cluster.status(victim) is None:  # It has exited, or hangs.
-            return
-
-
-@each_victim(needs=["memory_limit"])
+@scenario(nodes=3, each={"victim_of": [leader, follower]}, needs=["memory_limit"])
 def memory_pressure(cluster: Cluster, victim_of: Callable[[Cluster], str]) -> None:
     """A node that runs out of memory loses no acknowledged write, and the others continue when it exits."""
     with verified_writes(cluster) as load, cluster.run_clients([large_values(client) for client in range(2)]):
@@ -245,35 +144,6 @@ def large_values(client: int) -> OpGenerator:
     """Yield writes large enough to exhaust memory in seconds, but small enough to read back."""
     for count in itertools.count():
         yield Put(f"large-{client}-{count}", LARGE_VALUE)
-
-
-@each_victim(needs=["slow_disk"])
-def slow_disk(cluster: Cluster, victim_of: Callable[[Cluster], str]) -> None:
-    """A slow disk on one node may delay writes but loses none."""
-    with verified_writes(cluster) as load:
-        write_more(cluster, load)
-        victim = cluster.slow_disk(victim_of(cluster), latency_ms=150)
-        _write_until_synced(cluster, load, [victim])
-        cluster.slow_disk(victim, latency_ms=0)
-        cluster.wait_until(partial(cluster.caught_up, victim), f"{victim} has caught up")
-
-
-@scenario(nodes=3, needs=["slow_disk"])
-def slow_disks(cluster: Cluster) -> None:
-    """The cluster keeps accepting writes while every node's fsync is slow."""
-    with verified_writes(cluster) as load:
-        write_more(cluster, load)
-        for node in (servers := cluster.backend.with_clients(cluster.nodes)):
-            cluster.slow_disk(node, latency_ms=150)
-        _write_until_synced(cluster, load, servers)
-        for node in servers:
-            cluster.slow_disk(node, latency_ms=0)
-
-
-def _write_until_synced(cluster: Cluster, load: Workers, nodes: Sequence[str]) -> None:
-    write_more(cluster, load)
-    with suppress(WaitTimeoutError):  # Some systems sync once a second. If one never does, the fault has missed.
-        cluster.wait_until(lambda: all(cluster.injector.hits([node]) for node in nodes), "an fsync of each node", 2)
 
 
 def stays_hung(cluster: Cluster, node: str) -> None:

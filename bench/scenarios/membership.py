@@ -115,27 +115,3 @@ def graceful_rolling_restart(cluster: Cluster) -> None:
             write_more(cluster, load)
             cluster.shut_down(node)
             write_then_restart(cluster, load, node)
-
-
-@scenario(nodes=3, needs=["upgrades"])
-def rolling_upgrade(cluster: Cluster) -> None:
-    """Upgrading each node in turn under load, with a kill of the leader after each, loses no acknowledged write."""
-    with verified_writes(cluster) as load:
-        for node in cluster.nodes:
-            write_more(cluster, load)
-            cluster.set_version(cluster.shut_down(node))
-            write_then_restart(cluster, load, node)
-            write_then_restart(cluster, load, cluster.kill(cluster.wait_for_leader()))
-
-
-@scenario(nodes=3, needs=["leave"])
-def leave_during_partition(cluster: Cluster) -> None:
-    """Removing a follower while it is cut off loses no acknowledged write."""
-    with verified_writes(cluster) as load:
-        write_more(cluster, load)
-        removed = followers(cluster, cluster.wait_for_leader())[0]
-        with cluster.network.isolated(removed):
-            cluster.wait_until_faults_hit()
-            remove_member(cluster, removed)
-            write_more(cluster, load)
-        write_more(cluster, load)

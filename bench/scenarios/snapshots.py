@@ -22,16 +22,6 @@ RETAINED = 2
 """Number of snapshots that a node keeps. Its log reaches back to the oldest."""
 
 
-@scenario(nodes=3, needs=["snapshot_index"], settings=FREQUENT_SNAPSHOTS)
-def snapshots_under_writes(cluster: Cluster) -> None:
-    """Nodes take snapshots automatically under load, and each restarts from its snapshot and log."""
-    with cluster.run_clients() as load:
-        for node in cluster.nodes:
-            cluster.wait_until(partial(snapshot_index, cluster, node), f"{node} takes a snapshot")
-            write_more(cluster, load)
-            restart_and_catch_up(cluster, node)
-
-
 @scenario(nodes=3, needs=["snapshot", "snapshot_index"])
 def manual_snapshot(cluster: Cluster) -> None:
     """Nodes take snapshots on request under load, and lose no write when all are then killed at once."""

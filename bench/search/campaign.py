@@ -21,6 +21,7 @@ from filelock import FileLock
 from msgspec.structs import replace
 
 from bench.core.case import Case
+from bench.core.coverage import Coverage
 from bench.core.phrases import listed
 from bench.core.verdict import Finding, Verdict, worst
 from bench.runs import store
@@ -28,12 +29,11 @@ from bench.search.cases import SearchSpace
 from bench.search.reductions import size
 from bench.search.seeds import Ranges, count, difference, union
 from bench.search.trial import Trial
-from bench.systems import BUILT_IN
 from faults.errors import UserError
 
 FILE = "campaign.json"
-BASIC_FAULTS, MIN_CASES = ("crash", "pause", "cut", "power_loss"), 10
-"""The faults that must have hit, and the cases that must have a verdict, before a third-party system is VALID."""
+BASIC_FAULTS, MIN_ROUNDS = ("crash", "pause", "cut", "power_loss"), 10
+"""The faults that must have hit, and the different rounds that must have reached their state, for a live VALID."""
 
 
 class Failure(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -61,7 +61,7 @@ class Exploration(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_
     virtual_s: float = 0.0
     cpu_s: float = 0.0
     hit: tuple[str, ...] = ()
-    """The kinds of faults that have hit in the live cases that are done."""
+    """The kinds of faults that have hit, and the rounds that reached their state, in the live cases that are done."""
 
     @classmethod
     def of(cls, trials: Iterable[Trial]) -> Exploration:
@@ -69,7 +69,8 @@ class Exploration(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_
         for trial in trials:
             seed = ((trial.case.seed, trial.case.seed),)
             failures = tuple(Failure(seed, trial.case, kind.finding) for kind in trial.by_kind())
-            hit = tuple(trial.run.coverage.hit if trial.run else ())
+            coverage = trial.run.coverage if trial.run else Coverage()
+            hit = (*coverage.hit, *(f"round {it.turn.name}" for it in coverage.rounds if not it.missed))
             total |= (
                 cls(seed, failures, (), trial.virtual_s, trial.cpu_s, hit) if trial.is_decided else cls(unknown=seed)
             )
@@ -85,12 +86,12 @@ class Exploration(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_
             return ""
         if 3 * count(self.unknown) > count(self.seeds):
             return "too little was tested: more than a quarter of the cases have no verdict"
-        if space.system == BUILT_IN:
-            return ""
-        if missing := [kind.replace("_", " ") for kind in BASIC_FAULTS if kind not in (*space.without, *self.hit)]:
+        needs = {need for it in space.rounds for need in it.needs}
+        if missing := [kind.replace("_", " ") for kind in BASIC_FAULTS if kind in needs and kind not in self.hit]:
             return f"too little was tested: no {listed(missing, 'or')} has hit; search for longer"
-        if count(self.seeds) < MIN_CASES:
-            return f"too little was tested: VALID takes {MIN_CASES} cases; search for longer"
+        enough = min(MIN_ROUNDS, (len(space.rounds) + 1) // 2)
+        if sum(f"round {it.name}" in self.hit for it in space.rounds) < enough:
+            return f"too little was tested: VALID takes {enough} rounds that reach their state; search for longer"
         return ""
 
     @property

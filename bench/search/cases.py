@@ -3,19 +3,18 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from typing import Any, NamedTuple
 
 import msgspec
 
-from bench.core.case import PROFILES, Case, Settings
-from bench.core.schedule import AnyAction, Clients, CrashPoints, Schedule
+from bench.core.case import PROFILES, Case, LoadSize, Settings
 from bench.core.verdict import Visibility
-from bench.live.capabilities import unsupported_here, unsupported_live
-from bench.scenarios import Scenario
+from bench.live.capabilities import unsupported_here
+from bench.rounds import Round
+from bench.runs.runner import check_unsupported
 from bench.scenarios.random_schedules import generate
-from bench.search.plan import plan_for
-from bench.search.sequences import disk_faults, extra_faults, kill_loop
+from bench.search.selection import Choice, fitting, turns_of
 from bench.systems import BUILT_IN, find_system
 from bench.workloads import default_workload, supported_workloads
 from faults.disk.data_loss import DiskModel
@@ -27,18 +26,14 @@ WORKLOADS = (("mixed", 6), ("register", 3), ("batches", 2), ("append", 2), ("cou
 """Workloads and their weights."""
 RATES_PER_S = (None, None, 2.0, 10.0)
 """Choices for `Case.rate_per_s`."""
-LARGE_CLUSTER, MAX_CLIENTS = 5, 24
-CRASH_POINTS = Settings(
-    snapshot_threshold=100, snapshot_interval_s=0.3, trailing_logs=20, client_timeout_s=2.0
-).with_profile("low-latency")
-WARM_UP = Clients(at_s=0, for_s=2, number=12)
 RETRY_PROBABILITY = 0.75
-MIN_CLIENT_TIMEOUT_S = 2.0
-"""For third-party systems, whose clients may need several round trips and an fsync to connect."""
+SIZES = (3, 3, 5, 3, 3, 4, 3)
+"""The sizes of live clusters, which seeds take in turn."""
+WRITERS, VALUE_BYTES = (6, 6, 12, 32), (0, 600, 5000)
 
 
 class SearchSpace(NamedTuple):
-    """The parameters for generating and checking cases."""
+    """The parameters for generating and checking cases. With `rounds`, they are cases for real processes."""
 
     nodes: int = 5
     flaw: str | None = None
@@ -48,132 +43,82 @@ class SearchSpace(NamedTuple):
     without: frozenset[str] = frozenset()
     """Capabilities that cases must not require (`bench.core.capabilities`)."""
     system: str = BUILT_IN
-    clients: int | None = None
-    """The most clients at once."""
     patience: float = 1.0
     """The factor for deadlines. Without `length_s` it also stretches schedules, so faults outlast a slow failover."""
-    world: str = "simulated"
     disk: DiskModel | None = None
-    most_nodes: int = LARGE_CLUSTER
-    """The size of the larger clusters in a third-party system's plan."""
+    left_out: frozenset[str] = frozenset()
+    """The faults that the user has excluded."""
+    rounds: tuple[Choice, ...] = ()
+    sizes: tuple[int, ...] = SIZES
     workloads: tuple[str, ...] = ()
-    """A third-party system's workloads that have the checks of its default one."""
-    operations: tuple[str, ...] = ()
-    """The operators' actions that its description names."""
-    first_seed: int = 0
-    """The seed at which that plan begins."""
-
-    @classmethod
-    def of(
-        cls,
-        world: str,
-        system: str,
-        visibility: Visibility,
-        nodes: int | None,
-        flaw: str | None,
-        length_s: float | None,
-        clients: int | None,
-        patience: float | None,
-    ) -> SearchSpace:
-        """Return the cases that `system` can run in `world`, with its defaults in place of None. Raises UserError."""
-        without = unsupported_live(system) if visibility is Visibility.TRACES else frozenset()
-        if world == "live":
-            without = unsupported_here(system)
-        if flaw and "flaws" in without:
-            raise UserError(f"cannot seed a bug into {system}: --flaw works only with the bundled node")
-        if system == BUILT_IN:
-            return cls(nodes or 5, flaw, length_s, visibility, without, system, clients, patience or 1.0, world)
-        adapter = find_system(system)
-        if reason := adapter.why_unsupported("workload"):
-            raise UserError(f"there is nothing to check: {reason}")
-        adapter.check_size(nodes or adapter.nodes)
-        nodes = nodes or len(adapter.roles)
-        most_nodes = nodes or max(LARGE_CLUSTER, adapter.nodes)
-        nodes, patience = nodes or max(3, adapter.nodes), patience or adapter.patience or 1.0
-        space = cls(nodes, flaw, length_s, visibility, without, system, clients or MAX_CLIENTS, patience, world)
-        alike = (it.name for it in supported_workloads(adapter) if it.checks == default_workload(adapter).checks)
-        return space._replace(most_nodes=most_nodes, workloads=tuple(alike), operations=tuple(adapter.operations))
+    """The workloads that have the checks of the system's default one."""
+    settings: tuple[str, ...] = ()
+    """The fields of `Settings` that affect the system."""
 
     @property
-    def has_plan(self) -> bool:
-        """Whether the cases follow `bench.search.plan`. Otherwise all are random schedules."""
-        return self.system != BUILT_IN and self.length_s is None
+    def world(self) -> str:
+        return "live" if self.rounds else "simulated"
+
+    def with_rounds(self, rounds: Iterable[Round], nodes: int | None = None) -> SearchSpace:
+        """Return the live cases with those of the rounds that the system supports here. Raises UserError."""
+        system, without = find_system(self.system), unsupported_here(self.system)
+        if self.flaw and "flaws" in without:
+            raise UserError(f"cannot seed a bug into {self.system}: --flaw works only with the bundled node")
+        if reason := system.why_unsupported("workload"):
+            raise UserError(f"there is nothing to check: {reason}")
+        check_unsupported(system)
+        system.check_size(nodes or system.nodes)
+        rounds = [it for it in rounds if not any(map(system.why_unsupported, (it.name, it.family)))]
+        choices = [Choice(it.name, it.weight or 1, it.place, it.minimum, it.needs) for it in rounds]
+        sizes = [nodes or len(system.roles) or max(size, system.nodes) for size in SIZES]
+        if not (choices := fitting(choices, max(sizes), without | self.left_out)):
+            raise UserError("no round is left to play; check --rounds, --faults, --nodes and `unsupported`")
+        return self._replace(
+            without=without,
+            rounds=tuple(choices),
+            sizes=tuple(size for size in sizes if fitting(choices, size)),
+            workloads=tuple(
+                it.name for it in supported_workloads(system) if it.checks == default_workload(system).checks
+            ),
+            settings=tuple(filter(system.follows, Settings.__struct_fields__)),
+        )
 
     def case_of(self, seed: int) -> Case:
-        case = self._draw(seed)
-        schedule = case.schedule if self.clients is None else case.schedule.limited_to(self.clients)
+        case = self._live_case(seed) if self.rounds else case_of(seed, self.nodes, self.flaw, self.length_s)
         if self.patience != 1 and self.length_s is None:
-            schedule = schedule.stretched(self.patience)
-        return msgspec.structs.replace(case, schedule=schedule).with_patience(self.patience).with_disk(self.disk)
+            case = msgspec.structs.replace(case, schedule=case.schedule.stretched(self.patience))
+        return case.without(self.without | self.left_out).with_patience(self.patience).with_disk(self.disk)
 
-    def _draw(self, seed: int) -> Case:
-        if self.system == BUILT_IN:
-            return self._random(seed, self.nodes).without(self.without)
-        plan = plan_for(self.without, self.most_nodes) if self.has_plan else ("random",)
-        names = _schedule(self.nodes, ()).nodes
-        match entry := plan[(seed - self.first_seed) % len(plan)]:
-            case Scenario():
-                schedule = _schedule(min(max(self.nodes, entry.nodes), self.most_nodes), ())
-                workload = next(iter(self.workloads), "keys")
-                return Case(schedule=schedule, seed=seed, system=self.system, workload=workload, scenario=entry.name)
-            case CrashPoints():
-                case = Case(schedule=_schedule(self.nodes, [entry]), settings=CRASH_POINTS, seed=seed, workload="keys")
-            case "kill loop":
-                schedule = _schedule(self.nodes, kill_loop(random.Random(f"{seed}/kill-loop"), names))
-                case = Case(schedule=schedule, seed=seed, workload="bulk", rate_per_s=1000.0, retries=False)
-            case str():
-                case = self._random(seed, self.most_nodes if entry == "large random" else self.nodes)
-            case _:
-                faults = entry(random.Random(f"{seed}/third-party"), names)
-                # Pending writes outlast the partition, and each key is written once, so that every loss shows.
-                settings = msgspec.structs.replace(settings_of(seed), client_timeout_s=8.0)
-                schedule = _schedule(self.nodes, faults)
-                case = Case(schedule=schedule, settings=settings, seed=seed, workload="keys", rate_per_s=10.0)
-        # Random schedules crash and cut off spare nodes, which presumes that they run. Scenarios can still join them.
-        without = self.without | {"join"} if "running_spares" in self.without else self.without
-        return _adapt_to_third_party(case.without(without), without, self.workloads).on(self.system)
+    def _live_case(self, seed: int) -> Case:
+        rng, size = random.Random(f"{seed}/life"), self.sizes[seed % len(self.sizes)]
+        # A disk that can fill up slows every write, so only every fourth cluster has one.
+        rounds = fitting(self.rounds, size, [] if seed % 4 == 3 else ["full_disk"]) or fitting(self.rounds, size)
+        return Case(
+            system=self.system,
+            flaw=self.flaw,
+            seed=seed,
+            nodes=size,
+            settings=self._live_settings(rng),
+            workload=rng.choice([name for name in self.workloads if name != "keys"] or self.workloads),
+            load=LoadSize(rng.choice(WRITERS), rng.choice(VALUE_BYTES)),
+            left_out=tuple(sorted(self.left_out)),
+            rounds=turns_of(seed, rounds),
+        )
 
-    def _random(self, seed: int, nodes: int) -> Case:
-        case, more = case_of(seed, nodes, self.flaw, self.length_s), list[AnyAction]()
-        if self.world == "live" or self.system != BUILT_IN:
-            more += disk_faults(random.Random(f"{seed}/disks"), case.schedule)
-        if self.system != BUILT_IN:
-            more += extra_faults(random.Random(f"{seed}/third-party"), case.schedule.length_s, self.operations)
-        faults = _in_order((*case.schedule.faults, *more)) if more else case.schedule.faults
-        schedule = msgspec.structs.replace(case.schedule, faults=faults)
-        return msgspec.structs.replace(case, schedule=_warmed_up(schedule) if self.has_plan else schedule)
-
-
-def _warmed_up(schedule: Schedule) -> Schedule:
-    """Write before the faults begin, unless they aim at the cluster's start. Few writes succeed between them."""
-    if any(fault.at_s == 0 and not isinstance(fault, Clients) for fault in schedule.faults):
-        return schedule
-    later = (msgspec.structs.replace(it, at_s=round(it.at_s + WARM_UP.for_s, 6)) for it in schedule.faults)
-    return msgspec.structs.replace(schedule, length_s=schedule.length_s + WARM_UP.for_s, faults=(WARM_UP, *later))
-
-
-def _schedule(nodes: int, faults: Iterable[AnyAction]) -> Schedule:
-    names, faults = tuple(f"n{number}" for number in range(1, nodes + 1)), _in_order(faults)
-    length_s = max((fault.at_s + fault.for_s for fault in faults), default=0.0)
-    return Schedule(nodes=names, members=names, length_s=length_s, faults=faults)
-
-
-def _in_order(faults: Iterable[AnyAction]) -> tuple[AnyAction, ...]:
-    return tuple(sorted(faults, key=lambda fault: fault.at_s))
-
-
-def _adapt_to_third_party(case: Case, without: frozenset[str], supported: Sequence[str]) -> Case:
-    """Adapt a case to a system that lacks joins, write deduplication or some client operations."""
-    schedule = case.schedule
-    if "join" in without:
-        schedule = msgspec.structs.replace(schedule, members=schedule.nodes)
-    workload = case.workload
-    if supported and workload not in supported:
-        workload = random.Random(f"{case.seed}/possible").choice(supported)
-    retries = case.retries and "deduplication" not in without
-    timeout_s = max(case.settings.client_timeout_s, MIN_CLIENT_TIMEOUT_S)
-    settings = msgspec.structs.replace(case.settings, client_timeout_s=timeout_s)
-    return msgspec.structs.replace(case, schedule=schedule, settings=settings, retries=retries, workload=workload)
+    def _live_settings(self, rng: random.Random) -> Settings:
+        """Return short timeouts and frequent snapshots, as far as the system follows the settings."""
+        drawn: dict[str, Any] = {
+            "snapshot_threshold": rng.choice((50, 100)),
+            "trailing_logs": rng.choice((3, 20)),
+            "snapshot_interval_s": 0.3,
+            "entries_per_message": rng.choice((3, 64)),
+            "snapshot_chunk_bytes": rng.choice((10_000, 128 * 1024)),
+        }
+        drawn = {name: value for name, value in drawn.items() if name in self.settings}
+        if "heartbeat_timeout_s" in self.settings:
+            timeout_s = rng.choice((0.25, 0.3, 0.5))
+            drawn |= {"heartbeat_timeout_s": timeout_s, "leader_lease_timeout_s": timeout_s / 2}
+        return Settings(**drawn, client_timeout_s=rng.choice((2.0, 4.0)))
 
 
 def settings_of(seed: int) -> Settings:

@@ -3,19 +3,23 @@
 from __future__ import annotations
 
 import math
+import tempfile
 import time
 from collections import Counter
 from collections.abc import Callable, Generator, Iterable, Iterator
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 from contextlib import AbstractContextManager
+from dataclasses import replace
+from pathlib import Path
 
 import msgspec
 
 from bench.core.coverage import Coverage
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import Finding, Fingerprint, Verdict
+from bench.rounds.runner import Budget
 from bench.runs import case_file
 from bench.runs.manifest import code_digest
-from bench.runs.runner import NOT_REACHED, Run
+from bench.runs.runner import Run
 from bench.search.campaign import Campaign, Exploration, Failure
 from bench.search.cases import SearchSpace
 from bench.search.dask_cluster import dask_workers, why_incompatible
@@ -29,7 +33,7 @@ from bench.systems.bundle import Bundle
 from faults.errors import UserError
 
 CHUNK_CPU_S = 2.0
-SAVE_EVERY_S = 5.0
+SAVE_EVERY_S, OVERTIME_S = 5.0, 2.0
 MAX_UNKNOWN_AT_START = 10
 
 
@@ -50,12 +54,15 @@ class Search:
         self.stored: list[Trial] = []
         """The failed trials that have a stored run."""
         self._shrunk: list[Trial] = []
-        self.coverage, self.kinds = Coverage(), Counter[str]()
-        """The coverage and the `Case.kind` of this search's stored runs that have a verdict."""
+        self.coverage, self.verdicts = Coverage(), Counter[str]()
+        """The coverage and the number of this search's stored runs that have a verdict."""
         self.checks: dict[str, Finding] = {}
         """A finding of each check in those runs, SKIPPED only if all were."""
-        self.not_reached: set[str] = set()
-        """The scenarios that did not reach their state."""
+        self.found_s: dict[Fingerprint | None, float] = {}
+        """The seconds until each kind of violation was first reported."""
+        self.playing: list[str] = []
+        """The present round of each live case on this machine."""
+        self._began_s = time.monotonic()
         self.campaign = (
             Campaign(code_digest(), self._bundle.digest, space, seeds).save(world.runs) if keep_going else None
         )
@@ -88,12 +95,10 @@ class Search:
 
         A campaign is saved now and then, at each new kind of violation, and when the generator is closed.
         """
-        run_case: RunCase = self.world.run
-        if workers.scratch and not self.world.IS_DETERMINISTIC:  # A simulated case needs no files, and leaves none.
-            run_case = RemoteRunner(self.world, self._bundle, self.space.without, workers.scratch)
-        saved_s = time.monotonic()
+        saved_s, progress = time.monotonic(), tempfile.TemporaryDirectory(ignore_cleanup_errors=True)
+        budget = Budget(time.time() + limit_s + OVERTIME_S, progress=None if workers.scratch else Path(progress.name))
         try:
-            for trials in self._results(workers, run_case, time.monotonic() + limit_s):
+            for trials in self._results(workers, budget, time.monotonic() + limit_s):
                 kinds = len(self.total.failures)
                 self.total |= Exploration.of(trials)
                 self._count(trials)
@@ -108,6 +113,7 @@ class Search:
                         f"giving up: the first {unknown} cases were all UNKNOWN; remove the cause shown above"
                     )
         finally:
+            progress.cleanup()
             self._save(self.total)
             if self.campaign and self._has_run:
                 self.campaign = msgspec.structs.replace(self.campaign, reported=self._shard).save(self.world.runs)
@@ -116,11 +122,12 @@ class Search:
         for trial in trials:
             if trial.run is None:
                 continue
-            if trial.case.scenario and any(it.reason.startswith(NOT_REACHED) for it in trial.run.findings):
-                self.not_reached.add(trial.case.scenario)
             if trial.is_decided:
                 self.coverage += trial.run.coverage
-                self.kinds[trial.case.kind] += 1
+                self.verdicts[trial.finding.verdict] += 1
+                self.found_s = {
+                    it.fingerprint: time.monotonic() - self._began_s for it in trial.by_kind()
+                } | self.found_s
                 self.stored += trial.by_kind()
                 for finding in trial.run.findings:
                     if finding.verdict is not Verdict.SKIPPED or finding.check not in self.checks:
@@ -128,7 +135,17 @@ class Search:
             else:
                 self.coverage += Coverage(expected=trial.run.coverage.expected)
 
-    def _results(self, workers: Workers, run_case: RunCase, deadline_s: float) -> Iterator[list[Trial]]:
+    def _runner(self, workers: Workers, budget: Budget) -> RunCase:
+        if self.world.IS_DETERMINISTIC:  # A simulated case needs no files, and leaves none.
+            return self.world.run
+        points = tuple((it.turn.name, it.turn.point) for it in self.coverage.rounds if it.turn.point)
+        world = replace(self.world, budget=replace(budget, points=points))
+        if not workers.scratch:
+            return world.run
+        rounds = world.round_file.read_bytes() if world.round_file else b""
+        return RemoteRunner(world, self._bundle, self.space.without, workers.scratch, rounds)
+
+    def _results(self, workers: Workers, budget: Budget, deadline_s: float) -> Iterator[list[Trial]]:
         """Keep the workers busy with chunks of seeds. A chunk that the executor cancels is submitted again."""
         seeds, running, keep_going = self.seeds, dict[Future[list[Trial]], range](), self.campaign is not None
         # In order, the first violation is that of the lowest failing seed, however many workers there are.
@@ -137,7 +154,7 @@ class Search:
             capacity = workers.capacity()
             while seeds and len(running) < capacity:
                 chunk = _next_chunk(seeds, self.total, capacity)
-                seeds = difference(seeds, ranges_of(chunk))
+                seeds, run_case = difference(seeds, ranges_of(chunk)), self._runner(workers, budget)
                 future = workers.executor.submit(run_chunk, code_digest(), chunk, self.space, run_case, keep_going)
                 running[future] = chunk
             if not running:  # There are no workers.
@@ -149,11 +166,20 @@ class Search:
                     seeds = union(seeds, ranges_of(chunk))
                 else:
                     trials += map(receive, future.result())
-            yield trials
-            if time.monotonic() > deadline_s:
-                if self.world.IS_DETERMINISTIC:
-                    return
-                seeds = ()  # Live cases under way may finish: each has cost up to a minute.
+            files = [budget.progress / str(chunk[0]) for chunk in running.values() if budget.progress]
+            self.playing = [file.read_text() for file in files if file.exists()]
+            # A live case that the time limit has cut short, or left no round, says nothing about the system.
+            is_late = time.monotonic() + self._overhead_s > deadline_s
+            yield [it for it in trials if it.is_decided or not (is_late and it.run)]
+            if is_late and self.world.IS_DETERMINISTIC:
+                return
+            seeds = () if is_late else seeds
+
+    @property
+    def _overhead_s(self) -> float:
+        """The mean time for the start and the ending of a live case."""
+        milliseconds = self.coverage.milliseconds
+        return (milliseconds.total() - milliseconds["rounds"]) / 1000 / max(1, self.verdicts.total())
 
     def stored_trial(self, failure: Failure, follow: Callable[[Iterator[Trial]], Iterable[Trial]]) -> Trial | None:
         """Return a stored trial with the failure's violation, or None if it does not recur.

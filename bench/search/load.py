@@ -11,8 +11,8 @@ from pathlib import Path
 import psutil
 
 MAX_PER_CORE = 4
-WINDOW_S = 2.0
-IDLE, BUSY = 0.7, 0.9
+WINDOW_S = 5.0
+IDLE, BUSY = 0.6, 0.85
 """The shares of the cores' time below which a cluster is added, and above which one is dropped."""
 SPARE_BYTES = 3 << 30
 """The free memory that another cluster needs: five JVMs take most of this."""

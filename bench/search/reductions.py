@@ -15,7 +15,7 @@ from typing import Any, NamedTuple, TypeVar
 import msgspec
 
 from bench.core.case import Case, Settings
-from bench.core.schedule import Admin, AnyAction, Clients, CrashPoints
+from bench.core.schedule import Admin, AnyAction, Clients
 from bench.workloads import WORKLOADS
 from faults.errors import UserError
 
@@ -29,7 +29,6 @@ SETTING_GROUPS = (
     ("commit_timeout_s", "client_timeout_s"),
     ("clock_spread", "start_s"),
 )
-TRIES_OF_ONE_POINT = 4
 SIMPLEST_FIRST = tuple(WORKLOADS)
 ROLE_AMBIGUITY = {"leader": 0, "follower": 2}
 """The cost of a role; a node name costs 1. "leader" means the same in every run, but "follower" is chosen at random."""
@@ -39,6 +38,7 @@ class Size(NamedTuple):
     """The size of a case, compared lexicographically."""
 
     faults: int
+    """The faults of the schedule, or the rounds."""
     nodes: int
     clients: int
     non_defaults: int
@@ -56,8 +56,8 @@ def size(case: Case) -> Size:
     complexity = SIMPLEST_FIRST.index(case.workload) if case.workload in WORKLOADS else 0
     non_defaults = _count_non_defaults(case.settings) + sum(map(_count_non_defaults, faults)) + complexity
     return Size(
-        faults=sum(len(fault.points) if isinstance(fault, CrashPoints) else 1 for fault in faults),
-        nodes=len(schedule.nodes),
+        faults=len(case.rounds or faults),
+        nodes=len(case.plan.nodes),
         clients=sum(fault.number for fault in faults if isinstance(fault, Clients)),
         non_defaults=non_defaults + (case.rate_per_s is not None) + (not case.retries),
         seconds=round(sum(times) + sum(map(_decimal_places, [*times, *(fault.at_s for fault in faults)])), 3),
@@ -101,21 +101,6 @@ def _fewer_faults(case: Case) -> Iterator[Case]:
         chunk = (chunk + 1) // 2
         for first in range(0, len(faults), chunk):
             yield from _with_faults(case, (*faults[:first], *faults[first + chunk :]))
-
-
-def with_points(case: Case, points: Sequence[str]) -> Case:
-    """Return the case with these crash points in place of its wildcards."""
-    steps = (step for step in case.schedule.faults if isinstance(step, CrashPoints) and points)
-    return next((it for step in steps for it in _replace_fault(case, step, points=tuple(points), share=1.0)), case)
-
-
-def _fewer_points(case: Case) -> Iterator[Case]:
-    """Keep one crash point, the latest first, and try it several times. Then keep the later half."""
-    for step in case.schedule.faults:
-        if isinstance(step, CrashPoints):
-            for point in reversed(step.points):
-                yield from _replace_fault(case, step, points=(point,), tries=TRIES_OF_ONE_POINT)
-            yield from _replace_fault(case, step, points=step.points[len(step.points) // 2 :])
 
 
 def _fewer_nodes(case: Case) -> Iterator[Case]:
@@ -254,17 +239,8 @@ PASSES: Sequence[Reduce] = (
     _less_ambiguous,
     remove_one,
 )
-
-
-def live_passes(case: Case, fewest_nodes: int) -> Sequence[Reduce]:
-    """Return the passes for live runs, which are too slow for all of `PASSES`. A scenario cannot be reduced."""
-
-    def large_enough(reduce: Reduce) -> Reduce:
-        return lambda larger: (variant for variant in reduce(larger) if len(variant.schedule.nodes) >= fewest_nodes)
-
-    if case.scenario or case.has_crash_points:
-        return (_fewer_points,)
-    return _fewer_faults, _earlier_end, _fewer_clients, *map(large_enough, (_fewer_nodes, remove_one))
+LIVE_PASSES = (_fewer_faults, _earlier_end, _fewer_clients)
+"""The passes for a schedule on real processes, which are too slow for all."""
 
 
 # Helpers

@@ -28,18 +28,23 @@ class RemoteRunner:
     without: frozenset[str]
     """The capabilities that the search does not use. The worker must have all others."""
     scratch: Callable[[], str]
+    rounds: bytes = b""
+    """The content of the user's file of rounds."""
 
     def __call__(self, case: Case) -> Trial:
         multiprocessing.current_process().daemon = False  # A daemon, such as Dask's worker, may not have children.
         with tempfile.TemporaryDirectory(dir=self.scratch()) as scratch:
             world = replace(self.world, runs=Path(scratch, "runs"), jobs=1)
+            if self.rounds:
+                (file := Path(scratch, "rounds.py")).write_bytes(self.rounds)
+                world = replace(world, round_file=file)
             system = self.bundle.unpack(Path(scratch, "system"))
             with world.workers() as workers:
                 trial = workers.executor.submit(_run, world, case.on(system), self.without).result()
             assert trial.run is not None
             files = store.pack(trial.run.folder, case.system) if trial.run.folder.exists() else {}
             run = replace(trial.run, folder=self.world.runs / trial.run.folder.relative_to(world.runs))
-            return replace(trial, case=case, run=run, files=files)
+            return replace(trial, case=trial.case.on(case.system), run=run, files=files)
 
 
 def _run(world: World, case: Case, without: frozenset[str]) -> Trial:

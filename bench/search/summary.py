@@ -7,39 +7,37 @@ from collections.abc import Iterable, Iterator, Mapping
 import msgspec
 
 from bench.core.coverage import Coverage
-from bench.core.phrases import counted
 from bench.core.verdict import Verdict
 from bench.live.capabilities import why_unsupported_here
-from bench.search.cases import SearchSpace
+from bench.rounds import Round
+from bench.runs.scenario_files import known_rounds
 from bench.search.explore import Search
-from bench.search.plan import scenarios_for
 from bench.search.seeds import count
+from bench.search.selection import FAULTS
 from bench.systems import find_system
 from bench.systems.described.capabilities import COMPACTIONS, FOLDER_SYNCS
 from bench.workloads import supported_workloads
 
-KINDS = (
-    *("crash", "crash_during_fsync", "shutdown", "pause", "cut", "delay", "bandwidth", "power_loss", "failed_fsync"),
-    *("full_disk", "slow_disk", "damaged_files", "clock_jump", "upgrades", "join", "leave", "transfer", "perform"),
-    "packet_loss",
-)
-"""The kinds of faults (`Fault.kind`) and operators' requests that a search plays on a system that supports them."""
-FEATURES = {
-    "leader": "faults aimed at the leader, and most scenarios",
-    "perform": "operators' actions",
-    "cas": "compare-and-set",
-    "file_calls": "crash points",
-    "after_file_calls": "kills right after a file call",
-}
+NEVER_PLAYED = ("disk_loss", "older_disk", "lost_files", "memory_limit")
+"""The faults that only scenarios inject."""
+FEATURES = {"cas": "compare-and-set", "delete": "deletions", "after_file_calls": "kills right after a file call"}
 """Further capabilities, each with what is not tested without it."""
+
+
+class RoundRow(msgspec.Struct, frozen=True):
+    round: str
+    played: int
+    reached: int
+    seconds: float
+    found: tuple[str, ...]
+    sources: str
+    """The public bugs of this kind."""
 
 
 class FaultRow(msgspec.Struct, frozen=True):
     fault: str
     played: int
     hit: int
-    found: tuple[str, ...]
-    """The violations in whose smallest case this kind of fault hit."""
 
 
 class Violation(msgspec.Struct, frozen=True):
@@ -50,6 +48,9 @@ class Violation(msgspec.Struct, frozen=True):
     notes: tuple[str, ...]
     report: str
     """The path of its report."""
+    round: str
+    seconds: float
+    """The time until the search first reported it."""
 
 
 class Summary(msgspec.Struct, frozen=True):
@@ -58,13 +59,16 @@ class Summary(msgspec.Struct, frozen=True):
     why_unknown: str
     seconds: float
     cases: Mapping[str, int]
-    """The number of cases with a verdict, by `Case.kind`."""
+    """The number of cases with a verdict, by that verdict."""
     undecided: int
     acknowledged: int
     """The operations that succeeded."""
     points_tried: int
     points_seen: int
-    """Each crash point counts once for each of the three faults."""
+    """Each crash point counts once for each of its rounds."""
+    longest_outage: tuple[float, str]
+    time_shares: Mapping[str, float]
+    rounds: tuple[RoundRow, ...]
     faults: tuple[FaultRow, ...]
     violations: tuple[Violation, ...]
     expected: Mapping[str, int]
@@ -75,65 +79,67 @@ class Summary(msgspec.Struct, frozen=True):
 
 def summarise(search: Search, seconds: float) -> Summary:
     """Return the summary of the cases that this search has played, without a campaign's earlier ones."""
-    coverage, failed = search.coverage, search.smallest_runs()
-    rows = [
-        FaultRow(
-            kind.replace("_", " "),
-            played,
-            coverage.hit[kind],
-            tuple(str(finding.fingerprint) for finding, run in failed if run.coverage.hit[kind]),
-        )
-        for kind, played in coverage.played.most_common()
-    ]
-    has_stopped = search.total.verdict is Verdict.INVALID and not search.campaign
-    more = "continue past violations with --keep-going" if has_stopped else "raise --for"
-    reached = "no case with a verdict got there" if search.total.unknown else "the search did not get there"
-    gaps = [
-        *_gaps(search.space, coverage, search.kinds["scenario"], f"{reached}; {more}"),
-        *((name, "the scenario did not reach its state; see its run") for name in sorted(search.not_reached)),
-        *((name, it.reason.partition(";")[0]) for name, it in search.checks.items() if it.verdict is Verdict.SKIPPED),
-    ]
-    cases = {failure.finding.fingerprint: count(failure.seeds) for failure in search.result.failures}
+    coverage, violations, known = search.coverage, tuple(_violations(search)), known_rounds(search.world.round_file)
+    skipped = (
+        (name, it.reason.partition(";")[0]) for name, it in search.checks.items() if it.verdict is Verdict.SKIPPED
+    )
+    tried = {(it.turn.name, it.turn.point) for it in coverage.rounds if it.turn.point and not it.missed}
     return Summary(
         system=search.space.system,
         verdict=search.verdict,
         why_unknown=search.result.why_too_little(search.space),
         seconds=round(seconds, 1),
-        cases=dict(search.kinds.most_common()),
+        cases=dict(search.verdicts),
         undecided=count(search.total.unknown),
         acknowledged=coverage.acknowledged,
-        points_tried=len(coverage.points_tried),
-        points_seen=len(coverage.points_seen),
-        faults=tuple(rows),
-        violations=tuple(
-            Violation(
-                it.verdict,
-                str(it.fingerprint),
-                cases.get(it.fingerprint, 1),
-                it.reason,
-                it.notes,
-                str(run.stored.report),
-            )
-            for it, run in failed
-        ),
+        points_tried=len(tried),
+        points_seen=len({(it.turn.name, point) for it in coverage.rounds for point in it.points}),
+        longest_outage=coverage.longest_outage,
+        time_shares={part: round(ms / coverage.milliseconds.total(), 2) for part, ms in coverage.milliseconds.items()},
+        rounds=tuple(row for it in known.values() if (row := _row(it, coverage, violations)).played),
+        faults=tuple(FaultRow(kind, played, coverage.hit[kind]) for kind, played in coverage.played.most_common()),
+        violations=violations,
         expected=dict(coverage.expected.most_common()),
-        not_tested=_grouped(gaps),
+        not_tested=_grouped([*_gaps(search, known.values()), *skipped]),
     )
 
 
-def _gaps(space: SearchSpace, coverage: Coverage, scenarios: int, not_reached: str) -> Iterator[tuple[str, str]]:
-    system = find_system(space.system)
-    for need in (need for need in dict.fromkeys((*KINDS, *FEATURES)) if not coverage.hit[need]):
-        why = why_unsupported_here(need, space.system) or system.why_unsupported(need)
-        if (why or need in KINDS) and (need != "cas" or "put" not in space.without):
-            yield FEATURES.get(need, need.replace("_", " ")), why or coverage.misses.get(need, not_reached)
+def _violations(search: Search) -> Iterator[Violation]:
+    cases = {failure.finding.fingerprint: count(failure.seeds) for failure in search.result.failures}
+    for it, run in sorted(search.smallest_runs(), key=lambda pair: pair[0].verdict.rank):
+        kind, name = it.fingerprint, ended.turn.name if (ended := run.round_of(it)) else ""
+        where = str(run.stored.report), name, round(search.found_s.get(kind, 0), 1)
+        yield Violation(it.verdict, str(kind), cases.get(kind, 1), it.reason, it.notes, *where)
+
+
+def _row(known: Round, coverage: Coverage, violations: Iterable[Violation]) -> RoundRow:
+    played = [it for it in coverage.rounds if it.turn.name == known.name]
+    found = tuple(dict.fromkeys(it.verdict for it in violations if it.round == known.name))
+    seconds = round(sum(it.at_s - it.since_s for it in played), 1)
+    return RoundRow(known.name, len(played), sum(not it.missed for it in played), seconds, found, known.sources)
+
+
+def _gaps(search: Search, rounds: Iterable[Round]) -> Iterator[tuple[str, str]]:
+    space, coverage, system = search.space, search.coverage, find_system(search.space.system)
+    has_stopped = search.total.verdict is Verdict.INVALID and not search.campaign
+    more = "continue past violations with --keep-going" if has_stopped else "raise --for"
+    not_reached = f"no case with a verdict got there; {more}"
+
+    def why_not(*needs: str) -> str:
+        reasons = (why_unsupported_here(need, space.system) or system.why_unsupported(need) for need in needs)
+        return next(filter(None, reasons), "left out by --faults" * bool(space.left_out & {*needs}))
+
+    for kind in (kind for kind in FAULTS if kind not in NEVER_PLAYED and not coverage.hit[kind]):
+        yield kind, why_not(kind) or coverage.misses.get(kind, not_reached)
+    yield from ((gap, why_not(need)) for need, gap in FEATURES.items() if why_not(need) and "put" not in space.without)
+    missed = {it.turn.name: it.missed for it in sorted(coverage.rounds, key=lambda it: not it.missed)}
+    chosen = {it.name: missed.get(it.name, not_reached) for it in space.rounds}
+    for it in rounds:
+        if why := chosen.get(it.name, why_not(it.name, it.family, *it.needs) or "not chosen; see --rounds and --nodes"):
+            yield it.name, why
     others = {it.checks: it.name for it in reversed(supported_workloads(system)) if it.name not in space.workloads}
     yield from ((f"the workload {name}", "search again with --workload NAME") for name in others.values())
-    if space.has_plan and (left := len(scenarios_for(space.without, space.most_nodes)) - scenarios) > 0:
-        yield counted(left, "more scenario"), not_reached
-    if "file_calls" not in space.without and (left := len(coverage.points_seen - coverage.points_tried)):
-        yield counted(left, "more crash point"), not_reached
-    if system.compacts_after(space.case_of(space.first_seed).plan) is None:
+    if system.compacts_after(space.case_of(0).plan) is None:
         yield "compactions, perhaps", COMPACTIONS.advice
     if coverage.hit["power_loss"] and (space.disk or system.disk) != "posix":
         yield "missing syncs of folders", FOLDER_SYNCS.advice
@@ -144,4 +150,4 @@ def _grouped(gaps: Iterable[tuple[str, str]]) -> dict[str, str]:
     by_remedy: dict[str, list[str]] = {}
     for gap, remedy in gaps:
         by_remedy.setdefault(remedy, []).append(gap)
-    return {", ".join(gaps): remedy for remedy, gaps in by_remedy.items()}
+    return {", ".join(dict.fromkeys(gaps)): remedy for remedy, gaps in by_remedy.items()}

@@ -55,6 +55,10 @@ class Trial:
     def fingerprint(self) -> Fingerprint | None:
         return self.violation.fingerprint if self.violation else None
 
+    def repeats(self, other: Trial) -> bool:
+        """Return whether both have the same kind of violation. On real processes, one bug gives various proofs."""
+        return self.fingerprint == other.fingerprint or self.finding.verdict is other.finding.verdict is Verdict.INVALID
+
     def by_kind(self) -> list[Trial]:
         """Return the trial once for each kind of violation in it, so that a frequent crash hides no other."""
         return [replace(self, finding=finding) for finding in self.violations or filter(None, [self.violation])]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import gc
-import math
 import os
 import signal
 import threading
@@ -16,18 +15,20 @@ from functools import partial
 from pathlib import Path
 from typing import ClassVar
 
+import msgspec
+
 from bench.core.case import Case
-from bench.core.timeline import PointsSearched
-from bench.core.verdict import Verdict, Visibility, first_violation
+from bench.core.verdict import Verdict, Visibility
+from bench.rounds.runner import Budget
 from bench.runs import store
 from bench.runs.runner import Run, run_case
 from bench.search.load import ClusterCount, most_clusters
 from bench.search.pool import THIS_PROCESS, Workers, processes
-from bench.search.reductions import live_passes, with_points
+from bench.search.reductions import LIVE_PASSES
 from bench.search.shrink import ShrinkProgress, shrink
 from bench.search.trial import Trial, fails_with_most_seeds, run_trial
-from bench.systems import find_system
 from bench.systems.forkserver import preload
+from faults.errors import UserError
 from faults.processes.lifeline import die_with_parent
 from faults.processes.managed import launch
 from faults.processes.signals import interrupting
@@ -35,9 +36,8 @@ from faults.processes.signals import interrupting
 GC_THRESHOLD = 100_000
 """Allocations between garbage collections; Python's default is 700."""
 REPRODUCTION_TRIES = 10
-ATTEMPTS_PER_CASE = 2
-ATTEMPT_LENGTH_S = 15.0
-"""An attempt repeats a short schedule for up to this long, to hit a rare failure without starting more clusters."""
+ROUNDS_PER_TRY, MARGIN = 6, 4
+"""A smaller case must fail within about this many rounds. It is then stored with `MARGIN` times as many."""
 
 
 @dataclass(frozen=True)
@@ -58,6 +58,9 @@ class World(ABC):
     jobs: int | None = None
     keep_all: bool = False
     """Whether to keep the runs of live cases that pass."""
+    round_file: Path | None = None
+    """The user's own rounds."""
+    budget: Budget | None = None
 
     @property
     def worker_count(self) -> int:
@@ -81,7 +84,8 @@ class World(ABC):
 
     def record(self, case: Case) -> Run:
         """Run the case in this process, and store its run whatever the verdict."""
-        return run_case(case, runs=self.runs, world=self.NAME, name=self.name, visibility=self.visibility)
+        run = partial(run_case, runs=self.runs, world=self.NAME, name=self.name, visibility=self.visibility)
+        return run(case, round_file=self.round_file, budget=self.budget)
 
 
 class Simulated(World):
@@ -107,6 +111,8 @@ class Simulated(World):
         yield Trial.of(case, self.record(case))
 
     def shrink(self, failed: Trial) -> Generator[ShrinkProgress, None, None]:
+        if failed.case.rounds:
+            raise UserError("the simulator shrinks only schedules; add --world live")
         # A case found with --live-faults is meant for live replay, so it should keep failing with most seeds.
         is_reliable = self.visibility is Visibility.TRACES and fails_with_most_seeds(failed, self.run)
         with self.workers() as workers:
@@ -132,7 +138,7 @@ class Live(World):
             run = self.record(case)
         if run.verdict in (Verdict.VALID, Verdict.SKIPPED) and not self.keep_all:
             store.remove(run.folder)
-        return Trial.of(case, run)
+        return Trial.of(run.as_played(case) if self.budget else case, run)
 
     def workers(self, tasks_per_worker: int = 1) -> AbstractContextManager[Workers]:
         # Each cluster needs a process of its own, because a time limit can only interrupt a main thread.
@@ -148,39 +154,34 @@ class Live(World):
 
     def shrink(self, failed: Trial) -> Generator[ShrinkProgress, None, None]:
         def attempt_each(cases: Iterable[Case]) -> Iterator[Trial | None]:
-            cases = list(cases)
-            repeated = (case.repeated(rounds_of(case)) for case in cases for _ in range(ATTEMPTS_PER_CASE))
-            for number, trial in enumerate(workers.map(self.run, repeated, in_order=True)):
-                if trial.run and (finding := first_violation(trial.run.findings, failed.fingerprint)):
-                    yield replace(trial, case=cases[number // ATTEMPTS_PER_CASE], finding=finding)
-                    return
-                if (number + 1) % ATTEMPTS_PER_CASE == 0:
-                    yield None
+            for trial in workers.map(self.run, cases, in_order=True):
+                yield next((it for it in trial.by_kind() if it.repeats(failed)), None)
 
-        passes = live_passes(failed.case, find_system(failed.case.system).nodes)
         with self.workers() as workers:
-            yield from shrink(_with_suspects(failed), attempt_each, seeds=(), passes=passes)
+            if not failed.case.rounds:
+                yield from shrink(failed, attempt_each, seeds=(), passes=LIVE_PASSES)
+                return
+            for tries, trial in enumerate(attempt_each(dict.fromkeys(fewer_rounds(failed))), 1):
+                if trial:
+                    case = trial.case.repeated(MARGIN * trial.case.repeat)
+                    yield ShrinkProgress(replace(trial, case=case), tries, minimal=len(case.rounds) == 1)
+                    return
+                yield ShrinkProgress(failed, tries)
 
     def replays(self, case: Case) -> Generator[Trial, None, None]:
         """Yield `REPRODUCTION_TRIES` runs of the case, each as it ends."""
         with self.workers() as workers:
-            for trial in workers.map(self.run, [case.repeated(rounds_of(case))] * REPRODUCTION_TRIES):
-                yield replace(trial, case=case)
+            yield from workers.map(self.run, [case] * REPRODUCTION_TRIES)
 
 
-def rounds_of(case: Case) -> int:
-    """Return how many times a live attempt repeats the schedule."""
-    if case.scenario or case.has_crash_points:
-        return 1
-    return max(1, int(ATTEMPT_LENGTH_S / max(1.0, case.schedule.length_s)))
-
-
-def _with_suspects(failed: Trial) -> Trial:
-    """Name in the trial's case the crash points that it had tried before its violation."""
-    searches = failed.run.stored.evidence().records(PointsSearched) if failed.run else ()
-    until_s = math.inf if failed.finding.at_s is None else failed.finding.at_s
-    points = [point for search in searches for point, at_s in search.tried.items() if at_s <= until_s]
-    return replace(failed, case=with_points(failed.case, points))
+def fewer_rounds(failed: Trial) -> Iterator[Case]:
+    """Yield the round of the violation alone, then the two before it, ever longer runs up to it, and the others."""
+    assert failed.run is not None
+    played, last = failed.run.coverage.rounds, failed.run.round_of(failed.finding)
+    turns = tuple(it.turn for it in played if not last or it.at_s <= last.at_s)
+    alone = [(turn,) for turn in (*reversed(turns), *(it.turn for it in played))]
+    for rounds in filter(None, (*alone[:3], turns[-2:], turns[-4:], *alone[3:], turns[-8:], turns)):
+        yield msgspec.structs.replace(failed.case, rounds=rounds, repeat=max(1, ROUNDS_PER_TRY // len(rounds)))
 
 
 _terminated = threading.Event()

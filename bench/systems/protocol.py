@@ -151,6 +151,13 @@ class System(abc.ABC):
     traffic_unit = "message"
     """The unit of `messages_sent`."""
 
+    def follows(self, setting: str) -> bool:
+        """Return whether this field of `Settings` affects the nodes."""
+        return True
+
+    def check_unsupported(self, known: Collection[str]) -> None:  # noqa: B027
+        """Raise UserError if the description lists a name as unsupported that is not `known`."""
+
     @abc.abstractmethod
     def why_unsupported(self, need: str) -> str | None:
         """Return why live nodes lack `need` (see `bench.core.capabilities`), or None if they support it."""

@@ -41,9 +41,9 @@ BY_DESCRIPTOR: Mapping[str, str] = {
 class Breakpoint:
     """The stop of a process at one call. `after` needs `seccomp.can_stop_after_call`."""
 
-    def __init__(self, *, after: bool) -> None:
+    def __init__(self, *, after: bool, holds: bool = True) -> None:
         self.after = after
-        self.due_s = time.monotonic() + HOLD_S
+        self.due_s = time.monotonic() + HOLD_S * holds
         self._thread = 0
         self._is_decided = threading.Event()
         self._lock = threading.Lock()

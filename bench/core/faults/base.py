@@ -152,7 +152,7 @@ class Fault(Action, frozen=True, kw_only=True):
 
     @property
     def all_needs(self) -> tuple[str, ...]:
-        return (*self.needs, *(self.on.needs if self.on else ()))
+        return tuple(dict.fromkeys((self.kind, *self.needs, *(self.on.needs if self.on else ()))))
 
     @property
     def kind(self) -> str:

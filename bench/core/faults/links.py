@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
 from typing import Annotated, ClassVar
 
 import msgspec
@@ -35,13 +36,9 @@ class LinkFault(Fault, frozen=True):
     def begin(self, cluster: Mechanisms, targets: Sequence[Link]) -> Handle:
         effect = self.effect
         cluster.links.faults.add(targets, effect)
-        before = self.count_traffic(cluster, targets)
-
-        def hits(links: Sequence[Link]) -> Hits:
-            sent = sum(count - before[link] for link, count in self.count_traffic(cluster, links).items())
-            return Hits(sent, cluster.links.unit)
-
-        return Handle(lambda links: cluster.links.faults.remove(links, effect), hits)
+        sent = cluster.links.count_from_now(targets, partial(self.count_traffic, cluster))
+        end = partial(cluster.links.faults.remove, effect=effect)
+        return Handle(end, lambda links: Hits(sent(links), cluster.links.unit))
 
 
 class _OnLinks(LinkFault, frozen=True, kw_only=True):

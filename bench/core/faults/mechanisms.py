@@ -15,6 +15,8 @@ from faults.active import ActiveFaults
 from faults.links import Address, Link, LinkState
 from faults.nodes import DOWN, HEALTHY, Damage, NodeState
 
+CountTraffic = Callable[[Sequence[Link]], Mapping[Link, int]]
+
 
 class Hits(NamedTuple):
     """The amount that a fault affected, such as 12 messages."""
@@ -168,9 +170,6 @@ class Disks(abc.ABC):
         """Return the paths of the node's snapshot files within its data folder, oldest first."""
         raise NotImplementedError
 
-    def size_bytes(self, node: str) -> int:
-        raise NotImplementedError
-
 
 class Links(abc.ABC):
     """The directed links between a cluster's nodes, and from its clients."""
@@ -178,6 +177,13 @@ class Links(abc.ABC):
     faults: ActiveFaults[Link, LinkState]
     unit = "message"
     """The unit of `traffic`."""
+    counts_in_background = False
+    """Whether faults must not wait for the counting of their traffic. Their hits are then only a lower bound."""
+
+    def count_from_now(self, links: Sequence[Link], count: CountTraffic) -> Callable[[Sequence[Link]], int]:
+        """Return a function for the growth of the counters of some of these faulty links."""
+        before = count(links)
+        return lambda some: sum(total - before[link] for link, total in count(some).items())
 
     @abc.abstractmethod
     def traffic(self, links: Collection[Link]) -> Mapping[Link, int]:

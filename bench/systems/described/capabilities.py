@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from typing import NamedTuple
 
+from bench.core.capabilities import NEEDS_INTERCEPTOR
 from bench.systems.described.definition import Definition
 from bench.systems.described.http import templates_of
 from bench.systems.described.schema import Description
@@ -87,6 +88,12 @@ REQUIREMENTS = (
         ("running_spares",),
         "a node cannot run before it is a member",
         lambda it: it.description.join_arguments is None,
+    ),
+    Requirement(
+        'no `unsupported = ["restart"]`',
+        (*NEEDS_INTERCEPTOR, "damaged_files", "older_disk", "lost_files", "upgrades", "shutdown"),
+        "the description lists restart as unsupported",
+        lambda it: "restart" not in it.description.unsupported,
     ),
     *map(_request, FUNCTIONS),
     _keys("leader", "leader", "finding the leader; add [leader] or a function leader"),

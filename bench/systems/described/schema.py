@@ -22,7 +22,6 @@ from msgspec import inspect
 
 from bench.checkers.logs import LogPatterns
 from bench.core import encodings
-from bench.core.capabilities import CAPABILITIES
 from bench.core.case import Count, Patience, Settings
 from bench.core.expected import Expected
 from bench.core.faults.base import ANY, ROLES
@@ -207,7 +206,7 @@ class Description(_Table, frozen=True, kw_only=True):
     konsul_metrics: bool = False
     """Whether /metrics at the client port has the metrics that the bench's alerts need."""
     unsupported: tuple[str, ...] = ()
-    """Capabilities whose faults and scenarios are left out."""
+    """The faults, other capabilities and rounds that are left out. A system without a disk lists ``restart``."""
     requires: str = ""
     """Installation advice, shown if a program or library is missing."""
     probe: str = ""
@@ -389,8 +388,6 @@ class Description(_Table, frozen=True, kw_only=True):
             yield f"operations.{name}", f"the bench has its own {name}; choose another name"
         if self.join_arguments is not None and not (self.client or (self.join and self.leave)):
             yield "join_arguments", "such a node needs [join] and [leave]; add them, or such functions"
-        for need in set(self.unsupported) - {*CAPABILITIES, *FUNCTIONS}:
-            yield "unsupported", f"there is no capability {need!r}; there are {', '.join((*CAPABILITIES, *FUNCTIONS))}"
 
 
 class InlineDescription(Description, frozen=True, kw_only=True):

@@ -116,6 +116,16 @@ class DescribedSystem(System):
             return f"the workload {chosen.name} does not use {need}"
         return why_lacking(self._definition, need)
 
+    def follows(self, setting: str) -> bool:
+        client = self._definition.client
+        prefix = "heartbeat" if setting == "heartbeat_timeout_s" else setting  # It has fields in milliseconds too.
+        return f"settings.{prefix}" in f"{self._description}{client.file.read_bytes() if client else ''!r}"
+
+    def check_unsupported(self, known: Collection[str]) -> None:
+        for name in sorted({*self._description.unsupported} - {*known}):
+            problem = f"there is no capability or round {name!r}; there are {', '.join(known)}"
+            raise self._definition.error_at("unsupported", problem)
+
     # Processes
 
     def fetch(self, progress: Progress) -> None:

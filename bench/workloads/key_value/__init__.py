@@ -18,7 +18,16 @@ from bench.core.workload import Workload
 from bench.workloads.key_value import generators, sessions
 from bench.workloads.key_value.durability import acknowledged_writes_survive
 from bench.workloads.key_value.linearizability import linearizable
-from bench.workloads.key_value.requests import REQUEST_TYPES, Freshness, Get, GetAll, Put, acknowledged_keys
+from bench.workloads.key_value.requests import (
+    REQUEST_TYPES,
+    Cas,
+    Delete,
+    Freshness,
+    Get,
+    GetAll,
+    Put,
+    acknowledged_keys,
+)
 from bench.workloads.key_value.totals import totals_add_up
 
 KEYS_PER_READ = 500
@@ -40,11 +49,17 @@ def _replica_reads(history: Iterable[Operation]) -> list[GetAll]:
     return [GetAll(keys[start : start + KEYS_PER_READ]) for start in range(0, len(keys), KEYS_PER_READ)]
 
 
+def _rewrites(write: Operation, text: str) -> list[Cas | Delete]:
+    (key,) = write.request.objects
+    return [Delete(key), Cas(key, text, write.modify_index)] if write.modify_index else [Delete(key)]
+
+
 _workload = partial(
     Workload,
     final_reads=lambda history: [Get(key, Freshness.LINEARIZABLE) for key in acknowledged_keys(history)],
     replica_reads=_replica_reads,
     write=Put,
+    rewrites=_rewrites,
     read=lambda key: Get(key, Freshness.LINEARIZABLE),
     checks=CONSISTENCY,
     final_checks=(acknowledged_writes_survive,),

@@ -78,7 +78,8 @@ class WriteRequest(_OnKeys, frozen=True, gc=False):
 
     def response_to(self, result: Any, functions: Collection[str]) -> Response:
         if result:
-            return Response(Outcome.OK, modify_index=None if result is True else _require(result, int))
+            has_index = result is not True and "cas" in functions  # Many a deletion returns the number of its keys.
+            return Response(Outcome.OK, modify_index=_require(result, int) if has_index else None)
         is_conditional = any(item.expected_index is not None for item in self.items)
         return Response(Outcome.FAILED, MISMATCH if is_conditional else NO_KEY)
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 import bench.scenarios
-from bench.scenarios.files import load, select_scenarios
+from bench.runs.scenario_files import load, select_scenarios
 from faults.errors import UserCodeError, UserError
 
 GOOD = """

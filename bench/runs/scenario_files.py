@@ -1,4 +1,4 @@
-"""The loader for user scenario files: ``my_scenarios.py`` or ``my_scenarios.py::name``."""
+"""The loader for the user's scenarios and rounds: ``my_scenarios.py`` or ``my_scenarios.py::name``."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from bench import PROGRAM
+from bench.rounds import ROUNDS, Round
 from bench.scenarios import SCENARIOS
 from bench.scenarios.registry import Scenario, find, gather
 from bench.user_code.loading import execute_file
@@ -24,7 +25,7 @@ def select_scenarios(arguments: Iterable[str]) -> list[Scenario]:
     for argument in arguments:
         path, separator, name = argument.partition("::")
         if not path.endswith(".py"):
-            scenarios += find(argument, SCENARIOS)
+            scenarios += find(argument, {**SCENARIOS, **ROUNDS})
             continue
         file = Path(path).resolve()
         if file not in files:
@@ -41,5 +42,13 @@ def load(path: Path) -> dict[str, Scenario]:
     except UserError as error:
         raise UserError(f"{path}: {error}") from error
     if not scenarios:
-        raise UserError(f"{path} has no scenario; decorate a function with @scenario from bench.scenarios")
+        raise UserError(f"{path} has no scenario; decorate a function with @scenario or @fault_round")
     return {name: replace(scenario, file=path) for name, scenario in scenarios.items()}
+
+
+def known_rounds(file: Path | None) -> dict[str, Round]:
+    """Return the built-in rounds and those of the user's file, which may replace them. Raises as `load` does."""
+    own = {name: it for name, it in (load(file) if file else {}).items() if isinstance(it, Round)}
+    if file and not own:
+        raise UserError(f"{file} has no round; decorate a function with @fault_round from bench.rounds")
+    return ROUNDS | own

@@ -1,0 +1,63 @@
+"""Rounds that test whether an acknowledged write was really committed, and took effect once."""
+
+from bench.core.faults import Crash, DiskLoss, FailedFsync, PowerLoss, SlowDisk
+from bench.rounds.registry import fault_round
+from bench.rounds.steering import Steering
+from faults import cuts
+
+
+@fault_round(
+    needs=lambda harm: ["cut", harm, *["power_loss"] * (harm != "cut")],
+    each={"harm": ["cut", "slow_disk", "failed_fsync"]},
+    sources="ZOOKEEPER-4646, ZOOKEEPER-4785, etcd#14370, robustmq#2039",
+    weight=2,
+)
+def weakest_majority(steer: Steering, harm: str) -> None:
+    """Commit on a bare majority, harm the one follower that the next majority shares, and let that one continue."""
+    cast = steer.cast()
+    if steer.chance(0.3):  # The follower has only just caught up.
+        steer.partition(cast.shared)
+        steer.wait_for_writes(10)
+    steer.partition(cast.far)
+    steer.wait_for_writes()
+    if harm != "cut":
+        steer.begin(*(SlowDisk(node, 150) if harm == "slow_disk" else FailedFsync(node) for node in cast.shared))
+        steer.wait_at_most(steer.election_s, steer.written(3))  # A correct node stops at a failed fsync.
+        steer.begin(*map(Crash, cast.shared) if harm == "failed_fsync" else [PowerLoss(tuple(cast.shared))])
+        steer.cluster.injector.heal(cast.shared, lambda fault: isinstance(fault, SlowDisk))
+    steer.depend_on(cast)
+
+
+@fault_round(needs=["power_loss"], sources="nats-server#7564, ZOOKEEPER-2003", weight=3, nodes=1)
+def power_loss(steer: Steering) -> None:
+    """Cut the power of all nodes at an acknowledgement."""
+    steer.wait_for_writes(10)
+    steer.begin(PowerLoss(steer.cluster.nodes))
+    steer.start(*steer.cluster.nodes)
+    steer.wait_for_writes()
+
+
+@fault_round(needs=["cut"], sources="golang/go#11978, go-dqlite's repeated statement", weight=2)
+def lost_response(steer: Steering) -> None:
+    """Let writes reach the followers but drop their responses, overwrite under the next leader, and heal."""
+    old = steer.leader()
+    steer.cluster.network.cut(cuts.one_way(steer.others(old), [old]))
+    keys = steer.load.burst(old, 4)
+    steer.wait_at_most(steer.load.timeout_s)
+    steer.partition([old])
+    new = steer.fail_over(old)
+    steer.load.overwrite(new, keys)
+    steer.partition()
+    steer.wait_at_most(2 * steer.election_s)  # The time for a hidden retry.
+
+
+@fault_round(needs=["cut", "crash"], sources="NuRaft#185, nats-server#7038, braft#292", weight=0)
+def empty_voter(steer: Steering) -> None:
+    """Commit on a bare majority, wipe its follower, and let that meet the others. Raft does not promise to survive."""
+    cast = steer.cast()
+    steer.partition(cast.far)
+    steer.wait_for_writes()
+    steer.begin(*map(DiskLoss, cast.shared))
+    steer.partition(cast.near)
+    steer.start(*cast.shared)
+    steer.wait_at_most(4 * steer.election_s, steer.written(3, cast.shared + cast.far))  # A correct node does not vote.

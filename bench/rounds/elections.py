@@ -1,0 +1,150 @@
+"""Rounds that disturb elections: lost votes, late messages, and leaders that are only half dead."""
+
+from bench.core.faults import Cut, Delay, Pause, SlowDisk, Trigger
+from bench.core.operations import Transfer
+from bench.rounds.registry import fault_round
+from bench.rounds.steering import Steering
+from faults import cuts
+from faults.links import Mode
+
+ELECTS = ("cut", "leader", "one_leader")
+
+
+@fault_round(needs=[*ELECTS, "pause", "crash"], sources="raft-java#57, camunda#5356, CCF#8094", weight=3)
+def two_votes(steer: Steering) -> None:
+    """Let a node vote, cut the winner off before its first append, restart the voter, and let a rival ask it."""
+    leader, near, voters, far = steer.cast()
+    steer.partition(voters)  # With the shorter log, they can only vote.
+    steer.wait_at_most(steer.election_s, steer.written(2))
+    steer.partition(voters, far)
+    steer.begin(*map(Pause, far))  # The rivals stay in the old term.
+    steer.step_down(leader)
+    if steer.supports("file_calls"):  # The voter's fsync is the sign of its vote.
+        trap = Trigger("sync", node=voters[0])
+        steer.begin(Cut(sources=tuple(near), targets=tuple(voters), both_ways=False, on=trap))
+    steer.partition(far)
+    steer.wait_for_victory(near)
+    steer.crash(*voters)
+    steer.cluster.network.cut(cuts.split(near, voters))
+    steer.partition(near)
+    steer.start(*voters, *far)
+    second = steer.fail_over(*near)
+    steer.wait_for_writes(30)
+    steer.restart(second)  # The next leader compares its log with the first winner's only at that log's end.
+    steer.wait_for_writes()
+
+
+@fault_round(needs=[*ELECTS, "pause"], sources="little-raft#44, eatonphil/raft-rs#3, akka-raft#46", weight=3)
+def late_vote(steer: Steering) -> None:
+    """Hold the votes for a candidate until it has reached a later term, and the others have written without it."""
+    _, near, voters, far = steer.cast()
+    network, votes = steer.cluster.network, cuts.one_way(voters, far)
+    network.cut(cuts.split(near, voters))  # With the shorter log, they can only vote.
+    steer.begin(*map(Pause, voters))
+    network.cut(votes, Mode.HOLD)
+    network.cut(cuts.split(near, far))
+    steer.begin(*map(Pause, near))
+    steer.wait_at_most(steer.election_s)
+    steer.start(*voters)
+    steer.wait_at_most(1.5 * steer.election_s)
+    steer.partition(far)
+    steer.start(*near)
+    steer.wait_for_writes(on=near + voters)
+    steer.wait_at_most(steer.election_s)
+    network.heal(votes)
+    steer.partition(near)
+    steer.wait_for_writes(on=voters + far)
+
+
+@fault_round(needs=ELECTS, sources="PySyncObj#166, PySyncObj#167, willemt/raft#97", weight=2)
+def late_append(steer: Steering) -> None:
+    """Hold appends or their responses while the leader loses its office and regains it, and then deliver them."""
+    leader, near, shared, far = steer.cast()
+    network, late = steer.cluster.network, near[1:] or far
+    held = cuts.one_way(*steer.rng.sample([[leader], late], 2))
+    network.cut(held, Mode.HOLD)
+    network.cut(cuts.split(near, shared + far) - cuts.split([leader], late), steer.mode)
+    steer.load.burst(leader)
+    steer.wait_at_most(steer.load.timeout_s)
+    steer.partition(*([node] for node in near))
+    new = steer.fail_over(*near)
+    steer.partition(late)
+    steer.wait_for_writes()
+    if steer.supports("transfer"):
+        steer.send(steer.leader(steer.others(*late)), Transfer(leader))
+    else:
+        steer.partition(late, [new])
+    steer.wait_at_most(2 * steer.election_s, lambda: steer.cluster.leads(leader))
+    steer.partition(near, *([node] for node in late))  # Only the late messages can complete a majority.
+    steer.load.burst(leader, 8)
+    network.heal(held)
+    steer.wait_at_most(steer.load.timeout_s)
+    steer.partition(near)
+    steer.wait_for_writes(on=shared + far)
+
+
+@fault_round(needs=[*ELECTS, "slow_disk"], sources="canonical/raft#367, tarantool#7253, nebula#2419")
+def term_changes_during_sync(steer: Steering) -> None:
+    """Hold one fsync of a node through an election, so that the next term's messages wait behind it."""
+    cast = steer.cast()
+    node = steer.rng.choice((cast.leader, cast.followers[0]))
+    with steer.cluster.inject(SlowDisk(node, round(2000 * steer.election_s))):
+        steer.wait_at_most(steer.load.timeout_s, lambda: steer.cluster.injector.hits([node]))
+    steer.partition([cast.leader])
+    steer.fail_over(cast.leader)
+
+
+@fault_round(
+    needs=ELECTS,
+    each={"leader": ["deaf", "mute", "bridged"]},
+    sources="hashicorp/raft#503, valkey#3861, etcd#13527",
+    weight=lambda leader: 2 if leader == "deaf" else 1,
+)
+def half_dead(steer: Steering, leader: str) -> None:
+    """Let the leader send but not hear, hear but not send, or reach a minority only through other nodes."""
+    cast = steer.cast()
+    alone, others = [cast.leader], steer.others(cast.leader)
+    links = {"deaf": cuts.one_way(others, alone), "mute": cuts.one_way(alone, others)}
+    steer.cluster.network.cut(links.get(leader) or cuts.split(alone, cast.far or cast.shared))
+    steer.wait_at_most(steer.election_s)
+    steer.wait_for_writes(10)
+
+
+@fault_round(needs=ELECTS, sources="etcd#12704, hashicorp/raft#487, Redis Sentinel's stuck failover", weight=2)
+def interrupted_handover(steer: Steering) -> None:
+    """Begin a transfer or a failover, cut off one of its parties, and later let the first leader lead again."""
+    old, _, (new, *_), _ = steer.cast()
+    if steer.chance(0.7, "transfer", "delay"):
+        steer.begin(Delay(targets=(new,), latency_ms=60))
+        steer.send(old, Transfer(new))
+        steer.wait_at_most(steer.rng.uniform(0.02, 0.25))
+        away = steer.rng.choice((old, new))
+    else:
+        steer.partition([old])
+        away = steer.wait_for_victory(steer.others(old))
+    steer.partition([away])
+    steer.cluster.network.heal(only=Delay)
+    steer.wait_for_writes(on=steer.others(away))
+    steer.partition()
+    steer.let_lead(old)
+
+
+@fault_round(needs=["crash"], sources="Redis Sentinel's stuck failover", place="last")
+def minority_dies(steer: Steering) -> None:
+    """Kill one leader after the other, as long as a majority is left. A system needs no disk to survive that."""
+    for _ in steer.cast().near:
+        steer.kill(old := steer.leader())
+        steer.fail_over(old)
+
+
+@fault_round(needs=["cut"], sources="Jepsen's partitions")
+def flapping_network(steer: Steering) -> None:
+    """Cut off one node after the other, each for about an election, and then give every node another majority."""
+    nodes = steer.rng.sample(steer.cluster.nodes, len(steer.cluster.nodes))
+    for node in nodes:
+        steer.partition([node])
+        steer.wait_at_most(steer.rng.uniform(0.3, 1.2) * steer.election_s)
+    steer.partition()
+    if ring := cuts.majorities_ring(nodes):
+        steer.cluster.network.cut(ring, steer.mode)
+        steer.wait_at_most(2 * steer.election_s)

@@ -1,0 +1,146 @@
+"""The clients that run through all rounds of a cluster's life.
+
+Each node has a writer and a reader whose timeout follows the measured latency, so that they notice a change at once.
+It also has a reader and a client of the workload with the full timeout, whose requests outlast a short fault.
+
+A writer overwrites one key, which keeps the final reads short. It *retires* that key, and takes a new one, wherever a
+write is most at risk: at its first failure, and if it was the last to succeed before a fault began or ended.
+"""
+
+import itertools
+import random
+from collections.abc import Iterable, Sequence
+
+from bench.core.backend import Backend, Workers
+from bench.core.case import LoadSize
+from bench.core.operations import Access, Operation, Outcome, Request
+from bench.core.timeline import FaultBegan, FaultEnded, Record
+from bench.core.workload import FULL_SPEED, OpGenerator, Rate, Workload, until_done
+
+REQUESTS_PER_S = 60
+"""The rate of all writers together, and of all fast readers."""
+SLOW_RATE = Rate(rate_per_s=6)
+MIN_TIMEOUT_S, TIMEOUT_LATENCIES = 0.25, 4
+LARGE_SHARE, REWRITE_SHARE = 0.1, 0.06
+RECENT_READS, OLDER_READS = 20, 4
+
+
+class Load:
+    """The background clients of `workload`."""
+
+    def __init__(self, backend: Backend, workload: Workload, size: LoadSize) -> None:
+        self._backend, self._workload, self._size = backend, workload, size
+        self._rng, self._numbers = random.Random(f"{backend.plan.seed}/load"), itertools.count()
+        self._reader = next(backend.client_numbers)
+        self._newest = "key-0"
+        self._newest_by_node: dict[str, str] = {}
+        self._retired: dict[str, float] = {}
+        self.nodes = backend.with_clients(backend.nodes)
+        self.writes: list[Operation] = []
+        """The acknowledged writes, in order."""
+        self.timeout_s = backend.plan.settings.client_timeout_s
+
+    def start_slow_clients(self) -> None:
+        self._backend.timeline.listeners.append(self._on_record)
+        for node in self.nodes:
+            self._start([self._workload_client(), self._reads()], [node], SLOW_RATE)
+
+    def start_fast_clients(self) -> None:
+        """Start the other clients. Their timeout follows from the writes so far, which include a first connection."""
+        slowest_s = max(op.completed_s - op.invoked_s for op in self.writes)
+        self.timeout_s = min(self.timeout_s, max(MIN_TIMEOUT_S, TIMEOUT_LATENCIES * slowest_s))
+        self._backend.client_timeouts_s[self._reader] = self.timeout_s
+        # A workload without a read of one key must read every write at the end.
+        total_per_s, count = REQUESTS_PER_S / (1 if self._workload.read else 2), len(self.nodes)
+        roaming = [self._writes() for _ in range(self._size.writers - count)]
+        for node in self.nodes:
+            self._start([self._writes()], [node], Rate(rate_per_s=total_per_s / count / 2), self.timeout_s)
+            self._start([self._reads()], [node], Rate(rate_per_s=total_per_s / count), self.timeout_s)
+        self._start(roaming, self.nodes, Rate(rate_per_s=total_per_s / max(1, len(roaming)) / 2), self.timeout_s)
+
+    def burst(self, node: str, count: int = 32, value_bytes: int = 0) -> list[str]:
+        """Send `count` writes to the node at once, and return their keys without waiting for the responses."""
+        writes = [next(self._writes(value_bytes)) for _ in range(count)]
+        self._start([until_done(write, lambda: False) for write in writes], [node], FULL_SPEED)
+        return [key for write in writes for key in write.objects]
+
+    def overwrite(self, node: str, keys: Iterable[str]) -> None:
+        """Read each key on the node, write it once more, and retire it."""
+        for key in keys:
+            if (read := self._workload.read) and (write := self._workload.write):
+                self._backend.call(self._reader, node, read(key))
+                self._backend.call(self._reader, node, write(key, self._text(0)))
+                self._retired[key] = self._backend.now_s
+
+    def flood(self, nodes: Sequence[str], writers: int = 6, value_bytes: int = 0) -> Workers:
+        """Start more writers, which run at full speed until they are stopped."""
+        return self._start([self._writes(value_bytes) for _ in range(writers)], nodes, FULL_SPEED)
+
+    def read_back(self, nodes: Iterable[str], since_s: float) -> None:
+        """Read on each node, until it refuses: the newest write, keys that were retired since then, and older ones."""
+        retired = self._retired.copy()
+        recent = [key for key, at_s in retired.items() if at_s >= since_s]
+        keys = [self._newest, *self._sample(recent, RECENT_READS), *self._sample(list(retired), OLDER_READS)]
+        for node in self._backend.with_clients(filter(self._backend.processes.is_running, nodes)):
+            for read in map(self._workload.read, keys) if self._workload.read else ():
+                if not self._backend.call(self._reader, node, read).ok:
+                    break
+
+    def reads_of_unknown_writes(self) -> list[Request]:
+        """Return a read of each key that has no acknowledged write, but may have been written."""
+        keys: dict[Outcome, set[str]] = {outcome: set() for outcome in Outcome}
+        for write in (op for op in self._backend.history if op.request.access is Access.WRITE):
+            keys[write.outcome].update(write.request.objects)
+        read = self._workload.read
+        return list(map(read, sorted(keys[Outcome.UNKNOWN] - keys[Outcome.OK]))) if read else []
+
+    def _sample(self, keys: list[str], most: int) -> list[str]:
+        return self._rng.sample(keys, min(most, len(keys)))
+
+    def _start(self, clients: list[OpGenerator], nodes: Sequence[str], rate: Rate, timeout_s: float = 0) -> Workers:
+        workers = self._backend.workers(map(self._observed, clients), nodes, rate, timeout_s)
+        workers.start(at_once=rate is FULL_SPEED)
+        return workers
+
+    def _on_record(self, record: Record) -> None:
+        if isinstance(record, FaultBegan | FaultEnded):
+            self._retired.update(dict.fromkeys(list(self._newest_by_node.values()), record.at_s))
+
+    def _observed(self, client: OpGenerator) -> OpGenerator:
+        try:
+            request = next(client)
+            while True:
+                if (operation := (yield request)).ok and request.access is Access.WRITE:
+                    self.writes.append(operation)
+                request = client.send(operation)
+        except StopIteration:
+            return
+
+    def _workload_client(self) -> OpGenerator:
+        number = next(self._backend.client_numbers)
+        return self._workload.generator(number, random.Random(f"{self._backend.plan.seed}/client/{number}"))
+
+    def _reads(self) -> OpGenerator:
+        while read := self._workload.read:
+            yield read(self._newest)
+
+    def _writes(self, value_bytes: int = 0) -> OpGenerator:
+        while self._workload.write:
+            key = f"key-{next(self._numbers)}"
+            while not (last := (yield self._workload.write(key, self._text(value_bytes)))).ok:
+                pass
+            while last.ok and key not in self._retired:
+                self._newest = self._newest_by_node[last.node] = key
+                text = self._text(value_bytes)
+                others = [it for it in self._workload.rewrites(last, text) if self._backend.supports(it.function)]
+                if others and self._rng.random() < REWRITE_SHARE:
+                    yield self._rng.choice(others)
+                    break
+                last = yield self._workload.write(key, text)
+            self._retired[key] = self._backend.now_s
+        yield from self._workload_client()
+
+    def _text(self, value_bytes: int) -> str:
+        """Return a unique text. Its padding is random, so that it does not compress."""
+        value_bytes = value_bytes or self._size.value_bytes * (self._rng.random() < LARGE_SHARE)
+        return f"{next(self._numbers)}.{self._rng.randbytes(value_bytes // 2).hex()}"

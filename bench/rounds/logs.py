@@ -1,0 +1,98 @@
+"""Rounds in which logs differ, and nodes must truncate them or catch up."""
+
+from bench.core.faults import Bandwidth, Delay
+from bench.rounds.registry import fault_round
+from bench.rounds.steering import Cast, Steering
+from faults.links import Link, Mode
+
+
+def leave_tail(steer: Steering, value_bytes: int = 0) -> Cast:
+    """Give the leader's minority entries that it cannot commit, while the others elect a leader and write fewer."""
+    cast = steer.cast()
+    steer.partition(cast.near)
+    steer.load.burst(cast.leader, value_bytes=value_bytes)
+    steer.fail_over(*cast.near)
+    return cast
+
+
+@fault_round(needs=["cut"], sources="ZOOKEEPER-1154, CCF#2803", weight=3)
+def conflicting_tails(steer: Steering) -> None:
+    """Let the old leader return with uncommitted entries, often restart it, and let it lead again."""
+    old = leave_tail(steer).leader
+    steer.partition()
+    steer.wait_for_writes(10)
+    if steer.chance(0.5, "crash", "restart"):
+        steer.restart(old)
+    steer.let_lead(old)
+
+
+@fault_round(needs=["cut"], sources="scylladb#9551, PySyncObj's stale entry", weight=2)
+def tail_meets_snapshot(steer: Steering) -> None:
+    """Let the old leader return with uncommitted entries, after the others have compacted part of their log or all."""
+    cast = leave_tail(steer)
+    steer.compact(steer.rng.choice((0.3, 1.3, 2.3)))
+    for node in cast.shared + cast.far if steer.chance(0.5, "snapshot") else ():
+        steer.cluster.client(node).snapshot()
+    steer.partition()
+    steer.wait_for_writes(10)
+    steer.let_lead(cast.leader)
+
+
+@fault_round(needs=["cut", "leader"], sources="hashicorp/raft#94, etcd#8243, etcd#8501, canonical/raft#279", weight=3)
+def longer_log(steer: Steering) -> None:
+    """Let the longer log of an old leader stand for election against a shorter one of a later term."""
+    cast = leave_tail(steer)
+    new = steer.leader(others := cast.shared + cast.far)
+    steer.partition(away := sorted(others, key=lambda node: node != new)[: len(cast.near)])
+    steer.fail_over(*away)
+    steer.read_back(*steer.others(*away))
+
+
+@fault_round(needs=["cut", "delay", "leader"], sources="logcabin#44, canonical/raft#220, PySyncObj#169")
+def figure_8(steer: Steering) -> None:
+    """Copy an old term's entries to a majority while a rival holds a later entry, and let the rival win (Raft §5.4)."""
+    cast = steer.cast()
+    steer.partition(cast.shared)  # With the shorter log, they can only vote.
+    steer.wait_at_most(steer.election_s, steer.written(3))
+    steer.begin(Delay(sources=tuple(cast.shared), latency_ms=60))
+    steer.partition(cast.near)
+    steer.load.burst(cast.leader, value_bytes=5000)
+    steer.wait_for_victory(cast.far)
+    steer.partition(cast.far)
+    steer.wait_for_victory(cast.near)
+    steer.wait_at_most(steer.rng.uniform(0.1, 0.6), steer.written(1))
+    steer.depend_on(cast)
+
+
+@fault_round(needs=["crash", "cut"], sources="ZOOKEEPER-4925, ZOOKEEPER-4882, nats-server#7038", weight=2)
+def staggered_return(steer: Steering) -> None:
+    """Let two nodes miss writes. One catches up, leads without a restart, and brings the other up to date."""
+    cast = steer.cast()
+    steer.kill(*cast.far)
+    steer.wait_for_writes()
+    first, *later = cast.far or cast.shared
+    steer.start(first)
+    steer.partition(later or cast.shared[:1], cast.shared[: len(later)])
+    steer.wait_for_writes()
+    steer.partition(cast.near)
+    steer.start(*later)
+    steer.wait_for_writes(on=steer.others(*cast.near))
+    steer.read_back(*cast.shared, *cast.far)
+
+
+@fault_round(needs=["cut", "bandwidth"], sources="etcd#18055, etcd#20657, Consul's outdated snapshot")
+def overtaking_snapshots(steer: Steering) -> None:
+    """Hold a snapshot on its way while the log is compacted again, and often until another leader has sent its own."""
+    leader, _, (node, *_), _ = steer.cast()
+    steer.partition([node])
+    steer.compact()
+    with steer.cluster.inject(Bandwidth(sources=(leader,), targets=(node,), rate_kib_s=16)):
+        steer.partition()
+        steer.wait_at_most(steer.election_s / 2)
+        steer.cluster.network.cut([Link(leader, node)], Mode.HOLD)
+    steer.compact()
+    if steer.chance(0.5):
+        steer.partition([leader])
+        steer.fail_over(leader)
+    steer.partition()
+    steer.wait_for_writes(10)

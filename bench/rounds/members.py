@@ -1,0 +1,79 @@
+"""Rounds in which an operator changes, restarts or upgrades the members."""
+
+from bench.core.faults import Crash, Shutdown
+from bench.core.operations import Join, Leave, Perform, Request
+from bench.rounds.registry import fault_round
+from bench.rounds.steering import Steering
+from faults.links import Mode
+
+
+def request_until_done(steer: Steering, request: Request, *away: str) -> None:
+    def succeeds() -> object:
+        client = steer.cluster.client(steer.leader(steer.others(*away)))
+        return client.call(request).ok or steer.wait_at_most(steer.load.timeout_s)
+
+    steer.wait_until(succeeds, f"a leader accepts the request to {request.function}")
+
+
+@fault_round(needs=["cut", "leave"], sources="redisraft#17, NuRaft#67, canonical/raft#250, copycat#23", place="last")
+def uncommitted_change(steer: Steering) -> None:
+    """Ask a leader that is cut off to remove the other side, and its successor to remove the leader."""
+    cast = steer.cast()
+    steer.partition(near := [*cast.near, *cast.shared[1:]])
+    for node in steer.others(*near):
+        steer.send(cast.leader, Leave(node))
+    steer.wait_at_most(steer.election_s)
+    steer.partition(cast.near)
+    steer.send(steer.fail_over(*cast.near), Leave(cast.leader))
+    steer.wait_at_most(steer.election_s)
+    if steer.chance(0.5, "crash", "restart"):
+        steer.restart(cast.leader)
+
+
+@fault_round(needs=["cut", "join", "leave"], sources="raft-rs#571, hashicorp/raft#524, redisraft#2", place="last")
+def removed_and_back(steer: Steering) -> None:
+    """Remove a follower while its links hold their traffic, and mostly add it again in the same term."""
+    node, steer.mode = steer.cast().followers[0], Mode.HOLD
+    steer.partition([node])
+    request_until_done(steer, Leave(node), node)
+    steer.compact(steer.rng.choice((0.1, 1.3)))
+    if not steer.supports("running_spares"):  # Its join includes a new start, which needs the links.
+        steer.partition()
+    if steer.chance(0.75):
+        steer.send(steer.leader(steer.others(node)), Join(node))
+        steer.wait_at_most(steer.election_s)
+        steer.partition()
+        request_until_done(steer, Join(node), node)
+    steer.partition()
+    steer.wait_for_writes(20)
+
+
+@fault_round(needs=lambda stop: [stop], each={"stop": ["crash", "shutdown"]})
+def rolling_restart(steer: Steering, stop: str) -> None:
+    """Kill or shut down one node after the other, each as soon as the last one responds again."""
+    for node in steer.rng.sample(steer.cluster.nodes, len(steer.cluster.nodes)):
+        steer.begin(Crash(node) if stop == "crash" else Shutdown(node))
+        steer.wait_for_writes()
+        steer.cluster.restart(node)
+
+
+@fault_round(needs=["upgrades", "shutdown", "cut"], weight=4)
+def rolling_upgrade(steer: Steering) -> None:
+    """Upgrade one node after the other, and let each lead the mixed cluster."""
+    for node in steer.cluster.nodes:
+        steer.begin(Shutdown(node, upgrade=True))
+        steer.wait_for_writes()
+        steer.cluster.restart(node)
+        steer.let_lead(node)
+        steer.partition()
+
+
+@fault_round(needs=["perform", "cut"], weight=3)
+def interrupted_operation(steer: Steering) -> None:
+    """Begin one of the description's `operations` on a node, often crash the node meanwhile, and let it lead."""
+    node = steer.rng.choice(steer.load.nodes)
+    steer.send(node, Perform(steer.rng.choice(steer.cluster.backend.operations)))
+    steer.wait_at_most(steer.rng.uniform(0, 1) ** 3)
+    if steer.chance(0.6, "crash", "restart"):
+        steer.restart(node)
+    steer.let_lead(node)

@@ -1,0 +1,86 @@
+"""Rounds in which a node that lacks the newest write gets a read."""
+
+from bench.core.faults import Bandwidth, ClockJump, Delay, Pause, SlowDisk
+from bench.rounds.registry import fault_round
+from bench.rounds.steering import Steering
+from faults.links import Mode, peer_links
+
+
+@fault_round(
+    needs=lambda fault: ["cut", fault],
+    each={"fault": ["cut", "pause"]},
+    sources="consul#54, sofa-jraft#25, nebula#5352, ZOOKEEPER-1675",
+    weight=3,
+)
+def old_leader_reads(steer: Steering, fault: str) -> None:
+    """Cut the leader off, write under its successor, and read on the old one at once."""
+    old = steer.leader()
+    steer.read_back(old)  # Some clients cannot connect to a node without a majority.
+    if steer.chance(0.25, "clock_jump"):
+        steer.begin(ClockJump(old, -30))
+    steer.mode = steer.rng.choice((Mode.BLACKHOLE, Mode.HOLD))
+    steer.partition([old])
+    if fault == "pause":
+        steer.begin(Pause(old))
+    elif steer.chance(0.3, "crash", "restart"):  # Restarted followers may vote before the lease is over.
+        steer.restart(*steer.others(old))
+    steer.fail_over(old)
+    steer.wait_for_writes(on=steer.others(old))
+    steer.start(old)
+    steer.read_back(old)
+
+
+@fault_round(needs=["delay", "cut"], sources="redisraft#18, redisraft#22", weight=2)
+def new_leader_reads(steer: Steering) -> None:
+    """Lose the leader at an acknowledgement, and read while its successor needs long for its first commit."""
+    old = steer.leader()
+    steer.begin(Delay(links=tuple(sorted(peer_links(steer.cluster.nodes))), latency_ms=50))
+    steer.wait_for_writes()
+    steer.partition([old])
+    steer.wait_for_writes(on=steer.others(old))
+
+
+@fault_round(needs=["crash"], sources="redisraft#18, bitcask#82, scylladb#15243", nodes=1)
+def full_restart(steer: Steering) -> None:
+    """Kill all nodes at an acknowledgement, and read from the first moment of their return, often over slow links."""
+    steer.wait_for_writes()
+    steer.kill(*steer.cluster.nodes)
+    if (links := peer_links(steer.cluster.nodes)) and steer.chance(0.7, "delay"):
+        steer.begin(Delay(links=tuple(sorted(links)), latency_ms=40))
+    steer.start(*steer.cluster.nodes)
+    steer.wait_for_writes()
+
+
+@fault_round(needs=lambda slow: ["cut", slow], each={"slow": ["slow_disk", "bandwidth"]})
+def lagging_follower(steer: Steering, slow: str) -> None:
+    """Let a follower catch up over a slow disk or link, while clients ask it for the newest write."""
+    node = steer.cast().followers[0]
+    steer.partition([node])
+    steer.wait_for_writes(20)
+    steer.begin(SlowDisk(node, 100) if slow == "slow_disk" else Bandwidth(targets=(node,), rate_kib_s=32))
+    steer.partition()
+    steer.wait_for_writes(40)
+
+
+@fault_round(needs=["cut", "leader"], sources="Vault's deposed node", place="first")
+def leaders_take_turns(steer: Steering) -> None:
+    """Depose one leader after the other without a restart, and read on each when it has returned."""
+    for _ in range(3):
+        steer.partition([old := steer.leader()])
+        steer.fail_over(old)
+        steer.partition()
+        steer.wait_at_most(2 * steer.election_s, steer.written(1, [old]))
+        steer.read_back(old)
+
+
+@fault_round(needs=["clock_jump", "cut"], sources="redis#6416, Dragonboat's silent node", weight=2)
+def clock_jumps(steer: Steering) -> None:
+    """Move a node's wall clock, cut the node off, set the clock right, and make the majority depend on that node."""
+    node = steer.rng.choice((steer.leader(), *steer.load.nodes))
+    with steer.cluster.inject(ClockJump(node, steer.rng.choice((1, 1, -1)) * steer.rng.choice((120, 3600, 10**7)))):
+        steer.wait_at_most(steer.election_s, steer.written(20))
+        steer.partition([node])
+        steer.wait_at_most(2 * steer.election_s)
+    steer.partition()
+    steer.wait_for_writes()
+    steer.let_lead(node)

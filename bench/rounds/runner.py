@@ -1,0 +1,160 @@
+"""One cluster's life under rounds.
+
+    start the load -> for each round: steer, heal, wait for service, read -> ending -> restart all nodes -> ending
+
+The checks also run between rounds, but only to end the life early. The run's verdict comes from its stored evidence.
+"""
+
+import contextlib
+import math
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+
+from bench.cluster import Cluster
+from bench.cluster.recovery import Recovery
+from bench.core.case import Case, LoadSize, Turn
+from bench.core.errors import NoSuchNodeError, UnsupportedError, WaitTimeoutError
+from bench.core.faults import DamagedFile, Target
+from bench.core.timeline import RecoveryEnded, RoundEnded, select
+from bench.core.verdict import Finding, Verdict
+from bench.core.workload import Workload
+from bench.rounds.load import Load
+from bench.rounds.steering import Steer, Steering
+from bench.workloads import default_workload
+from faults.errors import UserError
+
+OVERHEAD_SHARE, CHECK_SHARE = 0.2, 0.05
+"""The shares of a life for its start and ending, and for the checks between its rounds."""
+MAX_WRITES = 20_000
+"""A longer history takes too long to check."""
+TRIES_ALONE = 3
+
+
+@dataclass(frozen=True)
+class Budget:
+    """The limits and the memory of a search. Its cases play only as many of their rounds as are worth a start."""
+
+    ends_at: float = math.inf
+    """In seconds since the epoch."""
+    points: tuple[tuple[str, str], ...] = ()
+    """The round and the crash point of each fault that earlier cases have placed at one."""
+    progress: Path | None = None
+    """A folder with a file for each running case, which names its present round."""
+
+
+class RoundRunner:
+    """The runner of rounds on a started cluster. Raises UserError if that acknowledges no write."""
+
+    def __init__(self, cluster: Cluster, workload: Workload, size: LoadSize) -> None:
+        self._cluster, self._backend, self._workload = cluster, cluster.backend, workload
+        self._steering = steering = Steering(cluster, load := Load(cluster.backend, workload, size))
+        self._backend.links.counts_in_background = True
+        self._ending_s = 1.5 * cluster.now_s + 3
+        """An estimate: the ending restarts all nodes, and reads twice."""
+        self._overhead_s, self._check_at_s = cluster.now_s + self._ending_s, 0.0
+        self.is_serving = True
+        load.start_slow_clients()
+        try:
+            steering.wait_until(lambda: load.writes, "the new cluster acknowledges a write")
+            load.start_fast_clients()
+            steering.wait_for_writes(4 * len(load.nodes))
+        except WaitTimeoutError as error:
+            raise UserError(f"{error}; check the client, or raise --patience") from None
+        self._all_serve = {op.node for op in load.writes} == {*load.nodes}
+
+    def play(self, turn: Turn, steer: Steer) -> str:
+        """Play one round and heal its faults. Return why it did not reach its state, or ""."""
+        steering, missed = self._steering, ""
+        steering.begin_turn(turn)
+        self._cluster.annotate(f"the round {turn.name} begins")
+        with self._backend.processes.supervised():
+            try:
+                steer(steering)
+            except (WaitTimeoutError, NoSuchNodeError, UnsupportedError) as error:
+                missed = str(error).partition(". Last status")[0]
+            self._settle()
+        seen = tuple(sorted(steering.points_seen))
+        self._backend.timeline.record(RoundEnded(self._cluster.now_s, steering.since_s, steering.turn, missed, seen))
+        return missed
+
+    def play_case(
+        self, case: Case, rounds: Mapping[str, Steer], check: Callable[[], Finding | None], budget: Budget | None
+    ) -> None:
+        """Play the case's rounds and its ending. `check` returns the worst violation so far."""
+        for turn in self._within(budget, case) if budget else case.rounds * case.repeat:
+            if budget and budget.progress:
+                with contextlib.suppress(FileNotFoundError):  # The search may just have ended.
+                    (budget.progress / str(case.seed)).write_text(turn.name)
+            self.play(turn, rounds[turn.name])
+            found = self._check_if_due(check)
+            if found and found.verdict is Verdict.INVALID:  # A diverged cluster may stall the ending for a minute.
+                self._backend.ends_s = min(self._backend.ends_s, self._cluster.now_s + self._ending_s)
+                return
+            if not self.is_serving or (found and case.repeat > 1):
+                break
+        self.end()
+
+    def _within(self, budget: Budget, case: Case) -> Iterator[Turn]:
+        """Yield rounds until the start and the ending have become a small share of the life, and then the last one."""
+        steering, (*turns, last) = self._steering, case.rounds
+        steering.tries.update(budget.points)
+        steering.until_s = self._backend.ends_s - self._ending_s
+        until_s = min(self._overhead_s / OVERHEAD_SHARE - self._ending_s, steering.until_s)
+        yield from (it for it in turns if self._cluster.now_s < until_s and len(steering.load.writes) < MAX_WRITES)
+        if self._cluster.now_s < steering.until_s:
+            yield last
+
+    def _check_if_due(self, check: Callable[[], Finding | None]) -> Finding | None:
+        if (since_s := self._cluster.now_s) < self._check_at_s:
+            return None
+        found = check()
+        self._check_at_s = since_s + (self._cluster.now_s - since_s) / CHECK_SHARE
+        return found
+
+    def _settle(self) -> None:
+        """Heal all faults, wait until every node is back, and read. A cluster that does not return ends its life."""
+        backend, steering = self._backend, self._steering
+        backend.check_clients()
+        targets: list[Target] = [*backend.nodes, *backend.links.faults.states]
+        self._cluster.injector.heal(targets, lambda fault: not isinstance(fault, DamagedFile))
+        nodes = [node for node in steering.load.nodes if not backend.processes.may_be_down(node)]
+        self.is_serving = False
+        with contextlib.suppress(WaitTimeoutError):
+            for is_back in [steering.written(1), *map(self._is_back, nodes)]:
+                steering.wait_until(is_back, "every node is back")
+            steering.read_back(*nodes)
+            self.is_serving = nodes == steering.load.nodes and not backend.processes.reap()
+
+    def _is_back(self, node: str) -> Callable[[], object]:
+        """Return the condition that the node serves, follows a leader if only leaders serve, or stays down."""
+        backend, has_written = self._backend, self._steering.written(1, [node])
+
+        def follows() -> object:
+            return (status := backend.status(node)) and (status.leader or not backend.supports("leader"))
+
+        return lambda: node in backend.processes.reap() or (has_written if self._all_serve else follows)()
+
+    def end(self) -> None:
+        """Play the ending. Repeat it after a restart of all nodes, because damage on a disk shows only then."""
+        backend = self._backend
+        recovery = Recovery(backend, self._cluster.injector, self._workload)
+        recovery.run(self._steering.load.reads_of_unknown_writes)
+        has_stalled = any(ended.stall for ended in select(backend.timeline, RecoveryEnded))
+        has_time = backend.now_s + self._ending_s < backend.ends_s
+        if has_time and not has_stalled and all(map(backend.supports, ("crash", "restart", "full_restart"))):
+            self._cluster.annotate("restarting all nodes, to read again what is on their disks")
+            self._steering.kill(*(node for node in backend.nodes if not backend.processes.may_be_down(node)))
+            recovery.run(self._steering.load.reads_of_unknown_writes)
+
+
+def play_alone(name: str, steer: Steer, cluster: Cluster) -> None:
+    """Play one round until it reaches its state, and then the ending. Raises UserError if it never does."""
+    runner = RoundRunner(cluster, default_workload(cluster.backend), LoadSize())
+    for attempt in range(TRIES_ALONE):
+        missed = runner.play(Turn(name, TRIES_ALONE * cluster.plan.seed + attempt), steer)
+        if not (missed and runner.is_serving):
+            break
+    runner.end()
+    if missed:
+        raise UserError(f"the round did not reach its state: {missed}; run it again, or raise --patience")

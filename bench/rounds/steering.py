@@ -1,0 +1,221 @@
+"""`Steering`, the steps of a round. A wait that times out ends the round, which has then not reached its state."""
+
+import contextlib
+import math
+import random
+import statistics
+from collections import Counter
+from collections.abc import Callable, Collection, Iterator, Sequence
+from typing import NamedTuple, TypeVar
+
+from bench.checkers.liveness import liveness_deadline_s
+from bench.cluster import Cluster
+from bench.core.case import Turn
+from bench.core.errors import WaitTimeoutError
+from bench.core.faults import AnyFault, Crash, Cut, FailedFsync, FullDisk, Pause, PowerLoss, Stop
+from bench.core.operations import Request
+from bench.core.phrases import counted
+from bench.core.status import leader_among
+from bench.core.workload import until_done
+from bench.rounds.load import Load
+from faults import cuts
+from faults.links import Mode
+
+T = TypeVar("T")
+POLL_S = 0.01
+GUESSED_INTERVAL, LONG_INTERVAL = 200, 1000
+"""The writes between two compactions if the description omits them, and the number that takes many clients."""
+
+
+class Cast(NamedTuple):
+    """The members, divided into two smallest majorities that share as few nodes as possible."""
+
+    leader: str
+    near: list[str]
+    """A minority with the leader."""
+    shared: list[str]
+    """The followers that make either side a majority: one, or two if the size is even."""
+    far: list[str]
+    """The other minority."""
+
+    @property
+    def followers(self) -> list[str]:
+        return [*self.shared, *self.far, *self.near[1:]]
+
+
+class Steering:
+    """A cluster under `load`. Faults last until they are healed, at the latest when the round ends."""
+
+    def __init__(self, cluster: Cluster, load: Load) -> None:
+        self.cluster, self.load, self.supports = cluster, load, cluster.backend.supports
+        self.until_s = math.inf
+        """The time at which every wait gives up."""
+        self.tries = Counter[tuple[str, str]]()
+        """The faults so far at each crash point, by round and point."""
+        self._failovers_s: list[float] = []
+        self.begin_turn(Turn(""))
+
+    def begin_turn(self, turn: Turn) -> None:
+        """Prepare the next round. Its seed decides all choices of `rng`, and what its cuts do to the traffic."""
+        self.turn, self.since_s, self.rng = turn, self.cluster.now_s, random.Random(turn.seed)
+        self.mode, self.points_seen = self.rng.choice(list(Mode)), set[str]()
+
+    @property
+    def election_s(self) -> float:
+        """The usual time from the loss of a leader to the next write: measured, or else guessed from the settings."""
+        settings = self.cluster.plan.settings
+        return statistics.median_low([2 * settings.heartbeat_timeout_s * settings.patience, *self._failovers_s])
+
+    def chance(self, probability: float, *needs: str) -> bool:
+        """Return True with this probability, if the cluster has these capabilities."""
+        return self.rng.random() < probability and all(map(self.supports, needs))
+
+    # Nodes
+
+    def leader(self, among: Sequence[str] = ()) -> str:
+        """Wait until one of these nodes, or of all, leads, and return it. Without leaders, any node will do."""
+        nodes = self.cluster.backend.with_clients(among or self.cluster.nodes)
+        if not self.supports("leader"):
+            return self.rng.choice(nodes)
+        return self.wait_until(lambda: leader_among(map(self.cluster.status, nodes)), "a node leads").name
+
+    def cast(self, shared: str = "") -> Cast:
+        """Divide the nodes of the leader's role at random. Unless it leads, the node `shared` gets that part."""
+        leader = self.leader()
+        others = self.cluster.backend.alike(leader, self.others(leader))
+        others = sorted(self.rng.sample(others, len(others)), key=lambda node: node != shared)
+        count, minority = 1 + len(others) % 2, len(others) // 2
+        return Cast(leader, [leader, *others[count + minority :]], others[:count], others[count : count + minority])
+
+    def others(self, *nodes: str) -> list[str]:
+        return [node for node in self.cluster.nodes if node not in nodes]
+
+    # Faults
+
+    def begin(self, *faults: AnyFault) -> None:
+        """Begin the faults. One with a trigger is a trap: set it first, and then `wait_for_trigger`."""
+        for fault in faults:
+            self.cluster.begin(fault)
+
+    def partition(self, *groups: Collection[str]) -> None:
+        """Cut each group off from all other nodes, and then heal every other cut. Without groups, heal them all."""
+        network = self.cluster.network
+        wanted = {link for group in groups for link in cuts.split(group, self.others(*group))}
+        present = {link for link, state in network.state().items() if state.cut}
+        if wanted - present:
+            network.cut(wanted - present, self.mode)
+        network.heal(present - wanted, Cut)
+
+    def crash(self, *nodes: str) -> None:
+        """Stop the nodes at one instant: half the time by a power loss, if the system supports that."""
+        if self.chance(0.5, "power_loss") and all(map(self.cluster.is_running, nodes)):
+            self.begin(PowerLoss(nodes))
+        else:
+            self.kill(*nodes)
+
+    def kill(self, *nodes: str) -> None:
+        """Kill the nodes at one instant."""
+        self.cluster.backend.require("crash")
+        self.cluster.backend.processes.halt(nodes, spare_helpers=True)
+        self.begin(*map(Crash, nodes))
+
+    def start(self, *nodes: str) -> None:
+        """Start or resume the nodes on a working disk, without waiting for them."""
+        self.cluster.injector.heal(nodes, lambda fault: isinstance(fault, Stop | Pause | FullDisk | FailedFsync))
+
+    def restart(self, *nodes: str) -> None:
+        """`crash` the nodes, and `start` them."""
+        self.crash(*nodes)
+        self.start(*nodes)
+
+    def send(self, node: str, request: Request) -> None:
+        """Send an operator's request once, without waiting for its response."""
+        self.cluster.backend.require(request.function)
+        self.cluster.backend.workers([until_done(request, lambda: False)], [node]).start(at_once=True)
+
+    # Waits
+
+    def wait_until(self, condition: Callable[[], T | None], what: str, timeout_s: float = 0) -> T:
+        """Return the first truthy value of `condition`. The default timeout is long enough to prove an outage."""
+        backend, settings = self.cluster.backend, self.cluster.plan.settings
+        deadline_s = backend.deadline_s(timeout_s or 1.2 * liveness_deadline_s(settings) + settings.client_timeout_s)
+        if result := self.wait_at_most(deadline_s - backend.now_s, condition):
+            return result
+        raise WaitTimeoutError(f"timed out waiting until {what}")
+
+    def wait_at_most(self, seconds: float, condition: Callable[[], T | None] = lambda: None) -> T | None:
+        """Return the first truthy value of `condition`, or None after that time. The round continues either way."""
+        backend, deadline_s = self.cluster.backend, self.cluster.now_s + seconds
+        while (polled_s := backend.now_s) < deadline_s:
+            if polled_s > self.until_s:
+                raise WaitTimeoutError("the search ran out of time")
+            if result := condition():
+                return result
+            backend.pass_time(backend.now_s + min(POLL_S + 2 * (backend.now_s - polled_s), 10 * POLL_S))
+        return None
+
+    def written(self, count: int, on: Collection[str] = ()) -> Callable[[], bool]:
+        """Return the condition that these nodes, or any, have acknowledged `count` writes that are sent from now on."""
+        writes, first, since_s = self.load.writes, len(self.load.writes), self.cluster.now_s
+        return lambda: sum(op.invoked_s >= since_s and (not on or op.node in on) for op in writes[first:]) >= count
+
+    def wait_for_writes(self, count: int = 3, on: Collection[str] = ()) -> None:
+        self.wait_until(self.written(count, on), f"clients make {counted(count, 'more write')}")
+
+    def wait_for_trigger(self) -> None:
+        self.wait_until(lambda: not self.cluster.injector.waiting(), "the trigger fires", 3 * self.election_s)
+
+    def wait_for_victory(self, among: Sequence[str]) -> str:
+        """Wait until one of these nodes names itself as leader, even before its first commit, and return it."""
+        return self.wait_until(lambda: next(filter(self._has_won, among), None), "a node wins", 4 * self.election_s)
+
+    def step_down(self, leader: str) -> None:
+        """Wait until a leader without a majority steps down, and restart it if it does not."""
+        if not self.wait_at_most(2 * self.election_s, lambda: not self._has_won(leader)):
+            self.restart(leader)
+
+    def _has_won(self, node: str) -> bool:
+        return (status := self.cluster.status(node)) is not None and status.leader == node
+
+    def fail_over(self, *away: str) -> str:
+        """Wait until the other nodes acknowledge a write, and return their leader."""
+        since_s, others = self.cluster.now_s, self.others(*away)
+        self.wait_for_writes(1, others)
+        self._failovers_s.append(max(self.cluster.now_s - since_s, self.load.timeout_s))
+        return self.leader(others)
+
+    def depend_on(self, cast: Cast) -> None:
+        """Let the shared nodes continue with the far side alone, and read what they have kept."""
+        self.partition(cast.near)
+        self.start(*cast.shared, *cast.far)
+        self.wait_for_writes(on=self.others(*cast.near))
+        self.read_back(*self.others(*cast.near))
+
+    def let_lead(self, node: str) -> None:
+        """Give the node the longest log of a majority, so that only it can win the election, and read."""
+        if (cast := self.cast(node)).leader != node:
+            self.partition(cast.far)
+            self.wait_for_writes()
+            self.depend_on(cast)
+
+    def read_back(self, *nodes: str) -> None:
+        """Read on the nodes the newest write, and those that this round's faults have put at risk."""
+        self.load.read_back(nodes, self.since_s)
+
+    def compact(self, times: float = 1.3, until: Callable[[], object] = bool) -> None:
+        """Write at full speed, enough for this many compactions of the log, or `until` a condition holds."""
+        interval, writes = self.cluster.backend.disks.compacts_after() or GUESSED_INTERVAL, self.load.writes
+        goal, deadline_s = len(writes) + times * interval, self.cluster.now_s + 30
+        with self.flooded(48 if interval > LONG_INTERVAL else 8):
+            while (count := len(writes)) < goal and not until() and self.cluster.now_s < deadline_s:
+                self.wait_until(lambda: len(writes) > count or until(), "the log is compacted")
+
+    @contextlib.contextmanager
+    def flooded(self, writers: int, value_bytes: int = 0) -> Iterator[None]:
+        """Run more writers at full speed during the block, on the node that has acknowledged the last write."""
+        with contextlib.ExitStack() as end:
+            end.callback(self.load.flood([self.load.writes[-1].node], writers, value_bytes).stop)
+            yield
+
+
+Steer = Callable[[Steering], None]
