@@ -9,7 +9,7 @@ write is most at risk: at its first failure, and if it was the last to succeed b
 
 import itertools
 import random
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 from bench.core.backend import Backend, Workers
 from bench.core.case import LoadSize
@@ -22,7 +22,7 @@ REQUESTS_PER_S = 60
 SLOW_RATE = Rate(rate_per_s=6)
 MIN_TIMEOUT_S, TIMEOUT_LATENCIES = 0.25, 4
 LARGE_SHARE, REWRITE_SHARE = 0.1, 0.06
-RECENT_READS, OLDER_READS = 20, 4
+RECENT_READS, OLDER_READS = 16, 4
 
 
 class Load:
@@ -35,6 +35,7 @@ class Load:
         self._newest = "key-0"
         self._newest_by_node: dict[str, str] = {}
         self._retired: dict[str, float] = {}
+        self._to_review: dict[str, Iterator[str]] = {}
         self.nodes = backend.with_clients(backend.nodes)
         self.writes: list[Operation] = []
         """The acknowledged writes, in order."""
@@ -43,7 +44,7 @@ class Load:
     def start_slow_clients(self) -> None:
         self._backend.timeline.listeners.append(self._on_record)
         for node in self.nodes:
-            self._start([self._workload_client(), self._reads()], [node], SLOW_RATE)
+            self._start([self._workload_client(), self._reads(node)], [node], SLOW_RATE)
 
     def start_fast_clients(self) -> None:
         """Start the other clients. Their timeout follows from the writes so far, which include a first connection."""
@@ -55,7 +56,7 @@ class Load:
         roaming = [self._writes() for _ in range(self._size.writers - count)]
         for node in self.nodes:
             self._start([self._writes()], [node], Rate(rate_per_s=total_per_s / count / 2), self.timeout_s)
-            self._start([self._reads()], [node], Rate(rate_per_s=total_per_s / count), self.timeout_s)
+            self._start([self._reads(node)], [node], Rate(rate_per_s=total_per_s / count), self.timeout_s)
         self._start(roaming, self.nodes, Rate(rate_per_s=total_per_s / max(1, len(roaming)) / 2), self.timeout_s)
 
     def burst(self, node: str, count: int = 32, value_bytes: int = 0) -> list[str]:
@@ -76,15 +77,18 @@ class Load:
         """Start more writers, which run at full speed until they are stopped."""
         return self._start([self._writes(value_bytes) for _ in range(writers)], nodes, FULL_SPEED)
 
-    def read_back(self, nodes: Iterable[str], since_s: float) -> None:
-        """Read on each node, until it refuses: the newest write, keys that were retired since then, and older ones."""
+    def read_newest(self, nodes: Iterable[str]) -> None:
+        """Read the newest write on each of these nodes, over a connection that stays open."""
+        for node in self._backend.with_clients(filter(self._backend.processes.is_running, nodes)):
+            if self._workload.read:
+                self._backend.call(self._reader, node, self._workload.read(self._newest))
+
+    def review(self, since_s: float) -> None:
+        """Make the readers of each node also read some keys that were retired since then, and a few older ones."""
         retired = self._retired.copy()
         recent = [key for key, at_s in retired.items() if at_s >= since_s]
-        keys = [self._newest, *self._sample(recent, RECENT_READS), *self._sample(list(retired), OLDER_READS)]
-        for node in self._backend.with_clients(filter(self._backend.processes.is_running, nodes)):
-            for read in map(self._workload.read, keys) if self._workload.read else ():
-                if not self._backend.call(self._reader, node, read).ok:
-                    break
+        keys = [*self._sample(recent, RECENT_READS), *self._sample(list(retired), OLDER_READS)]
+        self._to_review = {node: iter(keys) for node in self.nodes}
 
     def reads_of_unknown_writes(self) -> list[Request]:
         """Return a read of each key that has no acknowledged write, but may have been written."""
@@ -120,9 +124,10 @@ class Load:
         number = next(self._backend.client_numbers)
         return self._workload.generator(number, random.Random(f"{self._backend.plan.seed}/client/{number}"))
 
-    def _reads(self) -> OpGenerator:
+    def _reads(self, node: str) -> OpGenerator:
         while read := self._workload.read:
-            yield read(self._newest)
+            if (yield read(self._newest)).ok and (key := next(self._to_review.get(node, iter(())), None)):
+                yield read(key)
 
     def _writes(self, value_bytes: int = 0) -> OpGenerator:
         while self._workload.write:

@@ -123,7 +123,7 @@ class RoundRunner:
         with contextlib.suppress(WaitTimeoutError):
             for is_back in [steering.written(1), *map(self._is_back, nodes)]:
                 steering.wait_until(is_back, "every node is back")
-            steering.read_back(*nodes)
+            steering.load.review(steering.since_s)
             self.is_serving = nodes == steering.load.nodes and not backend.processes.reap()
 
     def _is_back(self, node: str) -> Callable[[], object]:

@@ -199,8 +199,9 @@ class Steering:
             self.depend_on(cast)
 
     def read_back(self, *nodes: str) -> None:
-        """Read on the nodes the newest write, and those that this round's faults have put at risk."""
-        self.load.read_back(nodes, self.since_s)
+        """Read on the nodes the newest write. Those that this round has put at risk follow in the background."""
+        self.load.review(self.since_s)
+        self.load.read_newest(nodes)
 
     def compact(self, times: float = 1.3, until: Callable[[], object] = bool) -> None:
         """Write at full speed, enough for this many compactions of the log, or `until` a condition holds."""

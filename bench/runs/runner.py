@@ -113,10 +113,12 @@ class Run:
         return msgspec.structs.replace(case, rounds=played, repeat=1) if played else case
 
     def round_of(self, finding: Finding) -> RoundEnded | None:
-        """Return the round in which a violation showed. For one in the ending, return that of its first operation."""
-        times_s = [it.invoked_s for it in finding.operations] + [finding.since_s or finding.at_s or math.inf]
-        at_s = times_s[-1] if any(times_s[-1] <= it.at_s for it in self.coverage.rounds) else min(times_s)
-        return next((it for it in reversed(self.coverage.rounds) if it.since_s <= at_s), None)
+        """Return the likely round of a violation. Reads in the next round or in the ending can show a lost write."""
+        shown_s, rounds = finding.since_s or finding.at_s or math.inf, self.coverage.rounds
+        earlier = [it for it in rounds if it.since_s <= shown_s]
+        suspects = earlier if earlier and earlier[-1].at_s < shown_s else earlier[-2:]
+        sent_s = min((it.invoked_s for it in finding.operations), default=shown_s)
+        return next((it for it in suspects if it.since_s <= sent_s <= it.at_s), earlier[-1] if earlier else None)
 
     @property
     def stored(self) -> StoredRun:

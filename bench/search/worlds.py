@@ -175,12 +175,12 @@ class Live(World):
 
 
 def fewer_rounds(failed: Trial) -> Iterator[Case]:
-    """Yield the round of the violation alone, then the two before it, ever longer runs up to it, and the others."""
+    """Yield the likely round of the violation alone, then its neighbours, the rounds up to it, and each other one."""
     assert failed.run is not None
-    played, last = failed.run.coverage.rounds, failed.run.round_of(failed.finding)
-    turns = tuple(it.turn for it in played if not last or it.at_s <= last.at_s)
-    alone = [(turn,) for turn in (*reversed(turns), *(it.turn for it in played))]
-    for rounds in filter(None, (*alone[:3], turns[-2:], turns[-4:], *alone[3:], turns[-8:], turns)):
+    played, likely = failed.run.coverage.rounds, failed.run.round_of(failed.finding)
+    turns, place = tuple(it.turn for it in played), played.index(likely) if likely else 0
+    alone = [(turns[number],) for number in sorted(range(len(turns)), key=lambda number: abs(number - place))]
+    for rounds in filter(None, (*alone[:3], turns[: place + 1][-3:], *alone[3:], turns[: place + 2][-6:], turns)):
         yield msgspec.structs.replace(failed.case, rounds=rounds, repeat=max(1, ROUNDS_PER_TRY // len(rounds)))
 
 
