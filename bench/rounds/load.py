@@ -1,7 +1,7 @@
 """The clients that run through all rounds of a cluster's life.
 
 Each node has a writer and a reader whose timeout follows the measured latency, so that they notice a change at once.
-It also has a reader and a client of the workload with the full timeout, whose requests outlast a short fault.
+A slow writer, reader and client of the workload have the full timeout, so that their requests outlast a short fault.
 
 A writer overwrites one key, which keeps the final reads short. It *retires* that key, and takes a new one, wherever a
 write is most at risk: at its first failure, and if it was the last to succeed before a fault began or ended.
@@ -9,6 +9,7 @@ write is most at risk: at its first failure, and if it was the last to succeed b
 
 import itertools
 import random
+import statistics
 from collections.abc import Iterable, Iterator, Sequence
 
 from bench.core.backend import Backend, Workers
@@ -17,10 +18,10 @@ from bench.core.operations import Access, Operation, Outcome, Request
 from bench.core.timeline import FaultBegan, FaultEnded, Record
 from bench.core.workload import FULL_SPEED, OpGenerator, Rate, Workload, until_done
 
-REQUESTS_PER_S = 60
-"""The rate of all writers together, and of all fast readers."""
-SLOW_RATE = Rate(rate_per_s=6)
-MIN_TIMEOUT_S, TIMEOUT_LATENCIES = 0.25, 4
+REQUESTS_PER_S = 40
+"""About the rate of all fast writers together, and of all fast readers."""
+SLOW_RATE = Rate(rate_per_s=2)
+MIN_TIMEOUT_S, TIMEOUT_LATENCIES = 0.25, 8
 LARGE_SHARE, REWRITE_SHARE = 0.1, 0.06
 RECENT_READS, OLDER_READS = 16, 4
 
@@ -36,6 +37,7 @@ class Load:
         self._newest_by_node: dict[str, str] = {}
         self._retired: dict[str, float] = {}
         self._to_review: dict[str, Iterator[str]] = {}
+        self._fast: list[Workers] = []
         self.nodes = backend.with_clients(backend.nodes)
         self.writes: list[Operation] = []
         """The acknowledged writes, in order."""
@@ -44,20 +46,25 @@ class Load:
     def start_slow_clients(self) -> None:
         self._backend.timeline.listeners.append(self._on_record)
         for node in self.nodes:
-            self._start([self._workload_client(), self._reads(node)], [node], SLOW_RATE)
+            self._start([self._workload_client(), self._writes(), self._reads(node)], [node], SLOW_RATE)
 
-    def start_fast_clients(self) -> None:
-        """Start the other clients. Their timeout follows from the writes so far, which include a first connection."""
-        slowest_s = max(op.completed_s - op.invoked_s for op in self.writes)
-        self.timeout_s = min(self.timeout_s, max(MIN_TIMEOUT_S, TIMEOUT_LATENCIES * slowest_s))
-        self._backend.client_timeouts_s[self._reader] = self.timeout_s
+    def follow_latency(self) -> None:
+        """Start the fast clients, or replace them if the latency has changed. Short timeouts add to an overload."""
+        latency_s = statistics.median(op.completed_s - op.invoked_s for op in self.writes[-100:])
+        timeout_s = min(self._backend.plan.settings.client_timeout_s, max(MIN_TIMEOUT_S, TIMEOUT_LATENCIES * latency_s))
+        if self._fast and 0.5 < timeout_s / self.timeout_s < 2:
+            return
+        for workers in self._fast:
+            workers.stop()
+        self.timeout_s = timeout_s
+        self._backend.client_timeouts_s[self._reader] = 2 * timeout_s
         # A workload without a read of one key must read every write at the end.
         total_per_s, count = REQUESTS_PER_S / (1 if self._workload.read else 2), len(self.nodes)
         roaming = [self._writes() for _ in range(self._size.writers - count)]
+        self._fast = [self._start(roaming, self.nodes, Rate(2 * len(roaming) / total_per_s), timeout_s)]
         for node in self.nodes:
-            self._start([self._writes()], [node], Rate(rate_per_s=total_per_s / count / 2), self.timeout_s)
-            self._start([self._reads(node)], [node], Rate(rate_per_s=total_per_s / count), self.timeout_s)
-        self._start(roaming, self.nodes, Rate(rate_per_s=total_per_s / max(1, len(roaming)) / 2), self.timeout_s)
+            self._fast.append(self._start([self._writes()], [node], Rate(1.5 * count / total_per_s), timeout_s))
+            self._fast.append(self._start([self._reads(node)], [node], Rate(count / total_per_s), timeout_s))
 
     def burst(self, node: str, count: int = 32, value_bytes: int = 0) -> list[str]:
         """Send `count` writes to the node at once, and return their keys without waiting for the responses."""
@@ -103,7 +110,7 @@ class Load:
 
     def _start(self, clients: list[OpGenerator], nodes: Sequence[str], rate: Rate, timeout_s: float = 0) -> Workers:
         workers = self._backend.workers(map(self._observed, clients), nodes, rate, timeout_s)
-        workers.start(at_once=rate is FULL_SPEED)
+        workers.start(at_once=not timeout_s)
         return workers
 
     def _on_record(self, record: Record) -> None:

@@ -57,8 +57,9 @@ class RoundRunner:
         load.start_slow_clients()
         try:
             steering.wait_until(lambda: load.writes, "the new cluster acknowledges a write")
-            load.start_fast_clients()
-            steering.wait_for_writes(4 * len(load.nodes))
+            load.follow_latency()
+            steering.wait_for_writes(3 * len(load.nodes))
+            load.follow_latency()
         except WaitTimeoutError as error:
             raise UserError(f"{error}; check the client, or raise --patience") from None
         self._all_serve = {op.node for op in load.writes} == {*load.nodes}
@@ -123,6 +124,7 @@ class RoundRunner:
         with contextlib.suppress(WaitTimeoutError):
             for is_back in [steering.written(1), *map(self._is_back, nodes)]:
                 steering.wait_until(is_back, "every node is back")
+            steering.load.follow_latency()
             steering.load.review(steering.since_s)
             self.is_serving = nodes == steering.load.nodes and not backend.processes.reap()
 

@@ -116,7 +116,7 @@ class SearchSpace(NamedTuple):
         }
         drawn = {name: value for name, value in drawn.items() if name in self.settings}
         if "heartbeat_timeout_s" in self.settings:
-            timeout_s = rng.choice((0.25, 0.3, 0.5))
+            timeout_s = rng.choice((0.3, 0.4, 0.5))
             drawn |= {"heartbeat_timeout_s": timeout_s, "leader_lease_timeout_s": timeout_s / 2}
         return Settings(**drawn, client_timeout_s=rng.choice((2.0, 4.0)))
 
