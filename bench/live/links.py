@@ -20,7 +20,7 @@ from bench.live.bypasses import Bypasses
 from bench.live.message_counts import MessageCounts
 from bench.live.node import LiveNode
 from bench.systems.protocol import System
-from faults.links import CLIENT, UP, Address, Link, Route
+from faults.links import CLIENT, UP, Address, Link, LinkState, Route
 from faults.network.proxies import ToxiproxyNetwork
 from faults.network.toxiproxy import ToxiproxyServer
 from faults.syscalls.interceptor import DatagramFilters
@@ -35,6 +35,7 @@ class LiveLinks(Links):
     def __init__(self, nodes: Mapping[str, LiveNode], system: System, timeline: Timeline, seed: int) -> None:
         self._nodes, self._system, self._timeline, self.unit = nodes, system, timeline, system.traffic_unit
         self._rng, self._dropped_bytes = random.Random(f"{seed}/datagrams"), Counter[Link]()
+        self._have_hit: set[LinkState] = set()
         self._last_scan: Future[frozenset[Link]] | None = None
 
     @contextlib.contextmanager
@@ -79,9 +80,11 @@ class LiveLinks(Links):
         if not self.counts_in_background:
             self.counts.read(node)
 
-    def count_from_now(self, links: Sequence[Link], count: CountTraffic) -> Callable[[Sequence[Link]], int]:
+    def count_from_now(self, links: Sequence[Link], count: CountTraffic) -> Callable[[Sequence[Link]], int] | None:
         if not self.counts_in_background:
             return super().count_from_now(links, count)
+        if not links or (state := self.faults.states[links[0]]) in self._have_hit:
+            return None
 
         def count_until_hit() -> None:
             before, pause_s = count(links), FIRST_COUNT_S
@@ -92,7 +95,9 @@ class LiveLinks(Links):
         def hits(some: Sequence[Link]) -> int:
             if counting.done():
                 counting.result()  # Re-raises its error.
-            return sum(sent[link] for link in some)
+            if total := sum(sent[link] for link in some):
+                self._have_hit.add(state)
+            return total
 
         sent = Counter[Link]()
         counting = self._counters.submit(count_until_hit)

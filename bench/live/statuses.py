@@ -17,8 +17,8 @@ from faults.links import CLIENT, UP, Link
 MIN_PAUSE_S, MAX_PAUSE_S = 0.1, 0.5
 PAUSE_SHARE = 0.2
 """The pause between polls, as a share of the time since the last change. Polls cost more CPU time than clients do."""
-DIGEST_PAUSE_FACTOR = 10
-"""The pause between collections of digests, as a multiple of their duration. Large states are slow to hash."""
+PAUSE_FACTOR = 10
+"""The pause between polls, and between digests, as a multiple of their duration. Large states are slow to hash."""
 
 
 class StatusLog:
@@ -62,16 +62,16 @@ class StatusLog:
         polls.result()
 
     def _poll_until(self, stopping: threading.Event) -> None:
-        backend, polled_s = self._backend, 0.0
+        backend, polled_s, took_s = self._backend, 0.0, 0.0
         shortest_s = MIN_PAUSE_S if backend.supports("terms") else MAX_PAUSE_S
         while not stopping.wait(shortest_s):
-            pause_s = min(PAUSE_SHARE * (backend.now_s - self._changed_s), MAX_PAUSE_S)
-            if backend.has_been_ready and backend.now_s >= polled_s + pause_s:
+            pause_s = min(max(PAUSE_SHARE * (backend.now_s - self._changed_s), PAUSE_FACTOR * took_s), MAX_PAUSE_S)
+            if backend.has_been_ready and (began_s := backend.now_s) >= polled_s + pause_s:
                 # A query could hide a client that bypasses a faulty link: `bench.systems.direct_traffic`.
                 nodes = [node for node in backend.nodes if backend.links.faults.states[Link(CLIENT, node)] == UP]
                 with contextlib.suppress(UserError):  # The recovery's own poll reports a bug in the description.
                     self.poll(nodes)
-                polled_s = backend.now_s
+                polled_s, took_s = backend.now_s, backend.now_s - began_s
 
     def poll(self, nodes: Sequence[str], *, at_once: bool = False) -> None:
         """Query the statuses and, if due or `at_once`, the digests at the highest index that all nodes have applied."""
@@ -84,4 +84,4 @@ class StatusLog:
             for node in applied:
                 if (digest := self._digest(node, index)) is not None:
                     backend.timeline.record(StateDigest(backend.now_s, node, index, digest))
-            self._digests_due_s = backend.now_s + DIGEST_PAUSE_FACTOR * (backend.now_s - began_s)
+            self._digests_due_s = backend.now_s + PAUSE_FACTOR * (backend.now_s - began_s)

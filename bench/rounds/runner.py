@@ -20,7 +20,7 @@ from bench.core.timeline import RecoveryEnded, RoundEnded, select
 from bench.core.verdict import Finding, Verdict
 from bench.core.workload import Workload
 from bench.rounds.load import Load
-from bench.rounds.steering import Steer, Steering
+from bench.rounds.steering import OUT_OF_TIME, Steer, Steering
 from bench.workloads import default_workload
 from faults.errors import UserError
 
@@ -50,7 +50,7 @@ class RoundRunner:
         self._cluster, self._backend, self._workload = cluster, cluster.backend, workload
         self._steering = steering = Steering(cluster, load := Load(cluster.backend, workload, size))
         self._backend.links.counts_in_background = True
-        self._ending_s = 1.5 * cluster.now_s + 3
+        self._ending_s = cluster.now_s + 2
         """An estimate: the ending restarts all nodes, and reads twice."""
         self._overhead_s, self._check_at_s = cluster.now_s + self._ending_s, 0.0
         self.is_serving = True
@@ -102,6 +102,8 @@ class RoundRunner:
         steering.tries.update(budget.points)
         steering.until_s = self._backend.ends_s - self._ending_s
         until_s = min(self._overhead_s / OVERHEAD_SHARE - self._ending_s, steering.until_s)
+        if self._cluster.now_s >= steering.until_s:
+            raise UserError(OUT_OF_TIME)
         yield from (it for it in turns if self._cluster.now_s < until_s and len(steering.load.writes) < MAX_WRITES)
         if self._cluster.now_s < steering.until_s:
             yield last

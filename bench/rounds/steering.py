@@ -15,14 +15,14 @@ from bench.core.errors import WaitTimeoutError
 from bench.core.faults import AnyFault, Crash, Cut, FailedFsync, FullDisk, Pause, PowerLoss, Stop
 from bench.core.operations import Request
 from bench.core.phrases import counted
-from bench.core.status import leader_among
 from bench.core.workload import until_done
 from bench.rounds.load import Load
 from faults import cuts
 from faults.links import Mode
 
 T = TypeVar("T")
-POLL_S = 0.01
+POLL_S = 0.015
+OUT_OF_TIME = "the search ran out of time"
 GUESSED_INTERVAL, LONG_INTERVAL = 200, 1000
 """The writes between two compactions if the description omits them, and the number that takes many clients."""
 
@@ -77,7 +77,14 @@ class Steering:
         nodes = self.cluster.backend.with_clients(among or self.cluster.nodes)
         if not self.supports("leader"):
             return self.rng.choice(nodes)
-        return self.wait_until(lambda: leader_among(map(self.cluster.status, nodes)), "a node leads").name
+
+        def find() -> str | None:
+            # A node that has just served names the present leader, and other queries may be slow.
+            statuses = map(self.cluster.status, sorted(nodes, key=lambda node: node != self.load.writes[-1].node))
+            named = (it for it in statuses if it and it.leader in nodes)
+            return next((it.leader for it in named if it.leader == it.name or self._has_won(str(it.leader))), None)
+
+        return self.wait_until(find, "a node leads")
 
     def cast(self, shared: str = "") -> Cast:
         """Divide the nodes of the leader's role at random. Unless it leads, the node `shared` gets that part."""
@@ -148,7 +155,7 @@ class Steering:
         backend, deadline_s = self.cluster.backend, self.cluster.now_s + seconds
         while (polled_s := backend.now_s) < deadline_s:
             if polled_s > self.until_s:
-                raise WaitTimeoutError("the search ran out of time")
+                raise WaitTimeoutError(OUT_OF_TIME)
             if result := condition():
                 return result
             backend.pass_time(backend.now_s + min(POLL_S + 2 * (backend.now_s - polled_s), 10 * POLL_S))

@@ -17,6 +17,7 @@ import msgspec
 from bench.core.coverage import Coverage
 from bench.core.verdict import Finding, Fingerprint, Verdict
 from bench.rounds.runner import Budget
+from bench.rounds.steering import OUT_OF_TIME
 from bench.runs import case_file
 from bench.runs.manifest import code_digest
 from bench.runs.runner import Run
@@ -169,17 +170,11 @@ class Search:
             files = [budget.progress / str(chunk[0]) for chunk in running.values() if budget.progress]
             self.playing = [file.read_text() for file in files if file.exists()]
             # A live case that the time limit has cut short, or left no round, says nothing about the system.
-            is_late = time.monotonic() + self._overhead_s > deadline_s
+            is_late = time.monotonic() > deadline_s or any(OUT_OF_TIME in it.finding.reason for it in trials)
             yield [it for it in trials if it.is_decided or not (is_late and it.run)]
             if is_late and self.world.IS_DETERMINISTIC:
                 return
             seeds = () if is_late else seeds
-
-    @property
-    def _overhead_s(self) -> float:
-        """The mean time for the start and the ending of a live case."""
-        milliseconds = self.coverage.milliseconds
-        return (milliseconds.total() - milliseconds["rounds"]) / 1000 / max(1, self.verdicts.total())
 
     def stored_trial(self, failure: Failure, follow: Callable[[Iterator[Trial]], Iterable[Trial]]) -> Trial | None:
         """Return a stored trial with the failure's violation, or None if it does not recur.

@@ -38,7 +38,7 @@ class LinkFault(Fault, frozen=True):
         cluster.links.faults.add(targets, effect)
         sent = cluster.links.count_from_now(targets, partial(self.count_traffic, cluster))
         end = partial(cluster.links.faults.remove, effect=effect)
-        return Handle(end, lambda links: Hits(sent(links), cluster.links.unit))
+        return Handle(end, lambda links: Hits(sent(links), cluster.links.unit) if sent else None)
 
 
 class _OnLinks(LinkFault, frozen=True, kw_only=True):

@@ -178,10 +178,10 @@ class Links(abc.ABC):
     unit = "message"
     """The unit of `traffic`."""
     counts_in_background = False
-    """Whether faults must not wait for the counting of their traffic. Their hits are then only a lower bound."""
+    """Whether faults must not wait for the counting of their traffic. Each kind is then counted until it hits."""
 
-    def count_from_now(self, links: Sequence[Link], count: CountTraffic) -> Callable[[Sequence[Link]], int]:
-        """Return a function for the growth of the counters of some of these faulty links."""
+    def count_from_now(self, links: Sequence[Link], count: CountTraffic) -> Callable[[Sequence[Link]], int] | None:
+        """Return a function for the growth of the counters of some of these faulty links, if they are counted."""
         before = count(links)
         return lambda some: sum(total - before[link] for link, total in count(some).items())
 
