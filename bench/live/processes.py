@@ -120,7 +120,8 @@ class LiveProcesses(Processes):
     def _end(self, node: str, stop: Callable[[], T]) -> T:
         """Count the node's traffic and scan for bypasses while its connections are open, and then stop it."""
         self._links.count_before_stop(node)
-        self._links.scan_bypasses()
+        if self.is_closing or not self._links.counts_in_background:
+            self._links.scan_bypasses()
         result = stop()
         self._links.counts.end_incarnation(node)
         self._links.proxies.sync_with_nodes()

@@ -20,9 +20,9 @@ from bench.core.workload import FULL_SPEED, OpGenerator, Rate, Workload, until_d
 
 REQUESTS_PER_S = 40
 """About the rate of all fast writers together, and of all fast readers."""
-SLOW_RATE = Rate(rate_per_s=2)
+SLOW_RATE = Rate(0.6)
 MIN_TIMEOUT_S, TIMEOUT_LATENCIES = 0.25, 8
-LARGE_SHARE, REWRITE_SHARE = 0.1, 0.06
+LARGE_SHARE, REWRITE_SHARE = 0.1, 0.04
 RECENT_READS, OLDER_READS = 16, 4
 
 
@@ -33,7 +33,7 @@ class Load:
         self._backend, self._workload, self._size = backend, workload, size
         self._rng, self._numbers = random.Random(f"{backend.plan.seed}/load"), itertools.count()
         self._reader = next(backend.client_numbers)
-        self._newest = "key-0"
+        self._newest, self._latency_s = "key-0", 0.0
         self._newest_by_node: dict[str, str] = {}
         self._retired: dict[str, float] = {}
         self._to_review: dict[str, Iterator[str]] = {}
@@ -43,6 +43,11 @@ class Load:
         """The acknowledged writes, in order."""
         self.timeout_s = backend.plan.settings.client_timeout_s
 
+    @property
+    def final_reads_s(self) -> float:
+        """An estimate of the time for reading every key on every node."""
+        return self._latency_s * len(self._retired) / 4
+
     def start_slow_clients(self) -> None:
         self._backend.timeline.listeners.append(self._on_record)
         for node in self.nodes:
@@ -50,7 +55,7 @@ class Load:
 
     def follow_latency(self) -> None:
         """Start the fast clients, or replace them if the latency has changed. Short timeouts add to an overload."""
-        latency_s = statistics.median(op.completed_s - op.invoked_s for op in self.writes[-100:])
+        self._latency_s = latency_s = statistics.median(op.completed_s - op.invoked_s for op in self.writes[-100:])
         timeout_s = min(self._backend.plan.settings.client_timeout_s, max(MIN_TIMEOUT_S, TIMEOUT_LATENCIES * latency_s))
         if self._fast and 0.5 < timeout_s / self.timeout_s < 2:
             return

@@ -69,7 +69,7 @@ def leaders_take_turns(steer: Steering) -> None:
         steer.partition([old := steer.leader()])
         steer.fail_over(old)
         steer.partition()
-        steer.wait_at_most(2 * steer.election_s, steer.written(1, [old]))
+        steer.wait_until_back(old)
         steer.read_back(old)
 
 
@@ -77,7 +77,8 @@ def leaders_take_turns(steer: Steering) -> None:
 def clock_jumps(steer: Steering) -> None:
     """Move a node's wall clock, cut the node off, set the clock right, and make the majority depend on that node."""
     node = steer.rng.choice((steer.leader(), *steer.load.nodes))
-    with steer.cluster.inject(ClockJump(node, steer.rng.choice((1, 1, -1)) * steer.rng.choice((120, 3600, 10**7)))):
+    steer.mode = Mode.REFUSE  # Errors start timers for retries, which may use the wrong clock.
+    with steer.cluster.inject(ClockJump(node, steer.rng.choice((1, 1, 1, -1)) * steer.rng.choice((120, 3600, 10**7)))):
         steer.wait_at_most(steer.election_s, steer.written(20))
         steer.partition([node])
         steer.wait_at_most(2 * steer.election_s)

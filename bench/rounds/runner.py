@@ -50,9 +50,7 @@ class RoundRunner:
         self._cluster, self._backend, self._workload = cluster, cluster.backend, workload
         self._steering = steering = Steering(cluster, load := Load(cluster.backend, workload, size))
         self._backend.links.counts_in_background = True
-        self._ending_s = cluster.now_s + 2
-        """An estimate: the ending restarts all nodes, and reads twice."""
-        self._overhead_s, self._check_at_s = cluster.now_s + self._ending_s, 0.0
+        self._start_s, self._check_at_s = cluster.now_s, 0.0
         self.is_serving = True
         load.start_slow_clients()
         try:
@@ -62,7 +60,12 @@ class RoundRunner:
             load.follow_latency()
         except WaitTimeoutError as error:
             raise UserError(f"{error}; check the client, or raise --patience") from None
-        self._all_serve = {op.node for op in load.writes} == {*load.nodes}
+        steering.all_serve = {op.node for op in load.writes} == {*load.nodes}
+
+    @property
+    def _ending_s(self) -> float:
+        """An estimate of the time for restarting all nodes, and for the final reads."""
+        return 2 + self._start_s + self._steering.load.final_reads_s
 
     def play(self, turn: Turn, steer: Steer) -> str:
         """Play one round and heal its faults. Return why it did not reach its state, or ""."""
@@ -98,15 +101,18 @@ class RoundRunner:
 
     def _within(self, budget: Budget, case: Case) -> Iterator[Turn]:
         """Yield rounds until the start and the ending have become a small share of the life, and then the last one."""
-        steering, (*turns, last) = self._steering, case.rounds
-        steering.tries.update(budget.points)
-        steering.until_s = self._backend.ends_s - self._ending_s
-        until_s = min(self._overhead_s / OVERHEAD_SHARE - self._ending_s, steering.until_s)
-        if self._cluster.now_s >= steering.until_s:
+        self._steering.tries.update(budget.points)
+        if not self._has_time():
             raise UserError(OUT_OF_TIME)
-        yield from (it for it in turns if self._cluster.now_s < until_s and len(steering.load.writes) < MAX_WRITES)
-        if self._cluster.now_s < steering.until_s:
-            yield last
+        until_s = (self._start_s + self._ending_s) / OVERHEAD_SHARE - self._ending_s
+        for number, turn in enumerate(case.rounds, 1):
+            is_young = self._cluster.now_s < until_s and len(self._steering.load.writes) < MAX_WRITES
+            if (is_young or number == len(case.rounds)) and self._has_time():
+                yield turn
+
+    def _has_time(self) -> bool:
+        self._steering.until_s = self._backend.ends_s - self._ending_s
+        return self._cluster.now_s < self._steering.until_s
 
     def _check_if_due(self, check: Callable[[], Finding | None]) -> Finding | None:
         if (since_s := self._cluster.now_s) < self._check_at_s:
@@ -124,20 +130,12 @@ class RoundRunner:
         nodes = [node for node in steering.load.nodes if not backend.processes.may_be_down(node)]
         self.is_serving = False
         with contextlib.suppress(WaitTimeoutError):
-            for is_back in [steering.written(1), *map(self._is_back, nodes)]:
-                steering.wait_until(is_back, "every node is back")
+            has_written = steering.written(1)
+            steering.wait_until_back(*nodes)
+            steering.wait_until(has_written, "the healed cluster serves")
             steering.load.follow_latency()
             steering.load.review(steering.since_s)
             self.is_serving = nodes == steering.load.nodes and not backend.processes.reap()
-
-    def _is_back(self, node: str) -> Callable[[], object]:
-        """Return the condition that the node serves, follows a leader if only leaders serve, or stays down."""
-        backend, has_written = self._backend, self._steering.written(1, [node])
-
-        def follows() -> object:
-            return (status := backend.status(node)) and (status.leader or not backend.supports("leader"))
-
-        return lambda: node in backend.processes.reap() or (has_written if self._all_serve else follows)()
 
     def end(self) -> None:
         """Play the ending. Repeat it after a restart of all nodes, because damage on a disk shows only then."""
@@ -145,8 +143,7 @@ class RoundRunner:
         recovery = Recovery(backend, self._cluster.injector, self._workload)
         recovery.run(self._steering.load.reads_of_unknown_writes)
         has_stalled = any(ended.stall for ended in select(backend.timeline, RecoveryEnded))
-        has_time = backend.now_s + self._ending_s < backend.ends_s
-        if has_time and not has_stalled and all(map(backend.supports, ("crash", "restart", "full_restart"))):
+        if self._has_time() and not has_stalled and all(map(backend.supports, ("crash", "restart", "full_restart"))):
             self._cluster.annotate("restarting all nodes, to read again what is on their disks")
             self._steering.kill(*(node for node in backend.nodes if not backend.processes.may_be_down(node)))
             recovery.run(self._steering.load.reads_of_unknown_writes)

@@ -6,6 +6,7 @@ import random
 import statistics
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Sequence
+from functools import partial
 from typing import NamedTuple, TypeVar
 
 from bench.checkers.liveness import liveness_deadline_s
@@ -52,6 +53,8 @@ class Steering:
         """The time at which every wait gives up."""
         self.tries = Counter[tuple[str, str]]()
         """The faults so far at each crash point, by round and point."""
+        self.all_serve = False
+        """Whether followers accept writes too."""
         self._failovers_s: list[float] = []
         self.begin_turn(Turn(""))
 
@@ -175,6 +178,18 @@ class Steering:
     def wait_for_victory(self, among: Sequence[str]) -> str:
         """Wait until one of these nodes names itself as leader, even before its first commit, and return it."""
         return self.wait_until(lambda: next(filter(self._has_won, among), None), "a node wins", 4 * self.election_s)
+
+    def wait_until_back(self, *nodes: str) -> None:
+        """Wait until each node serves, or follows a leader if only leaders serve, or has exited for good."""
+        has_written = {node: self.written(1, [node]) for node in nodes}
+
+        def is_back(node: str) -> object:
+            if (is_down := node in self.cluster.backend.processes.reap()) or self.all_serve:
+                return is_down or has_written[node]()
+            return (status := self.cluster.status(node)) and (status.leader or not self.supports("leader"))
+
+        for node in nodes:
+            self.wait_until(partial(is_back, node), f"{node} is back")
 
     def step_down(self, leader: str) -> None:
         """Wait until a leader without a majority steps down, and restart it if it does not."""
