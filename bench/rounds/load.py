@@ -41,6 +41,7 @@ class Load:
         self.nodes = backend.with_clients(backend.nodes)
         self.writes: list[Operation] = []
         """The acknowledged writes, in order."""
+        self.only_reads_until_s = 0.0
         self.timeout_s = backend.plan.settings.client_timeout_s
 
     @property
@@ -126,6 +127,8 @@ class Load:
         try:
             request = next(client)
             while True:
+                while self._backend.now_s < self.only_reads_until_s and self._workload.read:
+                    yield self._workload.read(self._newest)
                 if (operation := (yield request)).ok and request.access is Access.WRITE:
                     self.writes.append(operation)
                 request = client.send(operation)

@@ -15,6 +15,9 @@ from faults.links import Mode, peer_links
 def old_leader_reads(steer: Steering, fault: str) -> None:
     """Cut the leader off, write under its successor, and read on the old one at once."""
     old = steer.leader()
+    if steer.chance(0.5):  # A leader must confirm its office again, even at the same commit index.
+        steer.load.only_reads_until_s = steer.cluster.now_s + 2 * steer.load.timeout_s
+        steer.wait_at_most(steer.load.timeout_s)
     steer.read_back(old)  # Some clients cannot connect to a node without a majority.
     if steer.chance(0.25, "clock_jump"):
         steer.begin(ClockJump(old, -30))
@@ -24,8 +27,7 @@ def old_leader_reads(steer: Steering, fault: str) -> None:
         steer.begin(Pause(old))
     elif steer.chance(0.3, "crash", "restart"):  # Restarted followers may vote before the lease is over.
         steer.restart(*steer.others(old))
-    steer.fail_over(old)
-    steer.wait_for_writes(on=steer.others(old))
+    steer.wait_for_writes(2, steer.others(old))
     steer.start(old)
     steer.read_back(old)
 
