@@ -49,10 +49,8 @@ def shrink_command(
     CASE is a file; RUN is an ID from `runs`, a run's folder, or `last`.
     """
     case, name, stored_visibility = case_file.find(source, system, runs_path())
-    out, prepared = (
-        console(),
-        prepare_world(world, case.system, name, visibility or stored_visibility, jobs, round_file),
-    )
+    out = console()
+    prepared = prepare_world(world, case.system, name, visibility or stored_visibility, jobs, round_file)
     *_, last = follow(out, prepared.reproduce(case))
     if not last.violation:
         raise UserError(f"nothing to shrink: the case is {last.finding.verdict}; see: {PROGRAM} replay")

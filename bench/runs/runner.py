@@ -25,7 +25,6 @@ from bench.checkers.fault_coverage import coverage_of
 from bench.cluster import Cluster
 from bench.cluster.nemesis import Nemesis
 from bench.cluster.recovery import Recovery
-from bench.core.capabilities import CAPABILITIES
 from bench.core.case import Case
 from bench.core.coverage import Coverage
 from bench.core.errors import DidNotStartError, NodeCrashedError, UnsupportedError, ViolationError, WaitTimeoutError
@@ -46,21 +45,20 @@ from bench.core.verdict import (
 from bench.core.workload import Workload
 from bench.events import listing
 from bench.live.backend import LiveCluster
-from bench.rounds import ROUNDS, Round
+from bench.rounds import Round
 from bench.rounds.runner import Budget, RoundRunner
 from bench.runs import checking, store
 from bench.runs.checking import OUTCOME
 from bench.runs.manifest import Manifest, RunKind
-from bench.runs.scenario_files import known_rounds
+from bench.runs.scenario_files import check_unsupported, known_rounds
 from bench.runs.store import Findings, Recording, StoredRun
 from bench.scenarios import SCENARIOS
 from bench.scenarios.registry import LIMIT_S, Scenario
 from bench.simulated.backend import SimulatedCluster, observer_for
 from bench.systems import BUILT_IN, find_system
-from bench.systems.protocol import System
 from bench.user_code.timeouts import TimeLimitError, time_limit
 from bench.user_code.tracebacks import error_details, headline, line_of, user_traceback
-from bench.workloads import FUNCTIONS, find_workload, needs_of
+from bench.workloads import find_workload, needs_of
 from faults.disk.data_loss import DiskModel
 from faults.errors import DISK_FULL_ERRNOS, UserError
 from faults.install.download import find_server
@@ -264,13 +262,6 @@ def _with_rounds(scenario: Scenario, case: Case, known: Mapping[str, Round], bud
     limit_s = scenario.limit_s * (1 + len(case.rounds) * case.repeat / 10)
     scenario = replace(scenario, description="the rounds were played", starts_nodes=True)
     return replace(scenario, play=play_rounds, needs=tuple(dict.fromkeys(needs)), limit_s=limit_s)
-
-
-def check_unsupported(system: System) -> None:
-    """Raise UserError if the description's `unsupported` has a name that is neither a capability nor a round."""
-    system.check_unsupported(
-        dict.fromkeys((*CAPABILITIES, *FUNCTIONS, *(it.family for it in ROUNDS.values()), *ROUNDS))
-    )
 
 
 def _run(

@@ -7,10 +7,13 @@ from dataclasses import replace
 from pathlib import Path
 
 from bench import PROGRAM
+from bench.core.capabilities import CAPABILITIES
 from bench.rounds import ROUNDS, Round
 from bench.scenarios import SCENARIOS
 from bench.scenarios.registry import Scenario, find, gather
+from bench.systems.protocol import System
 from bench.user_code.loading import execute_file
+from bench.workloads import FUNCTIONS
 from faults.errors import UserError
 
 
@@ -52,3 +55,9 @@ def known_rounds(file: Path | None) -> dict[str, Round]:
     if file and not own:
         raise UserError(f"{file} has no round; decorate a function with @fault_round from bench.rounds")
     return ROUNDS | own
+
+
+def check_unsupported(system: System) -> None:
+    """Raise UserError if the description's `unsupported` has a name that is neither a capability nor a round."""
+    families = (it.family for it in ROUNDS.values())
+    system.check_unsupported(dict.fromkeys((*CAPABILITIES, *FUNCTIONS, *families, *ROUNDS)))

@@ -12,7 +12,7 @@ from bench.core.case import PROFILES, Case, LoadSize, Settings
 from bench.core.verdict import Visibility
 from bench.live.capabilities import unsupported_here
 from bench.rounds import Round
-from bench.runs.runner import check_unsupported
+from bench.runs.scenario_files import check_unsupported
 from bench.scenarios.random_schedules import generate
 from bench.search.selection import Choice, fitting, turns_of
 from bench.systems import BUILT_IN, find_system
