@@ -37,8 +37,8 @@ HELP = {
     "runs": "store all runs in this folder (default: ./runs, and only those that are not VALID)",
 }
 KEEP_HELP = "leave the cluster of a failed test running for inspection, until Ctrl-C"
-CASE_KEYS = (b'"schedule"', b'"members"', b'"length_s"')
-"""A file without these keys is not a case of the bench. A damaged file that has them fails as a test."""
+CASE_KEYS = ((b'"schedule"', b'"members"', b'"length_s"'), (b'"rounds"', b'"name"'))
+"""A case of the bench has one of these sets of keys. A damaged file that has one fails as a test."""
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -213,7 +213,8 @@ def pytest_terminal_summary(terminalreporter: Any) -> None:
 
 
 def pytest_collect_file(file_path: Path, parent: pytest.Collector) -> CaseFile | None:
-    is_case = file_path.name.endswith(".case.json") and all(key in file_path.read_bytes() for key in CASE_KEYS)
+    content = file_path.read_bytes() if file_path.name.endswith(".case.json") else b""
+    is_case = any(all(key in content for key in keys) for keys in CASE_KEYS)
     return CaseFile.from_parent(parent, path=file_path) if is_case else None
 
 
