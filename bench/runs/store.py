@@ -391,14 +391,14 @@ def prune(folder: Path, keep: int) -> Iterator[tuple[StoredRun, int]]:
             yield run, size_bytes
 
 
-def pack(run: Path, system: str) -> dict[str, bytes]:
-    """Return the files of a finished run, without the nodes' data, for a machine where its system has that name."""
+def pack(run: Path, system: str, round_file: Path | None) -> dict[str, bytes]:
+    """Return the files of a finished run, without the nodes' data, for a machine with these names for its inputs."""
     paths = (file for pattern in ("*", "nodes/*/*") for file in run.glob(pattern) if file.is_file())
     stored = read(run)
     if case := stored.case():
         (run / CASE).write_bytes(case.on(system).to_json())
-    plan = msgspec.structs.replace(stored.manifest.plan, system=system)
-    _write_json(run / MANIFEST, msgspec.structs.replace(stored.manifest, plan=plan))
+    plan, rounds = msgspec.structs.replace(stored.manifest.plan, system=system), round_file and str(round_file)
+    _write_json(run / MANIFEST, msgspec.structs.replace(stored.manifest, plan=plan, file=rounds))
     return {str(file.relative_to(run)): file.read_bytes() for file in paths}
 
 

@@ -42,8 +42,8 @@ class RemoteRunner:
             with world.workers() as workers:
                 trial = workers.executor.submit(_run, world, case.on(system), self.without).result()
             assert trial.run is not None
-            files = store.pack(trial.run.folder, case.system) if trial.run.folder.exists() else {}
-            run = replace(trial.run, folder=self.world.runs / trial.run.folder.relative_to(world.runs))
+            run = replace(trial.run, folder=self.world.runs / (folder := trial.run.folder).relative_to(world.runs))
+            files = store.pack(folder, case.system, self.world.round_file) if folder.exists() else {}
             return replace(trial, case=trial.case.on(case.system), run=run, files=files)
 
 
