@@ -11,6 +11,7 @@ import bench.pytest_plugin.runs  # noqa: F401  Pytester unloads the modules that
 from bench.core.case import Case
 from bench.corpus import BUGS
 from tests.docs import write_files
+from tests.unit.bench.rounds.test_life import FAILING, case_of, write_rounds
 
 PLUGIN = ("-p", "bench.pytest_plugin")
 PREAMBLE = """
@@ -138,3 +139,12 @@ def test_only_the_configuration_names_a_path_or_a_command(pytester: pytest.Pytes
 @pytest.mark.parametrize("option", ["--cluster-world=mars", "--cluster-seeds=9-1", "--cluster-keep"])
 def test_a_bad_option_is_a_usage_error(pytester: pytest.Pytester, option: str) -> None:
     assert run(pytester, "", option).ret == pytest.ExitCode.USAGE_ERROR
+
+
+def test_a_case_of_rounds_is_a_regression_test_with_the_rounds_beside_it(pytester: pytest.Pytester) -> None:
+    write_rounds(pytester.path)
+    (pytester.path / "own.case.json").write_bytes(case_of("harmless").to_json())
+    (pytester.path / "open.case.json").write_bytes(case_of(FAILING, flaw="ack_on_append").to_json())
+    result = run(pytester, "")
+    result.assert_outcomes(failed=1, passed=1)
+    result.stdout.fnmatch_lines(["INVALID *", "FAILED open.case.json*"])

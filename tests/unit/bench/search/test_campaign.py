@@ -23,7 +23,7 @@ from bench.search.seeds import count, difference, ranges_of, union
 from bench.search.trial import Trial, run_trial
 from faults.errors import UserError
 
-EXPLORE = "explore --jobs 1 --nodes 2 --length 2 --clients 2 --json"
+EXPLORE = "explore --jobs 1 --nodes 2 --length 2 --json"
 THREE_VIOLATIONS = f"{EXPLORE} --length 1 --seeds 40 --flaw count_own_vote_twice --no-shrink"
 
 
@@ -106,11 +106,11 @@ def test_interrupted_campaign_resumes(tmp_path: Path) -> None:
             raise KeyboardInterrupt
         return run_trial(case, visibility)
 
-    command = f"{EXPLORE} --seeds 4 --shard 1/1"
+    command = f"{EXPLORE} --seeds 3 --shard 1/1"
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("bench.search.worlds.run_trial", interrupt_at_second_seed)
         assert bench(tmp_path, command).exit_code == 130
-    assert [output(tmp_path, command)["schedules"] for _ in range(2)] == [3, 0]
+    assert [output(tmp_path, command)["schedules"] for _ in range(2)] == [2, 0]
 
 
 def test_other_options_or_sources_start_another_campaign(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -135,14 +135,14 @@ def test_seed_without_a_verdict_is_not_done_and_runs_again(tmp_path: Path) -> No
     def starve_odd_seeds(case: Case, _: Visibility) -> Trial:
         return Trial(case, Finding("outcome", Verdict.UNKNOWN if case.seed % 2 else Verdict.VALID, ""))
 
-    command = f"{EXPLORE} --seeds 4 --keep-going"
+    command = f"{EXPLORE} --seeds 3 --keep-going"
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("bench.search.worlds.run_trial", starve_odd_seeds)
         first = output(tmp_path, command)["campaign"]
-        assert bench(tmp_path, f"{EXPLORE} --seeds 1,3 --keep-going").exit_code == 2
-    assert (first["done"], first["unknown"], first["not_run"]) == ([[0, 0], [2, 2]], [[1, 1], [3, 3]], [])
+        assert bench(tmp_path, f"{EXPLORE} --seeds 1-1 --keep-going").exit_code == 2
+    assert (first["done"], first["unknown"], first["not_run"]) == ([[0, 0], [2, 2]], [[1, 1]], [])
     second = output(tmp_path, command)
-    assert (second["schedules"], second["campaign"]["done"], second["campaign"]["unknown"]) == (2, [[0, 3]], [])
+    assert (second["schedules"], second["campaign"]["done"], second["campaign"]["unknown"]) == (1, [[0, 2]], [])
 
 
 def test_worker_with_other_sources_refuses_a_chunk() -> None:

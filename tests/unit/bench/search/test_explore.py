@@ -25,7 +25,6 @@ from bench.search.campaign import Exploration
 from bench.search.cases import SearchSpace, case_of
 from bench.search.explore import Search
 from bench.search.seeds import ranges_of
-from bench.search.sequences import SEQUENCES
 from bench.search.trial import PASSED, Trial, run_trial
 from bench.search.worlds import Simulated
 from bench.simulated import http_server
@@ -40,7 +39,6 @@ from node.client_requests import Read
 from node.machine.kv import Command, Decision, KeyValueStore, Result, Session
 from node.machine.state_machine import FrozenState, StateMachine
 from node.raft import Role
-from tests.marks import long_except
 from tests.unit.bench.cases import assert_recovered, play_and_recover
 
 NODES = ("n1", "n2", "n3")
@@ -502,15 +500,12 @@ def test_live_faults_detects_lost_vote_at_restart() -> None:
     assert violation.finding.fingerprint == Fingerprint("traces_follow_raft", "vote_is_persistent")
 
 
-def test_clients_are_limited_and_patience_stretches_the_schedule() -> None:
-    usual, adapted = SearchSpace(3), SearchSpace(3, clients=5, patience=3)
-    assert max(usual.case_of(seed).schedule.peak_clients for seed in range(30)) > 5
-    assert max(adapted.case_of(seed).schedule.peak_clients for seed in range(30)) == 5
+def test_patience_stretches_the_schedule() -> None:
+    usual, adapted = SearchSpace(3), SearchSpace(3, patience=3)
     assert adapted.case_of(1).schedule.length_s == 3 * usual.case_of(1).schedule.length_s
     assert adapted.case_of(1).settings.patience == 3
 
 
-@pytest.mark.parametrize("number", long_except([0], range(len(SEQUENCES))))
-def test_a_sequence_passes_on_the_correct_node(number: int) -> None:
-    cases = map(SearchSpace(3, system="etcd").case_of, range(100))
-    assert run_trial([case for case in cases if case.kind == "sequence"][number].on("konsul")).violation is None
+def test_a_schedule_has_no_fault_that_is_left_out() -> None:
+    cases = map(SearchSpace(3, left_out=frozenset({"cut", "pause"})).case_of, range(20))
+    assert {type(fault) for case in cases for fault in case.schedule.faults} & {Cut, Pause, Crash} == {Crash}

@@ -2,36 +2,54 @@
 
 from __future__ import annotations
 
-import itertools
+from collections.abc import Callable
 from contextlib import nullcontext
 from pathlib import Path
 
-from bench.core.case import Case
+from bench.core.case import Case, Turn
+from bench.core.coverage import Coverage
 from bench.core.faults import Crash, Pause
 from bench.core.schedule import Schedule
+from bench.core.timeline import RoundEnded
 from bench.core.verdict import Finding, Verdict
 from bench.runs.runner import Run
 from bench.search.pool import THIS_PROCESS, Workers
+from bench.search.shrink import ShrinkProgress
 from bench.search.trial import Trial
 from bench.search.worlds import Live
 
 NODES = ("n1", "n2", "n3")
 FAULTS = (Pause(at_s=1, for_s=1, node="n1"), Crash(at_s=2, for_s=1, node="n2"), Pause(at_s=3, for_s=1, node="n3"))
 CASE = Case(schedule=Schedule(nodes=NODES, members=NODES, length_s=5, faults=FAULTS))
-LOST_WRITE, OTHER_BUG = Finding("lost_write", Verdict.INVALID, ""), Finding("other", Verdict.INVALID, "")
+TURNS = tuple(map(Turn, "abcdef"))
+LOST_WRITE, OTHER_BUG = Finding("lost_write", Verdict.INVALID, ""), Finding("other", Verdict.CRASH, "")
 
 
-def test_intermittent_failure_keeps_the_fault_it_needs() -> None:
-    numbers = itertools.count()
+def shrink(case: Case, fails: Callable[[Case], bool]) -> ShrinkProgress:
+    """Shrink a lost write that shows only in the ending, in a system that also crashes in every run."""
 
-    class Intermittent(Live):
+    class Scripted(Live):
         def workers(self, tasks_per_worker: int = 1) -> nullcontext[Workers]:
             return nullcontext(THIS_PROCESS)
 
         def record(self, case: Case) -> Run:
-            fails = any(isinstance(fault, Crash) for fault in case.schedule.faults) and next(numbers) % 2
-            return Run("try", Path(), (OTHER_BUG, LOST_WRITE) if fails else (OTHER_BUG,), 0, None)
+            played = tuple(RoundEnded(number + 1, number, turn) for number, turn in enumerate(case.rounds))
+            findings = (OTHER_BUG, LOST_WRITE) if fails(case) else (OTHER_BUG,)
+            return Run("try", Path(), findings, 0, None, coverage=Coverage(rounds=played))
 
-    *_, smallest = Intermittent().shrink(Trial(CASE, LOST_WRITE))
-    assert [type(fault) for fault in smallest.case.schedule.faults] == [Crash]
-    assert smallest.minimal
+    *_, smallest = Scripted().shrink(Trial(case, LOST_WRITE, run=Scripted().record(case)))
+    return smallest
+
+
+def test_a_schedule_keeps_the_fault_it_needs() -> None:
+    smallest = shrink(CASE, lambda case: any(isinstance(fault, Crash) for fault in case.schedule.faults))
+    assert ([type(fault) for fault in smallest.case.schedule.faults], smallest.minimal) == ([Crash], True)
+
+
+def test_an_intermittent_failure_keeps_the_round_it_needs() -> None:
+    smallest = shrink(Case(rounds=TURNS), lambda case: (case.rounds * case.repeat).count(TURNS[1]) > 2)
+    assert (smallest.case.rounds, smallest.minimal) == ((TURNS[1],), True)
+
+
+def test_a_failure_that_needs_two_rounds_keeps_both() -> None:
+    assert shrink(Case(rounds=TURNS), lambda case: {*case.rounds} >= {*TURNS[-2:]}).case.rounds == TURNS[-2:]

@@ -75,7 +75,7 @@ def test_a_crash_or_an_outage_is_shrunk_and_replayed(
     if verdict == "CRASH":
         monkeypatch.setattr(KeyValueStore, "apply", as_node_code(die))
     flaw = "--flaw unconfirmed_reads" * (verdict == "OUTAGE")
-    explored = bench(tmp_path, f"explore --jobs 1 --nodes 2 --length 1 --clients 1 --seeds 1 --json {flaw}")
+    explored = bench(tmp_path, f"explore --jobs 1 --nodes 2 --length 1 --seeds 1 --json {flaw}")
     violation = json.loads(explored.stdout)["violation"]
     assert (explored.exit_code, violation["verdict"]) == (3, verdict)
     assert size(case_file.load(Path(violation["file"]))).faults == 0

@@ -1,91 +1,156 @@
-"""The cases of a third-party search, the number of its clusters, and what it takes to be VALID."""
+"""The cases of a live search, the number of its clusters, and what it takes to be VALID."""
 
 from __future__ import annotations
 
-from collections import Counter
+import json
+from collections.abc import Iterable
+from pathlib import Path
 
 import pytest
 
 from bench.core.case import Case
-from bench.core.schedule import Clients, CrashPoints
-from bench.core.verdict import Visibility
-from bench.scenarios import SCENARIOS
+from bench.rounds import ROUNDS
 from bench.search.campaign import BASIC_FAULTS, Exploration
 from bench.search.cases import SearchSpace
 from bench.search.load import WINDOW_S, ClusterCount
+from bench.search.selection import FAULTS, faults_left_out, select_rounds
+from faults.errors import UserError
 
-SPACE = SearchSpace(3, system="etcd", world="live", without=frozenset({"upgrades", "clock_drift", "message_faults"}))
+DESCRIPTION = """
+command = "true {client} {peer} {peers} {data}"
+put = { path = "/{key}", body = "{value}" }
+get = { path = "/{key}" }
+"""
+REACHED = tuple(f"round {name}" for name in ROUNDS)
 
 
-def cases(space: SearchSpace, number: int) -> list[Case]:
-    return [space.case_of(seed) for seed in range(space.first_seed, space.first_seed + number)]
+def space_of(system: str = "etcd", faults: str = "", nodes: int | None = None) -> SearchSpace:
+    space = SearchSpace(system=system, left_out=faults_left_out(faults.split()))
+    return space.with_rounds(select_rounds([], ROUNDS), nodes)
+
+
+def described(folder: Path, keys: str) -> SearchSpace:
+    (file := folder / "system.toml").write_text(keys + DESCRIPTION)
+    return space_of(str(file))
+
+
+def names_in(space: SearchSpace, seeds: Iterable[int] = range(40)) -> set[str]:
+    return {turn.name for seed in seeds for turn in space.case_of(seed).rounds}
+
+
+def needs_in(space: SearchSpace) -> set[str]:
+    return {need for name in names_in(space) for need in ROUNDS[name].needs}
+
+
+def test_the_seed_decides_the_rounds_and_their_order() -> None:
+    space = space_of()
+    assert space.case_of(5) == space_of().case_of(5)
+    assert len({tuple(turn.name for turn in space.case_of(seed).rounds[:8]) for seed in range(0, 1000, 100)}) == 10
 
 
 @pytest.mark.parametrize("first_seed", [0, 1234])
-def test_the_first_ten_cases_have_every_kind(first_seed: int) -> None:
-    first = cases(SPACE._replace(first_seed=first_seed), 10)
-    assert {case.kind for case in first} == {"scenario", "crash-point run", "sequence", "random schedule"}
+def test_ten_short_searches_play_every_round_that_applies(first_seed: int) -> None:
+    """Each search has eight cases, with time for fifteen rounds and the last one."""
+    space = space_of()
+    cases = [space.case_of(first_seed + 1000 * search + seed) for search in range(10) for seed in range(8)]
+    played = {turn.name for case in cases for turn in (*case.rounds[:15], case.rounds[-1])}
+    assert played == {name for name, it in ROUNDS.items() if it.weight and space.without.isdisjoint(it.needs)}
 
 
-def test_a_random_schedule_writes_first_unless_its_faults_aim_at_the_start() -> None:
-    schedules = [it.schedule for it in cases(SPACE, 200) if it.kind == "random schedule" and it.workload != "bulk"]
-    first_s = [min(it.at_s for it in schedule.faults if not isinstance(it, Clients)) for schedule in schedules]
-    assert 0 in first_s
-    assert min(at_s for at_s in first_s if at_s) >= 2
+@pytest.mark.parametrize("first_seed", [0, 1234])
+def test_the_first_cases_of_a_search_play_most_rounds(first_seed: int) -> None:
+    space = space_of()
+    played = {turn.name for seed in range(6) for turn in space.case_of(first_seed + seed).rounds[:15]}
+    assert len(played) > len(space.rounds) / 2
 
 
-def test_each_kind_of_disk_fault_has_a_scenario_among_the_first_cases() -> None:
-    needs = {need for case in cases(SPACE, 24) if case.scenario for need in SCENARIOS[case.scenario].needs}
-    assert {"power_loss", "full_disk", "failed_fsync", "damaged_files", "slow_disk"} <= needs
+def test_a_round_that_harms_the_cluster_for_good_comes_last() -> None:
+    for case in map(space_of().case_of, range(20)):
+        assert "last" not in {ROUNDS[turn.name].place for turn in case.rounds[:-1]}
 
 
-def test_every_scenario_that_applies_is_played_once_and_no_other() -> None:
-    played = Counter(case.scenario for case in cases(SPACE, 300) if case.scenario)
-    assert set(played.values()) == {1}
-    assert {name for name in played if not SPACE.without.isdisjoint(SCENARIOS[name].needs)} == set()
-    assert {"power_loss", "split_brain[two_halves-nothing_in-hold]"} <= played.keys()
-
-
-def test_only_scenarios_join_a_node_that_cannot_run_before_it_is_a_member() -> None:
-    played = cases(SearchSpace.of("live", "etcd", Visibility.BLACK_BOX, None, None, None, None, None), 150)
-    assert "join_and_leave" in {case.scenario for case in played}
-    assert not any("join" in fault.all_needs for case in played for fault in case.schedule.faults)
-
-
-def test_some_random_schedules_have_five_nodes_unless_the_size_is_given() -> None:
-    assert {len(case.plan.nodes) for case in cases(SPACE, 30) if case.kind == "random schedule"} == {3, 5}
-    assert {len(case.plan.nodes) for case in cases(SPACE._replace(most_nodes=3), 100)} == {3}
-
-
-def test_an_old_kernel_keeps_the_crash_points_that_it_can_play() -> None:
-    space = SPACE._replace(without=SPACE.without | {"after_file_calls"})
-    steps = [step for case in cases(space, 60) for step in case.schedule.faults if isinstance(step, CrashPoints)]
-    assert {step.kind for step in steps} == {"power", "full"}
+def test_sizes_and_loads_vary_unless_the_size_is_given() -> None:
+    cases = list(map(space_of().case_of, range(30)))
+    assert {case.nodes for case in cases} == {3, 4, 5}
+    assert max(case.load.writers for case in cases) == 32
+    assert min(case.load.value_bytes for case in cases) < 512 < 4096 < max(case.load.value_bytes for case in cases)
+    assert {case.nodes for case in map(space_of(nodes=5).case_of, range(30))} == {5}
 
 
 def test_every_case_survives_its_file() -> None:
-    for case in cases(SPACE, 20):
+    for case in map(space_of().case_of, range(20)):
         assert Case.from_json(case.to_json()) == case
+
+
+@pytest.mark.parametrize("setting", ["snapshot_threshold", "trailing_logs"])
+def test_a_case_has_only_the_settings_that_the_system_follows(setting: str, tmp_path: Path) -> None:
+    case = described(tmp_path, f'env.VALUE = "{{settings.{setting}}}"').case_of(0)
+    assert json.loads(case.to_json())["settings"].keys() - {"client_timeout_s", "patience"} == {setting}
+
+
+@pytest.mark.parametrize(
+    ("names", "expected"),
+    [
+        ("two_votes empty_voter", {"two_votes", "empty_voter"}),
+        ("late_* -late_append", {"late_vote"}),
+        ("slow_disk -slow_disk[leader]", {"slow_disk[follower]"}),
+        ("-two_votes", ROUNDS.keys() - {"two_votes", "empty_voter"}),
+    ],
+)
+def test_rounds_are_chosen_by_name_family_or_pattern(names: str, expected: set[str]) -> None:
+    assert {it.name for it in select_rounds(names.split(), ROUNDS)} == expected
+
+
+@pytest.mark.parametrize(("names", "left_out"), [("cut pause", {*FAULTS} - {"cut", "pause"}), ("-crash", {"crash"})])
+def test_a_fault_that_is_left_out_takes_its_rounds_with_it(names: str, left_out: set[str]) -> None:
+    space = space_of(faults=names)
+    assert {*space.case_of(0).left_out} == left_out
+    assert needs_in(space) & {"cut", "pause", *left_out} == {"cut", "pause"}
+
+
+def test_a_description_leaves_out_faults_rounds_and_families(tmp_path: Path) -> None:
+    names = names_in(described(tmp_path, 'unsupported = ["pause", "lagging_follower", "rolling_restart[crash]"]'))
+    assert names >= {"old_leader_reads[cut]", "rolling_restart[shutdown]"}
+    assert names.isdisjoint({"old_leader_reads[pause]", "lagging_follower[bandwidth]", "rolling_restart[crash]"})
+
+
+def test_an_unknown_name_in_unsupported_is_reported_with_its_line(tmp_path: Path) -> None:
+    with pytest.raises(UserError, match=r"system\.toml:1: .*no capability or round 'flood'"):
+        described(tmp_path, 'unsupported = ["flood"]')
+
+
+def test_a_system_without_a_disk_loses_nodes_only_for_good(tmp_path: Path) -> None:
+    space = described(tmp_path, 'unsupported = ["restart"]')
+    assert {name for name in names_in(space) if "crash" in ROUNDS[name].needs} == {"minority_dies"}
+    assert needs_in(space) & {"cut", "pause", "shutdown", "power_loss", "full_disk", "damaged_files"} == {
+        "cut",
+        "pause",
+    }
+
+
+def test_an_old_kernel_keeps_its_crash_points(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("bench.search.cases.unsupported_here", lambda _: frozenset({"after_file_calls"}))
+    assert names_in(space_of()) >= {name for name in ROUNDS if name.startswith("crash_while")}
 
 
 @pytest.mark.parametrize(
     ("result", "words"),
     [
-        (Exploration(seeds=((0, 99),), hit=("crash", "pause", "cut")), "no power loss has hit"),
-        (Exploration(seeds=((0, 3),), hit=BASIC_FAULTS), "VALID takes 10 cases"),
-        (Exploration(seeds=((0, 11),), unknown=((12, 20),), hit=BASIC_FAULTS), "have no verdict"),
+        (Exploration(seeds=((0, 99),), hit=("crash", "power_loss", "cut", *REACHED)), "no pause has hit"),
+        (Exploration(seeds=((0, 99),), hit=(*BASIC_FAULTS, *REACHED[:9])), "VALID takes 10 rounds"),
+        (Exploration(seeds=((0, 11),), unknown=((12, 20),), hit=(*BASIC_FAULTS, *REACHED)), "have no verdict"),
     ],
 )
 def test_a_search_says_why_it_has_tested_too_little(result: Exploration, words: str) -> None:
-    assert words in result.why_too_little(SPACE)
+    assert words in result.why_too_little(space_of())
 
 
-def test_a_fault_that_the_system_cannot_have_is_not_required() -> None:
-    result = Exploration(seeds=((0, 9),), hit=("crash", "pause", "cut"))
-    assert not result.why_too_little(SPACE._replace(without=frozenset({"power_loss"})))
+def test_a_fault_that_the_system_cannot_have_is_not_required(tmp_path: Path) -> None:
+    result = Exploration(seeds=((0, 9),), hit=("crash", "pause", "cut", *REACHED))
+    assert not result.why_too_little(described(tmp_path, 'unsupported = ["power_loss"]'))
 
 
-@pytest.mark.parametrize(("share_per_cluster", "expected"), [(0.01, 8), (0.2, 4), (0.4, 2), (2.0, 1)])
+@pytest.mark.parametrize(("share_per_cluster", "expected"), [(0.01, 8), (0.18, 4), (0.4, 2), (2.0, 1)])
 def test_clusters_are_added_until_the_cores_are_nearly_busy(share_per_cluster: float, expected: int) -> None:
     now_s, count = 0.0, 0
     capacity = ClusterCount(8, lambda: min(1.0, count * share_per_cluster), lambda: now_s)

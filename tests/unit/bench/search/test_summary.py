@@ -3,35 +3,37 @@
 from __future__ import annotations
 
 from collections import Counter
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
-from bench import corpus
 from bench.commands.summary import summary_text
-from bench.core.case import Case
+from bench.core.case import Turn
 from bench.core.coverage import Coverage
+from bench.core.timeline import RoundEnded
 from bench.core.verdict import Verdict
-from bench.runs.runner import run_case
+from bench.rounds import ROUNDS
 from bench.search.cases import SearchSpace
 from bench.search.explore import Search
 from bench.search.summary import summarise
-from bench.search.trial import Trial
 from bench.search.worlds import Live
 
+ROUND, POINTS = "crash_while_serving[crash]", ("create log", "remove log")
 COVERAGE = Coverage(
     played=Counter(crash=3, pause=1),
     hit=Counter(crash=2),
     misses={"pause": "n1 was down"},
-    points_seen=frozenset({("kill", "create log"), ("kill", "sync log")}),
-    points_tried=frozenset({("kill", "create log")}),
+    rounds=(
+        RoundEnded(2, 0, Turn(ROUND, 0, POINTS[0]), "", POINTS),
+        RoundEnded(5, 2, Turn(ROUND, 1, POINTS[1]), "no majority served", POINTS),
+    ),
+    longest_outage=(2.5, ROUND),
 )
 
 
 @pytest.fixture
 def search(tmp_path: Path) -> Search:
-    search = Search(SearchSpace(3, system="etcd", world="live"), Live(tmp_path), ((0, 9),))
+    search = Search(SearchSpace(system="etcd").with_rounds(ROUNDS.values()), Live(tmp_path), ((0, 9),))
     search.coverage = COVERAGE
     return search
 
@@ -40,13 +42,13 @@ def test_a_fault_that_never_hit_is_listed_as_not_tested(search: Search) -> None:
     summary = summarise(search, seconds=1)
     assert summary.verdict is Verdict.UNKNOWN
     assert summary.not_tested["pause"] == "n1 was down"
-    assert any("1 more crash point" in gap for gap in summary.not_tested)
+
+
+def test_a_crash_point_is_tried_only_if_its_round_reached_its_state(search: Search) -> None:
+    summary = summarise(search, seconds=1)
+    assert [(row.round, row.played, row.reached, row.seconds) for row in summary.rounds] == [(ROUND, 2, 1, 5)]
     assert "1 of 2 crash points tried" in summary_text(summary)
 
 
-def test_only_faults_that_hit_are_credited_with_a_violation(search: Search, tmp_path: Path) -> None:
-    case = Case.from_json((Path(corpus.__file__).parent / "cases" / "forget_vote.json").read_bytes())
-    run = replace(run_case(case, runs=tmp_path, world="simulated"), coverage=COVERAGE)
-    search.stored.append(Trial.of(case, run))
-    found = {row.fault: row.found for row in summarise(search, seconds=1).faults}
-    assert found == {"crash": (str(run.fingerprint),), "pause": ()}
+def test_the_longest_outage_names_its_round(search: Search) -> None:
+    assert f"2.5 s, in {ROUND}" in summary_text(summarise(search, seconds=1))

@@ -1,0 +1,153 @@
+"""A case of rounds in the simulator: its file, its load, its repetitions and its ending."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from bench.core.case import Case, LoadSize, Turn
+from bench.core.operations import Outcome
+from bench.core.timeline import Killed, RecoveryEnded
+from bench.core.verdict import Verdict, Visibility
+from bench.report.terminal import explain
+from bench.rounds import ROUNDS
+from bench.rounds.registry import SETTINGS
+from bench.runs.checking import recheck
+from bench.runs.runner import Run, run_case
+from bench.search.selection import FAULTS
+from bench.workloads.key_value.requests import Cas, Delete, Get, Put
+from faults.errors import UserError
+from tests.marks import long_except
+
+OWN_ROUNDS = '''
+from bench.core.faults import Pause
+from bench.rounds import fault_round
+
+@fault_round(needs=["pause"], sources="mydb#1")
+def harmless(steer):
+    """Pause a follower."""
+    steer.begin(Pause(steer.cast().followers[0]))
+    steer.wait_for_writes()
+
+@fault_round(needs=["pause"])
+def hopeless(steer):
+    """Wait for a state that never comes."""
+    harmless(steer)
+    steer.wait_until(bool, "two nodes lead", 0.1)
+
+@fault_round(needs=["pause"], place="last")
+def once(steer):
+    """Make the shortest case that a search can have."""
+    harmless(steer)
+
+@fault_round(needs=["pause"])
+def busy(steer):
+    """Write enough for the rarer requests."""
+    harmless(steer)
+    steer.wait_for_writes(200)
+'''
+FAILING = "longer_log"
+"""A round that is INVALID with the flaw `ack_on_append`."""
+
+
+def write_rounds(folder: Path) -> Path:
+    (file := folder / "rounds.py").write_text(OWN_ROUNDS)
+    return file
+
+
+def case_of(*names: str, flaw: str | None = None) -> Case:
+    turns = tuple(Turn(name, seed) for seed, name in enumerate(names))
+    return Case(rounds=turns, flaw=flaw, workload="plain", settings=SETTINGS.with_profile("low-latency"))
+
+
+def play(case: Case, folder: Path) -> Run:
+    own = write_rounds(folder)
+    return run_case(case, runs=folder / "runs", world="simulated", visibility=Visibility.BLACK_BOX, round_file=own)
+
+
+def test_a_case_survives_its_file_which_has_nothing_about_schedules() -> None:
+    turns = Turn("two_votes", 3), Turn("crash_while_serving[crash]", 4, "rename *")
+    case = Case(rounds=turns, nodes=5, load=LoadSize(32, 0), left_out=("delay",), repeat=8, seed=9, system="etcd")
+    assert Case.from_json(case.to_json()) == case
+    assert json.loads(case.to_json()).keys().isdisjoint({"schedule", "rate_per_s", "retries", "flaw"})
+
+
+@pytest.mark.parametrize(
+    ("fields", "words"),
+    [
+        ({"rounds": []}, "either `rounds` or a `schedule`"),
+        ({"schedule": {"nodes": ["n1"], "members": ["n1"], "length_s": 1, "faults": []}}, "either `rounds` or"),
+        ({"rounds": [{"name": "two_votes", "sed": 1}]}, r"rounds\[0\].*sed"),
+        ({"rounds": [{"name": "three_votes"}]}, "there is no round 'three_votes'"),
+        ({"repeat": 0}, "repeat"),
+        ({"load": {"writers": 0}}, "load.writers"),
+    ],
+)
+def test_a_mistake_in_a_case_is_named(fields: dict[str, object], words: str, tmp_path: Path) -> None:
+    with pytest.raises(UserError, match=words):
+        play(Case.from_json(json.dumps({"rounds": [{"name": "two_votes"}], **fields}).encode()), tmp_path)
+
+
+@pytest.fixture(scope="module")
+def life(tmp_path_factory: pytest.TempPathFactory) -> Run:
+    """A run whose rounds kill no node, and whose workload only reads and writes."""
+    return play(case_of("longer_log", "hopeless").repeated(2), tmp_path_factory.mktemp("life"))
+
+
+def test_a_passing_case_plays_every_repetition_even_after_a_missed_state(life: Run) -> None:
+    assert life.verdict is Verdict.VALID, explain(life.stored)
+    once = [("longer_log", ""), ("hopeless", "timed out waiting until two nodes lead")]
+    assert [(it.turn.name, it.missed) for it in life.coverage.rounds] == 2 * once
+    assert recheck(life.stored).agrees
+
+
+def test_the_load_reaches_every_node_and_also_deletes_and_compares(tmp_path: Path) -> None:
+    life = play(case_of("busy"), tmp_path)
+    load = [op for op in life.stored.evidence().history if op.invoked_s < life.coverage.rounds[-1].at_s]
+    assert {type(op.request) for op in load if op.ok} == {Put, Get, Delete, Cas}
+    for kind in Put, Get:
+        assert {op.node for op in load if isinstance(op.request, kind)} == {"n1", "n2", "n3"}
+
+
+def test_the_ending_reads_unknown_writes_too_and_again_after_a_restart_of_all_nodes(life: Run) -> None:
+    evidence = life.stored.evidence()
+    writes = [op for op in evidence.history if isinstance(op.request, Put) and op.request.key.startswith("key-")]
+    acknowledged, unknown = (
+        {key for op in writes if op.outcome is outcome for key in op.request.objects}
+        for outcome in (Outcome.OK, Outcome.UNKNOWN)
+    )
+    assert unknown - acknowledged
+    first, second = evidence.records(RecoveryEnded)
+    assert {it.node for it in evidence.records(Killed) if first.at_s <= it.at_s <= second.since_s} == {"n1", "n2", "n3"}
+    for ending in first, second:
+        served = [op for op in evidence.history if op.ok and ending.since_s <= op.invoked_s <= ending.at_s]
+        assert {key for op in served for key in op.request.objects} >= acknowledged | unknown
+
+
+def test_a_case_in_which_no_round_reaches_its_state_is_unknown(tmp_path: Path) -> None:
+    run = play(case_of("hopeless"), tmp_path)
+    assert (run.verdict, "no round reached its state" in run.decisive.reason) == (Verdict.UNKNOWN, True)
+
+
+def test_the_same_case_gives_the_same_run(tmp_path: Path) -> None:
+    assert play(case_of("harmless"), tmp_path).digest == play(case_of("harmless"), tmp_path).digest
+
+
+def test_the_first_violation_ends_the_repetitions(tmp_path: Path) -> None:
+    run = play(case_of("harmless", FAILING, flaw="ack_on_append").repeated(20), tmp_path)
+    assert (run.verdict, [it.turn.name for it in run.coverage.rounds]) == (Verdict.INVALID, ["harmless", FAILING])
+
+
+@pytest.mark.parametrize("name", long_except(["conflicting_tails"], ROUNDS))
+def test_a_round_injects_no_fault_that_is_left_out(name: str, tmp_path: Path) -> None:
+    left_out = {*FAULTS} - {"cut", *ROUNDS[name].needs}
+    case = case_of(*[name] * (4 if ROUNDS[name].place == "any" else 1))
+    run = play(replace(case, left_out=tuple(sorted(left_out))), tmp_path)
+    if run.verdict is Verdict.SKIPPED:
+        pytest.skip(run.decisive.reason)
+    assert run.coverage.rounds, explain(run.stored)
+    assert left_out & {*run.coverage.played} == set()
+    assert [it.missed for it in run.coverage.rounds if "leaves out" in it.missed] == [], "it has an undeclared need"

@@ -1,0 +1,85 @@
+"""The commands of a live search, with simulated clusters in place of real processes."""
+
+from __future__ import annotations
+
+import json
+import re
+from contextlib import nullcontext
+from pathlib import Path
+
+import pytest
+
+from bench.runs import case_file
+from bench.search.pool import THIS_PROCESS
+from bench.search.worlds import Live
+from tests.unit.bench.rounds.test_life import FAILING, case_of, write_rounds
+from tests.unit.bench.search.test_campaign import bench
+
+EXPLORE = "explore --world live --black-box --nodes 3 --no-shrink --json"
+
+
+@pytest.fixture(autouse=True)
+def simulated(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Live, "NAME", "simulated")
+    monkeypatch.setattr(Live, "workers", lambda *_, **__: nullcontext(THIS_PROCESS))
+    monkeypatch.setattr("bench.commands.replay.fetch_programs", lambda _: None)
+    monkeypatch.setattr("bench.search.worlds.REPRODUCTION_TRIES", 1)
+    monkeypatch.chdir(write_rounds(tmp_path).parent)
+
+
+def test_the_summary_has_a_row_for_each_chosen_round_and_names_the_others(tmp_path: Path) -> None:
+    result = bench(tmp_path, f"{EXPLORE} --seeds 1 --rounds rounds.py,h*less,longer_log --faults -cut,-crash")
+    summary = json.loads(result.stdout)["summary"]
+    rows = {row["round"]: (row["reached"] / row["played"], row["sources"]) for row in summary["rounds"]}
+    assert (result.exit_code, rows) == (0, {"harmless": (1, "mydb#1"), "hopeless": (0, "")}), result.output
+    assert [row["fault"] for row in summary["faults"]] == ["pause"]
+    gaps = {name: why for names, why in summary["not_tested"].items() for name in names.split(", ")}
+    assert gaps["longer_log"] == gaps["crash"] == "left out by --faults"
+    assert gaps["hopeless"] == "timed out waiting until two nodes lead"
+    assert "not chosen" in gaps["random_schedule"]
+    assert summary["time_shares"].keys() == {"starts", "rounds", "endings"}
+    assert re.search(r"harmless +(\d+) +\1 .* mydb#1", result.stderr)
+    assert "mydb#1" in next(tmp_path.rglob("summary-*.html")).read_text()
+
+
+def test_only_the_round_of_a_violation_is_credited_with_it(tmp_path: Path) -> None:
+    result = bench(tmp_path, f"{EXPLORE} --seeds 4 --flaw ack_on_append --rounds rounds.py,harmless,{FAILING}")
+    output = json.loads(result.stdout)
+    rows = output["summary"]["rounds"]
+    assert {row["round"]: row["found"] for row in rows if row["found"]} == {FAILING: ["INVALID"]}
+    assert case_file.read(Path(output["violation"]["file"])).rounds[-1].name == FAILING
+
+
+def test_a_finding_is_shrunk_to_one_repeated_round_that_fails_again(tmp_path: Path) -> None:
+    (tmp_path / "long.json").write_bytes(
+        case_of("harmless", "hopeless", FAILING, "harmless", flaw="ack_on_append").to_json()
+    )
+    result = bench(tmp_path, "shrink long.json --world live --black-box --rounds rounds.py")
+    (smallest,) = map(case_file.read, tmp_path.rglob("smallest.json"))
+    assert ([turn.name for turn in smallest.rounds], smallest.repeat > 1) == ([FAILING], True)
+    *_, command = re.findall("bench (replay .*)", result.output)
+    assert "--rounds rounds.py" in command
+    assert bench(tmp_path, command).exit_code == 1
+
+
+def test_shards_of_rounds_merge_into_one_verdict(tmp_path: Path) -> None:
+    for shard, status in ("1", 2), ("2", 0):
+        bench(tmp_path / "shards" / shard, f"{EXPLORE} --seeds 2 --rounds rounds.py,once --shard {shard}/2")
+        merged = bench(tmp_path / "merged", "runs merge shards")
+        assert merged.exit_code == status, merged.output
+
+
+@pytest.mark.parametrize(
+    ("options", "words"),
+    [
+        ("--faults cuts", "'cuts'"),
+        ("--rounds -two_vote", "two_votes"),
+        ("--rounds missing.py", "missing.py"),
+        ("--rounds two_votes --faults -pause", "no round is left"),
+        ("--length 5", "--length is for the simulator"),
+        ("--rounds two_votes --world simulated", "--rounds for real processes"),
+    ],
+)
+def test_a_mistake_in_the_options_is_named(options: str, words: str, tmp_path: Path) -> None:
+    result = bench(tmp_path, f"{EXPLORE} {options}")
+    assert (result.exit_code, words in result.output) == (2, True), result.output
