@@ -7,7 +7,7 @@ import pytest
 from bench.core.operations import Leave, Operation, Outcome, Response
 from bench.core.verdict import Verdict
 from bench.live.capabilities import unsupported_live
-from bench.search.plan import scenarios_for
+from bench.scenarios import SCENARIOS
 from bench.systems import find_system
 from bench.workloads import supported_workloads
 from bench.workloads.eventual import EVENTUAL
@@ -80,7 +80,8 @@ def test_an_eventual_store_gets_nothing_that_needs_strong_consistency(is_eventua
     system = "etcd@consistency=eventual" if is_eventual else "etcd"
     workloads = {workload.name for workload in supported_workloads(find_system(system))}
     assert workloads & {"keys", "mixed", "eventual"} == ({"eventual"} if is_eventual else {"keys", "mixed"})
-    families = {scenario.family for scenario in scenarios_for(unsupported_live(system), 5)}
+    without = unsupported_live(system)
+    families = {scenario.family for scenario in SCENARIOS.values() if without.isdisjoint(scenario.needs)}
     strong = {"split_brain", "cascading_failures", "paused_leader_reads", "compare_and_set"}
     assert families & {"kill_leader", *strong} == {"kill_leader", *(() if is_eventual else strong)}
 

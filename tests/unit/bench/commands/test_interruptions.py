@@ -10,7 +10,7 @@ from click.testing import CliRunner
 
 from bench.cli import cli
 
-EXPLORE = "explore --jobs 1 --nodes 2 --length 1 --clients 2 --seeds 2 --flaw forget_vote"
+EXPLORE = "explore --jobs 1 --nodes 2 --length 1 --seeds 2 --flaw forget_vote"
 
 
 @pytest.mark.parametrize(

@@ -64,8 +64,8 @@ def test_replay_keeps_the_original_visibility(tmp_path: Path, runs: Path) -> Non
     }
 
 
-def test_rounds_repeat_the_schedule(tmp_path: Path) -> None:
-    result = bench("replay", write_case(CORRECT, tmp_path), "--rounds", "2")
+def test_repeat_plays_the_schedule_again(tmp_path: Path) -> None:
+    result = bench("replay", write_case(CORRECT, tmp_path), "--repeat", "2")
     assert (result.exit_code, "4 faults in 8 s" in result.output) == (0, True)
 
 

@@ -13,6 +13,7 @@ from bench.cli import cli
 from bench.commands import run
 from bench.core.capabilities import NOT_SIMULATED
 from bench.core.case import Case
+from bench.rounds import ROUNDS
 from bench.runs import store
 from bench.runs.runner import Run
 from bench.scenarios import SAFETY, SCENARIOS, Cluster, Finding, Scenario, Verdict, scenario
@@ -95,7 +96,10 @@ def test_patterns_and_all_select_scenarios(tmp_path: Path, monkeypatch: pytest.M
 
     monkeypatch.setenv("BENCH_RUNS", str(tmp_path))
     monkeypatch.setattr(run, "run_scenario", fake_run)
-    for names, count in ((["all"], len(SCENARIOS)), (["split_brain[*hold]", "split_brain[two_halves*"], 15)):
+    for names, count in (
+        (["all"], len(SCENARIOS) + len(ROUNDS)),
+        (["split_brain[*hold]", "split_brain[two_halves*"], 15),
+    ):
         result = CliRunner().invoke(cli, ["run", *names, "--world", "simulated"])
         assert f"{count} of {count} VALID" in result.output
         listed = CliRunner().invoke(cli, ["list", "--all", *names])
@@ -154,7 +158,7 @@ def test_list_groups_families_unless_all_is_given() -> None:
     short, whole = (CliRunner().invoke(cli, ["list", *more]).output for more in ([], ["--all"]))
     assert "split_brain (27)" in short
     assert "split_brain[two_halves-both_ways-hold]" in whole
-    assert len(whole.splitlines()) == len(SCENARIOS) + 1
+    assert len(whole.splitlines()) == len(SCENARIOS) + len(ROUNDS) + 1
 
 
 def test_interrupted_explore_reports_progress(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -7,9 +7,20 @@ import msgspec
 import pytest
 
 from bench.core.case import Case
-from bench.core.faults import Crash, Cut, DiskLoss, NoMemory
+from bench.core.faults import (
+    ClockJump,
+    Crash,
+    Cut,
+    DamagedFile,
+    DiskLoss,
+    FailedFsync,
+    NoMemory,
+    PacketLoss,
+    PowerLoss,
+    Shutdown,
+)
 from bench.core.operations import Join
-from bench.core.schedule import Admin, AnyAction, Read, Schedule
+from bench.core.schedule import Admin, AnyAction, Schedule
 from bench.scenarios.random_schedules import LONG_S, generate
 from bench.search.cases import SearchSpace
 from faults.errors import UserError
@@ -50,10 +61,9 @@ def test_generated_faults_are_sorted_and_cover_every_kind() -> None:
         faults = generate(random.Random(seed), 5).faults
         kinds |= {type(fault) for fault in faults}
         assert [fault.at_s for fault in faults] == sorted(fault.at_s for fault in faults)
-    third_party = SearchSpace(3, system="etcd")
-    kinds |= {type(fault) for seed in range(100) for fault in third_party.case_of(seed).schedule.faults}
-    only_by_hand = {DiskLoss, NoMemory, Read}
-    assert kinds == set(get_args(AnyAction)) - only_by_hand
+    only_in_rounds = {ClockJump, DamagedFile, FailedFsync, PacketLoss, PowerLoss, Shutdown}
+    only_by_hand = {DiskLoss, NoMemory}
+    assert kinds == set(get_args(AnyAction)) - only_in_rounds - only_by_hand
 
 
 def test_late_bootstrap_fault_fits_a_short_schedule() -> None:

@@ -41,7 +41,7 @@ class FakeConnection:
 class Opened(list[FakeConnection]):
     """The connections opened so far."""
 
-    def open(self, node: str) -> FakeConnection:
+    def open(self, client: int, node: str) -> FakeConnection:
         self.append(FakeConnection(node))
         return self[-1]
 

@@ -21,6 +21,7 @@ class Nodes:
 def test_count_accumulates_across_restarts() -> None:
     nodes = Nodes()
     nodes.counts["n1"] = {TO_N2: 5}
+    nodes.traffic.read("n1")
     nodes.traffic.end_incarnation("n1")
     nodes.counts["n1"] = {TO_N2: 2, TO_N3: 9}
     assert nodes.traffic.totals([N1_N2]) == {N1_N2: 7}

@@ -26,6 +26,7 @@ from bench.core.schedule import AnyAction, Clients, Schedule
 from bench.core.verdict import Check, Finding, Verdict, Visibility
 from bench.core.workload import FULL_SPEED, OpGenerator, Rate
 from bench.report.terminal import explain
+from bench.rounds import ROUNDS
 from bench.runs import checking, runner, store
 from bench.runs.checking import recheck
 from bench.runs.runner import Run, run_case, run_scenario
@@ -58,7 +59,7 @@ def run(scenario: Scenario, runs: Path) -> Run:
 
 @pytest.mark.parametrize("name", NAMES)
 def test_recheck_agrees_with_the_run(name: str, tmp_path: Path) -> None:
-    result = run(SCENARIOS[name], tmp_path)
+    result = run((SCENARIOS | ROUNDS)[name], tmp_path)
     rechecked = recheck(store.read(result.folder))
     assert (rechecked.verdict, rechecked.agrees) == (result.verdict, True)
     assert result.verdict in (Verdict.VALID, Verdict.SKIPPED)
@@ -189,7 +190,7 @@ class FullDiskWorkers(SimulatedWorkers):
 
 class FullDiskBackend(SimulatedBackend):
     def workers(
-        self, generators: Iterable[OpGenerator], nodes: Sequence[str], rate: Rate = FULL_SPEED
+        self, generators: Iterable[OpGenerator], nodes: Sequence[str], rate: Rate = FULL_SPEED, timeout_s: float = 0
     ) -> SimulatedWorkers:
         workers = FullDiskWorkers(self.world, list(enumerate(generators)), nodes, rate=rate, resolve=self.resolve)
         self.all_workers.append(workers)

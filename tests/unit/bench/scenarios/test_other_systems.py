@@ -16,6 +16,7 @@ from bench.core.operations import Operation, Outcome, Request, Response
 from bench.core.status import NodeStatus
 from bench.core.timeline import Remark, select
 from bench.core.workload import OpGenerator
+from bench.rounds import ROUNDS
 from bench.scenarios import SCENARIOS
 from bench.scenarios.steps import inject_until_exit
 from bench.simulated.backend import SimulatedBackend, SimulatedCluster
@@ -23,7 +24,7 @@ from bench.workloads.key_value.requests import Freshness, Get, Put
 
 
 def names(*families: str) -> list[str]:
-    return [name for name, scenario in SCENARIOS.items() if scenario.family in families]
+    return [name for name, scenario in (SCENARIOS | ROUNDS).items() if scenario.family in families]
 
 
 class RefusingReads(SimulatedBackend):
@@ -99,7 +100,7 @@ class WithoutLeases(SimulatedBackend):
     ],
 )
 def test_correct_system_with_different_behaviour_passes(kind: type[SimulatedBackend], name: str) -> None:
-    scenario = SCENARIOS[name]
+    scenario = (SCENARIOS | ROUNDS)[name]
     with Cluster(kind(scenario.plan(seed=1))) as cluster:
         scenario.play(cluster)
 
@@ -136,7 +137,7 @@ class TrustingOldClients(WithoutLeases):
     ],
 )
 def test_buggy_system_fails(kind: type[SimulatedBackend], name: str, symptom: str) -> None:
-    scenario = SCENARIOS[name]
+    scenario = (SCENARIOS | ROUNDS)[name]
     with pytest.raises(AssertionError, match=symptom), Cluster(kind(scenario.plan(seed=1))) as cluster:
         scenario.play(cluster)
 
@@ -147,7 +148,7 @@ LEADERLESS["faults_at_random"] = "faults_at_random[mixed]"  # The simulated node
 
 @pytest.mark.parametrize("name", LEADERLESS.values())
 def test_scenario_that_does_not_declare_a_leader_runs_without_one(name: str) -> None:
-    scenario = SCENARIOS[name]
+    scenario = (SCENARIOS | ROUNDS)[name]
 
     class WithoutLeader(SimulatedBackend):
         def why_unsupported(self, need: str) -> str | None:

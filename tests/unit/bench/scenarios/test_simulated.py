@@ -1,4 +1,4 @@
-"""Every scenario on a simulated cluster."""
+"""Every scenario and round on a simulated cluster."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ from bench.core.faults import ClockDrift, Cut, MessageFaults
 from bench.core.schedule import Clients, Schedule
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
+from bench.rounds import ROUNDS
 from bench.runs.checking import recheck
 from bench.runs.runner import run_case, run_scenario
 from bench.runs.store import read
@@ -39,6 +40,14 @@ def test_scenario_is_valid(name: str, tmp_path: Path) -> None:
     finished = run_scenario(SCENARIOS[name], runs=tmp_path, world="simulated", seed=SEED)
     assert finished.verdict in (Verdict.VALID, Verdict.SKIPPED), explain(finished.stored)
     assert recheck(read(finished.folder)).agrees
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("nodes", [3, 4, 5])
+@pytest.mark.parametrize("name", [name for name, it in ROUNDS.items() if it.weight])
+def test_round_finds_nothing_in_the_correct_node(name: str, nodes: int, tmp_path: Path) -> None:
+    finished = run_scenario(ROUNDS[name], runs=tmp_path, world="simulated", seed=SEED, nodes=nodes)
+    assert finished.verdict in (Verdict.VALID, Verdict.SKIPPED), explain(finished.stored)
 
 
 def make_scenario(play: Callable[..., None], **more: Any) -> Scenario:

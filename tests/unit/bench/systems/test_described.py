@@ -88,7 +88,6 @@ def load_description(tmp_path: Path, text: str = CONSUL_LIKE) -> Description:
         ("command = 'mydb'\nleader = '/status'", "at leader: Expected .*; the keys are path, "),
         ("command = 'mydb'\nports.gossip = 'udp'", "the values are 'clients', 'clients and peers', 'helpers'"),
         ("command = 'mydb'\nports.gossip = 7946", "the values are 'clients', "),
-        ("command = 'mydb'\nunsupported = ['disk']", "there are slow_disk, full_disk"),
         ("command = 'mydb'\n[put]\npath = '/{kee}'", r"at put: there is no field \{kee\}; try \{key\}"),
         ("command = 'mydb'\n[put]\npath = '/{key}'", r"at put: there is no \[get\]"),
         ("command = 'mydb'\n[get]\npath = '/'\nabsent = [4]", "at get.absent.*Expected `int` >= 100"),
