@@ -12,7 +12,7 @@ from bench.commands.replay import print_run
 from bench.core.case import Case, Settings
 from bench.core.faults import Crash, Cut, Delay, Fault, FullDisk, MessageFaults, Pause
 from bench.core.operations import Join
-from bench.core.schedule import Admin, AnyAction, Clients, Schedule, Write
+from bench.core.schedule import Admin, AnyAction, Clients, Schedule
 from bench.core.timeline import FaultBegan, FaultEnded
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
@@ -82,8 +82,8 @@ def test_live_run_drops_and_reports_unsupported_faults(toxiproxy: Path, tmp_path
 
 @pytest.mark.usefixtures("toxiproxy")
 def test_a_node_that_exits_at_its_restart_ends_the_case_with_its_last_output(tmp_path: Path) -> None:
-    faults = (Write(at_s=0, for_s=0), Crash(at_s=0.1, for_s=0.1, node="n1"))
-    schedule = Schedule(nodes=("n1",), members=("n1",), length_s=0.3, faults=faults)
+    faults = (Clients(for_s=1, number=1), Crash(at_s=1, for_s=0.1, node="n1"))
+    schedule = Schedule(nodes=("n1",), members=("n1",), length_s=1.2, faults=faults)
     # With this patience, a run that waits for its deadline exceeds the test's time limit.
     case = Case(schedule=schedule, flaw="forget_term", settings=Settings(patience=100).with_profile("tight"))
     run = run_case(case, runs=tmp_path, world="live")

@@ -13,11 +13,11 @@ from pathlib import Path
 import psutil
 import pytest
 
-from bench.core.verdict import Visibility
 from bench.live.ports import Ports
 from bench.live.waiting import wait_until
 from bench.runs import store
 from bench.runs.manifest import ROOT, SOURCES
+from bench.runs.scenario_files import known_rounds
 from bench.search.cases import SearchSpace
 from bench.search.dask_cluster import dask_workers
 from bench.search.explore import Search
@@ -25,10 +25,11 @@ from bench.search.pool import THIS_PROCESS
 from bench.search.worlds import Live, Simulated
 from tests.integration.live import find_by_env
 from tests.integration.shell import BASE
+from tests.unit.bench.rounds.test_life import write_rounds
 
 pytestmark = pytest.mark.long
 
-SEARCH = SearchSpace(2, "count_own_vote_twice", length_s=1, clients=2)
+SEARCH = SearchSpace(2, "count_own_vote_twice", length_s=1)
 
 Start = Callable[[str, Path], subprocess.Popen[str]]
 
@@ -80,10 +81,11 @@ def test_description_reaches_a_worker_by_content_and_the_failing_run_comes_back(
     monkeypatch.setenv("TOXIPROXY_SERVER", str(toxiproxy))
     toys = shutil.copytree(Path(__file__).parent / "toys", tmp_path / "toys")
     description = toys / "panics.toml"
-    description.write_text((toys / "forgetful.toml").read_text().replace("{python}", "sh panic.sh {python}"))
+    description.write_text((toys / "register.toml").read_text().replace("{python}", "sh panic.sh {python}"))
     (toys / "panic.sh").write_text('echo "panic: at every start"; exec "$@"')
-    space = SearchSpace.of("live", str(description), Visibility.WHITE_BOX, 2, None, 1.0, 1, None)
-    search = Search(space, Live(tmp_path / "runs", jobs=1), ((1, 1),), keep_going=True)
+    own = write_rounds(tmp_path)
+    space = SearchSpace(system=str(description)).with_rounds([known_rounds(own)["once"]], 3)
+    search = Search(space, Live(tmp_path / "runs", jobs=1, round_file=own), ((1, 1),), keep_going=True)
     shutil.rmtree(toys)
     with dask_workers("local", search.world, lambda _: None) as workers:
         list(search.run(workers))
@@ -93,6 +95,8 @@ def test_description_reaches_a_worker_by_content_and_the_failing_run_comes_back(
         "CRASH",
     )
     assert (run.manifest.plan.system, bool(run.evidence().timeline)) == (str(description), True)
+    assert {it.turn.name for it in search.coverage.rounds} == {"once"}
+    assert run.manifest.file == str(own), "the replay command names this file"
 
 
 def test_local_cluster_listens_on_loopback_and_dies_with_the_bench(python: Start, tmp_path: Path) -> None:

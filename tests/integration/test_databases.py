@@ -13,6 +13,7 @@ from bench.cli import cli
 from bench.core.verdict import Verdict
 from bench.corpus import THIRD_PARTY_BUGS
 from bench.report.terminal import explain
+from bench.rounds import ROUNDS
 from bench.runs.runner import run_scenario
 from bench.scenarios import SCENARIOS
 from bench.search.worlds import REPRODUCTION_TRIES
@@ -46,7 +47,7 @@ def require(system: str) -> None:
 def test_a_shipped_system_serves_clients(system: str, tmp_path: Path) -> None:
     require(system)
     name = "power_loss" if find_system(system).why_unsupported("leader") else "three_nodes"
-    run = run_scenario(SCENARIOS[name], runs=tmp_path, world="live", system=system)
+    run = run_scenario((SCENARIOS | ROUNDS)[name], runs=tmp_path, world="live", system=system)
     assert run.verdict is Verdict.VALID, explain(run.stored)
 
 
@@ -65,7 +66,8 @@ def test_a_shipped_system_serves_while_nodes_join_and_leave(system: str, scenari
 @pytest.mark.long
 def test_a_slow_disk_hits_a_system_that_syncs_once_a_second(tmp_path: Path) -> None:
     require("redis")
-    run = run_scenario(SCENARIOS["slow_disks"], runs=tmp_path, world="live", system="redis")
+    run = run_scenario(ROUNDS["lagging_follower[slow_disk]"], runs=tmp_path, world="live", system="redis")
+    assert run.coverage.hit["slow_disk"], explain(run.stored)
     assert run.verdict is Verdict.VALID, explain(run.stored)
 
 

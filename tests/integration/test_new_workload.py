@@ -10,8 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.core.case import Case
-from bench.core.schedule import Clients, Read, Schedule, Write
+from bench.core.case import Case, Turn
 from bench.runs import store
 
 ROOT = Path(__file__).parents[2]
@@ -79,11 +78,8 @@ def describe(folder: Path, shared_by: str) -> Path:
     ("shared_by", "verdict"), [pytest.param("'all nodes'", "VALID", marks=pytest.mark.long), ("port", "INVALID")]
 )
 def test_a_case_is_checked_by_its_workload(copy: Path, tmp_path: Path, shared_by: str, verdict: str) -> None:
-    nodes, faults = ("n1", "n2"), (Write(at_s=0), Read(at_s=0), Clients(at_s=0, for_s=0.5, number=2))
-    schedule = Schedule(nodes=nodes, members=nodes, length_s=0.5, faults=faults)
-    (tmp_path / "case.json").write_bytes(
-        Case(schedule=schedule, workload="tally", rate_per_s=20, retries=False).to_json()
-    )
+    case = Case(rounds=(Turn("full_restart"),), nodes=2, workload="tally", left_out=("delay",))
+    (tmp_path / "case.json").write_bytes(case.to_json())
     done = bench(copy, "replay", tmp_path / "case.json", "--world", "live", "--system", describe(tmp_path, shared_by))
     run = store.find(copy / "runs", "last")
     findings = run.findings()

@@ -7,15 +7,16 @@ from pathlib import Path
 
 import psutil
 import pytest
+from msgspec.structs import replace
 
 from bench.cluster import Cluster
 from bench.core.faults import Damage, DamagedFile
 from bench.core.operations import Perform
-from bench.core.schedule import Admin
 from bench.core.timeline import Evicted, select
-from bench.core.verdict import Verdict, Visibility
+from bench.core.verdict import Verdict
 from bench.report.terminal import explain
-from bench.runs.runner import Run, run_scenario
+from bench.rounds import ROUNDS
+from bench.runs.runner import Run, run_case, run_scenario
 from bench.scenarios import Scenario
 from bench.scenarios.steps import add_member, members
 from bench.search.cases import SearchSpace
@@ -74,11 +75,14 @@ def test_a_helper_that_exits_is_named_with_its_line(tmp_path: Path) -> None:
     assert "system.toml:6: a helper: false exited with status 1" in done.decisive.reason
 
 
-def test_random_schedules_contain_the_operations(tmp_path: Path) -> None:
+@pytest.mark.long
+@pytest.mark.usefixtures("toxiproxy")
+def test_a_search_performs_the_operations(tmp_path: Path) -> None:
     (tmp_path / "system.toml").write_text(SEALED)
     (tmp_path / "client.py").write_text(CLIENT)
-    case = SearchSpace.of("live", str(tmp_path), Visibility.BLACK_BOX, None, None, 9.0, None, None).case_of(0)
-    assert Perform("compact") in [action.request for action in case.schedule.faults if isinstance(action, Admin)]
+    case = SearchSpace(system=str(tmp_path)).with_rounds([ROUNDS["interrupted_operation"]]).case_of(0)
+    done = run_case(replace(case, rounds=case.rounds[:1]), runs=tmp_path / "runs", world="live")
+    assert Perform("compact") in [operation.request for operation in done.stored.evidence().history]
 
 
 EVICTING = """

@@ -21,13 +21,14 @@ from bench.commands.ci_output import reasons
 from bench.control.commands import Commands
 from bench.core.case import Case, Settings, plan
 from bench.core.errors import DidNotStartError, NodeCrashedError, WaitTimeoutError
-from bench.core.faults import Crash, FullDisk, PowerLoss
+from bench.core.faults import Crash, FullDisk
 from bench.core.operations import Operation, Outcome
-from bench.core.schedule import Clients, Schedule, Write
+from bench.core.schedule import Clients, Schedule
 from bench.core.timeline import Logged, select
 from bench.core.verdict import Verdict, Visibility, first_violation
 from bench.report.run_view import view_of
 from bench.report.terminal import explain
+from bench.rounds import ROUNDS
 from bench.runs import case_file, store
 from bench.runs.runner import Run, run_case, run_scenario
 from bench.scenarios import SCENARIOS, members
@@ -90,10 +91,14 @@ def test_a_power_loss_discards_unsynced_writes_since_the_cluster_was_ready(tmp_p
     (tmp_path / "log.sh").write_text('echo started >> "$1/log"; shift; exec "$@"')
     description = (TOYS / "register.toml").read_text()
     (tmp_path / "system.toml").write_text(description.replace('command = "', 'command = "sh log.sh {data} '))
-    faults = (Crash(at_s=0, for_s=0.1, node="n1"), Write(at_s=0.2), PowerLoss(at_s=0.3, for_s=0.1, nodes=("n1",)))
-    schedule = Schedule(nodes=("n1", "n2"), members=("n1", "n2"), length_s=1, faults=faults)
-    case = Case(schedule=schedule, workload="keys", retries=False, system=str(tmp_path))
-    run = run_case(case, runs=tmp_path / "runs", world="live")
+
+    def play(cluster: Cluster) -> None:
+        cluster.restart("n1")
+        cluster.wait_until(lambda: cluster.client("n1").put("x", "1").ok, "a write")
+        cluster.power_off(["n1"])
+
+    scenario = Scenario(name="toy", family="toy", description="", play=play, nodes=2)
+    run = run_scenario(scenario, runs=tmp_path / "runs", world="live", system=str(tmp_path))
     assert (run.folder / "nodes/n1/data/log").read_text() == "started\n" * 2, "only the second of three lines is lost"
 
 
@@ -111,7 +116,7 @@ def test_a_scenario_that_the_description_rules_out_is_skipped_before_any_node_st
     tmp_path: Path, toxiproxy: Path, name: str, toy: str | None, reason: str
 ) -> None:
     system = str(TOYS / toy) if toy else command_system_name("sleep 60")
-    done = run_scenario(SCENARIOS[name], runs=tmp_path, world="live", system=system)
+    done = run_scenario((SCENARIOS | ROUNDS)[name], runs=tmp_path, world="live", system=system)
     assert done.verdict is Verdict.SKIPPED, explain(done.stored)
     assert reason in reasons(done)
     assert not store.read(done.folder).evidence().timeline

@@ -9,7 +9,8 @@ import pytest
 
 from bench.cluster import Cluster
 from bench.core.operations import Outcome
-from bench.core.verdict import Verdict, Visibility
+from bench.core.verdict import Verdict
+from bench.rounds import ROUNDS
 from bench.runs.runner import Run, run_scenario
 from bench.scenarios import ILLEGAL, Scenario, linearizable_as, write_more
 from bench.search.cases import SearchSpace
@@ -77,13 +78,12 @@ def test_a_generator_without_a_check_is_refused(tmp_path: Path) -> None:
         find_system(describe(tmp_path, TICKETS % "port")).fetch(print)
 
 
-def test_a_search_plays_the_users_workload_and_no_scenario_about_keys(tmp_path: Path) -> None:
+def test_a_search_plays_the_users_workload_in_its_rounds(tmp_path: Path) -> None:
     system = describe(tmp_path, TICKETS % "port" + MODEL)
-    space = SearchSpace.of("live", system, Visibility.BLACK_BOX, None, None, None, None, None)
+    space = SearchSpace(system=system).with_rounds(ROUNDS.values())
     cases = [space.case_of(seed) for seed in range(30)]
-    assert {case.workload for case in cases if not case.scenario} == {"own"}
-    assert {case.scenario for case in cases} >= {"power_loss", "flapping_network"}
-    assert "atomic_batch_reads" not in {case.scenario for case in cases}
+    assert {case.workload for case in cases} == {"own"}
+    assert {turn.name for case in cases for turn in case.rounds} >= {"power_loss", "flapping_network"}
 
 
 def test_an_unknown_workload_is_refused_with_the_systems_own() -> None:

@@ -20,6 +20,7 @@ from bench.live.waiting import wait_until
 from bench.runs import case_file
 from bench.search.cases import case_of
 from tests.integration.test_results import DIGESTS, describe
+from tests.unit.bench.rounds.test_life import write_rounds
 
 ROOT = Path(__file__).parents[2]
 RELIABLE_CASE = ROOT / "bench" / "corpus" / "cases" / "forget_vote.json"
@@ -28,10 +29,10 @@ FORGETFUL = Path(__file__).parent / "toys" / "forgetful.toml"
 MAIN = """
 import runpy
 from bench.search import worlds
-worlds.ATTEMPT_LENGTH_S, worlds.ATTEMPTS_PER_CASE, worlds.REPRODUCTION_TRIES = 0, 1, 1
+worlds.REPRODUCTION_TRIES = 1
 runpy.run_module("bench", run_name="__main__")
 """
-"""The CLI, with live shrinking that plays each schedule once. The failures here recur every time."""
+"""The CLI, which replays a live failure only once. The failures here recur every time."""
 
 
 Start = Callable[..., subprocess.Popen[str]]
@@ -89,7 +90,7 @@ def test_each_try_reports_why_its_cluster_did_not_start(bench: Start, tmp_path: 
     broken_toxiproxy = tmp_path / "toxiproxy-server"
     broken_toxiproxy.write_text('#!/bin/sh\n[ "$1" = -version ] && echo toxiproxy-server version 9\n')
     broken_toxiproxy.chmod(0o755)
-    replay = bench("replay", RELIABLE_CASE, "--world", "live", "--tries", "2", "--rounds", "1", server=broken_toxiproxy)
+    replay = bench("replay", RELIABLE_CASE, "--world", "live", "--tries", "2", "--repeat", "1", server=broken_toxiproxy)
     output, _ = replay.communicate(timeout=60)
     assert replay.returncode == 2, output
     assert len(re.findall("UNKNOWN +[0-9].* did not start on", output)) == 2, output
@@ -100,14 +101,15 @@ def test_each_try_reports_why_its_cluster_did_not_start(bench: Start, tmp_path: 
     ("mode", "options", "status", "cases"),
     [
         ("diverges", (), 1, 1),
-        ("panics", (), 3, 2),
+        pytest.param("panics", (), 3, 2, marks=pytest.mark.long),
         pytest.param("diverges", ("--keep-going",), 1, 2, marks=pytest.mark.long),
     ],
 )
 def test_live_search_stops_only_at_invalid_unless_it_keeps_going(
     mode: str, options: tuple[str, ...], status: int, cases: int, bench: Start, tmp_path: Path
 ) -> None:
-    search = "explore --world live --nodes 2 --seeds 1-2 --length 1 --clients 1 --jobs 1 --no-shrink --json"
+    rounds = f"{write_rounds(tmp_path)},once"
+    search = f"explore --nodes 3 --seeds 1-2 --rounds {rounds} --faults pause --jobs 1 --no-shrink --json"
     explore = bench(*search.split(), "--system", describe(tmp_path, mode, DIGESTS), *options)
     output, _ = explore.communicate(timeout=100)
     assert (explore.returncode, len(json.loads(output.splitlines()[-1])["failed"])) == (status, cases), output
@@ -140,19 +142,10 @@ def test_ctrl_c_ends_shrinking_with_the_smallest_case_so_far(bench: Start, tmp_p
 def test_lost_writes_in_toy_database_are_found_shrunk_and_replayed(
     bench: Start, tmp_path: Path, interceptor: None
 ) -> None:
-    """Interrupt `explore` once the case has shrunk, then run the replay command that it prints."""
-
-    def has_shrunk() -> bool:
-        assert explore.poll() is None, explore.communicate()[0]
-        found = (case_file.read(file.with_name("case.json")) for file in tmp_path.glob("*/*/smallest.json"))
-        return any(fewest_faults(tmp_path) < len(case.schedule.faults) for case in found)
-
-    search = "explore --world live --nodes 2 --seeds 9-99 --length 2 --clients 3 --jobs 1"
+    search = "explore --world live --nodes 2 --seeds 9-99 --rounds full_restart --jobs 1"
     explore = bench(*search.split(), "--system", describe(tmp_path, "hoards", ""))
-    wait_until(has_shrunk, "a smaller case is saved", 180)
-    os.killpg(explore.pid, signal.SIGINT)
-    output, _ = explore.communicate(timeout=90)
-    assert explore.returncode == 130, output
+    output, _ = explore.communicate(timeout=180)
+    assert (explore.returncode, "shrunk to 1 round" in output) == (1, True), output
     assert "(black-box)" in output
     *_, line = re.findall("bench (replay .*smallest.json.*)", output)
     replay = bench(*line.split())

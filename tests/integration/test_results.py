@@ -13,10 +13,10 @@ from click.testing import CliRunner, Result
 
 from bench.cli import cli
 from bench.cluster import Cluster
-from bench.core.case import Case
+from bench.core.case import Case, Turn
 from bench.core.faults import DamagedFile, FullDisk
 from bench.core.phrases import times
-from bench.core.schedule import AnyAction, Clients, Schedule, Write
+from bench.core.schedule import AnyAction, Clients, Schedule
 from bench.core.timeline import Exited, FileDamaged, RecoveryEnded, Remark, Started, Status, select
 from bench.core.verdict import Finding, Verdict
 from bench.live.backend import LiveCluster
@@ -25,6 +25,8 @@ from bench.report.terminal import explain
 from bench.runs import store
 from bench.runs.runner import Run, run_case, run_scenario
 from bench.scenarios import SCENARIOS, Scenario, inject_until_exit, put
+from tests.marks import long_except
+from tests.unit.bench.rounds.test_life import write_rounds
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
 
@@ -70,7 +72,7 @@ def run_toy(folder: Path, play: Play, mode: str = "", keys: str = TERMS) -> Run:
 
 
 def case_of(system: str, *actions: AnyAction, length_s: float = 0.5) -> Case:
-    faults = (Write(at_s=0), *actions)
+    faults = (Clients(at_s=0, for_s=0.5, number=2), *actions)
     schedule = Schedule(nodes=NODES, members=NODES, length_s=length_s, faults=faults)
     return Case(schedule=schedule, workload="keys", retries=False, system=system)
 
@@ -206,7 +208,9 @@ def test_an_expected_panic_is_no_crash_and_the_summary_counts_it(tmp_path: Path)
     entry = '{ log = "panic: index out of range" }'
     system = describe(tmp_path, "panics", f"expected = [{entry}]")
     result = bench(
-        tmp_path, "explore --world live --nodes 2 --seeds 9-9 --length 1 --clients 2 --jobs 1 --json", system
+        tmp_path,
+        f"explore --nodes 3 --seeds 9-9 --rounds {write_rounds(tmp_path)},once --faults pause --jobs 1 --json",
+        system,
     )
     summary = json.loads(result.stdout)["summary"]
     assert (summary["violations"], list(summary["expected"])) == ([], [entry]), result.output
@@ -321,15 +325,20 @@ def test_the_history_shows_an_outage_while_a_minority_is_down(
 # FAILED, and not tested
 
 
-def test_a_failed_wait_fails_a_run_but_only_steers_a_case(tmp_path: Path) -> None:
+def test_a_failed_wait_fails_a_run(tmp_path: Path) -> None:
     """The register elects no other leader, and serves without one."""
     system = describe(tmp_path, keys=TERMS + IMPATIENT)
     result = bench(tmp_path, "run paused_leader_reads", system)
     assert (result.exit_code, store.find(tmp_path / "runs", "last").manifest.verdict) == (1, "FAILED"), result.output
-    case = Case(schedule=case_of(system).schedule, system=system, workload="keys", scenario="paused_leader_reads")
-    run = run_case(case.with_patience(0.15), runs=tmp_path / "runs", world="live")
-    assert run.verdict is Verdict.UNKNOWN, explain(run.stored)
-    assert finding_of(run, "outcome").reason.startswith("did not reach its state")
+
+
+@pytest.mark.parametrize("first", long_except(["harmless"], ["harmless", "random_schedule", "conflicting_tails"]))
+def test_no_node_of_a_system_without_a_disk_ever_restarts(first: str, tmp_path: Path) -> None:
+    system = describe(tmp_path, "forgets", 'unsupported = ["restart"]')
+    case = Case(rounds=(Turn(first), Turn("minority_dies")), system=system, workload="plain")
+    run = run_case(case, runs=tmp_path / "runs", world="live", round_file=write_rounds(tmp_path))
+    assert (run.verdict, run.coverage.hit["crash"]) == (Verdict.VALID, 1), explain(run.stored)
+    assert sorted(it.node for it in run.stored.evidence().records(Started)) == [*NODES]
 
 
 def test_a_snapshot_without_a_reported_index_is_no_violation(tmp_path: Path) -> None:

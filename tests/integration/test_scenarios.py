@@ -1,4 +1,4 @@
-"""The built-in scenarios on real processes, as `python -m bench run` plays them.
+"""The built-in scenarios and rounds on real processes, as `python -m bench run` plays them.
 
 The unit tests play them in virtual time. This is a sample; --long plays one variant of each family.
 """
@@ -11,12 +11,14 @@ import pytest
 
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
+from bench.rounds import ROUNDS
 from bench.runs import store
 from bench.runs.checking import recheck
 from bench.runs.runner import run_scenario
 from bench.scenarios import SCENARIOS
 from tests.marks import long_except
 
+ALL = SCENARIOS | {name: it for name, it in ROUNDS.items() if it.weight}
 SAMPLE = (
     # Every shape, direction and mode occurs once.
     "split_brain[leader_alone-both_ways-blackhole]",
@@ -31,15 +33,15 @@ SAMPLE = (
     "power_loss",
     "clock_jumps",
 )
-VARIANTS = {SCENARIOS[name].family: name for name in (*reversed(SCENARIOS), *SAMPLE)}
+VARIANTS = {ALL[name].family: name for name in (*reversed(ALL), *SAMPLE)}
 """One scenario of each family: that of the sample, or else the first."""
 
 
 @pytest.mark.usefixtures("toxiproxy")
 @pytest.mark.parametrize("name", long_except(SAMPLE, sorted({*SAMPLE, *VARIANTS.values()})))
 def test_a_scenario_passes_live_and_when_checked_again(name: str, tmp_path: Path) -> None:
-    run = run_scenario(SCENARIOS[name], runs=tmp_path, world="live")
-    if run.verdict is Verdict.SKIPPED and run.findings[0].check in SCENARIOS[name].needs:
+    run = run_scenario(ALL[name], runs=tmp_path, world="live")
+    if run.verdict is Verdict.SKIPPED and run.findings[0].check in ALL[name].needs:
         pytest.skip(run.findings[0].reason)
     assert run.verdict is Verdict.VALID, explain(run.stored)
     assert recheck(store.read(run.folder)).agrees

@@ -7,10 +7,9 @@ from pathlib import Path
 import pytest
 
 from bench.cluster import Cluster
-from bench.core.case import Case
+from bench.core.case import Case, Settings, Turn
 from bench.core.faults import Crash, Pause, Trigger
-from bench.core.schedule import CrashPoints, Schedule
-from bench.core.timeline import Killed, PointsSearched, Triggered, select
+from bench.core.timeline import Killed, Triggered, select
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
 from bench.runs.runner import Run, run_case
@@ -66,33 +65,35 @@ def test_a_trigger_that_never_fires_is_unknown_and_lists_the_calls(tmp_path: Pat
     assert "calls were: create new, sync new, rename new log, sync ." in run.decisive.reason
 
 
-def search(folder: Path, step: CrashPoints, arguments: str) -> Run:
+def search(folder: Path, arguments: str, *points: str) -> Run:
     (system := folder / "store.toml").write_text(f"""
         command = "{{python}} -S '{STORE}' {{client.port}} {{data}} {arguments}"
         ports = {{ client = "clients and peers" }}
         compacts_after = 4
         put = {{ path = "/{{key}}", body = "{{value}}" }}
         get = {{ path = "/{{key}}" }}""")
-    schedule = Schedule(nodes=("n1",), members=("n1",), length_s=0, faults=(step,))
-    case = Case(schedule=schedule, workload="keys", retries=False, system=str(system))
+    turns = tuple(Turn("all_crash_while_compacting", point=point) for point in points)
+    settings = Settings().with_profile("low-latency")
+    case = Case(rounds=turns, nodes=1, settings=settings, workload="keys", system=str(system))
     return run_case(case, runs=folder / "runs", world="live")
 
 
 def test_crash_points_find_a_file_that_is_replaced_in_two_steps(tmp_path: Path) -> None:
-    run = search(tmp_path, CrashPoints(kind="kill", points=("serving: re*",)), "--layout Renamed --bug removes_first")
+    run = search(tmp_path, "--layout Renamed --bug removes_first", "remove *")
     assert run.verdict is Verdict.INVALID, explain(run.stored)
     assert "n1 had just made the call `remove log`" in "\n".join(run.decisive.notes)
 
 
 def test_a_crash_point_that_no_node_reaches_is_unknown(tmp_path: Path) -> None:
-    run = search(tmp_path, CrashPoints(kind="kill", points=("serving: remove snapshot",), limit_s=0.1), "")
-    assert (run.verdict, "no node" in run.decisive.reason) == (Verdict.UNKNOWN, True), explain(run.stored)
+    run = search(tmp_path, "", "remove snapshot")
+    assert (run.verdict, "no call remove snapshot" in run.decisive.reason) == (Verdict.UNKNOWN, True), explain(
+        run.stored
+    )
 
 
 def test_the_corrected_store_passes_at_each_crash_point(tmp_path: Path) -> None:
-    run = search(tmp_path, CrashPoints(kind="kill", points=("serving: *",)), "--layout Renamed")
+    run = search(tmp_path, "--layout Renamed", "", "")
     assert run.verdict is Verdict.VALID, explain(run.stored)
-    (searched,) = run.stored.evidence().records(PointsSearched)
-    assert {"serving: create new", "serving: rename new log"} <= searched.tried.keys()
+    assert {it.turn.point for it in run.coverage.rounds if not it.missed} == {"create new", "rename new log"}
     first = next(record for record in run.stored.evidence().timeline if isinstance(record, Triggered | Killed))
     assert isinstance(first, Triggered), "the first round ended before it watched any call"
