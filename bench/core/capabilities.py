@@ -14,6 +14,7 @@ CAPABILITIES = {
     "slow_disk": "a node's fsyncs are delayed",
     "full_disk": "a node runs out of disk space",
     "failed_fsync": "a single fsync fails",
+    "disk_loss": "a node restarts with an empty disk",
     "older_disk": "a node restarts with an older copy of its disk",
     "lost_files": "a node restarts without some of its files",
     "crash_during_fsync": "a node is killed during an fsync, leaving a partial write",

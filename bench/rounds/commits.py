@@ -7,7 +7,7 @@ from faults import cuts
 
 
 @fault_round(
-    needs=lambda harm: ["cut", harm, *["power_loss"] * (harm != "cut")],
+    needs=lambda harm: ["cut", harm, *["power_loss"] * (harm != "cut"), *["crash"] * (harm == "failed_fsync")],
     each={"harm": ["cut", "slow_disk", "failed_fsync"]},
     sources="ZOOKEEPER-4646, ZOOKEEPER-4785, etcd#14370, robustmq#2039",
     weight=2,
@@ -51,7 +51,7 @@ def lost_response(steer: Steering) -> None:
     steer.wait_at_most(2 * steer.election_s)  # The time for a hidden retry.
 
 
-@fault_round(needs=["cut", "crash"], sources="NuRaft#185, nats-server#7038, braft#292", weight=0)
+@fault_round(needs=["cut", "crash", "disk_loss"], sources="NuRaft#185, nats-server#7038, braft#292", weight=0)
 def empty_voter(steer: Steering) -> None:
     """Commit on a bare majority, wipe its follower, and let that meet the others. Raft does not promise to survive."""
     cast = steer.cast()
