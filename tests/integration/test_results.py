@@ -187,7 +187,7 @@ def test_no_fault_hides_a_crash(play: Play, reason: str, note: str, tmp_path: Pa
 
 def test_a_node_that_crashes_during_a_case_is_restarted_at_once(tmp_path: Path) -> None:
     def crash_n2() -> None:
-        written = wait_until(lambda: next(tmp_path.glob("runs/*/*/nodes/n2/data/step"), None), "the first write")
+        written = wait_until(lambda: next(tmp_path.glob("runs/*/*/nodes/n2/data/*"), None), "the first write")
         written.parent.with_name("segfaults").touch()
 
     case = case_of(describe(tmp_path, keys=""), Clients(at_s=0, for_s=2, number=3), length_s=3)
