@@ -52,4 +52,5 @@ def test_an_intermittent_failure_keeps_the_round_it_needs() -> None:
 
 
 def test_a_failure_that_needs_two_rounds_keeps_both() -> None:
-    assert shrink(Case(rounds=TURNS), lambda case: {*case.rounds} >= {*TURNS[-2:]}).case.rounds == TURNS[-2:]
+    smallest = shrink(Case(rounds=TURNS), lambda case: {*case.rounds} >= {*TURNS[-2:]})
+    assert {*TURNS[-2:]} <= {*smallest.case.rounds} < {*TURNS}
