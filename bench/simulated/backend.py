@@ -26,7 +26,6 @@ from bench.simulated.invariants import Invariants
 from bench.simulated.mechanisms import SimulatedDisks, SimulatedLinks, SimulatedProcesses
 from bench.simulated.network import NEGLIGIBLE_DELAY_MS
 from bench.simulated.observer import Observer
-from bench.simulated.settings import world_settings
 from bench.simulated.world import VirtualWorld
 from bench.systems import BUILT_IN, CANNOT_SIMULATE
 from bench.systems.konsul_http import why_no_function
@@ -66,7 +65,8 @@ class SimulatedBackend(Backend):
         self.world = VirtualWorld(
             plan.seed,
             plan.nodes,
-            settings=world_settings(plan.settings, parts or load(plan.flaw)),
+            settings=plan.settings,
+            parts=parts or load(plan.flaw),
             history=self.history,
             observer=observer,
         )

@@ -4,23 +4,26 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
+from bench.core.case import Settings
 from bench.core.operations import Response
 from bench.events import Event
 from bench.simulated import requests
 from bench.simulated.digest import RunDigest
 from bench.simulated.engine import Engine
-from bench.simulated.network import SimulatedNetwork
+from bench.simulated.network import Bounds, SimulatedNetwork
 from bench.simulated.observer import Observer
 from bench.simulated.requests import ClientCall
-from bench.simulated.settings import WorldSettings
+from node.flaws import Parts
 
 
 class Environment:
     """The engine, network, observer and client connections. `VirtualWorld` adds the nodes."""
 
-    def __init__(self, seed: int, names: Iterable[str], settings: WorldSettings, observer: Observer) -> None:
+    def __init__(self, seed: int, names: Iterable[str], settings: Settings, parts: Parts, observer: Observer) -> None:
         self.engine = Engine(seed)
         self.settings = settings
+        self.parts = parts
+        """The classes that nodes are built from."""
         self.observer = observer
         self.run_digest = RunDigest()
         self.log: list[Event] = []
@@ -32,7 +35,8 @@ class Environment:
         """The node for each current or former HTTP address."""
         self.addresses: dict[str, frozenset[str]] = {}
         """The Raft addresses that route to each node."""
-        self.network = SimulatedNetwork(self.engine, names, self._on_fault, self.settings.bounds)
+        bounds = Bounds(settings.unanswered_bytes, settings.waiting_messages)
+        self.network = SimulatedNetwork(self.engine, names, self._on_fault, bounds)
         self._outstanding: dict[int, ClientCall] = {}
 
     def log_line(self, node: str, line: str) -> None:

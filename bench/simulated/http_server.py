@@ -14,10 +14,7 @@ import math
 from collections.abc import Callable
 from typing import Any
 
-from bench.core.operations import Response
 from bench.simulated import requests
-from bench.simulated.clock import DriftingClock
-from bench.simulated.environment import Environment
 from bench.simulated.process import Process
 from bench.simulated.requests import ClientCall, parse_request
 from bench.workloads.key_value.requests import Freshness, Get, GetAll
@@ -35,26 +32,13 @@ SQUARINGS = 4
 
 
 class SimulatedHttpServer:
-    """The HTTP handlers of one incarnation. `send` delivers a request's response to the client."""
+    """The HTTP handlers of one incarnation."""
 
-    __slots__ = ("_clock", "_deferred", "_draw_random", "_name", "_process", "_send", "_unsent", "_waiting", "_world")
+    __slots__ = ("_deferred", "_draw_random", "_name", "_process", "_unsent", "_waiting", "_world")
 
-    def __init__(
-        self,
-        name: str,
-        process: Process,
-        *,
-        world: Environment,
-        clock: DriftingClock,
-        draw_random: Callable[[], float],
-        send: Callable[[tuple[ClientCall, Response]], None],
-    ) -> None:
-        self._name = name
-        self._process = process
-        self._world = world
-        self._clock = clock
+    def __init__(self, process: Process, draw_random: Callable[[], float]) -> None:
+        self._process, self._name, self._world = process, process.name, process.world
         self._draw_random = draw_random
-        self._send = send
         self._waiting: dict[int, ClientCall] = {}
         """Requests that the server has not answered."""
         self._unsent: dict[int, ClientResponse] = {}
@@ -122,7 +106,7 @@ class SimulatedHttpServer:
         if isinstance(server_request, Reply):
             self._reject(request, server_request)
             return
-        rejection = early_reply(http_request, server_request, process.status, self._clock.at(engine.now))
+        rejection = early_reply(http_request, server_request, process.status, process.clock.at(engine.now))
         if rejection is not None:
             self._reject(request, rejection)
             return
@@ -161,7 +145,7 @@ class SimulatedHttpServer:
         request: ClientCall = answer.to
         self._unsent.pop(id(request), None)
         endpoint, http_request, _ = parse_request(request.request)
-        now = self._clock.at(self._world.engine.now)
+        now = self._process.clock.at(self._world.engine.now)
         self._reply(request, reply_to(endpoint, http_request, answer, self._process.status, now))
 
     def _reply(self, request: ClientCall, reply: Reply) -> None:
@@ -171,4 +155,4 @@ class SimulatedHttpServer:
         world = self._world
         response = requests.parse_reply(reply, request.request, world.served_at)
         world.observer.replied(self._name, request, response, world.engine.now)
-        self._send((request, response))
+        world.network.responses[self._name].send((request, response))

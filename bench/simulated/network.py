@@ -10,10 +10,9 @@ stay in flight for long.
 
 from __future__ import annotations
 
-import random
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Mapping
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple
 
 import msgspec
@@ -115,37 +114,34 @@ class Stream:
         return oldest is not None and now - oldest.at_s > RESPONSE_TIMEOUT_S
 
 
+def _ignore(item: Any) -> None:
+    """Do nothing. Client connections are closed by the world's `reset_connections`."""
+
+
+def _no_receiver(item: Any) -> None:
+    raise AssertionError(f"{item} arrived on a link without a receiver")
+
+
+@dataclass(slots=True, eq=False)
 class SimulatedLink:
     """A directed link that passes arriving messages to `receive`."""
 
-    __slots__ = (
-        "_engine",
-        "_random",
-        "_stream",
-        "attempted",
-        "bounds",
-        "faulty",
-        "held",
-        "link",
-        "notify_sender",
-        "receive",
-        "state",
-    )
+    engine: Engine
+    link: Link
+    random: Callable[[], float]
+    bounds: Bounds | None = None
+    receive: Receive = _no_receiver
+    notify_sender: Receive = _ignore
+    """Delivers `ConnectionChanged` and `PeerUnreachable` to the sending node."""
+    state: LinkState = UP
+    attempted: int = 0
+    """The number of messages sent while the link was faulty."""
+    faulty: bool = False
+    held: list[Any] = field(default_factory=list)
+    """Messages that were in flight when the hold began."""
+    _stream: Stream = field(init=False)
 
-    def __init__(self, engine: Engine, link: Link, rng: random.Random, bounds: Bounds | None = None) -> None:
-        self._engine = engine
-        self._random = rng.random
-        self.link = link
-        self.receive: Receive = _no_receiver
-        self.notify_sender: Receive = _ignore
-        """Delivers `ConnectionChanged` and `PeerUnreachable` to the sending node."""
-        self.state = UP
-        self.attempted = 0
-        """The number of messages sent while the link was faulty."""
-        self.faulty = False
-        self.held: list[Any] = []
-        """Messages that were in flight when the hold began."""
-        self.bounds = bounds
+    def __post_init__(self) -> None:
         self._stream = Stream(self)
 
     @property
@@ -156,11 +152,11 @@ class SimulatedLink:
     def send(self, item: Any) -> None:
         if self.faulty:
             self.attempted += 1
-            if self.state.cut not in LOSSY_CUTS and self._random() >= self.state.loss:
+            if self.state.cut not in LOSSY_CUTS and self.random() >= self.state.loss:
                 self._enqueue(item)
             return
-        chance = self._random()
-        engine, stream = self._engine, self._stream
+        chance = self.random()
+        engine, stream = self.engine, self._stream
         when_s = engine.now + MIN_LATENCY_S + USUAL_SPREAD_S * chance * chance * chance
         if when_s < stream.last_s:
             when_s = stream.last_s
@@ -170,7 +166,7 @@ class SimulatedLink:
     def _enqueue(self, item: Any) -> None:
         bounds, size = self.bounds, _wire_size(item)
         if bounds is not None:
-            if self._stream.is_stuck(self._engine.now):
+            if self._stream.is_stuck(self.engine.now):
                 self.reset()
             waiting = self._stream.waiting
             if waiting or not self._has_room(size):
@@ -184,17 +180,17 @@ class SimulatedLink:
         return not in_flight or bounds is None or in_flight + size <= bounds.unanswered_bytes
 
     def _write(self, item: Any, size: int) -> None:
-        engine, state, stream, chance = self._engine, self.state, self._stream, self._random()
+        engine, state, stream, chance = self.engine, self.state, self._stream, self.random()
         when_s = engine.now + MIN_LATENCY_S + USUAL_SPREAD_S * chance * chance * chance
-        jitter_ms = state.jitter_ms * (2 * self._random() - 1)
+        jitter_ms = state.jitter_ms * (2 * self.random() - 1)
         when_s += max(0.0, state.latency_ms + jitter_ms) / 1000
         if state.rate_kib_s is not None:
             when_s = max(when_s, stream.last_s) + size / (state.rate_kib_s * KIB)
-        if self._random() < state.duplication:
-            engine.at(when_s + MAX_REORDER_S * self._random(), stream.arrive, item)
+        if self.random() < state.duplication:
+            engine.at(when_s + MAX_REORDER_S * self.random(), stream.arrive, item)
         number = stream.track(InFlight(item, engine.now, size))
-        if self._random() < state.reordering:
-            engine.at(when_s + MAX_REORDER_S * self._random(), stream.arrive_tracked, number)
+        if self.random() < state.reordering:
+            engine.at(when_s + MAX_REORDER_S * self.random(), stream.arrive_tracked, number)
             return
         stream.last_s = max(when_s, stream.last_s)
         engine.at(stream.last_s, stream.arrive_tracked, number)
@@ -232,14 +228,14 @@ class SimulatedLink:
         unreliable: see `DETECTOR_ERROR_RATE`.
         """
         self.close()
-        self._engine.after(MIN_LATENCY_S, self.notify_sender, ConnectionChanged(self.link.target))
-        chance = self._random()
+        self.engine.after(MIN_LATENCY_S, self.notify_sender, ConnectionChanged(self.link.target))
+        chance = self.random()
         reports_unreachable = chance >= DETECTOR_ERROR_RATE if peer_down else chance < DETECTOR_ERROR_RATE
         if reports_unreachable:
             late_s = (
-                MAX_DETECTION_DELAY_S * self._random() if chance < 2 * DETECTOR_ERROR_RATE else USUAL_SPREAD_S * chance
+                MAX_DETECTION_DELAY_S * self.random() if chance < 2 * DETECTOR_ERROR_RATE else USUAL_SPREAD_S * chance
             )
-            self._engine.after(2 * MIN_LATENCY_S + late_s, self.notify_sender, PeerUnreachable(self.link.target))
+            self.engine.after(2 * MIN_LATENCY_S + late_s, self.notify_sender, PeerUnreachable(self.link.target))
 
     def _resend_pending(self) -> None:
         """Resend pending messages under the current link state, without counting them or applying loss again."""
@@ -269,15 +265,13 @@ class SimulatedNetwork:
         self._on_change = on_change
         links = (*client_links(names), *peer_links(names))
         self.faults = ActiveFaults(links, UP, self._enforce)
-        self.links = {
-            link: SimulatedLink(
-                engine, link, engine.random(f"network/{link}"), bounds if link.source != CLIENT else None
-            )
-            for link in links
-        }
-        self.responses = {
-            name: SimulatedLink(engine, Link(name, CLIENT), engine.random(f"network/{name}->client")) for name in names
-        }
+
+        def connect(link: Link) -> SimulatedLink:
+            draw = engine.random(f"network/{link}").random
+            return SimulatedLink(engine, link, draw, None if CLIENT in link else bounds)
+
+        self.links = {link: connect(link) for link in links}
+        self.responses = {name: connect(Link(name, CLIENT)) for name in names}
         """Links from each node back to its clients. They share the client link's cuts, but not its delays."""
         self.from_node = {
             name: {link.target: self.links[link] for link in links if link.source == name} for name in (*names, CLIENT)
@@ -327,14 +321,6 @@ class SimulatedNetwork:
 
 def _closes_connections(former: Mode | None, wanted: Mode | None) -> bool:
     return wanted is Mode.REFUSE or (former is Mode.BLACKHOLE and wanted is not Mode.BLACKHOLE)
-
-
-def _ignore(item: Any) -> None:
-    """Do nothing. Client connections are closed by the world's `reset_connections`."""
-
-
-def _no_receiver(item: Any) -> None:
-    raise AssertionError(f"{item} arrived on a link without a receiver")
 
 
 def _wire_size(item: Any) -> int:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from functools import partial
 from typing import Any
 
 import msgspec
@@ -11,7 +10,7 @@ import msgspec
 from bench.core.evidence import TraceRecord
 from bench.simulated import requests
 from bench.simulated.clock import DriftingClock
-from bench.simulated.disk import Content, Save, SimulatedDisk
+from bench.simulated.disk import Content, SimulatedDisk
 from bench.simulated.environment import Environment
 from bench.simulated.http_server import SimulatedHttpServer
 from bench.simulated.network import Envelope, client_address, initial_address
@@ -21,12 +20,12 @@ from node.client_requests import ClientResponse
 from node.machine.kv import Result
 from node.machine.state_machine import FrozenState, StateMachine
 from node.peers import Origin
-from node.raft import Configuration, Entry, Log, Snapshot, Transition
+from node.raft import Configuration, Entry, FlowLimits, Log, Timing, Transition
 from node.raft.messages import AnyMessage
 from node.records import Applied, Leased
 from node.rounds import Bootstrap, ConnectionChanged, PeerUnreachable, Stop
 from node.server import Server
-from node.status import Status
+from node.snapshots import SnapshotPolicy
 
 MAX_CLOCK_OFFSET_S = 1000.0
 """Maximum offset between clocks. It is large to expose code that compares the clocks of different nodes."""
@@ -64,31 +63,12 @@ class ObservedMachine(StateMachine):
 class SimulatedNode:
     """A node across its incarnations. It implements `ProcessHost` for its process."""
 
-    __slots__ = (
-        "_disk_copy",
-        "_http",
-        "_http_random",
-        "_incarnations",
-        "_links",
-        "_origin",
-        "_responses",
-        "_world",
-        "address",
-        "at_next_fsync",
-        "clock",
-        "disk",
-        "draw_random",
-        "name",
-        "process",
-        "records",
-    )
-
     def __init__(self, name: str, world: Environment) -> None:
         rng = world.engine.random(f"node/{name}")
         self.name = name
         self._world = world
         self.draw_random = rng.random
-        low, high = world.settings.clock_rates
+        low, high = 1 - world.settings.clock_spread, 1 + world.settings.clock_spread
         self.clock = DriftingClock(initial_s=MAX_CLOCK_OFFSET_S * rng.random(), rate=rng.uniform(low, high))
         self.disk = SimulatedDisk(world.engine.random(f"disk/{name}"))
         self._disk_copy: Content | None = None
@@ -97,7 +77,6 @@ class SimulatedNode:
         world.served_at[client_address(self.address)] = name
         world.addresses[name] = frozenset((self.address,))
         self._links = world.network.from_node[name]
-        self._responses = world.network.responses[name]
         self.process: Process | None = None
         self.at_next_fsync: Callable[[], None] | None = None
         """A callback to run during the next fsync, unless cleared first."""
@@ -125,25 +104,10 @@ class SimulatedNode:
         world = self._world
         self._incarnations += 1
         server = self._load_server()
-        self.process = Process(
-            server,
-            engine=world.engine,
-            clock=self.clock,
-            disk=self.disk,
-            draw_random=self.draw_random,
-            watch=partial(world.observer.stepped, self.name),
-            host=self,
-        )
-        self._http = SimulatedHttpServer(
-            self.name,
-            self.process,
-            world=world,
-            clock=self.clock,
-            draw_random=self._http_random,
-            send=self._responses.send,
-        )
+        self.process = Process(self.name, server, world, self.clock, self.disk, self.draw_random, host=self)
+        self._http = SimulatedHttpServer(self.process, self._http_random)
         if server.raft.snapshot is not None:
-            self.snapshot_installed()
+            self.process.report_restored()
         world.observer.started(self.name, server.raft, self.clock, world.engine.now)
         world.changed = True
         self.process.begin(() if first is None else (Bootstrap(first),))
@@ -151,7 +115,7 @@ class SimulatedNode:
     def _load_server(self) -> Server:
         settings, content = self._world.settings, self.disk.load()
         now = self.clock.at(self._world.engine.now)
-        parts = settings.parts
+        parts = self._world.parts
         machine = ObservedMachine(parts.machine(parts.store), self.name, self._world)
         if content.snapshot is not None:
             machine.restore(FrozenState.decode(content.snapshot.data))
@@ -160,19 +124,17 @@ class SimulatedNode:
             log=Log(content.entries, base_index=content.base_index, base_term=content.base_term),
             hard_state=content.hard_state,
             snapshot=content.snapshot,
-            timing=settings.timing,
-            limits=settings.limits,
+            timing=msgspec.convert(settings, Timing, from_attributes=True),
+            limits=msgspec.convert(settings, FlowLimits, from_attributes=True),
             rng=self._world.engine.random(f"raft/{self.name}/{self._incarnations}"),
             now=now,
         )
-        return parts.server(
-            raft,
-            machine,
-            policy=settings.snapshots,
-            process=self._incarnations,
-            now=now,
-            pending=parts.pending,
+        policy = SnapshotPolicy(
+            interval_s=settings.snapshot_interval_s,
+            threshold=settings.snapshot_threshold,
+            trailing_logs=settings.trailing_logs,
         )
+        return parts.server(raft, machine, policy=policy, process=self._incarnations, now=now, pending=parts.pending)
 
     def crash(self, *, torn: bool = False) -> None:
         """Kill the process. Unsynced data is lost, and a pending write may be `torn`."""
@@ -186,7 +148,7 @@ class SimulatedNode:
         # Report the crash first, so that the observer does not check the surviving write as a completed step.
         world.observer.crashed(self.name, world.engine.now)
         if survived is not None:
-            self.persisted(survived)
+            process.report_saved(survived)
         world.reset_connections(self.name)
         world.network.end_connections_to(self.name)
         world.changed = True
@@ -251,7 +213,7 @@ class SimulatedNode:
         elif type(item) is ClientCall:
             world.run_digest.note((world.engine.now, self.name, item.request))
             if self._http is None:
-                self._responses.send((item, requests.CONNECTION_LOST))
+                world.network.responses[self.name].send((item, requests.CONNECTION_LOST))
             else:
                 self._http.receive(item)
         elif process is not None:
@@ -270,10 +232,6 @@ class SimulatedNode:
         process, action = planned
         if self.at_next_fsync is action and process is self.process:
             action()
-
-    def persisted(self, write: Save) -> None:
-        world = self._world
-        world.observer.saved(self.name, write.hard_state, write.entries, write.snapshot, world.engine.now)
 
     def trace(self, records: Sequence[Transition]) -> None:
         """Append the records to the trace as a real node writes them, with times on the world's clock."""
@@ -307,30 +265,6 @@ class SimulatedNode:
     def answer(self, answer: ClientResponse) -> None:
         assert self._http is not None
         self._http.answer(answer)
-
-    def snapshot_installed(self) -> None:
-        """Report the restored state, which includes entries applied after the snapshot in the same step."""
-        world, process = self._world, self.process
-        assert process is not None
-        world.observer.restored(self.name, process.raft.last_applied, process.machine.freeze(), world.engine.now)
-
-    def snapshot_written(self, snapshot: Snapshot) -> None:
-        world = self._world
-        world.observer.snapshot_saved(self.name, snapshot, world.engine.now)
-
-    def compacted(self, first_kept: int) -> None:
-        world = self._world
-        world.observer.compacted(self.name, first_kept, world.settings.snapshots.trailing_logs, world.engine.now)
-
-    def publish(self, status: Status) -> None:
-        self._world.observer.published(self.name, status, self._world.engine.now)
-
-    def log_line(self, line: str) -> None:
-        self._world.log_line(self.name, line)
-        self._world.observer.logged(self.name, line, self._world.engine.now)
-
-    def changed(self) -> None:
-        self._world.changed = True
 
     def ended(self, reason: str) -> None:
         if reason:

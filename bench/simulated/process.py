@@ -11,11 +11,12 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
 from typing import Any, Protocol
 
 from bench.simulated.clock import DriftingClock
 from bench.simulated.disk import DiskError, Save, SimulatedDisk
-from bench.simulated.engine import Engine
+from bench.simulated.environment import Environment
 from bench.simulated.network import Envelope
 from bench.simulated.observer import PeerItem
 from node.client_requests import ClientResponse
@@ -38,90 +39,43 @@ MAX_SNAPSHOT_WRITE_S = 0.05
 
 
 class ProcessHost(Protocol):
-    """The callbacks through which a process acts on the simulation."""
+    """The callbacks through which a process acts on its node."""
 
     def fsync_started(self, took_s: float) -> None:
         """Report the start of an fsync that will take `took_s`."""
 
-    def persisted(self, write: Save) -> None: ...
-
     def trace(self, records: Sequence[Transition]) -> None: ...
-
-    def publish(self, status: Status) -> None: ...
 
     def send(self, messages: Sequence[AnyMessage], addresses: Mapping[str, str]) -> None:
         """Send each message to its recipient's address."""
 
     def answer(self, answer: ClientResponse) -> None: ...
 
-    def snapshot_installed(self) -> None:
-        """Report that the state machine was restored from the leader's snapshot."""
-
-    def snapshot_written(self, snapshot: Snapshot) -> None:
-        """Report that a local snapshot is durable."""
-
-    def compacted(self, first_kept: int) -> None:
-        """Report the deletion of the entries before `first_kept`."""
-
-    def log_line(self, line: str) -> None: ...
-
-    def changed(self) -> None:
-        """Signal that waiting callers should check their conditions again."""
-
     def ended(self, reason: str) -> None:
         """Report that the process has exited. `reason` is empty after a graceful shutdown."""
 
 
+@dataclass(slots=True, eq=False)
 class Process:
     """The event loop of one server. `draw_random` returns a random number in [0, 1)."""
 
-    __slots__ = (
-        "_busy",
-        "_clock",
-        "_deadline_s",
-        "_disk",
-        "_engine",
-        "_host",
-        "_in_slow_fsync",
-        "_inbox",
-        "_paused_effects",
-        "_published",
-        "_random",
-        "_timer_s",
-        "_watch",
-        "dead",
-        "paused",
-        "server",
-    )
-
-    def __init__(
-        self,
-        server: Server,
-        *,
-        engine: Engine,
-        clock: DriftingClock,
-        disk: SimulatedDisk,
-        draw_random: Callable[[], float],
-        watch: Callable[[Raft, Effects, float, Sequence[PeerItem]], None],
-        host: ProcessHost,
-    ) -> None:
-        """Create the process. Each step calls `watch(raft, effects, at_s, peer_items)` before its fsync."""
-        self.server = server
-        self._engine = engine
-        self._clock = clock
-        self._disk = disk
-        self._random = draw_random
-        self._watch = watch
-        self._host = host
-        self.dead = False
-        self.paused = False
-        self._busy = False
-        self._in_slow_fsync = False
-        """Whether a slow fsync is in progress, during which peer messages also go to `Server.during_fsync`."""
-        self._paused_effects: Effects | None = None
-        self._inbox: list[Any] = []
-        self._timer_s = self._deadline_s = math.inf
-        self._published: Status | None = None
+    name: str
+    server: Server
+    world: Environment
+    clock: DriftingClock
+    disk: SimulatedDisk
+    draw_random: Callable[[], float]
+    host: ProcessHost
+    dead: bool = False
+    paused: bool = False
+    _busy: bool = False
+    _in_slow_fsync: bool = False
+    """Whether a slow fsync is in progress, during which peer messages also go to `Server.during_fsync`."""
+    _paused_effects: Effects | None = None
+    _inbox: list[Any] = field(default_factory=list)
+    _timer_s: float = math.inf
+    _deadline_s: float = math.inf
+    _published: Status | None = None
 
     @property
     def busy(self) -> bool:
@@ -153,7 +107,7 @@ class Process:
 
     def _end(self, reason: str) -> None:
         self.die()
-        self._host.ended(reason)
+        self.host.ended(reason)
 
     def pause(self) -> None:
         self.paused = True
@@ -191,7 +145,7 @@ class Process:
         self._step(items)
 
     def _step(self, items: Sequence[Any]) -> None:
-        now = self._clock.at(self._engine.now)
+        now = self.clock.at(self.world.engine.now)
         server = self.server
         effects = server.step(items, now)
         peer_items: Sequence[PeerItem]
@@ -204,10 +158,10 @@ class Process:
                 for item in items
                 if type(item) in (Envelope, PeerUnreachable)
             ]
-        self._watch(server.raft, effects, self._engine.now, peer_items)
+        self.world.observer.stepped(self.name, server.raft, effects, self.world.engine.now, peer_items)
         if effects.has_changes and effects.must_save:
             if effects.early_message_count:
-                self._host.send(effects.messages_before_fsync, server.peers.addresses)
+                self.host.send(effects.messages_before_fsync, server.peers.addresses)
             self._start_fsync(effects)
         else:
             self._carry_out(effects, now)
@@ -215,20 +169,20 @@ class Process:
     def _start_fsync(self, effects: Effects) -> None:
         self._busy = True
         try:
-            took_s = self._disk.begin(Save(effects.hard_state, effects.entries, effects.snapshot))
+            took_s = self.disk.begin(Save(effects.hard_state, effects.entries, effects.snapshot))
         except DiskError as error:
             self._end(str(error))
             return
-        self._engine.after(took_s, self._on_synced, effects)
-        self._host.fsync_started(took_s)
+        self.world.engine.after(took_s, self._on_synced, effects)
+        self.host.fsync_started(took_s)
         if self.server.fsync_is_slow:
             self._in_slow_fsync = True
             self._step_during_fsync(())
 
     def _step_during_fsync(self, arrived: Sequence[Envelope]) -> None:
-        output = self.server.during_fsync(arrived, self._clock.at(self._engine.now))
+        output = self.server.during_fsync(arrived, self.clock.at(self.world.engine.now))
         if output.trace:
-            self._host.trace(output.trace)
+            self.host.trace(output.trace)
         self._publish_and_send(output)
         self._arm_timer()
 
@@ -236,8 +190,8 @@ class Process:
         if self.dead:
             return
         self._in_slow_fsync = False
-        self._host.persisted(self._disk.sync())
-        self._engine.after(MAX_WAKEUP_S * self._random(), self._on_wakeup, effects)
+        self.report_saved(self.disk.sync())
+        self.world.engine.after(MAX_WAKEUP_S * self.draw_random(), self._on_wakeup, effects)
 
     def _on_wakeup(self, effects: Effects) -> None:
         if self.dead:
@@ -249,13 +203,13 @@ class Process:
 
     def _finish_step(self, effects: Effects) -> None:
         self._busy = False
-        self._carry_out(effects, self._clock.at(self._engine.now))
+        self._carry_out(effects, self.clock.at(self.world.engine.now))
         if self._inbox and not self.dead:
             self._drain_inbox()
 
     def _carry_out(self, effects: Effects, now: float) -> None:
         """Carry out the effects of a durable step, in the order of the fields of `RoundOutput`."""
-        host = self._host
+        host, world = self.host, self.world
         output = self.server.saved(now)
         if not output.has_extras:
             if output.messages:
@@ -263,20 +217,21 @@ class Process:
             self._arm_timer()
             return
         if effects.snapshot is not None:
-            host.snapshot_installed()
+            self.report_restored()
         if output.trace:
             host.trace(output.trace)
-            host.changed()
+            world.changed = True
         self._publish_and_send(output)
         for answer in output.responses:
             host.answer(answer)
         if output.draft is not None:
-            self._engine.after(MAX_SNAPSHOT_WRITE_S * self._random(), self._write_snapshot, output.draft)
+            world.engine.after(MAX_SNAPSHOT_WRITE_S * self.draw_random(), self._write_snapshot, output.draft)
         if output.first_kept:
-            host.compacted(output.first_kept)
-            self._disk.compact(output.first_kept)
+            world.observer.compacted(self.name, output.first_kept, world.settings.trailing_logs, world.engine.now)
+            self.disk.compact(output.first_kept)
         for line in output.log_lines:
-            host.log_line(line)
+            world.log_line(self.name, line)
+            world.observer.logged(self.name, line, world.engine.now)
         if output.ended:
             for answer in self.server.fail_all():
                 host.answer(answer)
@@ -287,20 +242,27 @@ class Process:
     def _publish_and_send(self, output: RoundOutput) -> None:
         if output.status is not self._published:
             self._published = output.status
-            self._host.publish(output.status)
+            self.world.observer.published(self.name, output.status, self.world.engine.now)
         if output.messages:
-            self._host.send(output.messages, self.server.peers.addresses)
+            self.host.send(output.messages, self.server.peers.addresses)
+
+    def report_saved(self, write: Save) -> None:
+        self.world.observer.saved(self.name, write.hard_state, write.entries, write.snapshot, self.world.engine.now)
+
+    def report_restored(self) -> None:
+        """Report the restored state, which includes entries applied after the snapshot in the same step."""
+        self.world.observer.restored(self.name, self.raft.last_applied, self.machine.freeze(), self.world.engine.now)
 
     # Time
 
     def _arm_timer(self) -> None:
         """Reschedule the timer if the deadline moved earlier. A timer that fires too early rearms itself."""
         deadline_s = self._deadline_s = self.server.deadline
-        when_s = self._clock.when(deadline_s)
+        when_s = self.clock.when(deadline_s)
         if when_s < self._timer_s:
             # Rounding can fire the timer just before the deadline; time must still advance.
-            self._timer_s = max(when_s, self._engine.now + RESOLUTION_S)
-            self._engine.at(self._timer_s, self._on_timer, self._timer_s)
+            self._timer_s = max(when_s, self.world.engine.now + RESOLUTION_S)
+            self.world.engine.at(self._timer_s, self._on_timer, self._timer_s)
 
     def _on_timer(self, when_s: float) -> None:
         if self.dead or when_s != self._timer_s:
@@ -308,7 +270,7 @@ class Process:
         self._timer_s = math.inf
         if self.paused or (self._busy and not self._in_slow_fsync):
             return
-        if self._clock.at(when_s) < self._deadline_s:
+        if self.clock.at(when_s) < self._deadline_s:
             self._arm_timer()
         elif self._busy:
             self._step_during_fsync(())
@@ -323,9 +285,9 @@ class Process:
             return
         snapshot = Snapshot(draft.meta, draft.content.encode())
         try:
-            fallback_index = self._disk.store_snapshot(snapshot)
+            fallback_index = self.disk.store_snapshot(snapshot)
         except DiskError as error:
             self._end(str(error))
             return
-        self._host.snapshot_written(snapshot)
+        self.world.observer.snapshot_saved(self.name, snapshot, self.world.engine.now)
         self.deliver(SnapshotWritten(snapshot, fallback_index))

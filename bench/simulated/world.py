@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable
 
 import msgspec
 
+from bench.core.case import Settings
 from bench.core.history import History
 from bench.core.operations import Join, Operation, Request, Response
 from bench.simulated import requests
@@ -14,9 +15,9 @@ from bench.simulated.network import initial_address
 from bench.simulated.node import SimulatedNode
 from bench.simulated.observer import Observer
 from bench.simulated.requests import ClientCall
-from bench.simulated.settings import WorldSettings
 from faults.links import CLIENT
 from node.client_requests import RESPONSE_TIMEOUT_S
+from node.flaws import Parts
 from node.raft import Configuration
 
 POLL_S = 0.05
@@ -30,12 +31,13 @@ class VirtualWorld(Environment):
         seed: int,
         names: Iterable[str],
         *,
-        settings: WorldSettings | None = None,
+        settings: Settings | None = None,
+        parts: Parts | None = None,
         observer: Observer | None = None,
         history: History | None = None,
     ) -> None:
         names = tuple(names)
-        super().__init__(seed, names, settings or WorldSettings(), observer or Observer())
+        super().__init__(seed, names, settings or Settings(), parts or Parts(), observer or Observer())
         self.history = history or History()
         self.nodes = {name: SimulatedNode(name, self) for name in names}
         receivers = {name: node.receive for name, node in self.nodes.items()}

@@ -9,21 +9,20 @@ from typing import TypeVar
 import msgspec
 import pytest
 
+from bench.core.case import Settings
 from bench.core.operations import Join, Leave, Outcome, TakeSnapshot, Transfer
 from bench.simulated.network import initial_address
 from bench.simulated.observer import Observer
-from bench.simulated.settings import WorldSettings
 from bench.simulated.world import VirtualWorld
 from bench.workloads.key_value.requests import Cas, Freshness, Get, Put
 from faults import cuts
 from faults.links import CLIENT, Link, LinkState, Mode, peer_links
 from node.raft import Configuration, Entry, HardState, Role, Snapshot
 from node.raft.transitions import RoleChanged, SnapshotInstalled, TermChanged
-from node.snapshots import SnapshotPolicy
 from tests.unit.bench.simulated.worlds import call, cutting, followers_of, leader_of, pass_time, put, start_cluster
 
 T = TypeVar("T", bound=msgspec.Struct)
-SMALL_SNAPSHOTS = WorldSettings(snapshots=SnapshotPolicy(threshold=20, trailing_logs=5))
+SMALL_SNAPSHOTS = Settings(snapshot_threshold=20, trailing_logs=5)
 
 
 def last_synced(world: VirtualWorld, name: str) -> int:
@@ -259,7 +258,7 @@ def test_peers_detect_a_crash() -> None:
 
 
 def test_cluster_works_with_clock_offset_and_drift() -> None:
-    world = start_cluster(5, settings=WorldSettings(clock_rates=(0.9, 1.1)))
+    world = start_cluster(5, settings=Settings(clock_spread=0.1))
     rates = {node.clock.rate for node in world.nodes.values()}
     assert len(rates) == 5
     assert put(world, leader_of(world)).outcome is Outcome.OK
@@ -267,7 +266,7 @@ def test_cluster_works_with_clock_offset_and_drift() -> None:
 
 def test_faster_clock_times_out_earlier() -> None:
     def elected_after(rate: float) -> float:
-        world = start_cluster(settings=WorldSettings(clock_rates=(1.0, 1.0)))
+        world = start_cluster(settings=Settings(clock_spread=0.0))
         world.nodes[leader_of(world)].crash()
         crashed_s = world.engine.now
         for node in world.nodes.values():
@@ -296,7 +295,7 @@ def test_a_follower_that_is_far_behind_is_sent_a_snapshot() -> None:
 
 
 def test_join_transfer_and_leave_succeed() -> None:
-    world = VirtualWorld(1, ["n1", "n2", "n3", "n4"], settings=WorldSettings())
+    world = VirtualWorld(1, ["n1", "n2", "n3", "n4"], settings=Settings())
     for node in world.nodes.values():
         node.start(world.initial_configuration(["n1", "n2", "n3"]) if node.name == "n1" else None)
     pass_time(world, 3.0)

@@ -8,29 +8,31 @@ from typing import Any
 
 import pytest
 
+from bench.core.case import Settings
 from bench.simulated.clock import DriftingClock
-from bench.simulated.disk import Save, SimulatedDisk
-from bench.simulated.engine import Engine
+from bench.simulated.disk import SimulatedDisk
+from bench.simulated.environment import Environment
+from bench.simulated.observer import Observer
 from bench.simulated.process import Process
 from node.client_requests import ClientResponse, MakeSnapshot, Write
+from node.flaws import Parts
 from node.machine.kv import Command, SetKey
 from node.machine.state_machine import StateMachine
-from node.raft import Configuration, FlowLimits, HardState, Log, Raft, RequestVote, Snapshot, Timing, Transition
+from node.raft import Configuration, Entry, FlowLimits, HardState, Log, Raft, RequestVote, Snapshot, Timing, Transition
 from node.raft.messages import AnyMessage
 from node.raft.transitions import Role, RoleChanged
 from node.records import Leased, Stopped
 from node.rounds import Bootstrap, IncomingRequest, Stop
 from node.server import Server
 from node.snapshots import SnapshotPolicy
-from node.status import Status
 
 PUT = Write(Command(SetKey("k", "v")).encode())
 ELECTION_S = 3.0
 """Enough time for a single voter to be elected."""
 
 
-class RecordingHost:
-    """A `ProcessHost` that records its calls in order."""
+class RecordingHost(Observer):
+    """A `ProcessHost` and observer that records its calls in order."""
 
     def __init__(self) -> None:
         self.calls: list[tuple[str, Any]] = []
@@ -38,14 +40,13 @@ class RecordingHost:
     def fsync_started(self, took_s: float) -> None:
         self.calls.append(("saving", took_s))
 
-    def persisted(self, write: Save) -> None:
-        self.calls.append(("durable", write))
+    def saved(
+        self, name: str, hard_state: HardState | None, entries: Sequence[Entry], snapshot: Snapshot | None, at_s: float
+    ) -> None:
+        self.calls.append(("durable", entries))
 
     def trace(self, records: Sequence[Transition]) -> None:
         self.calls += [("trace", record) for record in records]
-
-    def publish(self, status: Status) -> None:
-        self.calls.append(("publish", status))
 
     def send(self, messages: Sequence[AnyMessage], addresses: Mapping[str, str]) -> None:
         self.calls += [("send", message) for message in messages]
@@ -53,17 +54,11 @@ class RecordingHost:
     def answer(self, answer: ClientResponse) -> None:
         self.calls.append(("answer", answer))
 
-    def snapshot_installed(self) -> None: ...
-
-    def snapshot_written(self, snapshot: Snapshot) -> None:
+    def snapshot_saved(self, name: str, snapshot: Snapshot, at_s: float) -> None:
         self.calls.append(("kept", snapshot.meta.index))
 
-    def compacted(self, first_kept: int) -> None:
+    def compacted(self, name: str, first_kept: int, trailing_logs: int, at_s: float) -> None:
         self.calls.append(("compacted", first_kept))
-
-    def log_line(self, line: str) -> None: ...
-
-    def changed(self) -> None: ...
 
     def ended(self, reason: str) -> None:
         self.calls.append(("ended", reason))
@@ -79,7 +74,9 @@ class Harness:
     """A process for n1. The other named members never run."""
 
     def __init__(self, *names: str) -> None:
-        self.engine, self.host = Engine(1), RecordingHost()
+        self.host = RecordingHost()
+        world = Environment(1, ["n1"], Settings(), Parts(), self.host)
+        self.engine = world.engine
         self.clock = DriftingClock(initial_s=7.0, rate=1.1)
         self.disk = SimulatedDisk(random.Random(1))
         now = self.clock.at(0.0)
@@ -93,15 +90,7 @@ class Harness:
             now=now,
         )
         server = Server(raft, StateMachine(), policy=SnapshotPolicy(threshold=100, trailing_logs=1), process=1, now=now)
-        self.process = Process(
-            server,
-            engine=self.engine,
-            clock=self.clock,
-            disk=self.disk,
-            draw_random=lambda: 0.5,
-            watch=lambda *_: None,
-            host=self.host,
-        )
+        self.process = Process("n1", server, world, self.clock, self.disk, lambda: 0.5, self.host)
         self.process.begin([Bootstrap(Configuration.first((name, f"{name}:7000") for name in ("n1", *names)))])
 
     def run(self, seconds: float) -> None:
@@ -130,7 +119,7 @@ def test_writes_during_an_fsync_are_batched(leader: Harness) -> None:
     for number in range(4):
         leader.process.deliver(IncomingRequest(PUT, number))
     leader.run(1.0)
-    saved = [len(write.entries) for kind, write in leader.host.calls if kind == "durable"]
+    saved = [len(entries) for kind, entries in leader.host.calls if kind == "durable"]
     assert (saved, leader.host.responses()) == ([1, 3], [0, 1, 2, 3])
 
 

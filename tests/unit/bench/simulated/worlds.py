@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Collection
 from contextlib import AbstractContextManager
 
+from bench.core.case import Settings
 from bench.core.operations import Operation, Request
 from bench.simulated.network import SimulatedNetwork
 from bench.simulated.observer import Observer
-from bench.simulated.settings import WorldSettings
 from bench.simulated.world import VirtualWorld
 from bench.workloads.key_value.requests import Put
 from faults.links import Link, LinkState, Mode
@@ -19,7 +19,7 @@ LEADER_S = 3.0
 
 
 def start_cluster(
-    nodes: int = 3, *, seed: int = 1, settings: WorldSettings | None = None, observer: Observer | None = None
+    nodes: int = 3, *, seed: int = 1, settings: Settings | None = None, observer: Observer | None = None
 ) -> VirtualWorld:
     world = VirtualWorld(seed, [f"n{number}" for number in range(1, nodes + 1)], settings=settings, observer=observer)
     first, *others = world.nodes.values()
