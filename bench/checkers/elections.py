@@ -16,6 +16,7 @@ from bench.core.verdict import Finding, Verdict
 
 def one_leader_at_a_time(evidence: Evidence) -> Finding:
     """Check that two nodes never report themselves leader at once: `sum(konsul_raft_is_leader) <= 1`."""
+    check = "one_leader_at_a_time"
     bounded_s = drift_bounded_until_s(evidence)
     # A lease starts with the vote requests, so a slow candidate can win with an expired lease and never lead.
     periods = sorted(period for period in leaderships(evidence) if period.since_s < period.until_s)
@@ -27,10 +28,8 @@ def one_leader_at_a_time(evidence: Evidence) -> Finding:
             lasted = f"for {1000 * overlap_s:.0f} ms" if math.isfinite(overlap_s) else "until the end"
             reason = f"two leaders at once {lasted}: {earlier}; {later}"
             nodes, terms = (later.node, earlier.node), (later.term, earlier.term)
-            return Finding("one_leader_at_a_time", Verdict.INVALID, reason, later.since_s, nodes=nodes, terms=terms)
-    return _passed(
-        "one_leader_at_a_time", len(periods), f"{counted(len(periods), 'leadership')}, no two at once", bounded_s
-    )
+            return Finding(check, Verdict.INVALID, reason, later.since_s, nodes=nodes, terms=terms)
+    return _passed(check, len(periods), f"{counted(len(periods), 'leadership')}, no two at once", bounded_s)
 
 
 def leadership_transfer_is_prompt(evidence: Evidence) -> Finding:
@@ -38,6 +37,7 @@ def leadership_transfer_is_prompt(evidence: Evidence) -> Finding:
 
     A pre-vote by the target shows that it waited for a timeout.
     """
+    check = "leadership_transfer_is_prompt"
     periods = sorted(leaderships(evidence))
     transfers = [(node, it) for node, trace in evidence.traces.items() for it in trace if it["event"] == "transfer"]
     for node, record in transfers:
@@ -50,16 +50,10 @@ def leadership_transfer_is_prompt(evidence: Evidence) -> Finding:
         else:
             continue
         nodes, terms = (node, record["to"]), (record["term"], record["term"] + 1)
-        return Finding("leadership_transfer_is_prompt", Verdict.INVALID, reason, nodes=nodes, terms=terms)
+        return Finding(check, Verdict.INVALID, reason, nodes=nodes, terms=terms)
     if not transfers:
-        return Finding(
-            "leadership_transfer_is_prompt", Verdict.UNKNOWN, "no leader handed over, so nothing was checked"
-        )
-    return Finding(
-        "leadership_transfer_is_prompt",
-        Verdict.VALID,
-        f"{counted(len(transfers), 'transfer')}, and the successor led at once",
-    )
+        return Finding(check, Verdict.UNKNOWN, "no leader handed over, so nothing was checked")
+    return Finding(check, Verdict.VALID, f"{counted(len(transfers), 'transfer')}, and the successor led at once")
 
 
 def no_disruptive_elections(evidence: Evidence) -> Finding:

@@ -55,14 +55,12 @@ def _leadership_records(trace: Iterable[TraceRecord]) -> Iterator[tuple[TraceRec
     start: TraceRecord | None = None
     records: list[TraceRecord] = []
     for record in trace:
-        if record["event"] not in ("role", "start", "stop", "lease"):
-            continue
-        records.append(record)
         if record["event"] == "lease":
-            continue
-        if start is not None:
-            yield start, records
-        start, records = (record if record.get("role") == "Leader" else None), []
+            records.append(record)
+        elif record["event"] in ("role", "start", "stop"):
+            if start is not None:
+                yield start, [*records, record]
+            start, records = (record if record.get("role") == "Leader" else None), []
     if start is not None:
         yield start, records
 

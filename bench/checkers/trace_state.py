@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from bench.core.evidence import TraceRecord
@@ -84,78 +84,51 @@ def configuration_after(state: NodeState, record: TraceRecord) -> Configuration 
     return Configuration(record["index"], frozenset(record["voters"]), frozenset(record["others"]))
 
 
-def _on_start(state: NodeState, record: TraceRecord, cluster: ClusterState) -> None:
-    """Load the persistent state and reset the volatile state (Figure 2)."""
-    state.term, state.voted_for, state.role = record["term"], record["voted_for"], FOLLOWER
-    state.commit_index = state.commit_term = state.applied = state.snapshot = 0
-    state.configuration = None
-    if state.voted_for is not None:
-        cluster.votes.setdefault((state.term, state.voted_for), set()).add(state.node)
-
-
-def _on_term(state: NodeState, record: TraceRecord, cluster: ClusterState) -> None:
-    state.term, state.voted_for = record["term"], None
-
-
-def _on_vote(state: NodeState, record: TraceRecord, cluster: ClusterState) -> None:
-    state.voted_for = record["candidate"]
-    cluster.votes.setdefault((state.term, record["candidate"]), set()).add(state.node)
-
-
-def _on_role(state: NodeState, record: TraceRecord, cluster: ClusterState) -> None:
-    state.role = record["role"]
-    if state.role == CANDIDATE:
-        state.candidate_term = state.term
-    elif state.role == LEADER:
-        state.leader_term = state.term
-        cluster.leaders[state.term] = state.node
-        cluster.leader_commits[state.term] = state.commit_index
-
-
-def _on_commit(state: NodeState, record: TraceRecord, cluster: ClusterState) -> None:
-    index, term = record["commit_index"], record["entry_term"]
-    state.commit_index, state.commit_term, state.max_committed = index, term, max(state.max_committed, index)
-    first, last = cluster.spans.get(term, (index, index))
-    cluster.spans[term] = min(first, index), max(last, index)
-    if state.leads:
-        cluster.leader_commits[state.term] = index
-    _record_configuration(state, cluster)
-
-
-def _on_applied(state: NodeState, record: TraceRecord, cluster: ClusterState) -> None:
-    """An `applied` record before this incarnation's first `commit` gives the index of the restored snapshot."""
-    state.applied = record["index"]
-    cluster.digests.setdefault(state.applied, (state.node, record["digest"]))
-    if not state.commit_index:
-        state.commit_index = state.snapshot = record["index"]
-        state.max_committed = max(state.max_committed, state.commit_index)
-
-
-def _on_membership(state: NodeState, record: TraceRecord, cluster: ClusterState) -> None:
-    state.configuration = configuration_after(state, record)
-    _record_configuration(state, cluster)
+def advance(state: NodeState, record: TraceRecord, cluster: ClusterState) -> None:
+    """Apply a legal record to the state of its node and of the cluster."""
+    event = record["event"]
+    if event in ("start", START_AFTER_LOSS):
+        # Load the persistent state and reset the volatile state (Figure 2).
+        state.term, state.voted_for, state.role = record["term"], record["voted_for"], FOLLOWER
+        state.commit_index = state.commit_term = state.applied = state.snapshot = 0
+        state.configuration = None
+        if state.voted_for is not None:
+            cluster.votes.setdefault((state.term, state.voted_for), set()).add(state.node)
+    elif event == "term":
+        state.term, state.voted_for = record["term"], None
+    elif event == "vote":
+        state.voted_for = record["candidate"]
+        cluster.votes.setdefault((state.term, record["candidate"]), set()).add(state.node)
+    elif event == "role":
+        state.role = record["role"]
+        if state.role == CANDIDATE:
+            state.candidate_term = state.term
+        elif state.role == LEADER:
+            state.leader_term = state.term
+            cluster.leaders[state.term] = state.node
+            cluster.leader_commits[state.term] = state.commit_index
+    elif event == "commit":
+        index, term = record["commit_index"], record["entry_term"]
+        state.commit_index, state.commit_term, state.max_committed = index, term, max(state.max_committed, index)
+        first, last = cluster.spans.get(term, (index, index))
+        cluster.spans[term] = min(first, index), max(last, index)
+        if state.leads:
+            cluster.leader_commits[state.term] = index
+        _record_configuration(state, cluster)
+    elif event == "applied":
+        state.applied = record["index"]
+        cluster.digests.setdefault(state.applied, (state.node, record["digest"]))
+        if not state.commit_index:  # Before the incarnation's first commit, this is the index of the restored snapshot.
+            state.commit_index = state.snapshot = record["index"]
+            state.max_committed = max(state.max_committed, state.commit_index)
+    elif event == "membership":
+        state.configuration = configuration_after(state, record)
+        _record_configuration(state, cluster)
+    elif event in ("snapshot_taken", "snapshot_installed"):
+        state.snapshot = record["index"]
 
 
 def _record_configuration(state: NodeState, cluster: ClusterState) -> None:
     current = state.configuration
     if current is not None and current.index <= state.commit_index:
         cluster.configurations[current.index] = current
-
-
-def _on_snapshot(state: NodeState, record: TraceRecord, cluster: ClusterState) -> None:
-    state.snapshot = record["index"]
-
-
-UPDATES: Mapping[str, Callable[[NodeState, TraceRecord, ClusterState], None]] = {
-    "start": _on_start,
-    START_AFTER_LOSS: _on_start,
-    "term": _on_term,
-    "vote": _on_vote,
-    "role": _on_role,
-    "commit": _on_commit,
-    "applied": _on_applied,
-    "membership": _on_membership,
-    "snapshot_taken": _on_snapshot,
-    "snapshot_installed": _on_snapshot,
-}
-"""The effect of each event on the state."""

@@ -12,7 +12,7 @@ from operator import itemgetter
 from typing import NamedTuple
 
 from bench.checkers.trace_rules import RULES, Rule
-from bench.checkers.trace_state import LEADER, START_AFTER_LOSS, UPDATES, ClusterState, NodeState
+from bench.checkers.trace_state import LEADER, START_AFTER_LOSS, ClusterState, NodeState, advance
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.faults import ClockDrift, DiskLoss
 from bench.core.phrases import counted
@@ -87,8 +87,7 @@ class TraceChecker:
         for rule in RULES.get(event, ()):
             if why_not := rule.why_not(state, record, cluster):
                 return RuleViolation(TimedRecord(record["at_s"], node, record), rule, why_not, state)
-        if (update := UPDATES.get(event)) is not None:
-            update(state, record, cluster)
+        advance(state, record, cluster)
         return None
 
     def lose_disk(self, node: str) -> None:
