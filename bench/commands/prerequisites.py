@@ -9,8 +9,8 @@ from rich.markup import escape
 
 from bench.commands.output import console, print_lines
 from bench.systems import find_system, versions_of
-from faults.install.download import Step, find_server
-from faults.install.go_build import Stage
+from faults.install.download import find_server
+from faults.install.go_build import Stage, Step
 
 
 def fetch_programs(system: str, *, spinner: bool = True) -> Path:

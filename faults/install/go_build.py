@@ -44,17 +44,13 @@ class Step:
     method: str
     stage: Stage
     message: str
-    done: int = 0
-    total: int | None = None
-    """Total bytes, if known."""
 
     def __str__(self) -> str:
         return f"{self.method}: {self.message}"
 
 
 Progress = Callable[[Step], None]
-ReportProgress = Callable[..., None]
-"""A progress callback that takes a message and, optionally, `done` and `total`."""
+ReportProgress = Callable[[str], None]
 
 
 class UnavailableError(Exception):
@@ -115,22 +111,17 @@ def try_installers(
                 return
 
 
-def _report_progress(progress: Progress, method: str, message: str, done: int = 0, total: int | None = None) -> None:
-    progress(Step(method, Stage.RUNNING, message, done, total))
+def _report_progress(progress: Progress, method: str, message: str) -> None:
+    progress(Step(method, Stage.RUNNING, message))
 
 
-@contextlib.contextmanager
-def _install_lock(program: str, target: Path, progress: Progress) -> Iterator[None]:
+def _install_lock(program: str, target: Path, progress: Progress) -> contextlib.AbstractContextManager[object]:
     lock = filelock.FileLock(target.with_name(f"{program.partition(' ')[0]}.lock"))
     try:
-        lock.acquire(blocking=False)
+        return lock.acquire(blocking=False)
     except filelock.Timeout:
         progress(Step("another bench", Stage.STARTED, f"already installing {program}; waiting"))
-        lock.acquire()
-    try:
-        yield
-    finally:
-        lock.release()
+        return lock.acquire()
 
 
 def build_with_go(recipe: Recipe, target: Path, report: ReportProgress) -> None:

@@ -18,8 +18,8 @@ import pytest
 
 from bench.live.waiting import wait_until
 from faults.errors import UserError
-from faults.install.download import CHUNK_BYTES, VERSION, Locations, Step, describe_sources, find_server
-from faults.install.go_build import Stage
+from faults.install.download import VERSION, Locations, describe_sources, find_server
+from faults.install.go_build import Stage, Step
 
 ASSET = f"toxiproxy-server-{platform.system().lower()}-"
 
@@ -161,7 +161,7 @@ def test_failure_is_reported_before_next_installer_starts(
     bin_dir: Path, tmp_path: Path, release: tuple[Path, str]
 ) -> None:
     folder, url = release
-    content = b"x" * (CHUNK_BYTES + 1)
+    content = b"x"
     publish(folder, content, hashlib.sha256(content).hexdigest())
     executable(bin_dir / "go", "#!/bin/sh\necho no network >&2\nexit 1\n")
     steps: list[Step] = []
@@ -173,10 +173,7 @@ def test_failure_is_reported_before_next_installer_starts(
         ("release download", Stage.DONE),
     ]
     assert "go failed: no network" in [step.message for step in steps]
-    assert [(step.done, step.total) for step in steps if step.done] == [
-        (CHUNK_BYTES, len(content)),
-        (len(content), len(content)),
-    ]
+    assert any(step.message.startswith(f"downloading {ASSET}") for step in steps)
 
 
 def test_go_timeout_is_reported_as_timeout(
