@@ -68,8 +68,7 @@ class Requests:
         if self._batch is not None:
             self._batch.append(request)
             return PLACEHOLDER
-        host, _, port = parts.netloc.rpartition(":")
-        (response,) = _exchange(Address(host, int(port)), [request])
+        (response,) = _exchange(Address.parse(parts.netloc), [request])
         return response
 
 

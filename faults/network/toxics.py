@@ -125,26 +125,20 @@ CUTS: dict[Mode | None, tuple[tuple[str, str, dict[str, int]], ...]] = {
 STREAMS = ("upstream", "downstream")
 
 
-def _cuts_of(streams: Streams) -> list[str]:
-    """Return the names of the cut toxics, grouped by kind, upstream first."""
-    named = list(zip(STREAMS, streams, strict=True))
-    return [
-        f"{name}_{stream}"
+def _cuts_of(streams: Streams) -> dict[str, dict[str, Any]]:
+    """Return the cut toxics by name, grouped by kind, upstream first."""
+    return {
+        f"{name}_{stream}": {"type": type, "stream": stream, "attributes": attributes}
         for mode, toxics in CUTS.items()
-        for _, name, _ in toxics
-        for stream, state in named
+        for type, name, attributes in toxics
+        for stream, state in zip(STREAMS, streams, strict=True)
         if state.cut is mode
-    ]
+    }
 
 
 def _toxics(streams: Streams) -> dict[str, dict[str, Any]]:
     """Return the toxics of both streams by name, cuts first."""
-    kinds = {name: (type, attributes) for toxics in CUTS.values() for type, name, attributes in toxics}
-    by_name: dict[str, dict[str, Any]] = {}
-    for full_name in _cuts_of(streams):
-        name, _, stream = full_name.rpartition("_")
-        type, attributes = kinds[name]
-        by_name[full_name] = {"type": type, "stream": stream, "attributes": attributes}
+    by_name = _cuts_of(streams)
     for stream, state in zip(STREAMS, streams, strict=True):
         assert not state.noisy, "a TCP proxy cannot inject per-message noise"
         if state.latency_ms or state.jitter_ms:

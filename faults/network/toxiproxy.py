@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Collection, Iterable
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
@@ -39,48 +40,36 @@ _REQUESTS = Requests()
 replace(toxiproxy.api, "requests", _REQUESTS, version="toxiproxy-python 0.1.1")
 
 
+@dataclass(eq=False)
 class ToxiproxyServer:
     """A server process on `api` with a proxy for each route. Raises ToxiproxyError when it cannot be started."""
 
-    def __init__(
-        self,
-        binary: Path,
-        api: Address,
-        routes: Collection[Route],
-        log: Path,
-        *,
-        start_deadline_s: float = START_DEADLINE_S,
-    ) -> None:
-        self._binary = binary
-        self._api = api
-        self._routes = tuple(routes)
-        self._log = log
-        self._start_deadline_s = start_deadline_s
-        self._process: ManagedProcess | None = None
-        self._discard: DiscardServer | None = None
-        self._log_offset = 0
-        self._stopped = False
+    binary: Path
+    api: Address
+    routes: Collection[Route]
+    log: Path
+    start_deadline_s: float = START_DEADLINE_S
+    is_stopped: bool = False
+    _process: ManagedProcess | None = None
+    _discard: DiscardServer | None = None
+    _log_offset: int = 0
 
     @property
     def pid(self) -> int | None:
         return self._process.pid if self._process is not None else None
 
     @property
-    def is_stopped(self) -> bool:
-        return self._stopped
-
-    @property
     def has_crashed(self) -> bool:
-        return self._process is not None and not self._process.alive and not self._stopped
+        return self._process is not None and not self._process.alive and not self.is_stopped
 
     def ran_out_of_files(self) -> bool:
         """Return whether Toxiproxy logged "too many open files" since the last call.
 
         The affected proxy never accepts again, although it still shows as enabled.
         """
-        if self._log.stat().st_size == self._log_offset:
+        if self.log.stat().st_size == self._log_offset:
             return False
-        with self._log.open("rb") as log:
+        with self.log.open("rb") as log:
             log.seek(self._log_offset)
             output = log.read()
             self._log_offset = log.tell()
@@ -93,25 +82,25 @@ class ToxiproxyServer:
         return self._discard.address
 
     def start(self) -> None:
-        argv = [str(self._binary), "-host", self._api.host, "-port", str(self._api.port)]
-        self._process = launch_program(argv, env={"LOG_LEVEL": "warn"}, output=self._log, name="toxiproxy")
+        argv = [str(self.binary), "-host", self.api.host, "-port", str(self.api.port)]
+        self._process = launch_program(argv, env={"LOG_LEVEL": "warn"}, output=self.log, name="toxiproxy")
         self._wait_until_listening(self._process)
-        self._populate(self._routes)
-        missing = {route.name for route in self._routes} - set(self.proxies())
+        self._populate(self.routes)
+        missing = {route.name for route in self.routes} - set(self.proxies())
         if missing:
-            raise ToxiproxyError(f"Toxiproxy did not create {', '.join(sorted(missing))}; see {self._log}")
+            raise ToxiproxyError(f"Toxiproxy did not create {', '.join(sorted(missing))}; see {self.log}")
 
     def stop(self) -> None:
         """Stop the server permanently. Later healing does not restart it."""
-        self._stopped = True
+        self.is_stopped = True
         self._kill()
         if self._discard is not None:
             self._discard.close()
 
     def restart(self) -> None:
         """Start a new process with the same port and routes, and no toxics."""
-        if self._stopped:
-            raise ToxiproxyError(f"Toxiproxy at {self._api} was stopped")
+        if self.is_stopped:
+            raise ToxiproxyError(f"Toxiproxy at {self.api} was stopped")
         self._kill()
         self.start()
 
@@ -121,26 +110,26 @@ class ToxiproxyServer:
 
     def call(self, request: Callable[[], T]) -> T:
         """Make one of the library's calls to this server. Raises ToxiproxyError."""
-        if self._stopped:  # Its port may already belong to another cluster's Toxiproxy.
-            raise ToxiproxyError(f"Toxiproxy at {self._api} was stopped")
+        if self.is_stopped:  # Its port may already belong to another cluster's Toxiproxy.
+            raise ToxiproxyError(f"Toxiproxy at {self.api} was stopped")
         if self.has_crashed:
             assert self._process is not None
-            raise ToxiproxyError(f"Toxiproxy at {self._api} has ended with exit status {self._process.exit_code}")
+            raise ToxiproxyError(f"Toxiproxy at {self.api} has ended with exit status {self._process.exit_code}")
         if self.is_suspended():
-            raise ToxiproxyError(f"Toxiproxy at {self._api} does not respond: its process is suspended")
+            raise ToxiproxyError(f"Toxiproxy at {self.api} does not respond: its process is suspended")
         with _ADDRESS_LOCK:
-            Toxiproxy().update_api_consumer(*self._api)
+            Toxiproxy().update_api_consumer(*self.api)
             try:
                 return request()
             except NO_RESPONSE as error:
                 reason = str(error).partition("\n")[0]
-                raise ToxiproxyError(f"Toxiproxy at {self._api} does not respond correctly: {reason}") from error
+                raise ToxiproxyError(f"Toxiproxy at {self.api} does not respond correctly: {reason}") from error
 
     def call_pipelined(self, requests: Iterable[Callable[[], object]]) -> None:
         """Pipeline these calls in order. Raises ToxiproxyError."""
 
         def send_all() -> None:
-            with _REQUESTS.pipeline(self._api):
+            with _REQUESTS.pipeline(self.api):
                 for request in requests:
                     request()
 
@@ -176,15 +165,15 @@ class ToxiproxyServer:
 
         If the port is taken, Toxiproxy logs an error and keeps running, so an HTTP check could reach another process.
         """
-        deadline = time.monotonic() + self._start_deadline_s
+        deadline = time.monotonic() + self.start_deadline_s
         while process.alive and time.monotonic() < deadline:
-            if is_listening(self._api) and self._listens(process):  # The second test is slow.
+            if is_listening(self.api) and self._listens(process):  # The second test is slow.
                 return
             time.sleep(0.002)
         process.kill()
-        output = self._log.read_text(errors="replace").splitlines()[-1:] if self._log.exists() else []
+        output = self.log.read_text(errors="replace").splitlines()[-1:] if self.log.exists() else []
         reason = "".join(output) or "it printed nothing"
-        raise ToxiproxyError(f"{self._binary} did not start on {self._api}: {reason}; see {self._log}")
+        raise ToxiproxyError(f"{self.binary} did not start on {self.api}: {reason}; see {self.log}")
 
     def _listens(self, process: ManagedProcess) -> bool:
-        return any(local[1:] == self._api and not remote for _, local, remote in open_sockets([process.pid], ["TCP"]))
+        return any(local[1:] == self.api and not remote for _, local, remote in open_sockets([process.pid], ["TCP"]))

@@ -36,7 +36,7 @@ from faults.processes import keeper, proc
 from faults.processes.private_api import replace
 from faults.processes.signals import TERMINATION_SIGNALS, postponed
 from faults.syscalls import seccomp
-from faults.syscalls.interceptor import InterceptorInstaller, SyscallInterceptor
+from faults.syscalls.interceptor import SyscallInterceptor
 from faults.unpatched import environment, existing_folder, time
 
 # With a frozen clock, `wait` would never time out, and `is_alive` would never return.
@@ -281,13 +281,13 @@ def copy(folder: Path, to: Path, root: Path) -> None:
 
 def _run_child(
     bench: socket.socket,
-    installer: InterceptorInstaller | None,
+    installer: Callable[[], None] | None,
     target: Callable[..., None],
     args: tuple[Any, ...],
 ) -> None:
     keeper.fork_program(bench)
     if installer is not None:
-        installer.install()
+        installer()
     target(*args)
 
 

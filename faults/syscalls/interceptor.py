@@ -38,6 +38,7 @@ import sys
 import threading
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
+from functools import partial
 from ipaddress import ip_address
 
 from faults.disk.power_loss import SyncTracker
@@ -60,24 +61,18 @@ DatagramFilters = Mapping[Address, Callable[[int], bool]]
 """For each UDP port of a peer, a function that gets a datagram's length and returns whether to drop it."""
 
 
-class InterceptorInstaller:
-    """The child's side of a `SyscallInterceptor`."""
-
-    def __init__(self, bench: socket.socket, *, allocations: bool, datagrams: bool) -> None:
-        self._bench, self._allocations, self._datagrams = bench, allocations, datagrams
-
-    def install(self) -> None:
-        """Install the filter on this process and send its listener to the bench. Exit on failure."""
-        with self._bench:
-            try:
-                listener = seccomp.install(allocations=self._allocations, datagrams=self._datagrams)
-            except OSError as error:
-                self._bench.sendall(str(error.strerror).encode())
-                sys.exit(1)
-            # Without the flags, this call would wait for the listener that it sends.
-            rights = socket.SOL_SOCKET, socket.SCM_RIGHTS, struct.pack("i", listener)
-            self._bench.sendmsg([b"entered"], [rights], socket.MSG_NOSIGNAL | socket.MSG_EOR)
-            os.close(listener)
+def _install(bench: socket.socket, *, allocations: bool, datagrams: bool) -> None:
+    """Install the filter in the child, and send its listener to the bench. Exit on failure."""
+    with bench:
+        try:
+            listener = seccomp.install(allocations=allocations, datagrams=datagrams)
+        except OSError as error:
+            bench.sendall(str(error.strerror).encode())
+            sys.exit(1)
+        # Without the flags, this call would wait for the listener that it sends.
+        rights = socket.SOL_SOCKET, socket.SCM_RIGHTS, struct.pack("i", listener)
+        bench.sendmsg([b"entered"], [rights], socket.MSG_NOSIGNAL | socket.MSG_EOR)
+        os.close(listener)
 
 
 class SyscallInterceptor:
@@ -123,13 +118,13 @@ class SyscallInterceptor:
         """The call of each thread that is about to stop."""
 
     @contextlib.contextmanager
-    def installer(self) -> Iterator[InterceptorInstaller]:
-        """Start serving and yield the installer. Start the child inside the block."""
+    def installer(self) -> Iterator[Callable[[], None]]:
+        """Start serving and yield the function that the child must call. Start the child inside the block."""
         self._recorder = SyncRecorder(self._synced) if self._synced else None
         self._thread.start()
         try:
-            yield InterceptorInstaller(
-                self._child_socket, allocations=self.space is not None, datagrams=bool(self._datagram_filters)
+            yield partial(
+                _install, self._child_socket, allocations=self.space is not None, datagrams=bool(self._datagram_filters)
             )
         except BaseException:
             self.close()
