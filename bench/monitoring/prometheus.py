@@ -7,6 +7,7 @@ import re
 import shutil
 import threading
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -50,6 +51,7 @@ def find_prometheus() -> Path:
     return Path(binary).absolute()
 
 
+@dataclass(eq=False)
 class Prometheus:
     """A Prometheus process at `address`. Its files are in `folder`, which `stop` deletes.
 
@@ -57,33 +59,17 @@ class Prometheus:
     unexpectedly.
     """
 
-    def __init__(
-        self,
-        binary: Path,
-        address: Address,
-        folder: Path,
-        log: Path,
-        *,
-        get_targets: Callable[[], Mapping[str, Address]],
-        on_exit: Callable[[str], None],
-        speedup: int = 1,
-    ) -> None:
-        self.url = f"http://{address}"
-        self.speedup = speedup
-        self._argv = [
-            str(binary),
-            f"--config.file={folder / files.CONFIGURATION}",
-            f"--storage.tsdb.path={folder / 'data'}",
-            f"--web.listen-address={address}",
-            # By default, any website could read its API.
-            f"--web.cors.origin={re.escape(self.url)}",
-            "--log.level=warn",
-        ]
-        self._folder = folder
-        self._log = log
-        self._get_targets = get_targets
+    binary: Path
+    address: Address
+    folder: Path
+    log: Path
+    get_targets: Callable[[], Mapping[str, Address]]
+    on_exit: Callable[[str], None]
+    speedup: int = 1
+
+    def __post_init__(self) -> None:
+        self.url = f"http://{self.address}"
         self._targets: dict[str, Address] = {}
-        self._on_exit = on_exit
         self._last_alerts: list[Alert] = []
         self._process: ManagedProcess | None = None
         self._stopping = threading.Event()
@@ -101,16 +87,25 @@ class Prometheus:
 
     def start(self) -> None:
         """Start the server and wait until it is ready. Raises UserError."""
-        self._targets = dict(self._get_targets())
-        files.write(files.contents(self._folder, targets=self._targets, speedup=self.speedup, url=self.url))
-        self._log.touch()
-        self._process = launch_program(self._argv, env={}, output=self._log, name="prometheus")
+        self._targets = dict(self.get_targets())
+        files.write(files.contents(self.folder, targets=self._targets, speedup=self.speedup, url=self.url))
+        self.log.touch()
+        argv = [
+            str(self.binary),
+            f"--config.file={self.folder / files.CONFIGURATION}",
+            f"--storage.tsdb.path={self.folder / 'data'}",
+            f"--web.listen-address={self.address}",
+            # By default, any website could read its API.
+            f"--web.cors.origin={re.escape(self.url)}",
+            "--log.level=warn",
+        ]
+        self._process = launch_program(argv, env={}, output=self.log, name="prometheus")
         deadline_s = time.monotonic() + START_DEADLINE_S
         while not self._is_ready():
             if not self._is_alive:
                 raise UserError(f"Prometheus {self._describe_exit()}")
             if time.monotonic() > deadline_s:
-                raise UserError(f"Prometheus did not start within {START_DEADLINE_S:g} s; see {self._log}")
+                raise UserError(f"Prometheus did not start within {START_DEADLINE_S:g} s; see {self.log}")
             time.sleep(0.02)
         self._refresher.start()
 
@@ -120,7 +115,7 @@ class Prometheus:
             self._refresher.join()
         if self._process is not None:
             self._process.kill()
-        managed.wipe(self._folder, self._folder.parent)
+        managed.wipe(self.folder, self.folder.parent)
 
     def _is_ready(self) -> bool:
         try:
@@ -131,16 +126,16 @@ class Prometheus:
     def _refresh_targets(self) -> None:
         while not self._stopping.wait(TARGET_REFRESH_S):
             if not self._is_alive:
-                self._on_exit(f"Prometheus {self._describe_exit()}")
+                self.on_exit(f"Prometheus {self._describe_exit()}")
                 return
-            targets = dict(self._get_targets())
+            targets = dict(self.get_targets())
             if targets != self._targets:
-                files.write({self._folder / files.TARGETS: files.targets_text(targets)})
+                files.write({self.folder / files.TARGETS: files.targets_text(targets)})
                 self._targets = targets
 
     def _describe_exit(self) -> str:
         status = self._process.exit_code if self._process is not None else None
-        *_, last = "", *self._log.read_text(errors="replace").splitlines()
+        *_, last = "", *self.log.read_text(errors="replace").splitlines()
         return f"exited with status {status}; {last.partition('msg=')[2] or last or 'no output'}"
 
     # Queries
