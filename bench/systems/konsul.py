@@ -6,11 +6,11 @@ import logging
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from bench.core.case import Plan, Settings
+from bench.core.case import Plan
 from bench.core.operations import Request, Response
 from bench.core.status import NodeStatus
 from bench.systems import forkserver, konsul_http
-from bench.systems.http_request import HttpRequest, as_bytes
+from bench.systems.http_request import as_bytes
 from bench.systems.konsul_http import STATUS, UNREADABLE, StatusBody, build_request, parse_response, redirect_target
 from bench.systems.module import NodeProcess
 from bench.systems.protocol import NodePlan, System
@@ -55,8 +55,15 @@ class KonsulSystem(System):
 
     # Client requests
 
-    def connect(self, node: NodePlan, peers: Mapping[str, NodePlan], timeout_s: float) -> KonsulConnection:
-        return KonsulConnection(node, peers, timeout_s)
+    def connect(self, node: NodePlan, peers: Mapping[str, NodePlan], timeout_s: float) -> HttpConnection:
+        addresses = {peer: plan.peer for peer, plan in peers.items()}
+        nodes_by_address = {str(plan.proxy): peer for peer, plan in peers.items()}
+
+        def parse(request: Request, response: HttpResponse) -> Response:
+            redirect = redirect_target(response.headers.get("location", ""), nodes_by_address)
+            return parse_response(request, response.status_code, response.content, redirect)
+
+        return HttpConnection(node.proxy, timeout_s, lambda request: build_request(request, addresses), parse)
 
     def examples(self, node: NodePlan) -> Sequence[str]:
         # -L follows redirects after a leader change, and -X keeps the method.
@@ -112,30 +119,12 @@ class KonsulSystem(System):
         return sorted((node.data / "snapshots").glob("*.snap"), key=lambda path: int(path.stem.partition("-")[2]))
 
 
-# Client
-
-
-class KonsulConnection(HttpConnection):
-    """A client of Konsul's HTTP API."""
-
-    def __init__(self, node: NodePlan, peers: Mapping[str, NodePlan], timeout_s: float) -> None:
-        super().__init__(node.proxy, timeout_s)
-        self._addresses = {peer: plan.peer for peer, plan in peers.items()}
-        self._nodes_by_address = {str(plan.proxy): peer for peer, plan in peers.items()}
-
-    def _build(self, request: Request) -> HttpRequest:
-        return build_request(request, self._addresses)
-
-    def _parse(self, request: Request, response: HttpResponse) -> Response:
-        redirect = redirect_target(response.headers.get("location", ""), self._nodes_by_address)
-        return parse_response(request, response.status_code, response.content, redirect)
-
-
 # Environment
 
 
 def environment(node: NodePlan, cluster: Plan, initial_members: Sequence[NodePlan]) -> dict[str, str]:
     """Return the node's environment. `initial_members` is empty unless this node bootstraps the cluster."""
+    settings = cluster.settings
     variables = {
         "KONSUL_HOST": node.listen.host,
         "KONSUL_PORT": str(node.listen.port),
@@ -149,7 +138,15 @@ def environment(node: NodePlan, cluster: Plan, initial_members: Sequence[NodePla
         "KONSUL_RAFT_TRACE_FILE": str(node.trace),
         "KONSUL_RAFT_TRACE_ZERO": _duration(node.zero_s),
         "KONSUL_RAFT_DIAL": ",".join(f"{peer}={listener}" for peer, listener in node.dial.items()),
-        **_settings(cluster.settings),
+        "KONSUL_RAFT_HEARTBEAT_TIMEOUT": _duration(settings.heartbeat_timeout_s),
+        "KONSUL_RAFT_ELECTION_TIMEOUT": _duration(settings.election_timeout_s),
+        "KONSUL_RAFT_LEADER_LEASE_TIMEOUT": _duration(settings.leader_lease_timeout_s),
+        "KONSUL_RAFT_COMMIT_TIMEOUT": _duration(settings.commit_timeout_s),
+        "KONSUL_RAFT_MAX_APPEND_ENTRIES": str(settings.entries_per_message),
+        "KONSUL_RAFT_LIMITS": ",".join(f"{name}={getattr(settings, name)}" for name in LIMITS),
+        "KONSUL_RAFT_SNAPSHOT_INTERVAL": _duration(settings.snapshot_interval_s),
+        "KONSUL_RAFT_SNAPSHOT_THRESHOLD": str(settings.snapshot_threshold),
+        "KONSUL_RAFT_TRAILING_LOGS": str(settings.trailing_logs),
     }
     if cluster.flaw is not None:
         variables["KONSUL_RAFT_FLAW"] = cluster.flaw
@@ -170,20 +167,6 @@ LIMITS = (
     "waiting_messages",
 )
 """Settings passed by name in KONSUL_RAFT_LIMITS."""
-
-
-def _settings(settings: Settings) -> dict[str, str]:
-    return {
-        "KONSUL_RAFT_HEARTBEAT_TIMEOUT": _duration(settings.heartbeat_timeout_s),
-        "KONSUL_RAFT_ELECTION_TIMEOUT": _duration(settings.election_timeout_s),
-        "KONSUL_RAFT_LEADER_LEASE_TIMEOUT": _duration(settings.leader_lease_timeout_s),
-        "KONSUL_RAFT_COMMIT_TIMEOUT": _duration(settings.commit_timeout_s),
-        "KONSUL_RAFT_MAX_APPEND_ENTRIES": str(settings.entries_per_message),
-        "KONSUL_RAFT_LIMITS": ",".join(f"{name}={getattr(settings, name)}" for name in LIMITS),
-        "KONSUL_RAFT_SNAPSHOT_INTERVAL": _duration(settings.snapshot_interval_s),
-        "KONSUL_RAFT_SNAPSHOT_THRESHOLD": str(settings.snapshot_threshold),
-        "KONSUL_RAFT_TRAILING_LOGS": str(settings.trailing_logs),
-    }
 
 
 def _duration(seconds: float) -> str:

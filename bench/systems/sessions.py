@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import abc
 import threading
+from collections.abc import Callable
 from functools import cache, cached_property
 from typing import TYPE_CHECKING
 
@@ -15,6 +15,10 @@ from faults.unpatched import new_session
 
 if TYPE_CHECKING:
     from requests import Session
+
+
+Build = Callable[[Request], HttpRequest]
+Parse = Callable[[Request, HttpResponse], Response]
 
 
 class ThreadLocalSession(threading.local):
@@ -30,11 +34,12 @@ class ThreadLocalSession(threading.local):
         return new_session()
 
 
-class HttpConnection(abc.ABC):
+class HttpConnection:
     """A `bench.systems.protocol.Connection` over HTTP. It follows no redirect."""
 
-    def __init__(self, address: Address, timeout_s: float) -> None:
+    def __init__(self, address: Address, timeout_s: float, build: Build, parse: Parse) -> None:
         self._client = HttpClient(address, timeout_s)
+        self._build, self._parse = build, parse
 
     def call(self, request: Request) -> Response:
         http = self._build(request)
@@ -48,9 +53,3 @@ class HttpConnection(abc.ABC):
 
     def close(self) -> None:
         self._client.close()
-
-    @abc.abstractmethod
-    def _build(self, request: Request) -> HttpRequest: ...
-
-    @abc.abstractmethod
-    def _parse(self, request: Request, response: HttpResponse) -> Response: ...

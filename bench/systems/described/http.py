@@ -8,7 +8,7 @@ from __future__ import annotations
 import shlex
 from base64 import b64decode, b64encode
 from collections.abc import Callable, Collection
-from functools import cache
+from functools import cache, partial
 from typing import Any
 from urllib.parse import quote
 
@@ -137,7 +137,10 @@ class DescribedConnection(HttpConnection):
         functions: Connection | None,
         act: Callable[[AdminRequest], Response],
     ) -> None:
-        super().__init__(client, timeout_s)
+        def parse(request: Request, response: HttpResponse) -> Response:
+            return parse_response(description, request, response.status_code, response.content)
+
+        super().__init__(client, timeout_s, partial(build_request, description), parse)
         self._description, self._functions, self._act = description, functions, act
 
     def call(self, request: Request) -> Response:
@@ -151,9 +154,3 @@ class DescribedConnection(HttpConnection):
         super().close()
         if self._functions is not None:
             self._functions.close()
-
-    def _build(self, request: Request) -> HttpRequest:
-        return build_request(self._description, request)
-
-    def _parse(self, request: Request, response: HttpResponse) -> Response:
-        return parse_response(self._description, request, response.status_code, response.content)
