@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import click
 
-from bench import PROGRAM
-from bench.commands.options import name_option
+from bench.commands.options import cluster_command
 from bench.control.client import send_command
 from bench.core.phrases import counted, short
 from bench.workloads import WORKLOADS
@@ -22,7 +21,7 @@ node_option = click.option(
 )
 
 
-@click.command("get", epilog=f"Example: {PROGRAM} get greeting --node follower --consistency consistent")
+@cluster_command("get greeting --node follower --consistency consistent")
 @click.argument("key")
 @node_option
 @click.option(
@@ -32,7 +31,6 @@ node_option = click.option(
     show_default=True,
     help="Read a node's local state (default), under the leader's lease (leader), or linearizably (consistent).",
 )
-@name_option
 def get_command(key: str, node: str | None, consistency: str, name: str) -> None:
     """Read KEY as a client and print its value.
 
@@ -42,13 +40,10 @@ def get_command(key: str, node: str | None, consistency: str, name: str) -> None
 
 
 # Unknown options are ignored, so that -5 is a value.
-@click.command(
-    "put", context_settings={"ignore_unknown_options": True}, epilog=f"Example: {PROGRAM} put greeting hello"
-)
+@cluster_command("put greeting hello", context_settings={"ignore_unknown_options": True})
 @click.argument("key")
 @click.argument("value")
 @node_option
-@name_option
 def put_command(key: str, value: str, node: str | None, name: str) -> None:
     """Write VALUE to KEY as a client.
 
@@ -60,10 +55,9 @@ def put_command(key: str, value: str, node: str | None, name: str) -> None:
     click.echo(f"{key} = {shown}, {_acknowledged(written)}")
 
 
-@click.command("delete", epilog=f"Example: {PROGRAM} delete greeting")
+@cluster_command("delete greeting")
 @click.argument("key")
 @node_option
-@name_option
 def delete_command(key: str, node: str | None, name: str) -> None:
     """Delete KEY as a client.
 
@@ -72,11 +66,10 @@ def delete_command(key: str, node: str | None, name: str) -> None:
     click.echo(f"{key} is deleted, {_acknowledged(send_command(name, 'delete', key=check_key(key), node=node))}")
 
 
-@click.command("workload", epilog=f"Example: {PROGRAM} workload register --clients 5")
+@cluster_command("workload register --clients 5")
 @click.argument("workload", type=click.Choice([*WORKLOADS, OWN, "stop"]), metavar="WORKLOAD|stop")
 @click.option("--clients", type=click.IntRange(1, 64), default=3, show_default=True, help="The number of clients.")
 @click.option("--rate", type=float, default=10, show_default=True, help="Requests per second of each client.")
-@name_option
 def workload_command(workload: str, clients: int, rate: float, name: str) -> None:
     """Start, replace or stop the background clients."""
     send_command(name, "workload", workload=None if workload == "stop" else workload, clients=clients, rate_per_s=rate)
@@ -91,10 +84,9 @@ MEMBER_RESULTS = {
 }
 
 
-@click.command("member", epilog=f"Example: {PROGRAM} member transfer n2")
+@cluster_command("member transfer n2")
 @click.argument("action", type=click.Choice(list(MEMBER_RESULTS)))
 @click.argument("node")
-@name_option
 def member_command(action: str, node: str, name: str) -> None:
     """Add NODE to the cluster, remove it, make it the leader, or have it take a snapshot.
 

@@ -9,7 +9,7 @@ import click
 from click.core import ParameterSource
 
 from bench import PROGRAM
-from bench.commands.options import name_option, name_suffix
+from bench.commands.options import cluster_command, name_suffix
 from bench.control import registry
 from bench.control.client import send_command
 from bench.live.waiting import wait_until
@@ -29,9 +29,8 @@ def clusters_command() -> None:
     click.echo("\n".join(lines) or f"no cluster is running; start one with: {PROGRAM} up 3")
 
 
-@click.command("down", epilog=f"Example: {PROGRAM} down --name other")
+@cluster_command("down --name other")
 @click.option("--all", "stop_all", is_flag=True, help="Stop all running clusters, if there are any.")
-@name_option
 @click.pass_context
 def down_command(ctx: click.Context, stop_all: bool, name: str) -> None:
     """Stop the cluster.

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 import msgspec
 
-from bench import PROGRAM
-from bench.commands.options import Milliseconds, mode_option, name_option
+from bench.commands.options import Milliseconds, cluster_command, mode_option
 from bench.control.client import send_command
 from bench.core.faults import (
     AnyFault,
@@ -38,8 +37,6 @@ from faults.disk.file_calls import KINDS
 from faults.errors import UserError
 from faults.links import Link, Mode
 
-Command = TypeVar("Command", bound=Callable[..., None])
-
 HEALABLE = {"cut": Cut, "delay": Delay, "limit": Bandwidth, "drop": PacketLoss}
 
 
@@ -53,15 +50,15 @@ def _set_trigger(context: click.Context, option: click.Parameter, value: str | N
     context.meta["trigger"] = Trigger(call, path or "*", option.name == "after") if is_call else Trigger(log=value)
 
 
-def trigger_options(command: Command) -> Command:
-    """Add the options by which `_inject` begins its fault at an event."""
+TRIGGERS = [
+    click.option(name, metavar=metavar, help=text, expose_value=False, callback=_set_trigger)
     for name, metavar, text in (
-        ("--on-log", "TEXT", "Begin when the node logs this."),
-        ("--after", "'CALL PATH'", "Begin right after such a call. With these three options, a node can be `any`."),
         ("--before", "'CALL PATH'", f"Begin right before a call, as in 'rename snap/*'. Calls: {', '.join(KINDS)}."),
-    ):
-        command = click.option(name, metavar=metavar, help=text, expose_value=False, callback=_set_trigger)(command)
-    return command
+        ("--after", "'CALL PATH'", "Begin right after such a call. With these three options, a node can be `any`."),
+        ("--on-log", "TEXT", "Begin when the node logs this."),
+    )
+]
+"""The options by which `_inject` begins its fault at an event."""
 
 
 def _inject(cluster: str, fault: AnyFault) -> dict[str, Any]:
@@ -82,20 +79,16 @@ def _heal_node(cluster: str, node: str, kind: type[Fault]) -> str:
     return str(send_command(cluster, "heal", a=node, only=kind.__name__)["node"])
 
 
-@click.command("kill", epilog=f"Example: {PROGRAM} kill leader --during-fsync")
+@cluster_command("kill leader --during-fsync", *TRIGGERS)
 @click.argument("node")
 @click.option("--during-fsync", is_flag=True, help="Kill the node during its next fsync.")
-@trigger_options
-@name_option
 def kill_command(node: str, during_fsync: bool, name: str) -> None:
     """Kill NODE (a name, leader or follower) with SIGKILL."""
     _inject(name, Crash(node, during_fsync))
 
 
-@click.command("stop", epilog=f"Example: {PROGRAM} stop leader")
+@cluster_command("stop leader", *TRIGGERS)
 @click.argument("node")
-@trigger_options
-@name_option
 def stop_command(node: str, name: str) -> None:
     """Shut NODE down gracefully.
 
@@ -104,10 +97,8 @@ def stop_command(node: str, name: str) -> None:
     _inject(name, Shutdown(node))
 
 
-@click.command("power-off", epilog=f"Example: {PROGRAM} power-off n1 n2 n3")
+@cluster_command("power-off n1 n2 n3", *TRIGGERS)
 @click.argument("nodes", nargs=-1, required=True)
-@trigger_options
-@name_option
 def power_off_command(nodes: tuple[str, ...], name: str) -> None:
     """Simulate a simultaneous power loss on NODES.
 
@@ -118,31 +109,27 @@ def power_off_command(nodes: tuple[str, ...], name: str) -> None:
         click.echo(loss)
 
 
-@click.command("pause", epilog=f"Example: {PROGRAM} pause leader")
+@cluster_command("pause leader", *TRIGGERS)
 @click.argument("node")
-@trigger_options
-@name_option
 def pause_command(node: str, name: str) -> None:
     """Freeze NODE with SIGSTOP."""
     _inject(name, Pause(node))
 
 
-@click.command("resume", epilog=f"Example: {PROGRAM} resume")
+@cluster_command("resume")
 @click.argument("node", required=False)
-@name_option
 def resume_command(node: str | None, name: str) -> None:
     """Resume NODE, or all paused nodes, with SIGCONT."""
     for resumed in send_command(name, "resume", node=node)["nodes"]:
         click.echo(f"{resumed} is resumed")
 
 
-@click.command("restart", epilog=f"Example: {PROGRAM} restart n1 --wipe")
+@cluster_command("restart n1 --wipe")
 @click.argument("node")
 @click.option("--wipe", is_flag=True, help="Start on an empty data folder, as after the loss of the disk.")
 @click.option("--older", is_flag=True, help="Start on the data of the last `disk copy`, as from a backup.")
 @click.option("--without", metavar="KIND", default="", help="Start without these files: log, or snapshots.")
 @click.option("--system", help="Stop gracefully, and start this version, such as etcd@3.6.14.")
-@name_option
 def restart_command(node: str, wipe: bool, older: bool, without: str, system: str | None, name: str) -> None:
     """Restart NODE with its existing data.
 
@@ -163,12 +150,10 @@ def restart_command(node: str, wipe: bool, older: bool, without: str, system: st
     click.echo(f"{response['node']} {'is restarted' if response['is_running'] else why_down}")
 
 
-@click.command("disk", epilog=f"Example: {PROGRAM} disk leader slow 100ms")
+@cluster_command("disk leader slow 100ms", *TRIGGERS)
 @click.argument("node")
 @click.argument("action", type=click.Choice(["slow", "fail", "full", "copy"]))
 @click.argument("latency", type=Milliseconds(), required=False)
-@trigger_options
-@name_option
 def disk_command(node: str, action: str, latency: int | None, name: str) -> None:
     """Make the disk of NODE slow, failing or full, or copy it.
 
@@ -188,11 +173,10 @@ def disk_command(node: str, action: str, latency: int | None, name: str) -> None
         _inject(name, SlowDisk(node, latency) if latency else FullDisk(node) if action == "full" else FailedFsync(node))
 
 
-@click.command("damage", epilog=f"Example: {PROGRAM} damage n2 truncate --file '*.wal'")
+@cluster_command("damage n2 truncate --file '*.wal'")
 @click.argument("node")
 @click.argument("damage", type=click.Choice([damage.value for damage in Damage]))
 @click.option("--file", metavar="WILDCARD", default="*", help="The file's name, or its path within the data folder.")
-@name_option
 def damage_command(node: str, damage: str, file: str, name: str) -> None:
     """Kill NODE, and flip a bit, zero a block or truncate one of its files.
 
@@ -215,11 +199,9 @@ class _WithNegativeArguments(click.Command):
         return super().parse_args(ctx, ["--help" if word == "-h" else word for word in args])
 
 
-@click.command("clock", cls=_WithNegativeArguments, epilog=f"Example: {PROGRAM} clock n2 +1h")
+@cluster_command("clock n2 +1h", *TRIGGERS, cls=_WithNegativeArguments)
 @click.argument("node")
 @click.argument("offset", type=Milliseconds(signed=True))
-@trigger_options
-@name_option
 def clock_command(node: str, offset: int, name: str) -> None:
     """Move the wall clock of NODE by OFFSET, such as +1h or -30s.
 
@@ -234,21 +216,15 @@ def clock_command(node: str, offset: int, name: str) -> None:
         click.echo(f"the wall clock of {_heal_node(name, node, ClockJump)} is right again")
 
 
-@click.command("isolate", epilog=f"Example: {PROGRAM} isolate leader --mode hold")
+@cluster_command("isolate leader --mode hold", mode_option, *TRIGGERS)
 @click.argument("node")
-@mode_option
-@trigger_options
-@name_option
 def isolate_command(node: str, mode: str, name: str) -> None:
     """Cut NODE off from all other nodes; clients still reach it."""
     _inject(name, Cut(sources=(node,), mode=Mode(mode)))
 
 
-@click.command("split", epilog=f"Example: {PROGRAM} split n1,n2 n3")
+@cluster_command("split n1,n2 n3", mode_option, *TRIGGERS)
 @click.argument("groups", nargs=-1, required=True)
-@mode_option
-@trigger_options
-@name_option
 def split_command(groups: tuple[str, ...], mode: str, name: str) -> None:
     """Cut GROUPS of nodes (n1,n2 n3) off from one another."""
     if len(groups) < 2:
@@ -260,13 +236,10 @@ def split_command(groups: tuple[str, ...], mode: str, name: str) -> None:
     _inject(name, Cut(links=_links(cuts.split, *named), mode=Mode(mode)))
 
 
-@click.command("cut", epilog=f"Example: {PROGRAM} cut n1 n2 --one-way --mode refuse")
+@cluster_command("cut n1 n2 --one-way --mode refuse", mode_option, *TRIGGERS)
 @click.argument("a")
 @click.argument("b")
 @click.option("--one-way", is_flag=True, help="Cut only the link from A to B.")
-@mode_option
-@trigger_options
-@name_option
 def cut_command(a: str, b: str, one_way: bool, mode: str, name: str) -> None:
     """Cut the links between A and B.
 
@@ -277,17 +250,11 @@ def cut_command(a: str, b: str, one_way: bool, mode: str, name: str) -> None:
 
 
 # Unknown options are ignored, so that -5ms is refused as a negative duration and not as an unknown option.
-@click.command(
-    "delay",
-    context_settings={"ignore_unknown_options": True},
-    epilog=f"Example: {PROGRAM} delay n1 n2 200ms --jitter 20ms",
-)
+@cluster_command("delay n1 n2 200ms --jitter 20ms", *TRIGGERS, context_settings={"ignore_unknown_options": True})
 @click.argument("a")
 @click.argument("b")
 @click.argument("latency", type=Milliseconds())
 @click.option("--jitter", type=Milliseconds(), default=0, help="Random variation; at most the latency.")
-@trigger_options
-@name_option
 def delay_command(a: str, b: str, latency: int, jitter: int, name: str) -> None:
     """Add latency to the links between A and B.
 
@@ -298,12 +265,10 @@ def delay_command(a: str, b: str, latency: int, jitter: int, name: str) -> None:
     _inject(name, Delay(links=_links(cuts.between, a, b), latency_ms=latency, jitter_ms=jitter))
 
 
-@click.command("limit", epilog=f"Example: {PROGRAM} limit n1 n2 16")
+@cluster_command("limit n1 n2 16", *TRIGGERS)
 @click.argument("a")
 @click.argument("b")
 @click.argument("rate", type=click.IntRange(1, 1_048_576), metavar="KIB_PER_SECOND")
-@trigger_options
-@name_option
 def limit_command(a: str, b: str, rate: int, name: str) -> None:
     """Limit the bandwidth between A and B.
 
@@ -312,12 +277,10 @@ def limit_command(a: str, b: str, rate: int, name: str) -> None:
     _inject(name, Bandwidth(links=_links(cuts.between, a, b), rate_kib_s=rate))
 
 
-@click.command("drop", epilog=f"Example: {PROGRAM} drop n1 n2 30")
+@cluster_command("drop n1 n2 30", *TRIGGERS)
 @click.argument("a")
 @click.argument("b")
 @click.argument("percent", type=click.IntRange(1, 100))
-@trigger_options
-@name_option
 def drop_command(a: str, b: str, percent: int, name: str) -> None:
     """Drop PERCENT of the datagrams between A and B.
 
@@ -329,11 +292,10 @@ def drop_command(a: str, b: str, percent: int, name: str) -> None:
 NOTHING_TO_HEAL = "nothing to heal there; to heal a node, use restart, resume or disk NODE slow 0s"
 
 
-@click.command("heal", epilog=f"Example: {PROGRAM} heal n1 n2 --only delay")
+@cluster_command("heal n1 n2 --only delay")
 @click.argument("a", required=False)
 @click.argument("b", required=False)
 @click.option("--only", type=click.Choice(list(HEALABLE)), help="Heal only this kind of fault.")
-@name_option
 def heal_command(a: str | None, b: str | None, only: str | None, name: str) -> None:
     """Heal all link faults, or those between A and B.
 

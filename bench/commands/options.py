@@ -11,6 +11,7 @@ from typing import Any, TypeVar, get_args
 import click
 import durationpy
 
+from bench import PROGRAM
 from bench.control import registry
 from bench.core.case import PROFILES
 from bench.core.verdict import Visibility
@@ -39,6 +40,20 @@ mode_option = click.option(
     show_default=True,
     help="Drop the traffic, refuse it, or hold it back until healed.",
 )
+
+
+def cluster_command(
+    example: str, *options: Callable[[Any], Any], cls: type[click.Command] = click.Command, **settings: Any
+) -> Callable[[Callable[..., None]], click.Command]:
+    """Declare the command that `example` begins with. `options` and --name follow the command's own parameters."""
+
+    def declare(function: Callable[..., None]) -> click.Command:
+        command = click.command(example.split()[0], cls, epilog=f"Example: {PROGRAM} {example}", **settings)(function)
+        for add_option in options:
+            add_option(command)
+        return name_option(command)
+
+    return declare
 
 
 def world_option(default: str | None) -> Callable[[F], F]:

@@ -11,8 +11,7 @@ from typing import Any
 
 import click
 
-from bench import PROGRAM
-from bench.commands.options import name_option
+from bench.commands.options import cluster_command
 from bench.commands.output import cluster_table, console, watch
 from bench.control import registry
 from bench.control.client import find, send_command
@@ -21,12 +20,11 @@ from faults.errors import UserError
 POLL_S = 0.2
 
 
-@click.command("status", epilog=f"Example: {PROGRAM} status --watch")
+@cluster_command("status --watch")
 @click.option("--watch", "view", flag_value="watch", help="Keep the table up to date. In a pipe, print each event.")
 @click.option("--open", "view", flag_value="page", help="Print the address of the dashboard, and open it in a browser.")
 @click.option("--leader", "view", flag_value="leader", help="Print only the leader's name.")
 @click.option("--json", "view", flag_value="json", help="Print JSON.")
-@name_option
 def status_command(view: str | None, name: str) -> None:
     """Show every node and every faulty link."""
     entry = find(name)
@@ -56,10 +54,9 @@ def _statuses(name: str, entry: registry.RegistryEntry) -> Iterator[dict[str, An
         time.sleep(POLL_S)
 
 
-@click.command("logs", epilog=f"Example: {PROGRAM} logs -f leader")
+@cluster_command("logs -f leader")
 @click.option("-f", "--follow", is_flag=True, help="Keep printing new lines.")
 @click.argument("node", required=False)
-@name_option
 def logs_command(follow: bool, node: str | None, name: str) -> None:
     """Print the logs of all nodes in one stream, or those of NODE."""
     prefix = f"{send_command(name, 'resolve', node=node)['node']} " if node else ""

@@ -21,8 +21,8 @@ from rich.console import Console
 from bench import PROGRAM
 from bench.checkers import SAFETY, no_bench_failure
 from bench.commands.options import (
+    cluster_command,
     disk_option,
-    name_option,
     name_suffix,
     patience_option,
     profile_option,
@@ -74,7 +74,7 @@ class UpOptions(NamedTuple):
     """The divisor for the delays of Prometheus alerts, or None to run without Prometheus."""
 
 
-@click.command("up", epilog=f"Example: {PROGRAM} up 3 --profile low-latency")
+@cluster_command("up 3 --profile low-latency")
 @click.argument("nodes", type=click.IntRange(1, 9))
 @profile_option("default")
 @click.option("--spare", type=click.IntRange(0, 6), default=0, help="Extra nodes that can join later.")
@@ -91,7 +91,6 @@ class UpOptions(NamedTuple):
 @patience_option
 @disk_option
 @click.option("--command", help="Instead of --system: the command of one node, such as './mydb {node} {peer} {peers}'.")
-@name_option
 def up_command(
     nodes: int,
     system: str | None,
