@@ -52,7 +52,7 @@ from faults.errors import UserError
 from faults.processes.managed import redirect_output
 
 if TYPE_CHECKING:
-    from bench.control.api import Control
+    from bench.control.commands import Commands
     from bench.control.serving import Shutdown
 
 OUTPUT_CLOSED = "ended because its output was closed"
@@ -194,12 +194,12 @@ def _serve(cluster: LiveCluster, options: UpOptions, shutdown: Shutdown, out: Co
             cluster.monitor(options.alerts_faster)
         except UserError as error:
             print_lines(out, f"running without Prometheus: {error}")
-    with serving(options.name, cluster, shutdown) as control:
+    with serving(options.name, cluster, shutdown) as commands:
         try:
             _print_instructions(cluster, options.name, leader, seconds, out)
             # Without a terminal, print the table once and do not poll the nodes.
             announce = partial(_announce_exits, cluster, out)
-            watch(out, _statuses_until(shutdown, control, announce) if out.is_terminal else [control.commands.status()])
+            watch(out, _statuses_until(shutdown, commands, announce) if out.is_terminal else [commands.status()])
             return shutdown.wait(announce)
         except (BrokenPipeError, SystemExit):  # rich ends the program when its reader is gone.
             return OUTPUT_CLOSED
@@ -260,10 +260,10 @@ def _announce_exits(cluster: LiveCluster, out: Console) -> None:
         print_lines(out, announcement)
 
 
-def _statuses_until(shutdown: Shutdown, control: Control, meanwhile: Callable[[], None]) -> Iterator[dict[str, Any]]:
+def _statuses_until(shutdown: Shutdown, commands: Commands, meanwhile: Callable[[], None]) -> Iterator[dict[str, Any]]:
     while shutdown.empty():
         meanwhile()
-        yield control.commands.status()
+        yield commands.status()
         time.sleep(REFRESH_S)
 
 

@@ -1,6 +1,6 @@
 """Control of a running cluster from other terminals and from a browser.
 
 * `api`: the HTTP server. `commands`: its commands. `client`: their caller. `dashboard`: the live page.
-* `registry`: the running clusters. `serving`: a cluster's entry there, and its shutdown.
+* `registry`: the running clusters. `serving`: a cluster's server, its entry there, and its shutdown.
 * `background`, `event_feed`: the clients that a user starts, and recent events.
 """

@@ -11,8 +11,7 @@ import hmac
 import secrets
 import socket
 import threading
-from collections.abc import Callable, Mapping
-from functools import partial
+from collections.abc import Mapping
 from typing import Any
 
 import msgspec
@@ -22,41 +21,16 @@ from waitress import wasyncore
 from werkzeug.exceptions import Forbidden, HTTPException, NotFound, RequestEntityTooLarge, Unauthorized
 
 from bench import PROGRAM
-from bench.control.commands import Command, Commands
-from bench.control.dashboard.cache import Cache
-from bench.control.dashboard.pages import MAX_STREAMS, PAGE, cluster_blueprint, page_blueprint
-from bench.control.dashboard.recent import RecentActivity
-from bench.live.backend import LiveCluster
+from bench.control.commands import Command
+from bench.control.dashboard.pages import MAX_STREAMS, PAGE, page_blueprint
 from faults.errors import describe_os_error
 
-STATUS_TTL_S, PICTURE_TTL_S = 0.4, 1.0
-"""Cache lifetimes for the dashboard. A command that changes the cluster invalidates the status early."""
 TOKEN_PATH = "/token"
 """Exchanges a single-use key for the token."""
 THREADS = 8 + MAX_STREAMS
 MAX_BODY = 64 * 1024
 HOSTS = ["127.0.0.1", "localhost"]
 """Accepted values of the Host header."""
-
-
-class Control:
-    """The control API of `cluster`. `on_down` is called with the name of the caller that requests shutdown."""
-
-    def __init__(self, cluster: LiveCluster, on_down: Callable[[str], None]) -> None:
-        self.token = secrets.token_urlsafe(32)
-        self.commands = Commands(cluster, on_down, lambda: self._status.invalidate())
-        self._status = Cache(partial(self.commands.status, scan_bypasses=False), STATUS_TTL_S)
-        recent = RecentActivity(cluster, {node: cluster.backend.processes[node].plan.trace for node in cluster.nodes})
-        views = cluster_blueprint(self._status, Cache(recent.picture, PICTURE_TTL_S), self.commands.feed.after)
-        self._server = LoopbackServer(control_app(self.token, self.commands.table, views))
-        self.url = self._server.url
-
-    def start(self) -> None:
-        self._server.start()
-
-    def stop(self) -> None:
-        self._status.close()
-        self._server.stop()
 
 
 class LoopbackServer:

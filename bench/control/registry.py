@@ -51,16 +51,13 @@ def reserved(name: str) -> Iterator[None]:
     """Lock the cluster name for the duration of the block. Raises UserError if another process holds it."""
     file = _lock_file(name)
     file.parent.mkdir(parents=True, exist_ok=True)
-    lock = filelock.FileLock(file, timeout=LOCK_TIMEOUT_S)
     try:
-        lock.acquire()
+        lock = filelock.FileLock(file).acquire(LOCK_TIMEOUT_S)
     except filelock.Timeout as error:
         check_free(name)
         raise UserError(f"a cluster named {name} is starting or ending; choose another --name") from error
-    try:
+    with lock:
         yield
-    finally:
-        lock.release()
 
 
 def register(name: str, entry: RegistryEntry) -> None:

@@ -5,13 +5,21 @@ from __future__ import annotations
 import contextlib
 import os
 import queue
+import secrets
 import signal
 from collections.abc import Callable, Iterator
+from functools import partial
 
 from bench.control import registry
-from bench.control.api import Control
+from bench.control.api import LoopbackServer, control_app
+from bench.control.commands import Commands
+from bench.control.dashboard.cache import Cache
+from bench.control.dashboard.pages import cluster_blueprint
+from bench.control.dashboard.recent import RecentActivity
 from bench.live.backend import LiveCluster
 
+STATUS_TTL_S, PICTURE_TTL_S = 0.4, 1.0
+"""Cache lifetimes for the dashboard. A command that changes the cluster invalidates the status early."""
 SIGNALS = {signal.SIGINT: "Ctrl-C", signal.SIGTERM: "SIGTERM", signal.SIGHUP: "SIGHUP"}
 """The signals that stop the cluster gracefully."""
 
@@ -39,15 +47,21 @@ class Shutdown(queue.SimpleQueue[str]):
 
 
 @contextlib.contextmanager
-def serving(name: str, cluster: LiveCluster, shutdown: Shutdown) -> Iterator[Control]:
+def serving(name: str, cluster: LiveCluster, shutdown: Shutdown) -> Iterator[Commands]:
     """Serve the control API and list the cluster in the registry during the block. Call this in `registry.reserved`."""
-    control = Control(cluster, lambda by: shutdown.put(f"taken down by: {by}"))
+    token = secrets.token_urlsafe(32)
+    commands: Commands = Commands(cluster, lambda by: shutdown.put(f"taken down by: {by}"), lambda: status.invalidate())
+    status = Cache(partial(commands.status, scan_bypasses=False), STATUS_TTL_S)
+    recent = RecentActivity(cluster, {node: cluster.backend.processes[node].plan.trace for node in cluster.nodes})
+    views = cluster_blueprint(status, Cache(recent.picture, PICTURE_TTL_S), commands.feed.after)
+    server = LoopbackServer(control_app(token, commands.table, views))
     cluster.backend.processes.on_crash = "ignore"
-    control.start()
+    server.start()
     try:
         folder = str(cluster.backend.recording.folder)
-        registry.register(name, registry.RegistryEntry(control.url, control.token, os.getpid(), folder))
-        yield control
+        registry.register(name, registry.RegistryEntry(server.url, token, os.getpid(), folder))
+        yield commands
     finally:
         registry.unregister(name)
-        control.stop()
+        status.close()
+        server.stop()
