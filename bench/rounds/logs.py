@@ -1,8 +1,8 @@
 """Rounds in which logs differ, and nodes must truncate them or catch up."""
 
-from bench.core.faults import Bandwidth, Delay
 from bench.rounds.registry import fault_round
 from bench.rounds.steering import Cast, Steering
+from faults import cuts
 from faults.links import Link, Mode
 
 
@@ -48,20 +48,22 @@ def longer_log(steer: Steering) -> None:
     steer.read_back(*steer.others(*away))
 
 
-@fault_round(needs=["cut", "delay", "leader"], sources="logcabin#44, canonical/raft#220, PySyncObj#169")
+@fault_round(needs=["cut", "delay", "bandwidth", "leader"], sources="logcabin#44, canonical/raft#220, PySyncObj#169")
 def figure_8(steer: Steering) -> None:
     """Copy an old term's entries to a majority while a rival holds a later entry, and let the rival win (Raft §5.4)."""
-    cast = steer.cast()
+    cast, steer.mode = steer.cast(), Mode.BLACKHOLE
     steer.partition(cast.shared)  # With the shorter log, they can only vote.
-    steer.wait_at_most(steer.election_s, steer.written(3))
-    steer.begin(Delay(sources=tuple(cast.shared), latency_ms=60))
-    steer.partition(cast.near)
-    steer.load.burst(cast.leader, value_bytes=5000)
-    steer.wait_for_victory(cast.far)
-    steer.partition(cast.far)
-    steer.wait_for_victory(cast.near)
-    steer.wait_at_most(steer.rng.uniform(0.1, 0.6), steer.written(1))
-    steer.depend_on(cast)
+    steer.wait_at_most(steer.election_s / 4, steer.written(3))
+    with steer.cluster.network.delayed(cuts.one_way(cast.far, cast.shared), 80):
+        steer.partition(cast.near)
+        steer.load.burst(cast.leader, value_bytes=9000)
+        steer.wait_for_victory(cast.far)
+        steer.partition(cast.near, cast.far)
+    with steer.cluster.network.limited(cuts.one_way(cast.near, cast.shared), 400):  # The new term's entry comes last.
+        steer.partition(cast.far)
+        steer.wait_for_victory(cast.near)
+        steer.wait_at_most(steer.rng.uniform(0.2, 0.6), steer.written(1))
+        steer.depend_on(cast)
 
 
 @fault_round(needs=["crash", "cut"], sources="ZOOKEEPER-4925, ZOOKEEPER-4882, nats-server#7038", weight=2)
@@ -69,30 +71,29 @@ def staggered_return(steer: Steering) -> None:
     """Let two nodes miss writes. One catches up, leads without a restart, and brings the other up to date."""
     cast = steer.cast()
     steer.kill(*cast.far)
-    steer.wait_for_writes()
+    steer.wait_for_writes(10)
     first, *later = cast.far or cast.shared
     steer.start(first)
-    steer.partition(later or cast.shared[:1], cast.shared[: len(later)])
+    steer.partition(later, cast.shared[:1])
     steer.wait_for_writes()
-    steer.partition(cast.near)
-    steer.start(*later)
-    steer.wait_for_writes(on=steer.others(*cast.near))
-    steer.read_back(*cast.shared, *cast.far)
+    steer.depend_on(cast)
+    steer.let_lead((later or cast.shared)[0])
 
 
 @fault_round(needs=["cut", "bandwidth"], sources="etcd#18055, etcd#20657, Consul's outdated snapshot")
 def overtaking_snapshots(steer: Steering) -> None:
     """Hold a snapshot on its way while the log is compacted again, and often until another leader has sent its own."""
-    leader, _, (node, *_), _ = steer.cast()
+    (leader, near, (node, *_), _), steer.mode = steer.cast(), Mode.REFUSE  # Held appends would replace the snapshot.
     steer.partition([node])
-    steer.compact()
-    with steer.cluster.inject(Bandwidth(sources=(leader,), targets=(node,), rate_kib_s=16)):
+    steer.load.burst(leader, 8, value_bytes=9000)  # A small snapshot would arrive before the hold.
+    steer.compact(2.2)
+    with steer.cluster.network.limited([Link(leader, node)], 16):
         steer.partition()
         steer.wait_at_most(steer.election_s / 2)
         steer.cluster.network.cut([Link(leader, node)], Mode.HOLD)
     steer.compact()
     if steer.chance(0.5):
-        steer.partition([leader])
-        steer.fail_over(leader)
+        steer.partition(near)
+        steer.fail_over(*near)
     steer.partition()
-    steer.wait_for_writes(10)
+    steer.let_lead(node)
