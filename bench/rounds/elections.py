@@ -59,28 +59,30 @@ def late_vote(steer: Steering) -> None:
 @fault_round(needs=ELECTS, sources="PySyncObj#166, PySyncObj#167, willemt/raft#97", weight=2)
 def late_append(steer: Steering) -> None:
     """Hold appends or their responses while the leader loses its office and regains it, and then deliver them."""
-    leader, near, shared, far = steer.cast()
+    leader, near, _, far = steer.cast()
     network, late = steer.cluster.network, near[1:] or far
-    held = cuts.one_way(*steer.rng.sample([[leader], late], 2))
-    network.cut(held, Mode.HOLD)
-    network.cut(cuts.split(near, shared + far) - cuts.split([leader], late), steer.mode)
+    steer.partition([leader, *late])
+    network.cut(held := cuts.one_way(*steer.rng.sample([[leader], late], 2)), Mode.HOLD)
     steer.load.burst(leader)
     steer.wait_at_most(steer.load.timeout_s)
-    steer.partition(*([node] for node in near))
-    new = steer.fail_over(*near)
-    steer.partition(late)
-    steer.wait_for_writes()
-    if steer.supports("transfer"):
-        steer.send(steer.leader(steer.others(*late)), Transfer(leader))
-    else:
-        steer.partition(late, [new])
-    steer.wait_at_most(2 * steer.election_s, lambda: steer.cluster.leads(leader))
-    steer.partition(near, *([node] for node in late))  # Only the late messages can complete a majority.
-    steer.load.burst(leader, 8)
+    steer.partition([leader], late)
+    steer.wait_at_most(2 * steer.election_s, lambda: not steer.cluster.leads(leader))
+    if successor := near[1:] and [steer.fail_over(*near)]:  # With five nodes, the others can replace those entries.
+        steer.partition(late)
+        steer.wait_for_writes()
+        steer.partition([leader, *successor], late)  # The old leader gets the longest log again.
+        steer.load.burst(successor[0], 2)
+        steer.wait_at_most(steer.load.timeout_s)
+    steer.partition(late, successor)
+    steer.wait_for_victory([leader])
+    steer.wait_for_writes(1)
+    minority = [leader, *steer.others(leader, *late, *successor)][: len(near)]
+    steer.partition(minority, late)  # Only the late messages can complete a majority.
     network.heal(held)
+    steer.load.burst(leader, 8)
     steer.wait_at_most(steer.load.timeout_s)
-    steer.partition(near)
-    steer.wait_for_writes(on=shared + far)
+    steer.partition(minority)
+    steer.wait_for_writes(on=steer.others(*minority))
 
 
 @fault_round(needs=[*ELECTS, "slow_disk"], sources="canonical/raft#367, tarantool#7253, nebula#2419")
@@ -115,7 +117,8 @@ def interrupted_handover(steer: Steering) -> None:
     """Begin a transfer or a failover, cut off one of its parties, and later let the first leader lead again."""
     old, _, (new, *_), _ = steer.cast()
     if steer.chance(0.7, "transfer", "delay"):
-        steer.begin(Delay(targets=(new,), latency_ms=60))
+        steer.begin(Delay(targets=(new,), both_ways=False, latency_ms=60))
+        steer.wait_for_writes()  # The successor now lags.
         steer.send(old, Transfer(new))
         steer.wait_at_most(steer.rng.uniform(0.02, 0.25))
         away = steer.rng.choice((old, new))
