@@ -19,11 +19,10 @@ def request_until_done(steer: Steering, request: Request, *away: str) -> None:
 def uncommitted_change(steer: Steering) -> None:
     """Ask a leader that is cut off to remove the other side, and its successor to remove the leader."""
     cast = steer.cast()
-    steer.partition(near := [*cast.near, *cast.shared[1:]])
-    for node in steer.others(*near):
+    steer.partition(cast.near)
+    for node in steer.others(*cast.near):
         steer.send(cast.leader, Leave(node))
     steer.wait_at_most(steer.election_s)
-    steer.partition(cast.near)
     steer.send(steer.fail_over(*cast.near), Leave(cast.leader))
     steer.wait_at_most(steer.election_s)
     if steer.chance(0.5, "crash", "restart"):
