@@ -31,6 +31,8 @@ def harm_disk(steer: Steering, victim: str, fault: type[FullDisk | FailedFsync])
     steer.partition()
     steer.start(node)
     steer.wait_for_writes()
+    if steer.chance(0.5, "crash", "restart"):  # The next compaction would hide a gap in the log.
+        steer.restart(node)
     steer.let_lead(node)
 
 
