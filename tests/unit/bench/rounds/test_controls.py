@@ -1,0 +1,99 @@
+"""Controls in the simulator: a round passes the correct node, and finds a seeded bug of its kind.
+
+The other rounds have their controls in tests/integration/test_rounds.py.
+"""
+
+from pathlib import Path
+from typing import NamedTuple
+
+import pytest
+from msgspec.structs import replace
+
+from bench.core.capabilities import NOT_SIMULATED
+from bench.core.case import Case, Settings, Turn
+from bench.core.verdict import Verdict, Visibility
+from bench.rounds import ROUNDS
+from bench.runs.runner import Run, run_case
+from tests.marks import long_except
+
+SETTINGS = Settings(
+    heartbeat_timeout_s=0.3,
+    election_timeout_s=0.3,
+    leader_lease_timeout_s=0.15,
+    client_timeout_s=2,
+    entries_per_message=3,
+    start_s=0.05,
+)
+COMPACTING = replace(SETTINGS, snapshot_threshold=50, trailing_logs=20, snapshot_interval_s=0.3)
+SIZES, SEEDS = (3, 4, 5), range(10)
+SIMULATED = [name for name, it in ROUNDS.items() if {*NOT_SIMULATED, "perform"}.isdisjoint(it.needs)]
+IDLE = Path(__file__).with_name("idle.py")
+
+
+class Control(NamedTuple):
+    flaw: str | None
+    nodes: int = 3
+    settings: Settings = SETTINGS
+    """By default without snapshots, which repair a diverged node before a client can notice it."""
+    visibility: Visibility = Visibility.BLACK_BOX
+    """By default that of a third-party system. Invariants detect many bugs without any fault."""
+
+
+CONTROLS = {
+    "weakest_majority[cut]": Control("ack_on_append"),
+    "weakest_majority[slow_disk]": Control("ack_before_fsync"),
+    "weakest_majority[failed_fsync]": Control("ack_before_fsync"),
+    "power_loss": Control("ack_before_fsync"),
+    "empty_voter": Control(None),  # Raft itself does not survive this round.
+    "lagging_follower[bandwidth]": Control("erase_on_stale_append"),
+    "leaders_take_turns": Control("stamp_new_term"),
+    "conflicting_tails": Control("wal_resurrect", visibility=Visibility.WHITE_BOX),
+    "longer_log": Control("vote_by_length"),
+    "figure_8": Control("commit_old_term"),
+    "late_append": Control("match_not_reset", nodes=5),
+    "term_changes_during_sync": Control("stamp_new_term", settings=COMPACTING),
+    "half_dead[deaf]": Control("deaf_leader"),
+    "interrupted_handover": Control("transfer_without_catchup", visibility=Visibility.WHITE_BOX),
+    "flapping_network": Control("ack_on_append"),
+    "uncommitted_change": Control("two_changes_at_once"),
+    "rolling_restart[crash]": Control("applied_index_split", settings=COMPACTING),
+    "kill_loop": Control("applied_index_split", settings=COMPACTING),
+    "random_schedule": Control("ack_on_append"),
+}
+SLOW = {"weakest_majority[slow_disk]", "weakest_majority[failed_fsync]", "kill_loop"}
+
+
+def play(name: str, control: Control, seed: int, runs: Path) -> Run:
+    case = Case(
+        rounds=(Turn(name, seed),),
+        seed=seed,
+        flaw=control.flaw,
+        nodes=control.nodes,
+        settings=control.settings,
+        left_out=("full_restart",) if control.flaw else (),  # The ending must not find the bug in place of the round.
+    )
+    file = None if name in ROUNDS else IDLE
+    return run_case(case, runs=runs, world="simulated", visibility=control.visibility, round_file=file)
+
+
+@pytest.mark.parametrize("nodes", long_except({3}, SIZES))
+@pytest.mark.parametrize("name", SIMULATED)
+def test_the_round_reaches_its_state_on_the_correct_node(name: str, nodes: int, tmp_path: Path) -> None:
+    run = play(name, Control(None, nodes, COMPACTING, Visibility.WHITE_BOX), nodes, tmp_path)
+    if name == "empty_voter":
+        assert run.verdict is Verdict.INVALID
+    else:
+        assert run.verdict is Verdict.VALID, run.decisive.reason
+        assert [ended.missed for ended in run.coverage.rounds] == [""]
+
+
+@pytest.mark.parametrize("name", long_except(CONTROLS.keys() - SLOW, CONTROLS))
+def test_the_round_finds_a_bug_that_the_load_alone_misses(name: str, tmp_path: Path) -> None:
+    control = CONTROLS[name]
+    seed = next((seed for seed in SEEDS if play(name, control, seed, tmp_path).verdict.is_violation), None)
+    assert seed is not None, "no seed found the bug"
+    idle = play("idle", control, seed, tmp_path)
+    assert idle.coverage.rounds
+    assert not idle.verdict.is_violation, idle.decisive.reason
+    if control.flaw:
+        assert play(name, control._replace(flaw=None), seed, tmp_path).verdict is Verdict.VALID
