@@ -1,0 +1,96 @@
+"""Controls on real processes: a round finds a bug of its kind in a toy Raft, and passes the toy without it."""
+
+from pathlib import Path
+from typing import NamedTuple
+
+import pytest
+
+from bench.core.case import Case, Settings, Turn
+from bench.core.verdict import Verdict
+from bench.report.terminal import explain
+from bench.rounds import ROUNDS
+from bench.runs.runner import Run, run_case
+from tests.integration.toys.raft import BUGS
+from tests.marks import long_except
+from tests.unit.bench.rounds import test_controls as simulated
+
+TOY = Path(__file__).with_name("toys") / "raft.toml"
+SETTINGS = Settings(heartbeat_timeout_s=0.3, election_timeout_s=0.3, leader_lease_timeout_s=0.15, client_timeout_s=2)
+CLUSTERS, TURNS = 4, 3
+"""Many rounds hit only with some probability, so a bug gets this many clusters, each with this many turns."""
+
+
+class Control(NamedTuple):
+    bug: str
+    verdict: Verdict = Verdict.INVALID
+    nodes: int = 3
+    pre_votes: str = "no"
+
+
+CONTROLS = {
+    "old_leader_reads[cut]": Control("unconfirmed_read"),
+    "new_leader_reads": Control("early_read"),
+    "full_restart": Control("deleted_key_returns"),
+    "lost_response": Control("hidden_retry"),
+    "clock_jumps": Control("orders_by_wall_clock", Verdict.OUTAGE),
+    "tail_meets_snapshot": Control("tail_outlives_snapshot"),
+    "staggered_return": Control("catch_up_leaves_hole", nodes=5),
+    "overtaking_snapshots": Control("old_snapshot_installed", pre_votes="yes"),
+    "two_votes": Control("vote_is_lost", pre_votes="yes"),
+    "late_vote": Control("late_vote_counts"),
+    "half_dead[deaf]": Control("deaf_leader_stays", Verdict.OUTAGE),
+    "minority_dies": Control("quorum_too_large", Verdict.OUTAGE, nodes=5),
+    "removed_and_back": Control("removal_is_permanent", Verdict.OUTAGE, pre_votes="yes"),
+    "rolling_upgrade": Control("new_format"),
+    "interrupted_operation": Control("defragments_in_place", Verdict.CRASH),
+    "torn_write": Control("torn_tail_is_fatal", Verdict.CRASH),
+    "full_disk[follower]": Control("ignores_full_disk", Verdict.CRASH),
+    "failed_fsync[follower]": Control("ignores_failed_fsync", Verdict.CRASH),
+    "slow_disk[follower]": Control("stall_is_permanent", Verdict.OUTAGE),
+    "damaged_file[flip]": Control("repair_drops_keys"),
+    "crash_while_serving[crash]": Control("compaction_truncates_first"),
+    "crash_while_starting[crash]": Control("recovery_truncates_first"),
+    "crash_while_catching_up[crash]": Control("installs_in_place", Verdict.CRASH),
+    "all_crash_while_compacting": Control("compacts_in_place", Verdict.CRASH),
+}
+NAMES = long_except({"old_leader_reads[cut]", "crash_while_starting[crash]"}, CONTROLS)
+
+
+def play(name: str, bug: str, seed: int, runs: Path) -> Run:
+    control, system = CONTROLS[name], f"{TOY}@bug={bug}@pre_votes={CONTROLS[name].pre_votes}"
+    count = TURNS if ROUNDS[name].place == "any" and control.verdict is not Verdict.OUTAGE else 1
+    case = Case(
+        system=f"{system},{system}@format=2" if "upgrades" in ROUNDS[name].needs else system,
+        rounds=tuple(Turn(name, TURNS * seed + number) for number in range(count)),
+        nodes=control.nodes,
+        seed=seed,
+        settings=SETTINGS,
+        workload="keys",
+        left_out=("full_restart",),  # The restart of the ending must not find the bug in place of the round.
+    )
+    return run_case(case, runs=runs, world="live")
+
+
+@pytest.mark.timeout(600)  # The ending waits a minute for a cluster that never recovers.
+@pytest.mark.usefixtures("toxiproxy", "interceptor")
+@pytest.mark.parametrize("name", NAMES)
+def test_the_round_finds_its_bug(name: str, tmp_path: Path) -> None:
+    control = CONTROLS[name]
+    assert any(play(name, control.bug, seed, tmp_path).verdict is control.verdict for seed in range(CLUSTERS))
+
+
+@pytest.mark.usefixtures("toxiproxy", "interceptor")
+@pytest.mark.parametrize("name", NAMES)
+def test_the_corrected_toy_passes(name: str, tmp_path: Path) -> None:
+    runs = (play(name, "none", seed, tmp_path) for seed in range(CLUSTERS))
+    run = next((run for run in runs if run.verdict is not Verdict.UNKNOWN), None)
+    assert run, "the round never reached its state"
+    assert run.verdict is Verdict.VALID, explain(run.stored)
+
+
+def test_every_family_of_rounds_has_a_control() -> None:
+    assert {ROUNDS[name].family for name in (*CONTROLS, *simulated.CONTROLS)} == {it.family for it in ROUNDS.values()}
+
+
+def test_every_bug_of_the_toy_is_a_control() -> None:
+    assert {control.bug for control in CONTROLS.values()} == BUGS.keys()
