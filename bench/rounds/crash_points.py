@@ -137,12 +137,16 @@ def _rejoin(steer: Steering, node: str, has_fired: Callable[[], object]) -> None
     steer.wait_until(lambda: has_fired() or has_written(), "a bare majority serves")
 
 
-@fault_round(needs=["crash", "file_calls"], sources="redisraft#43, redisraft#654, etcd#17780", weight=2, nodes=1)
+@fault_round(needs=["crash", "cut", "file_calls"], sources="redisraft#43, redisraft#654, etcd#17780", weight=2, nodes=1)
 def all_crash_while_compacting(steer: Steering) -> None:
     """Kill all nodes at a file call of the leader's compaction, and again during their start."""
-    nodes = steer.cluster.nodes
-    at_a_point(steer, steer.leader(), "crash", lambda has_fired: steer.compact(2.2, has_fired))
-    steer.restart(*nodes)
+    nodes, cast = steer.cluster.nodes, steer.cast()
+    steer.partition(cast.far)
+    steer.wait_for_writes()
+    at_a_point(steer, cast.leader, "crash", lambda has_fired: steer.compact(2.2, has_fired))
+    steer.kill(*nodes)
+    steer.partition([*cast.shared, *cast.near[1:]][: len(cast.far)])  # They could hide what the leader has lost.
+    steer.start(*nodes)
     steer.wait_at_most(steer.rng.random() * steer.election_s)
     steer.restart(*nodes)
     steer.wait_for_writes()

@@ -17,12 +17,14 @@ def two_votes(steer: Steering) -> None:
     steer.partition(voters)  # With the shorter log, they can only vote.
     steer.wait_at_most(steer.election_s, steer.written(2))
     steer.partition(voters, far)
-    steer.begin(*map(Pause, far))  # The rivals stay in the old term.
+    steer.begin(*map(Pause, voters + far))  # They stay in the old term.
     steer.step_down(leader)
     if steer.supports("file_calls"):  # The voter's fsync is the sign of its vote.
         trap = Trigger("sync", node=voters[0])
         steer.begin(Cut(sources=tuple(near), targets=tuple(voters), both_ways=False, on=trap))
     steer.partition(far)
+    steer.wait_at_most(steer.election_s / 2)  # The request for a vote should come before the voter's own timeout.
+    steer.start(*voters)
     steer.wait_for_victory(near)
     steer.crash(*voters)
     steer.cluster.network.cut(cuts.split(near, voters))

@@ -204,7 +204,8 @@ def run_case(
     known = known_rounds(round_file)
     for unknown in sorted({turn.name for turn in case.rounds} - known.keys()):
         raise UserError(f"there is no round {unknown!r}; see `list --all`, or pass its file with --rounds")
-    workload = find_workload(case.workload, adapter := find_system(case.system))
+    check_unsupported(adapter := find_system(case.system))
+    workload = find_workload(case.workload, adapter)
     if adapter.why_unsupported("traces") is not None:
         visibility = Visibility.BLACK_BOX
     elif world == "live" and visibility is Visibility.WHITE_BOX:
