@@ -79,18 +79,18 @@ MODULES = (
     "alerts",
 )
 
-WITHOUT_LEADER = ("atomic_batch_reads", "faults_at_random", "manual_snapshot", "simultaneous_restart[all_nodes]")
+WITHOUT_LEADER = ("atomic_batch_reads", "faults_at_random")
 """The built-in scenarios and families that also run on a system that reports no leader."""
 
 
 ABOUT_KEYS = (
     *("consistency", "batches", "alerts", "random_faults", "frozen_clock", "redirected_clients"),
-    *("removed_node", "memory_pressure", "hung_disk", "ten_thousand_keys"),
+    *("removed_node", "memory_pressure", "ten_thousand_keys"),
 )
 """The modules and families that bring their own requests. All others run with the system's workload."""
 WITHOUT_SINGLE_WRITES = ("kill_leader", "graceful_rolling_restart")
 """The families whose clients only run the workload's generator."""
-FOR_IDENTICAL_NODES = ("snapshots", "batches", "simultaneous_restart", "leadership_transfer")
+FOR_IDENTICAL_NODES = ("snapshots", "batches", "restart_followers", "leadership_transfer")
 """The modules and families that treat all nodes alike, besides those with more than three."""
 
 

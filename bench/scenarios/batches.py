@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import itertools
-from collections import Counter
 from collections.abc import Sequence
 
 from bench.cluster import Client, Cluster
@@ -16,8 +15,6 @@ from bench.workloads.key_value.requests import Item, SetAll
 
 READ_ROUNDS = 100
 BATCH_SIZE = 5
-KEYS_PER_READ = 100 * BATCH_SIZE
-"""A multiple of the batch size, so that no batch spans two reads."""
 
 
 @scenario(nodes=3, needs=BATCHES)
@@ -45,32 +42,6 @@ def batches(cluster: Cluster) -> None:
 
 
 @scenario(nodes=3, needs=BATCHES)
-def batches_across_leaders(cluster: Cluster) -> None:
-    """Batches stay atomic when leaders are killed: each node has either all keys of a batch or none."""
-    with cluster.run_clients([_distinct_batches(client) for client in range(3)]) as load:
-        for _ in range(2):
-            write_more(cluster, load)
-            old = cluster.kill(cluster.wait_for_leader())
-            cluster.wait_for_leader(other_than=old)
-            write_more(cluster, load)
-            cluster.restart(old)
-    cluster.recover()
-    requests = [operation.request for operation in cluster.history if isinstance(operation.request, SetAll)]
-    keys = [item.key for batch in requests for item in batch.items]
-    for node in cluster.nodes:
-        client = cluster.client(node)
-        for start in range(0, len(keys), KEYS_PER_READ):
-            values = client.get_all(keys[start : start + KEYS_PER_READ]).values
-            parts = Counter(key.rpartition("-")[0] for key in values)
-            assert set(parts.values()) <= {BATCH_SIZE}, f"{node} has partial batches: {parts}"
-
-
-def _distinct_batches(client: int) -> OpGenerator:
-    for count in itertools.count():
-        yield _batch(f"{client}-{count}", str(count))
-
-
-@scenario(nodes=3, needs=BATCHES)
 def atomic_batch_reads(cluster: Cluster) -> None:
     """A multi-key read returns the values of a single batch while those keys are being overwritten."""
     clients = {node: cluster.client(node) for node in cluster.nodes}
@@ -85,11 +56,7 @@ def atomic_batch_reads(cluster: Cluster) -> None:
 
 def _overwriting_batches() -> OpGenerator:
     for count in itertools.count():
-        yield _batch("x", str(count))
-
-
-def _batch(name: str, value: str) -> SetAll:
-    return SetAll(tuple(Item(key, value) for key in _keys(name)))
+        yield SetAll(tuple(Item(key, str(count)) for key in _keys("x")))
 
 
 def _keys(name: str) -> list[str]:

@@ -22,33 +22,10 @@ from bench.scenarios.steps import (
     transfer_leadership,
     write_more,
 )
-from bench.workloads.key_value.requests import Cas, Freshness, Get, Put
+from bench.workloads.key_value.requests import Cas, Put
 from faults.links import CLIENT, Link, Mode
 
 READ_ROUNDS = 10
-
-
-@scenario(nodes=3)
-def stale_and_linearizable_reads(cluster: Cluster) -> None:
-    """A partitioned leader may return a stale value for a plain read, but never for a linearizable read."""
-    old = put(cluster, "x", "old")
-    others = followers(cluster, old)
-    cluster.client(old).get("x", consistent=True)
-    with cluster.network.partitioned([old], others):
-        put(cluster, "x", "new", among=others)
-        # The old leader may reject this read. If it returns a value, the checks verify it.
-        cluster.client(old).get("x")
-        _assert_not_stale(cluster.client(old).get("x", consistent=True))
-        assert read_newest(cluster, "x", among=others) == "new"
-    cluster.wait_until_converged()
-    assert read_newest(cluster, "x") == "new"
-    if cluster.why_unsupported("applied_index") is None:
-        for node in cluster.nodes:
-            _assert_not_stale(cluster.client(node).get("x"))
-
-
-def _assert_not_stale(read: Operation) -> None:
-    assert read.outcome is not Outcome.OK or read.value == "new", f"{read.node} answered a read with an old value"
 
 
 @scenario(nodes=3)
@@ -61,7 +38,8 @@ def paused_leader_reads(cluster: Cluster) -> None:
     cluster.pause(old)
     put(cluster, "x", "new", among=others)
     cluster.resume(old)
-    _assert_not_stale(reader.get("x", consistent=True))
+    read = reader.get("x", consistent=True)
+    assert read.outcome is not Outcome.OK or read.value == "new", f"{read.node} answered a read with an old value"
     cluster.wait_until_converged()
     assert read_newest(cluster, "x") == "new"
 
@@ -132,35 +110,6 @@ def compare_and_set(cluster: Cluster) -> None:
     assert {operation.outcome for operation in (created, replaced, deleted, recreated)} == {Outcome.OK}
     assert {operation.reason for operation in (duplicate, stale)} == {"cas mismatch"}
     assert read.value == "c"
-
-
-@scenario(nodes=3, needs=["cas"])
-def cas_race(cluster: Cluster) -> None:
-    """Only one of several concurrent compare-and-sets on a version succeeds, even across a leader change."""
-    with cluster.run_clients([_racing_cas("x") for _ in range(3)]) as load:
-        write_more(cluster, load)
-        old = cluster.kill(cluster.wait_for_leader())
-        cluster.wait_for_leader(other_than=old)
-        write_more(cluster, load)
-        cluster.restart(old)
-    cluster.wait_until_converged()
-    attempts = [(op, int(op.request.value)) for op in cluster.history if isinstance(op.request, Cas)]
-    if not any(op.reason == "cas mismatch" for op, _ in attempts):
-        raise RuntimeError("no two clients raced, so nothing was tested")
-    won = sorted((op.modify_index or 0, replaced) for op, replaced in attempts if op.outcome is Outcome.OK)
-    for (former, _), (later, replaced) in itertools.pairwise(won):
-        assert replaced >= former, f"the CAS at index {later} matched version {replaced}, but the key was at {former}"
-
-
-def _racing_cas(key: str) -> OpGenerator:
-    """Yield compare-and-sets whose value is the version that they expect to replace."""
-    seen = 0
-    while True:
-        operation = yield Cas(key, str(seen), seen)
-        if operation.is_final and operation.modify_index is None:  # Not every system reports the current version.
-            operation = yield Get(key, Freshness.LINEARIZABLE)
-        if operation.modify_index is not None:
-            seen = operation.modify_index
 
 
 @scenario(

@@ -1,9 +1,8 @@
-"""Scenarios with crashes, lost or hung disks and memory pressure."""
+"""Scenarios with crashes, lost disks and memory pressure."""
 
 from __future__ import annotations
 
 import itertools
-from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 
@@ -19,7 +18,6 @@ from bench.scenarios.steps import (
     restart_and_catch_up,
     single_write,
     verified_writes,
-    write,
     write_more,
     write_then_restart,
 )
@@ -50,25 +48,12 @@ def _assert_no_write_succeeds(cluster: Cluster) -> None:
     assert all(op.invoked_s < since_s for op in acknowledged), "a minority acknowledged a write"
 
 
-def all_nodes(cluster: Cluster) -> list[str]:
-    return list(cluster.nodes)
-
-
-def all_followers(cluster: Cluster) -> list[str]:
-    current = cluster.wait_for_leader()
-    return [node for node in cluster.nodes if node != current]
-
-
-@scenario(
-    nodes=3,
-    needs=lambda victims_of: [] if victims_of is all_nodes else ["strong_consistency"],
-    each={"victims_of": [all_nodes, all_followers]},
-)
-def simultaneous_restart(cluster: Cluster, victims_of: Callable[[Cluster], list[str]]) -> None:
-    """With all nodes or all followers down, no write is acknowledged, and earlier writes survive."""
+@scenario(nodes=3, needs=["strong_consistency"])
+def restart_followers(cluster: Cluster) -> None:
+    """With all followers down, no write is acknowledged, and earlier writes survive."""
     with verified_writes(cluster) as load:
         write_more(cluster, load)
-        for node in victims_of(cluster):
+        for node in followers(cluster, cluster.wait_for_leader()):
             cluster.kill(node)
         if cluster.why_unsupported("lease") is None:
             cluster.wait_until(lambda: cluster.leader() is None, "no node leads without a majority")
@@ -94,20 +79,12 @@ def cascading_failures(cluster: Cluster) -> None:
             restart_and_catch_up(cluster, node)
 
 
-def leader(cluster: Cluster) -> str:
-    return cluster.wait_for_leader()
-
-
-def follower(cluster: Cluster) -> str:
-    return all_followers(cluster)[0]
-
-
 @scenario(nodes=3, needs=["older_disk"])
 def older_disk(cluster: Cluster) -> None:
     """A follower restarted from an older copy of its disk catches up."""
     with verified_writes(cluster) as load:
         write_more(cluster, load)
-        victim = cluster.kill(follower(cluster))
+        victim = cluster.kill(followers(cluster, cluster.wait_for_leader())[0])
         cluster.copy_disk(victim)
         write_then_restart(cluster, load, victim)
         write_more(cluster, load)
@@ -122,7 +99,7 @@ def lost_log(cluster: Cluster) -> None:
     """A node that kept its snapshots but lost its log and vote refuses to start. The others continue."""
     with cluster.run_clients() as load:
         write_more(cluster, load)
-        victim = follower(cluster)
+        victim = followers(cluster, cluster.wait_for_leader())[0]
         cluster.client(victim).snapshot()
         with suppress(DidNotStartError):
             cluster.restart(victim, without="log")
@@ -131,12 +108,13 @@ def lost_log(cluster: Cluster) -> None:
     cluster.restart(victim, wipe=True)
 
 
-@scenario(nodes=3, each={"victim_of": [leader, follower]}, needs=["memory_limit"])
-def memory_pressure(cluster: Cluster, victim_of: Callable[[Cluster], str]) -> None:
+@scenario(nodes=3, each={"role": ["leader", "follower"]}, needs=["memory_limit"])
+def memory_pressure(cluster: Cluster, role: str) -> None:
     """A node that runs out of memory loses no acknowledged write, and the others continue when it exits."""
     with verified_writes(cluster) as load, cluster.run_clients([large_values(client) for client in range(2)]):
         write_more(cluster, load)
-        victim = inject_until_exit(cluster, NoMemory(victim_of(cluster)))
+        leader = cluster.wait_for_leader()
+        victim = inject_until_exit(cluster, NoMemory(leader if role == "leader" else followers(cluster, leader)[0]))
         write_then_restart(cluster, load, victim)
 
 
@@ -144,28 +122,3 @@ def large_values(client: int) -> OpGenerator:
     """Yield writes large enough to exhaust memory in seconds, but small enough to read back."""
     for count in itertools.count():
         yield Put(f"large-{client}-{count}", LARGE_VALUE)
-
-
-def stays_hung(cluster: Cluster, node: str) -> None:
-    """Leave the disk hung until the run ends."""
-
-
-def killed_afterwards(cluster: Cluster, node: str) -> None:
-    cluster.kill(node)
-
-
-@scenario(
-    nodes=3,
-    each={"then": [stays_hung, killed_afterwards]},
-    needs=["slow_disk", "lease"],
-)
-def hung_disk(cluster: Cluster, then: Callable[[Cluster, str], None]) -> None:
-    """A leader with a hung disk stops reporting itself leader when its lease expires, and another takes over."""
-    old = write(cluster, "before")
-    others = followers(cluster, old)
-    cluster.slow_disk(old, latency_ms=30_000)
-    # This write may or may not take effect, since the followers may have persisted it.
-    cluster.client(old).put("on a hung disk", "x")
-    cluster.wait_until(lambda: not cluster.leads(old), f"{old} stops leading")
-    write(cluster, "after", among=others)
-    then(cluster, old)

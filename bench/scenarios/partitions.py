@@ -1,22 +1,18 @@
-"""Scenarios with network partitions and degraded links."""
+"""Scenarios with network partitions."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
 
 from bench.cluster import Cluster
-from bench.core.faults import MessageFaults
 from bench.core.operations import Outcome
 from bench.scenarios.registry import scenario
 from bench.scenarios.steps import (
     background_requests,
     name_led_by,
-    restart_and_catch_up,
     single_write,
-    verified_writes,
     wait_until_deposed,
     write,
-    write_more,
 )
 from faults import cuts
 from faults.links import Link, Mode
@@ -82,15 +78,3 @@ def split_brain(
         assert not acknowledged, "a write was acknowledged without a majority"
     cluster.wait_until_converged()
     write(cluster, "after")
-
-
-@scenario(nodes=5, needs=["message_faults"])
-def noisy_network(cluster: Cluster) -> None:
-    """Acknowledged writes survive a leader crash with 10% message loss, duplication and reordering."""
-    with verified_writes(cluster) as load, cluster.inject(MessageFaults(loss=0.1, duplication=0.1, reordering=0.1)):
-        write_more(cluster, load)
-        old = cluster.kill(cluster.wait_for_leader())
-        cluster.wait_for_leader(other_than=old)
-        write_more(cluster, load)
-        restart_and_catch_up(cluster, old)
-        write_more(cluster, load)

@@ -22,22 +22,6 @@ RETAINED = 2
 """Number of snapshots that a node keeps. Its log reaches back to the oldest."""
 
 
-@scenario(nodes=3, needs=["snapshot", "snapshot_index"])
-def manual_snapshot(cluster: Cluster) -> None:
-    """Nodes take snapshots on request under load, and lose no write when all are then killed at once."""
-    with cluster.run_clients() as load:
-        write_more(cluster, load)
-        for node in cluster.nodes:
-            take_snapshot(cluster, node)
-        write_more(cluster, load)
-        for node in cluster.nodes:
-            cluster.kill(node)
-        cluster.restart_killed()
-        write_more(cluster, load)
-    cluster.wait_until_converged()
-    assert all(snapshot_index(cluster, node) for node in cluster.nodes)
-
-
 @contextmanager
 def joined(cluster: Cluster) -> Iterator[str]:
     """Yield a spare node, then add it to the cluster."""
@@ -56,16 +40,9 @@ def wiped(cluster: Cluster) -> Iterator[str]:
     cluster.restart(victim, wipe=True)
 
 
-@contextmanager
-def isolated(cluster: Cluster) -> Iterator[str]:
-    victim = followers(cluster, cluster.wait_for_leader())[0]
-    with cluster.network.isolated(victim):
-        yield victim
-
-
 @scenario(
     nodes=3,
-    each={"behind": [joined, wiped, isolated]},
+    each={"behind": [joined, wiped]},
     spare=1,
     needs=["join", "snapshot", "snapshot_index", "set_all"],
     settings=MANUAL_SNAPSHOTS,

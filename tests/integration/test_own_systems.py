@@ -106,7 +106,7 @@ def test_a_power_loss_discards_unsynced_writes_since_the_cluster_was_ready(tmp_p
     ("name", "toy", "reason"),
     [
         ("kill_leader", "register.toml", "leader: the description does not cover finding the leader"),
-        ("simultaneous_restart[all_followers]", "register.toml", "leader: "),
+        ("restart_followers", "register.toml", "leader: "),
         ("faults_at_random[counter]", "register.toml", "cas: "),
         ("compare_and_set", "etcd.toml", "delete: "),
         ("power_loss", None, "workload: the description does not cover put"),

@@ -343,7 +343,7 @@ def test_no_node_of_a_system_without_a_disk_ever_restarts(first: str, tmp_path: 
 
 def test_a_snapshot_without_a_reported_index_is_no_violation(tmp_path: Path) -> None:
     system = describe(tmp_path, keys=DIGESTS + 'snapshot = { path = "/status" }')
-    run = run_scenario(SCENARIOS["manual_snapshot"], runs=tmp_path / "runs", world="live", system=system)
+    run = run_scenario(SCENARIOS["damaged_snapshot"], runs=tmp_path / "runs", world="live", system=system)
     assert run.verdict in (Verdict.SKIPPED, Verdict.VALID), explain(run.stored)
 
 

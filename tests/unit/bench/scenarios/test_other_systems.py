@@ -93,10 +93,10 @@ class WithoutLeases(SimulatedBackend):
 @pytest.mark.parametrize(
     ("kind", "name"),
     [
-        *((RefusingReads, name) for name in names("stale_and_linearizable_reads", "paused_leader_reads")),
-        *((LosingReads, name) for name in names("stale_and_linearizable_reads", "reads_never_go_back")),
+        *((RefusingReads, name) for name in names("reads_never_go_back", "paused_leader_reads")),
+        (LosingReads, "reads_never_go_back"),
         (DelayingWrite, "reads_never_go_back"),
-        *((WithoutLeases, name) for name in names("split_brain", "simultaneous_restart", "conflicting_tails")),
+        *((WithoutLeases, name) for name in names("split_brain", "restart_followers", "conflicting_tails")),
     ],
 )
 def test_correct_system_with_different_behaviour_passes(kind: type[SimulatedBackend], name: str) -> None:
@@ -133,7 +133,7 @@ class TrustingOldClients(WithoutLeases):
     ("kind", "name", "symptom"),
     [
         (RepeatingWrite, "reads_never_go_back", "read 2 after"),
-        (TrustingOldClients, "simultaneous_restart[all_followers]", "a minority acknowledged a write"),
+        (TrustingOldClients, "restart_followers", "a minority acknowledged a write"),
     ],
 )
 def test_buggy_system_fails(kind: type[SimulatedBackend], name: str, symptom: str) -> None:

@@ -9,9 +9,8 @@ from typing import Any
 
 import pytest
 
-from bench.checkers.crashes import crashes
 from bench.core.case import Case, plan
-from bench.core.errors import ViolationError, WaitTimeoutError
+from bench.core.errors import ViolationError
 from bench.core.faults import ClockDrift, Cut, MessageFaults
 from bench.core.schedule import Clients, Schedule
 from bench.core.verdict import Verdict
@@ -135,17 +134,6 @@ def test_disruptive_election_is_detected(name: str) -> None:
         findings = [check(cluster.backend.evidence()) for check in scenario.checks]
     invalid = [finding.check for finding in findings if finding.verdict is Verdict.INVALID]
     assert invalid == ["no_disruptive_elections"]
-
-
-def test_noisy_network_detects_erase_on_stale_append() -> None:
-    """Raft §5.3: the bug needs a stale AppendEntries, which only reordering produces."""
-    scenario, parts = SCENARIOS["noisy_network"], flaws.load("erase_on_stale_append")
-    with (
-        SimulatedCluster(scenario.plan(seed=SEED, profile="default"), parts=parts) as cluster,
-        contextlib.suppress(WaitTimeoutError),
-    ):
-        scenario.play(cluster)
-    assert "is committed" in crashes(cluster.backend.evidence())[0].reason
 
 
 def test_noise_covers_all_links_until_the_block_exits() -> None:
