@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, contextmanager
 from functools import partial
 
 from bench.cluster import Cluster
@@ -22,42 +20,30 @@ RETAINED = 2
 """Number of snapshots that a node keeps. Its log reaches back to the oldest."""
 
 
-@contextmanager
-def joined(cluster: Cluster) -> Iterator[str]:
-    """Yield a spare node, then add it to the cluster."""
-    newcomer = next(node for node in cluster.nodes if node not in members(cluster))
-    yield newcomer
-    add_member(cluster, newcomer)
-
-
-@contextmanager
-def wiped(cluster: Cluster) -> Iterator[str]:
-    """Yield a follower, then restart it with an empty disk."""
-    victim = followers(cluster, cluster.wait_for_leader())[0]
-    yield victim
-    cluster.kill(victim)
-    write(cluster, "without")  # The other nodes then have every write.
-    cluster.restart(victim, wipe=True)
-
-
 @scenario(
     nodes=3,
-    each={"behind": [joined, wiped]},
+    each={"behind": ["joined", "wiped"]},
     spare=1,
     needs=["join", "snapshot", "snapshot_index", "set_all"],
     settings=MANUAL_SNAPSHOTS,
 )
-def snapshot_is_installed(cluster: Cluster, behind: Callable[[Cluster], AbstractContextManager[str]]) -> None:
+def snapshot_is_installed(cluster: Cluster, behind: str) -> None:
     """A node that needs compacted entries receives a snapshot and then the rest of the log (Raft §7)."""
     write(cluster, "before")
     cluster.wait_until_converged()
-    with behind(cluster) as node:
-        others = [other for other in members(cluster) if other != node]
-        for series in range(RETAINED):
-            with cluster.run_clients([batches(series, client) for client in range(2)], nodes=others) as load:
-                write_more(cluster, load, 5)
-            for other in others:
-                take_snapshot(cluster, other)
+    node = cluster.nodes[-1] if behind == "joined" else followers(cluster, cluster.wait_for_leader())[0]
+    others = [other for other in members(cluster) if other != node]
+    for series in range(RETAINED):
+        with cluster.run_clients([batches(series, client) for client in range(2)], nodes=others) as load:
+            write_more(cluster, load, 5)
+        for other in others:
+            take_snapshot(cluster, other)
+    if behind == "joined":
+        add_member(cluster, node)
+    else:
+        cluster.kill(node)
+        write(cluster, "without")  # The other nodes then have every write.
+        cluster.restart(node, wipe=True)
     with cluster.run_clients(nodes=others) as load:
         cluster.wait_until(lambda: snapshot_index(cluster, node) > 0, f"{node} receives a snapshot")
         cluster.wait_until(partial(cluster.caught_up, node), f"{node} has caught up")
