@@ -12,7 +12,6 @@ A family is a scenario with parameters. ``split_brain[leader_alone-both_ways-hol
 A test that only steers, and asserts nothing, is a round: see `bench.rounds`.
 """
 
-from dataclasses import replace
 from importlib import import_module
 
 from bench.checkers import (
@@ -56,7 +55,7 @@ from bench.scenarios.steps import (
     write_then_restart,
 )
 from bench.user_code.asserts import rewrite_asserts_in
-from bench.workloads.key_value import CLIENTS, CONSISTENCY, PLAIN
+from bench.workloads.key_value import CLIENTS, CONSISTENCY
 from bench.workloads.key_value.durability import acknowledged_writes_survive
 from bench.workloads.key_value.generators import distinct_writes
 from bench.workloads.key_value.linearizability import linearizable
@@ -79,38 +78,8 @@ MODULES = (
     "alerts",
 )
 
-WITHOUT_LEADER = ("atomic_batch_reads", "faults_at_random")
-"""The built-in scenarios and families that also run on a system that reports no leader."""
-
-
-ABOUT_KEYS = (
-    *("consistency", "batches", "alerts", "random_faults", "frozen_clock", "redirected_clients"),
-    *("removed_node", "memory_pressure", "ten_thousand_keys"),
-)
-"""The modules and families that bring their own requests. All others run with the system's workload."""
-WITHOUT_SINGLE_WRITES = ("kill_leader", "graceful_rolling_restart")
-"""The families whose clients only run the workload's generator."""
-FOR_IDENTICAL_NODES = ("snapshots", "batches", "restart_followers", "leadership_transfer")
-"""The modules and families that treat all nodes alike, besides those with more than three."""
-
-
-def _with_usual_needs(member: Scenario, module: str) -> Scenario:
-    """Add what nearly every built-in scenario needs, so that it is SKIPPED before its cluster starts."""
-    leader = () if member.name in WITHOUT_LEADER or member.family in WITHOUT_LEADER else ("leader",)
-    clients = ["workload"] if member.family in WITHOUT_SINGLE_WRITES else ["workload", "single_writes"]
-    if module in ABOUT_KEYS or member.family in ABOUT_KEYS:
-        clients = [] if module == "random_faults" else list(PLAIN)
-    counts_nodes = member.nodes > 3 or member.spare or {module, member.family} & {*FOR_IDENTICAL_NODES}
-    needs = (*member.needs, *clients, *leader, *["identical_nodes"] * bool(counts_nodes))
-    return replace(member, needs=tuple(dict.fromkeys(needs)))
-
-
 rewrite_asserts_in(__name__)
-SCENARIOS = by_name(
-    _with_usual_needs(member, name)
-    for name in MODULES
-    for member in gather(import_module(f"{__name__}.{name}")).values()
-)
+SCENARIOS = by_name(member for name in MODULES for member in gather(import_module(f"{__name__}.{name}")).values())
 
 __all__ = [
     "CLIENT",

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from bench.cluster import Cluster
-from bench.scenarios.registry import scenario
+from bench.scenarios.registry import KEYS, scenario
 from bench.scenarios.steps import followers, write
 
 SPEEDUP = 20
@@ -11,7 +11,7 @@ SPEEDUP = 20
 ALERT_TIMEOUT_S = 60.0
 
 
-@scenario(nodes=3, needs=["prometheus"])
+@scenario(nodes=3, needs=[*KEYS, "prometheus"])
 def alert_no_leader(cluster: Cluster) -> None:
     """KonsulNoLeader fires while a majority is down and resolves once a leader is elected."""
     monitor = cluster.monitor(SPEEDUP)

@@ -8,16 +8,16 @@ from collections.abc import Sequence
 from bench.cluster import Client, Cluster
 from bench.core.operations import Operation, Outcome
 from bench.core.workload import OpGenerator
-from bench.scenarios.registry import scenario
+from bench.scenarios.registry import KEYS, scenario
 from bench.scenarios.steps import repeat_on_new_key, write_more
-from bench.workloads.key_value import BATCHES
+from bench.workloads.key_value import BATCHES, PLAIN
 from bench.workloads.key_value.requests import Item, SetAll
 
 READ_ROUNDS = 100
 BATCH_SIZE = 5
 
 
-@scenario(nodes=3, needs=BATCHES)
+@scenario(nodes=3, needs=[*KEYS, *BATCHES, "identical_nodes"])
 def batches(cluster: Cluster) -> None:
     """Batches are set, replaced and deleted atomically, and rejected whole if one key's version does not match."""
 
@@ -41,7 +41,7 @@ def batches(cluster: Cluster) -> None:
     assert not gone.values
 
 
-@scenario(nodes=3, needs=BATCHES)
+@scenario(nodes=3, needs=[*PLAIN, *BATCHES, "identical_nodes"])
 def atomic_batch_reads(cluster: Cluster) -> None:
     """A multi-key read returns the values of a single batch while those keys are being overwritten."""
     clients = {node: cluster.client(node) for node in cluster.nodes}

@@ -5,18 +5,14 @@ from __future__ import annotations
 from bench.cluster import Cluster
 from bench.core.faults import ClockDrift
 from bench.core.operations import Outcome
-from bench.scenarios.registry import scenario
+from bench.scenarios.registry import KEYS, WRITES, scenario
 from bench.scenarios.steps import followers, put, read_newest, verified_writes, write, write_more
 
 FAST, SLOW = 1.04, 0.96
 """Clock rates far beyond realistic drift, and just within the tolerance of leases."""
 
 
-@scenario(
-    nodes=3,
-    each={"leader_rate": [FAST, SLOW]},
-    needs=["clock_drift"],
-)
+@scenario(nodes=3, each={"leader_rate": [FAST, SLOW]}, needs=[*WRITES, "clock_drift"])
 def clock_skew(cluster: Cluster, leader_rate: float) -> None:
     """Clock drift never produces two leaders, whether the leader is partitioned or paused."""
     old = write(cluster, "before")
@@ -35,7 +31,7 @@ def clock_skew(cluster: Cluster, leader_rate: float) -> None:
         cluster.resume(new)
 
 
-@scenario(nodes=3, needs=["clock_drift"])
+@scenario(nodes=3, needs=[*KEYS, "clock_drift"])
 def frozen_clock(cluster: Cluster) -> None:
     """A partitioned leader with a frozen clock acknowledges no write and serves no stale linearizable read."""
     old = put(cluster, "x", "old")

@@ -10,7 +10,7 @@ from bench.cluster import Client, Cluster
 from bench.core.backend import Workers
 from bench.core.operations import Operation, Outcome
 from bench.core.workload import OpGenerator, retrying
-from bench.scenarios.registry import scenario
+from bench.scenarios.registry import KEYS, scenario
 from bench.scenarios.snapshots import FREQUENT_SNAPSHOTS, snapshot_index
 from bench.scenarios.steps import (
     followers,
@@ -28,7 +28,7 @@ from faults.links import CLIENT, Link, Mode
 READ_ROUNDS = 10
 
 
-@scenario(nodes=3)
+@scenario(nodes=3, needs=KEYS)
 def paused_leader_reads(cluster: Cluster) -> None:
     """A leader that was replaced while paused serves no stale linearizable read when it resumes (thesis 6.4)."""
     old = put(cluster, "x", "old")
@@ -44,7 +44,7 @@ def paused_leader_reads(cluster: Cluster) -> None:
     assert read_newest(cluster, "x") == "new"
 
 
-@scenario(nodes=3)
+@scenario(nodes=3, needs=KEYS)
 def reads_never_go_back(cluster: Cluster) -> None:
     """Reads of a growing counter are monotonic on each node, and linearizable reads return the latest value.
 
@@ -94,7 +94,7 @@ def _assert_monotonic_reads(cluster: Cluster, load: Workers, seen: dict[str, lis
         assert value >= writes or value in unknown, f"a linearizable read returned {value} after {writes} writes"
 
 
-@scenario(nodes=3, needs=["cas", "delete"])
+@scenario(nodes=3, needs=[*KEYS, "cas", "delete"])
 def compare_and_set(cluster: Cluster) -> None:
     """A compare-and-set takes effect if the expected version matches, and changes nothing otherwise."""
 
@@ -112,12 +112,7 @@ def compare_and_set(cluster: Cluster) -> None:
     assert read.value == "c"
 
 
-@scenario(
-    nodes=3,
-    each={"mode": list(Mode)},
-    needs=["deduplication", "transfer"],
-    settings=FREQUENT_SNAPSHOTS,
-)
+@scenario(nodes=3, each={"mode": list(Mode)}, needs=[*KEYS, "deduplication", "transfer"], settings=FREQUENT_SNAPSHOTS)
 def retries_take_effect_once(cluster: Cluster, mode: Mode) -> None:
     """A write retried after a lost response takes effect once, on any leader (thesis 6.3).
 

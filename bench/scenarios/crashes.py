@@ -11,7 +11,7 @@ from bench.core.errors import DidNotStartError
 from bench.core.faults import NoMemory
 from bench.core.operations import Access
 from bench.core.workload import OpGenerator
-from bench.scenarios.registry import scenario
+from bench.scenarios.registry import KEYS, WRITES, scenario
 from bench.scenarios.steps import (
     followers,
     inject_until_exit,
@@ -26,7 +26,7 @@ from bench.workloads.key_value.requests import Put
 LARGE_VALUE = "x" * 10_000
 
 
-@scenario(nodes=3)
+@scenario(nodes=3, needs=["leader", "workload"])
 def kill_leader(cluster: Cluster) -> None:
     """After kill -9 of the leader, another takes over, no acknowledged write is lost, and the old one catches up."""
     old = cluster.wait_for_leader()
@@ -48,7 +48,7 @@ def _assert_no_write_succeeds(cluster: Cluster) -> None:
     assert all(op.invoked_s < since_s for op in acknowledged), "a minority acknowledged a write"
 
 
-@scenario(nodes=3, needs=["strong_consistency"])
+@scenario(nodes=3, needs=[*WRITES, "identical_nodes", "strong_consistency"])
 def restart_followers(cluster: Cluster) -> None:
     """With all followers down, no write is acknowledged, and earlier writes survive."""
     with verified_writes(cluster) as load:
@@ -62,7 +62,7 @@ def restart_followers(cluster: Cluster) -> None:
         write_more(cluster, load)
 
 
-@scenario(nodes=5, needs=["strong_consistency"])
+@scenario(nodes=5, needs=[*WRITES, "identical_nodes", "strong_consistency"])
 def cascading_failures(cluster: Cluster) -> None:
     """When successive leaders are killed, the cluster accepts writes only while a majority is up."""
     killed: list[str] = []
@@ -79,7 +79,7 @@ def cascading_failures(cluster: Cluster) -> None:
             restart_and_catch_up(cluster, node)
 
 
-@scenario(nodes=3, needs=["older_disk"])
+@scenario(nodes=3, needs=[*WRITES, "older_disk"])
 def older_disk(cluster: Cluster) -> None:
     """A follower restarted from an older copy of its disk catches up."""
     with verified_writes(cluster) as load:
@@ -94,7 +94,7 @@ def older_disk(cluster: Cluster) -> None:
         cluster.wait_until(partial(cluster.caught_up, victim), f"{victim} has caught up")
 
 
-@scenario(nodes=3, needs=["lost_files", "snapshot"])
+@scenario(nodes=3, needs=[*WRITES, "lost_files", "snapshot"])
 def lost_log(cluster: Cluster) -> None:
     """A node that kept its snapshots but lost its log and vote refuses to start. The others continue."""
     with cluster.run_clients() as load:
@@ -108,7 +108,7 @@ def lost_log(cluster: Cluster) -> None:
     cluster.restart(victim, wipe=True)
 
 
-@scenario(nodes=3, each={"role": ["leader", "follower"]}, needs=["memory_limit"])
+@scenario(nodes=3, each={"role": ["leader", "follower"]}, needs=[*KEYS, "memory_limit"])
 def memory_pressure(cluster: Cluster, role: str) -> None:
     """A node that runs out of memory loses no acknowledged write, and the others continue when it exits."""
     with verified_writes(cluster) as load, cluster.run_clients([large_values(client) for client in range(2)]):

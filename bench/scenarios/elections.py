@@ -7,18 +7,18 @@ import itertools
 from bench.checkers import no_disruptive_elections
 from bench.cluster import Cluster
 from bench.core.operations import Outcome
-from bench.scenarios.registry import scenario
+from bench.scenarios.registry import KEYS, WRITES, scenario
 from bench.scenarios.steps import transfer_leadership, write
 
 
-@scenario(nodes=3)
+@scenario(nodes=3, needs=WRITES)
 def three_nodes(cluster: Cluster) -> None:
     """Three nodes elect exactly one leader and replicate its acknowledged writes."""
     write(cluster, "x")
     cluster.wait_until(lambda: sum(map(cluster.leads, cluster.nodes)) == 1, "exactly one node leads")
 
 
-@scenario(nodes=5, minimum=3, checks=[no_disruptive_elections], needs=["candidates"])
+@scenario(nodes=5, minimum=3, checks=[no_disruptive_elections], needs=[*WRITES, "candidates", "identical_nodes"])
 def minority_never_elects(cluster: Cluster) -> None:
     """A partitioned minority elects no leader and does not disrupt the majority (Raft §5.2, thesis 9.6)."""
     leader = cluster.wait_for_leader()
@@ -36,7 +36,7 @@ def minority_never_elects(cluster: Cluster) -> None:
     cluster.wait_until_converged()
 
 
-@scenario(nodes=3, needs=["redirects", "transfer"])
+@scenario(nodes=3, needs=[*KEYS, "redirects", "transfer"])
 def redirected_clients(cluster: Cluster) -> None:
     """Every node redirects clients to the current leader, without loops, across leader changes."""
     for leader in cluster.nodes:

@@ -6,7 +6,7 @@ from bench.checkers import leadership_transfer_is_prompt, no_disruptive_election
 from bench.cluster import Cluster
 from bench.core.operations import Join, Leave
 from bench.core.workload import OpGenerator
-from bench.scenarios.registry import scenario
+from bench.scenarios.registry import KEYS, WRITES, scenario
 from bench.scenarios.steps import (
     add_member,
     followers,
@@ -23,7 +23,7 @@ from bench.scenarios.steps import (
 CHURN_CHANGES = 100
 
 
-@scenario(nodes=3, spare=1, needs=["join", "leave"])
+@scenario(nodes=3, spare=1, needs=[*WRITES, "identical_nodes", "join", "leave"])
 def join_and_leave(cluster: Cluster) -> None:
     """A node joins, catches up and leaves again under load."""
     write(cluster, "before")
@@ -43,7 +43,7 @@ def join_and_leave(cluster: Cluster) -> None:
     assert newcomer not in members(cluster)
 
 
-@scenario(nodes=4, checks=[no_disruptive_elections], needs=["leave", "candidates"])
+@scenario(nodes=4, checks=[no_disruptive_elections], needs=[*KEYS, "candidates", "identical_nodes", "leave"])
 def removed_node(cluster: Cluster) -> None:
     """A node that was removed while partitioned does not disrupt the cluster when it returns (thesis 4.2.3)."""
     leader = write(cluster, "before")
@@ -58,7 +58,7 @@ def removed_node(cluster: Cluster) -> None:
     cluster.client(removed).put("outside", "kept")
 
 
-@scenario(nodes=3, needs=["join", "leave"])
+@scenario(nodes=3, needs=[*WRITES, "join", "leave"])
 def leader_leaves(cluster: Cluster) -> None:
     """A removed leader hands over once its removal is committed, and can rejoin (thesis 4.2.2)."""
     with cluster.run_clients() as load:
@@ -80,7 +80,7 @@ def joins_and_leaves(node: str) -> OpGenerator:
         yield Leave(node)
 
 
-@scenario(nodes=3, spare=2, needs=["join", "leave", "running_spares"])
+@scenario(nodes=3, spare=2, needs=[*WRITES, "identical_nodes", "join", "leave", "running_spares"])
 def membership_churn(cluster: Cluster) -> None:
     """After 100 joins and leaves under load, two at a time, nodes agree on the membership and no write is lost."""
     cluster.wait_for_leader()
@@ -98,7 +98,7 @@ def membership_churn(cluster: Cluster) -> None:
     )
 
 
-@scenario(nodes=3, checks=[leadership_transfer_is_prompt], needs=["transfer"])
+@scenario(nodes=3, checks=[leadership_transfer_is_prompt], needs=[*WRITES, "identical_nodes", "transfer"])
 def leadership_transfer(cluster: Cluster) -> None:
     """Leadership transfers to each node in turn under load, without an election timeout (thesis 3.10)."""
     with verified_writes(cluster) as load:
@@ -107,7 +107,7 @@ def leadership_transfer(cluster: Cluster) -> None:
             write_more(cluster, load)
 
 
-@scenario(nodes=3, checks=[leadership_transfer_is_prompt])
+@scenario(nodes=3, checks=[leadership_transfer_is_prompt], needs=["leader", "workload"])
 def graceful_rolling_restart(cluster: Cluster) -> None:
     """In a graceful rolling restart, the leader hands over before it exits, avoiding an election timeout."""
     with verified_writes(cluster) as load:

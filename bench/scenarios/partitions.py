@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from bench.cluster import Cluster
 from bench.core.operations import Outcome
-from bench.scenarios.registry import scenario
+from bench.scenarios.registry import WRITES, scenario
 from bench.scenarios.steps import background_requests, name_led_by, single_write, wait_until_deposed, write
 from faults import cuts
 from faults.links import Mode
@@ -14,7 +14,7 @@ SIZES = {"leader_alone": 3, "leader_with_minority": 5, "two_halves": 4}
 
 @scenario(
     nodes=lambda shape, **_: SIZES[shape],
-    needs=["strong_consistency"],
+    needs=lambda shape, **_: [*WRITES, "strong_consistency", *["identical_nodes"] * (SIZES[shape] > 3)],
     each={"shape": list(SIZES), "direction": ["both_ways", "nothing_out", "nothing_in"], "mode": list(Mode)},
 )
 def split_brain(cluster: Cluster, shape: str, direction: str, mode: Mode) -> None:

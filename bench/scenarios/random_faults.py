@@ -19,7 +19,7 @@ RATE_PER_S = 20.0
     nodes=5,
     minimum=3,
     checks=lambda workload: [*WORKLOADS[workload].all_checks, some_fault_hit],
-    needs=lambda workload: needs_of(workload, retries=False),
+    needs=lambda workload: [*needs_of(workload, retries=False), "identical_nodes"],
     each={"workload": list(WORKLOADS)},
 )
 def faults_at_random(cluster: Cluster, workload: str) -> None:

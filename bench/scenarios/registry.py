@@ -20,6 +20,7 @@ from bench.core.case import Plan, Settings
 from bench.core.schedule import MAX_NODES
 from bench.core.verdict import Check
 from bench.workloads import FUNCTIONS
+from bench.workloads.key_value import PLAIN
 from faults.errors import UserError
 
 ScenarioBody = TypeVar("ScenarioBody", bound=Callable[..., None])
@@ -28,6 +29,10 @@ SCENARIOS_ATTRIBUTE = "scenarios"
 ALL = "all"
 LIMIT_S = 300.0
 """Default time limit, many times the duration of the longest built-in scenario."""
+WRITES = ("workload", "single_writes", "leader")
+"""The needs of a scenario that sends writes of the system's workload to the leader."""
+KEYS = (*PLAIN, "leader")
+"""The needs of a scenario that sends its own key-value requests to the leader."""
 
 
 @dataclass(frozen=True, kw_only=True)

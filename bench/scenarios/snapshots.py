@@ -9,7 +9,7 @@ from bench.cluster import Cluster
 from bench.core.case import Settings
 from bench.core.faults import DamagedFile
 from bench.core.workload import OpGenerator
-from bench.scenarios.registry import scenario
+from bench.scenarios.registry import KEYS, WRITES, scenario
 from bench.scenarios.steps import add_member, followers, members, restart_and_catch_up, write, write_more
 from bench.workloads.key_value.requests import Item, SetAll
 
@@ -24,7 +24,7 @@ RETAINED = 2
     nodes=3,
     each={"behind": ["joined", "wiped"]},
     spare=1,
-    needs=["join", "snapshot", "snapshot_index", "set_all"],
+    needs=[*WRITES, "identical_nodes", "join", "set_all", "snapshot", "snapshot_index"],
     settings=MANUAL_SNAPSHOTS,
 )
 def snapshot_is_installed(cluster: Cluster, behind: str) -> None:
@@ -52,7 +52,7 @@ def snapshot_is_installed(cluster: Cluster, behind: str) -> None:
 
 @scenario(
     nodes=3,
-    needs=["snapshot", "snapshot_index", "snapshot_files", "damaged_files"],
+    needs=[*WRITES, "damaged_files", "identical_nodes", "snapshot", "snapshot_files", "snapshot_index"],
     settings=MANUAL_SNAPSHOTS,
 )
 def damaged_snapshot(cluster: Cluster) -> None:
@@ -69,7 +69,7 @@ def damaged_snapshot(cluster: Cluster) -> None:
     assert cluster.snapshots(victim) == RETAINED - 1
 
 
-@scenario(nodes=3, needs=["set_all", "snapshot_index"], settings=FREQUENT_SNAPSHOTS)
+@scenario(nodes=3, needs=[*KEYS, "identical_nodes", "set_all", "snapshot_index"], settings=FREQUENT_SNAPSHOTS)
 def ten_thousand_keys(cluster: Cluster) -> None:
     """Ten thousand keys written while snapshots are taken survive a simultaneous crash of all nodes."""
     with cluster.run_clients([batches(0, client) for client in range(4)]) as load:
