@@ -63,9 +63,7 @@ class NodeFault(Fault, frozen=True):
 class Stop(NodeFault, frozen=True):
     """A fault that stops nodes, and starts them when it ends."""
 
-    @property
-    def effect(self) -> NodeState:
-        return DOWN
+    effect = DOWN
 
 
 class Crash(Stop, frozen=True):
@@ -107,13 +105,11 @@ class Shutdown(Stop, frozen=True):
 
     BLOCKS: ClassVar[bool] = True
 
+    kind = "shutdown"  # An upgrade counts once the new version has run.
+
     @property
     def needs(self) -> tuple[str, ...]:
         return ("upgrades",) if self.upgrade else ()
-
-    @property
-    def kind(self) -> str:
-        return "shutdown"  # An upgrade counts once the new version has run.
 
     @property
     def state(self) -> str:
@@ -138,9 +134,7 @@ class PowerLoss(Stop, frozen=True):
     NAMES: ClassVar[tuple[str, ...]] = ("nodes",)
     NEEDS: ClassVar[tuple[str, ...]] = ("power_loss",)
 
-    @property
-    def state(self) -> str:
-        return "without power"
+    state = "without power"
 
     def begin(self, cluster: Mechanisms, targets: Sequence[str]) -> Handle:
         for node in filter(cluster.processes.is_running, targets):
@@ -231,13 +225,8 @@ class Pause(NodeFault, frozen=True):
 
     node: Name
 
-    @property
-    def state(self) -> str:
-        return "paused"
-
-    @property
-    def effect(self) -> NodeState:
-        return NodeState(paused=True)
+    state = "paused"
+    effect = NodeState(paused=True)
 
 
 class DiskFault(NodeFault, frozen=True):
@@ -294,13 +283,8 @@ class FullDisk(DiskFault, frozen=True):
     )
     NEEDS: ClassVar[tuple[str, ...]] = ("full_disk",)
 
-    @property
-    def state(self) -> str:
-        return "out of disk space"
-
-    @property
-    def effect(self) -> NodeState:
-        return NodeState(disk_full=True)
+    state = "out of disk space"
+    effect = NodeState(disk_full=True)
 
     def begin(self, cluster: Mechanisms, targets: Sequence[str]) -> Handle:
         cluster.disks.prepare_full_disk(*targets)
@@ -313,13 +297,8 @@ class FailedFsync(DiskFault, frozen=True):
     COUNTER: ClassVar[str] = "failed"
     NEEDS: ClassVar[tuple[str, ...]] = ("failed_fsync",)
 
-    @property
-    def state(self) -> str:
-        return "set to fail its next fsync"
-
-    @property
-    def effect(self) -> NodeState:
-        return NodeState(fsync_fails=True)
+    state = "set to fail its next fsync"
+    effect = NodeState(fsync_fails=True)
 
 
 class NoMemory(NodeFault, frozen=True):
@@ -329,13 +308,8 @@ class NoMemory(NodeFault, frozen=True):
 
     NEEDS: ClassVar[tuple[str, ...]] = ("memory_limit",)
 
-    @property
-    def state(self) -> str:
-        return "out of memory"
-
-    @property
-    def effect(self) -> NodeState:
-        return NodeState(memory_full=True)
+    state = "out of memory"
+    effect = NodeState(memory_full=True)
 
 
 class ClockDrift(NodeFault, frozen=True):
@@ -395,9 +369,7 @@ class Move(NodeFault, frozen=True):
     NEEDS: ClassVar[tuple[str, ...]] = ("join", "moves")
     OUTLASTS_RESTART: ClassVar[bool] = True
 
-    @property
-    def state(self) -> str:
-        return "moved to another address"
+    state = "moved to another address"
 
     @contextmanager
     def inject(self, cluster: Mechanisms, node: str) -> Iterator[CountHits]:
@@ -413,9 +385,7 @@ class JoinAtWrongAddress(NodeFault, frozen=True):
     NEEDS: ClassVar[tuple[str, ...]] = ("join", "moves")
     OUTLASTS_RESTART: ClassVar[bool] = True
 
-    @property
-    def state(self) -> str:
-        return "joined at a wrong address"
+    state = "joined at a wrong address"
 
     @contextmanager
     def inject(self, cluster: Mechanisms, node: str) -> Iterator[CountHits]:
