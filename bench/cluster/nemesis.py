@@ -10,7 +10,7 @@ import heapq
 import itertools
 import random
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from functools import partial
 
 import msgspec
@@ -22,7 +22,7 @@ from bench.core.faults.base import ROLES
 from bench.core.operations import Access, Join, Leave, Request, Transfer
 from bench.core.phrases import describe_target
 from bench.core.schedule import Admin, AnyAction, Clients
-from bench.core.workload import OpGenerator, Rate
+from bench.core.workload import Rate
 from bench.workloads import find_workload, make_generator
 
 PAUSE_S = 0.25
@@ -111,7 +111,6 @@ class Nemesis:
             case fault:
                 self._halt_simultaneous_crashes(fault)
                 return self._cluster.injector.during(fault, self._resolve)
-        return nullcontext()
 
     @contextmanager
     def _damaged(self, fault: DamagedFile) -> Iterator[None]:
@@ -166,7 +165,8 @@ class Nemesis:
     @contextmanager
     def _running_clients(self, clients: Clients) -> Iterator[None]:
         case = self._case
-        generators = [self._new_client(retries=case.retries) for _ in range(clients.number)]
+        rngs = {it: self._random(f"client/{it}") for it in itertools.islice(self._client_numbers, clients.number)}
+        generators = [make_generator(self._workload, number, rng, retries=case.retries) for number, rng in rngs.items()]
         workers = self._backend.workers(generators, self._backend.nodes, Rate(PAUSE_S, case.rate_per_s))
         # Queued after everything else that is due now, so that clients at time 0 find the nodes started.
         self._at(clients.at_s, workers.start)
@@ -174,10 +174,6 @@ class Nemesis:
             yield
         finally:
             workers.stop()
-
-    def _new_client(self, *, retries: bool) -> OpGenerator:
-        number = next(self._client_numbers)
-        return make_generator(self._workload, number, self._random(f"client/{number}"), retries=retries)
 
     def _random(self, name: str) -> random.Random:
         """Return an independent random stream, unaffected by draws from the others."""

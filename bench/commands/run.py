@@ -45,7 +45,6 @@ from faults.disk.data_loss import DiskModel
 
 MAX_LISTED = 20
 """The maximum number of runs or scenarios that the summary lists."""
-FAILURE_LABELS = {verdict: f"were {verdict}" for verdict in Verdict if verdict.exit_status}
 
 
 @click.command(
@@ -165,7 +164,7 @@ def _run_seeds(
     for seed in seeds:
         run = runs[seed] = report.record(scenario, seed, partial(runner, scenario, seed=seed))
         write_report(run.folder)
-        if run.verdict in FAILURE_LABELS and not is_explained:
+        if run.verdict.exit_status and not is_explained:
             print_lines(out, terminal.explain(run.stored))
             is_explained = True
         if run.verdict is Verdict.SKIPPED:
@@ -200,9 +199,9 @@ def _describe(name: str, runs: Mapping[int, Run]) -> str:
     if not earlier:
         return name
     failures = [
-        f"{len(seeds)} of {len(runs)} seeds {label}: {format_ranges(ranges_of(seeds))}"
-        for verdict, label in FAILURE_LABELS.items()
-        if (seeds := [seed for seed, run in runs.items() if run.verdict is verdict])
+        f"{len(seeds)} of {len(runs)} seeds were {verdict}: {format_ranges(ranges_of(seeds))}"
+        for verdict in Verdict
+        if verdict.exit_status and (seeds := [seed for seed, run in runs.items() if run.verdict is verdict])
     ]
     return f"{name}: {'; '.join(failures)}" if failures else f"{name} ({len(runs)} seeds)"
 
@@ -213,7 +212,7 @@ def _summary(report: Report) -> Iterator[str]:
     skipped = f", {verdicts[Verdict.SKIPPED]} SKIPPED" if verdicts[Verdict.SKIPPED] else ""
     yield f"{verdicts[Verdict.VALID]} of {verdicts.total()} VALID{skipped}; evidence in\n  {report.evidence}"
     yield from terminal.expected(sum((run.coverage.expected for run in report.runs), Counter[str]()))
-    failed = [run for run in report.runs if run.verdict in FAILURE_LABELS]
+    failed = [run for run in report.runs if run.verdict.exit_status]
     for title, group in itertools.groupby(
         failed[:MAX_LISTED], lambda it: f"{it.verdict:8} {it.name}: {it.decisive.reason}"
     ):
