@@ -156,10 +156,9 @@ def by_precedence(findings: Iterable[Finding]) -> list[Finding]:
     return sorted(findings, key=lambda it: (it.verdict.rank, math.inf if it.at_s is None else it.at_s))
 
 
-def first_violation(findings: Iterable[Finding], fingerprint: Fingerprint | None = None) -> Finding | None:
-    """Return the earliest of the worst violations, if any. `fingerprint` selects one kind of violation."""
-    violations = (finding for finding in by_precedence(findings) if finding.verdict.is_violation)
-    return next((finding for finding in violations if fingerprint in (None, finding.fingerprint)), None)
+def first_violation(findings: Iterable[Finding]) -> Finding | None:
+    """Return the earliest of the worst violations, if any."""
+    return next((finding for finding in by_precedence(findings) if finding.verdict.is_violation), None)
 
 
 def distinct_violations(findings: Iterable[Finding]) -> list[Finding]:
