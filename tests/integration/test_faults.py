@@ -57,7 +57,7 @@ class ProxiedNetwork(Network):
                 faults=self.proxies.faults, traffic=lambda links: dict.fromkeys(links, self.sent), unit="message"
             ),
             timeline=SimpleNamespace(record=self.timeline.append),
-            require=lambda: None,
+            require=lambda *needs: None,
             resolve=str,
         )
         self.injector = Injector(cast("Backend", backend))
