@@ -39,7 +39,9 @@ def at_a_point(steer: Steering, node: str, fault: str, provoke: Provoke, prepare
 
     @cache
     def is_drawn(point: str) -> bool:
-        return not steer.tries[name, point] and steer.chance(0.6 if point.startswith(DESTRUCTIVE) else 0.15)
+        # The other calls are many and come earlier, so their chance grows only with the number of tries.
+        chance = 0.6 if point.startswith(DESTRUCTIVE) else min(0.2, 0.04 * sum(it == name for it, _ in steer.tries))
+        return not steer.tries[name, point] and steer.chance(chance)
 
     def accepts(caller: str, call: FileCall | str) -> bool:
         # A kill leaves the same files before and after a sync.
@@ -61,7 +63,8 @@ def at_a_point(steer: Steering, node: str, fault: str, provoke: Provoke, prepare
             provoke(lambda: fired)
         if fired or not (seen := sorted(steer.points_seen)):
             break
-        wanted = wanted or min(seen, key=lambda point: (steer.tries[name, point], steer.rng.random()))
+        steer.rng.shuffle(seen)
+        wanted = wanted or min(seen, key=lambda point: (steer.tries[name, point], not point.startswith(DESTRUCTIVE)))
     if not fired:
         raise WaitTimeoutError(f"the node made no call {wanted or 'that changes its files in {data}'}")
     steer.tries[name, fired[0]] += 1

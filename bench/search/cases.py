@@ -29,6 +29,8 @@ RATES_PER_S = (None, None, 2.0, 10.0)
 RETRY_PROBABILITY = 0.75
 SIZES = (3, 3, 5, 3, 3, 4, 3)
 """The sizes of live clusters, which seeds take in turn."""
+FULL_DISK_EVERY = 4
+"""A disk that can fill up slows every write. So few clusters have one, and they play its rounds more often."""
 WRITERS, VALUE_BYTES = (6, 6, 12, 32), (0, 600, 5000)
 
 
@@ -72,7 +74,8 @@ class SearchSpace(NamedTuple):
         choices = [Choice(it.name, it.weight or 1, it.place, it.minimum, it.needs) for it in rounds]
         sizes = [nodes or len(system.roles) or max(size, system.nodes) for size in SIZES]
         if not (choices := fitting(choices, max(sizes), without | self.left_out)):
-            raise UserError("no round is left to play; check --rounds, --faults, --nodes and `unsupported`")
+            why = "".join(f": {it.name} needs {it.minimum} nodes, {', '.join(it.needs)}" for it in rounds[:1])
+            raise UserError(f"no round is left to play{why}; check --rounds, --faults, --nodes and `unsupported`")
         return self._replace(
             without=without,
             rounds=tuple(choices),
@@ -91,8 +94,11 @@ class SearchSpace(NamedTuple):
 
     def _live_case(self, seed: int) -> Case:
         rng, size = random.Random(f"{seed}/life"), self.sizes[seed % len(self.sizes)]
-        # A disk that can fill up slows every write, so only every fourth cluster has one.
-        rounds = fitting(self.rounds, size, [] if seed % 4 == 3 else ["full_disk"]) or fitting(self.rounds, size)
+        rounds = fitting(self.rounds, size)
+        if seed % FULL_DISK_EVERY == FULL_DISK_EVERY - 1:
+            rounds = [it._replace(weight=FULL_DISK_EVERY * it.weight) if "full_disk" in it.needs else it for it in rounds]
+        else:
+            rounds = fitting(rounds, size, ["full_disk"]) or rounds
         return Case(
             system=self.system,
             flaw=self.flaw,
