@@ -104,8 +104,10 @@ def explore_command(
     system, visibility = system or BUILT_IN, visibility or Visibility.WHITE_BOX
     length_s = None if length is None else float(length)  # 1 and 1.0 would give different campaign IDs.
     world = world_for(world, system)
-    if length if world == "live" else rounds:
-        raise UserError("--length is for the simulator's schedules, and --rounds for real processes; see --world")
+    if length and world == "live":
+        raise UserError("--length is for the simulator's schedules; limit a live search with --for")
+    if rounds and world != "live":
+        raise UserError("--rounds is for real processes; add --world live")
     without = unsupported_live(system) if visibility is Visibility.TRACES else frozenset()
     patience, left_out = patience or find_system(system).patience or 1.0, faults_left_out(_names(faults))
     space = SearchSpace(nodes or 5, flaw, length_s, visibility, without, system, patience, disk, left_out)

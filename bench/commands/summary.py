@@ -49,7 +49,7 @@ def _totals(summary: Summary) -> Iterator[str]:
     undecided = f", and {summary.undecided} without a verdict" if summary.undecided else ""
     cases = counted(sum(summary.cases.values()), "case")
     played, reached = sum(it.played for it in summary.rounds), sum(it.reached for it in summary.rounds)
-    yield f"{cases} in {summary.seconds:.0f} s{undecided}; {reached} of {counted(played, 'round')} reached their state"
+    yield f"{cases} in {summary.seconds:.0f} s{undecided}; rounds that reached their state: {reached} of {played}"
     if summary.why_unknown:
         yield summary.why_unknown
     points = f"{summary.points_tried} of {counted(summary.points_seen, 'crash point')} tried"

@@ -18,6 +18,7 @@ import click
 import psutil
 from rich.console import Console
 
+from bench.runs.scenario_files import check_unsupported
 from bench import PROGRAM
 from bench.checkers import SAFETY, no_bench_failure
 from bench.commands.options import (
@@ -146,7 +147,7 @@ def _run(cluster_plan: Plan, profile: str, runs: Path, options: UpOptions) -> No
     for number in SIGNALS:
         if signal.getsignal(number) is not signal.SIG_IGN:  # As under nohup.
             signal.signal(number, shutdown.on_signal)
-    system = find_system(cluster_plan.system)
+    check_unsupported(system := find_system(cluster_plan.system))
     trace_checks = () if system.why_unsupported("traces") else SAFETY
     manifest = Manifest(
         kind=RunKind.UP,

@@ -170,7 +170,7 @@ def by_name(scenarios: Iterable[Scenario]) -> dict[str, Scenario]:
     return named
 
 
-def find(name: str, among: Mapping[str, Scenario], listing: str = f"{PROGRAM} list") -> list[Scenario]:
+def find(name: str, among: Mapping[str, Scenario], listing: str = f"{PROGRAM} list", kind: str = "scenario") -> list[Scenario]:
     """Return the scenarios selected by a scenario name, a family name, `all` or a glob, tried in that order.
 
     If none matches, raises a UserError that suggests the command `listing`.
@@ -181,7 +181,7 @@ def find(name: str, among: Mapping[str, Scenario], listing: str = f"{PROGRAM} li
     known = {*among, *(scenario.family for scenario in among.values())}
     similar = difflib.get_close_matches(name, known, n=3)
     hint = f"; did you mean {', '.join(similar)}?" if similar else "."
-    raise UserError(f"there is no scenario {name!r}{hint} See: {listing}")
+    raise UserError(f"there is no {kind} {name!r}{hint} See: {listing}")
 
 
 def _matches_glob(scenario: Scenario, pattern: str) -> bool:

@@ -4,11 +4,13 @@ import random
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
+from functools import partial
+from bench import PROGRAM
 from bench.core.case import Turn
 from bench.core.expected import FAULT_KINDS
 from bench.rounds import Round
 from bench.scenarios.registry import find
-from faults.errors import require_known
+from faults.errors import UserError, require_known
 
 FAULTS = (*FAULT_KINDS, "upgrades", "join", "leave", "transfer", "snapshot", "perform")
 """The names for --faults: the kinds of faults, and the operators' requests."""
@@ -31,13 +33,19 @@ def faults_left_out(names: Sequence[str]) -> frozenset[str]:
     for name in names:
         require_known("fault", name.removeprefix("-"), FAULTS)
     wanted = [name for name in names if name in FAULTS] or FAULTS
-    return frozenset(kind for kind in FAULTS if kind not in wanted or f"-{kind}" in names)
+    excluded = {name[1:] for name in names if name not in FAULTS}
+    if "crash" in excluded:
+        excluded.add("crash_during_fsync")
+    if not (left := {*wanted} - excluded):
+        raise UserError(f"--faults {','.join(names)} leaves no fault; choose from {', '.join(FAULTS)}")
+    return frozenset(FAULTS) - left
 
 
 def select_rounds(names: Sequence[str], known: Mapping[str, Round]) -> list[Round]:
     """Return the rounds that --rounds selects by name, family or pattern, with a minus to exclude. Raises UserError."""
-    wanted = {it.name for name in names if not name.startswith("-") for it in find(name, known)}
-    excluded = {it.name for name in names if name.startswith("-") for it in find(name[1:], known)}
+    named = partial(find, among=known, kind="round", listing=f"{PROGRAM} list, or add your own file: --rounds FILE.py")
+    wanted = {it.name for name in names if not name.startswith("-") for it in named(name)}
+    excluded = {it.name for name in names if name.startswith("-") for it in named(name[1:])}
     return [it for name, it in known.items() if (name in wanted if wanted else it.weight) and name not in excluded]
 
 

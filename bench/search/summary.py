@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 
 import msgspec
 
@@ -20,6 +20,7 @@ from bench.workloads import supported_workloads
 
 NEVER_PLAYED = ("disk_loss", "older_disk", "lost_files", "memory_limit")
 """The faults that only scenarios inject."""
+NOT_CHOSEN = "not chosen; see --rounds and --nodes"
 FEATURES = {"cas": "compare-and-set", "delete": "deletions", "after_file_calls": "kills right after a file call"}
 """Further capabilities, each with what is not tested without it."""
 
@@ -119,7 +120,7 @@ def _row(known: Round, coverage: Coverage, violations: Iterable[Violation]) -> R
     return RoundRow(known.name, len(played), sum(not it.missed for it in played), seconds, found, known.sources)
 
 
-def _gaps(search: Search, rounds: Iterable[Round]) -> Iterator[tuple[str, str]]:
+def _gaps(search: Search, rounds: Collection[Round]) -> Iterator[tuple[str, str]]:
     space, coverage, system = search.space, search.coverage, find_system(search.space.system)
     has_stopped = search.total.verdict is Verdict.INVALID and not search.campaign
     more = "continue past violations with --keep-going" if has_stopped else "raise --for"
@@ -130,13 +131,16 @@ def _gaps(search: Search, rounds: Iterable[Round]) -> Iterator[tuple[str, str]]:
         return next(filter(None, reasons), "left out by --faults" * bool(space.left_out & {*needs}))
 
     for kind in (kind for kind in FAULTS if kind not in NEVER_PLAYED and not coverage.hit[kind]):
-        yield kind, why_not(kind) or coverage.misses.get(kind, not_reached)
+        is_chosen = any(kind in it.needs or it.name == "random_schedule" for it in space.rounds)
+        yield kind, why_not(kind) or coverage.misses.get(kind, not_reached if is_chosen else NOT_CHOSEN)
     yield from ((gap, why_not(need)) for need, gap in FEATURES.items() if why_not(need) and "put" not in space.without)
     missed = {it.turn.name: it.missed for it in sorted(coverage.rounds, key=lambda it: not it.missed)}
     chosen = {it.name: missed.get(it.name, not_reached) for it in space.rounds}
     for it in rounds:
-        if why := chosen.get(it.name, why_not(it.name, it.family, *it.needs) or "not chosen; see --rounds and --nodes"):
+        if why := chosen.get(it.name, why_not(it.name, it.family, *it.needs)):
             yield it.name, why
+        elif it.name not in chosen:
+            yield it.name if 2 * len(chosen) > len(rounds) else "all other rounds", NOT_CHOSEN
     others = {it.checks: it.name for it in reversed(supported_workloads(system)) if it.name not in space.workloads}
     yield from ((f"the workload {name}", "search again with --workload NAME") for name in others.values())
     if system.compacts_after(space.case_of(0).plan) is None:

@@ -36,7 +36,7 @@ def test_the_summary_has_a_row_for_each_chosen_round_and_names_the_others(tmp_pa
     gaps = {name: why for names, why in summary["not_tested"].items() for name in names.split(", ")}
     assert gaps["longer_log"] == gaps["crash"] == "left out by --faults"
     assert gaps["hopeless"] == "timed out waiting until two nodes lead"
-    assert "not chosen" in gaps["random_schedule"]
+    assert "not chosen" in gaps["all other rounds"]
     assert summary["time_shares"].keys() == {"starts", "rounds", "endings"}
     assert re.search(r"harmless +(\d+) +\1 .* mydb#1", result.stderr)
     assert "mydb#1" in next(tmp_path.rglob("summary-*.html")).read_text()
@@ -73,11 +73,12 @@ def test_shards_of_rounds_merge_into_one_verdict(tmp_path: Path) -> None:
     ("options", "words"),
     [
         ("--faults cuts", "'cuts'"),
-        ("--rounds -two_vote", "two_votes"),
         ("--rounds missing.py", "missing.py"),
         ("--rounds two_votes --faults -pause", "no round is left"),
+        ("--faults cut,-cut", "leaves no fault"),
+        ("--rounds -two_vote", "there is no round 'two_vote'; did you mean two_votes"),
         ("--length 5", "--length is for the simulator"),
-        ("--rounds two_votes --world simulated", "--rounds for real processes"),
+        ("--rounds two_votes --world simulated", "--rounds is for real processes"),
     ],
 )
 def test_a_mistake_in_the_options_is_named(options: str, words: str, tmp_path: Path) -> None:
