@@ -77,16 +77,16 @@ def disturbances(evidence: Evidence) -> list[Period]:
     return [*faults, *down_periods(evidence)]
 
 
-def active_faults(evidence: Evidence, since_s: float, until_s: float | None = None) -> list[str]:
-    """Return a line for each fault that was active at `since_s`, or from then to `until_s`.
+def active_faults(evidence: Evidence, at_s: float) -> list[str]:
+    """Return a line for each fault that was active at `at_s`.
 
     An error in the scenario ends its faults. At the instant of the error they still count as active.
     """
-    has_failed = any(failure.at_s == since_s for failure in evidence.records(ScenarioFailed))
+    has_failed = any(failure.at_s == at_s for failure in evidence.records(ScenarioFailed))
     groups: dict[tuple[float, str], list[Target]] = defaultdict(list)
     for period in disturbances(evidence):
-        has_ended = period.until_s < since_s or (period.until_s == since_s and not has_failed)
-        if period.since_s <= (until_s or since_s) and not has_ended:
+        has_ended = period.until_s < at_s or (period.until_s == at_s and not has_failed)
+        if period.since_s <= at_s and not has_ended:
             groups[period.since_s, period.state].append(period.target)
     lines = []
     for (began_s, state), targets in sorted(groups.items()):

@@ -167,9 +167,7 @@ class Started(NodeRecord, frozen=True):
     """The node's role in its description, if nodes differ."""
     has_clients: bool = True
 
-    @property
-    def phrase(self) -> str:
-        return "started"
+    phrase = "started"
 
 
 class Stopped(NodeRecord, frozen=True):
@@ -367,9 +365,7 @@ class Remark(Record, frozen=True):
 class ScenarioFailed(Record, frozen=True):
     """An exception in the scenario, which ends the faults of its open ``with`` blocks."""
 
-    @property
-    def phrase(self) -> str:
-        return "ended all faults after an error in the scenario"
+    phrase = "ended all faults after an error in the scenario"
 
 
 class ScenarioEnded(Record, frozen=True):

@@ -193,16 +193,6 @@ def test_bypass_and_proxy_restart_are_not_faults() -> None:
     assert active_faults(Evidence((), {}, records), 2.0) == []
 
 
-def test_period_includes_every_overlapping_fault() -> None:
-    started = Evidence((), {}, FAULTS)
-    paused, delayed = "since 2.0000 n3 is paused", "since 1.5000 n2->n3 is delayed by 200 ms"
-    down, slow = "since 4.0000 n2 is down", "since 6.0000 n1 is slowed by 20 ms per fsync"
-    assert active_faults(started, 5.5, 6.5) == [delayed, slow]
-    assert active_faults(started, 4.5, 9.0) == [delayed, down, slow]
-    assert paused in active_faults(started, 2.2, 4.5)
-    assert active_faults(started, 8.0, 8.0) == active_faults(started, 8.0)
-
-
 def test_node_is_down_until_its_next_start() -> None:
     restarted = Evidence((), {}, (Killed(1.0, "n1"), Started(3.0, "n1")))
     assert active_faults(restarted, 2.5) == ["since 1.0000 n1 is down"]
