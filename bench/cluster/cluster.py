@@ -94,11 +94,9 @@ class Cluster:
     def __exit__(self, *failure: Any) -> None:
         self._exits.__exit__(*failure)
 
-    @contextlib.contextmanager
-    def opened(self) -> Iterator[Self]:
+    def opened(self) -> AbstractContextManager[object]:
         """Set up the cluster without starting any node, and stop everything when the block ends."""
-        with self.backend.opened():
-            yield self
+        return self.backend.opened()
 
     def stop(self) -> None:
         """Stop a cluster that was entered, before its block ends. Idempotent."""

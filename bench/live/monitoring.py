@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 
 from bench.core.backend import Backend
-from bench.core.status import NodeStatus, members_of
 from bench.core.timeline import Remark
 from bench.live.files import RunFiles
 from bench.live.ports import Ports
@@ -25,7 +24,7 @@ def monitoring(backend: Backend, files: RunFiles, warn: Callable[[str], None], s
             ports.first_free(PROMETHEUS_BASE),
             files.prometheus_folder,
             files.prometheus_log,
-            get_targets=lambda: scrape_targets(backend, backend.statuses()),
+            get_targets=lambda: scrape_targets(backend),
             on_exit=lambda why: warn(f"monitoring stopped: {why}"),
             speedup=speedup,
         )
@@ -38,10 +37,10 @@ def monitoring(backend: Backend, files: RunFiles, warn: Callable[[str], None], s
             prometheus.stop()
 
 
-def scrape_targets(backend: Backend, statuses: Mapping[str, NodeStatus | None]) -> dict[str, Address]:
+def scrape_targets(backend: Backend) -> dict[str, Address]:
     """Return the metrics address of each member, including members that are down.
 
     These are the nodes' real ports, so Prometheus sees both sides of a partition.
     """
-    members = members_of(statuses.values()) or backend.plan.members
+    members = backend.members()
     return {node: backend.links.client_route(node)[0] for node in backend.nodes if node in members}
