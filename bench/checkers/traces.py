@@ -61,15 +61,15 @@ class TimedRecord(NamedTuple):
 
 
 class RuleViolation(NamedTuple):
-    timed: TimedRecord
+    node: str
+    record: TraceRecord
     rule: Rule
     why_not: str
     state: NodeState
     """The node's state before the transition."""
 
     def __str__(self) -> str:
-        _, node, record = self.timed
-        return f"{node} {phrase(record)}, although {self.why_not} ({self.rule.name}: Raft {self.rule.paper})"
+        return f"{self.node} {phrase(self.record)}, although {self.why_not} ({self.rule.name}: Raft {self.rule.paper})"
 
 
 class TraceChecker:
@@ -86,7 +86,7 @@ class TraceChecker:
             state = self.states[node] = NodeState(node)
         for rule in RULES.get(event, ()):
             if why_not := rule.why_not(state, record, cluster):
-                return RuleViolation(TimedRecord(record["at_s"], node, record), rule, why_not, state)
+                return RuleViolation(node, record, rule, why_not, state)
         advance(state, record, cluster)
         return None
 
@@ -101,9 +101,12 @@ def traces_follow_raft(evidence: Evidence) -> Finding:
         if trace and trace[0]["event"] != "start":
             return Finding(CHECK, Verdict.UNKNOWN, f"the trace of {node} does not begin with its start")
     records = in_order(_mark_data_losses(evidence))
-    violation = first_violation(records, _last_record_times(evidence))
-    if violation is not None:
-        return finding_of(violation, tuple(_details(violation, records)))
+    checker = TraceChecker(_last_record_times(evidence))
+    for position, (_, node, record) in enumerate(records):
+        if record["event"] == START_AFTER_LOSS:
+            checker.lose_disk(node)
+        if violation := checker.check(node, record):
+            return finding_of(violation, tuple(_details(records, position)))
     if not any(record.get("role") == LEADER for _, _, record in records):
         return Finding(CHECK, Verdict.UNKNOWN, "no trace shows a leader, so little was checked")
     nodes = counted(sum(map(bool, evidence.traces.values())), "node")
@@ -111,7 +114,7 @@ def traces_follow_raft(evidence: Evidence) -> Finding:
 
 
 def finding_of(violation: RuleViolation, details: tuple[str, ...]) -> Finding:
-    (_, node, record), rule = violation.timed, violation.rule.name
+    node, record, rule = violation.node, violation.record, violation.rule.name
     indexes = tuple(record[field] for field in ("index", "commit_index") if field in record)
     if rule in COMPARED_INDEXES:
         indexes += COMPARED_INDEXES[rule](violation.state, record)
@@ -151,17 +154,6 @@ def _starts_after(record: TraceRecord, down_s: float) -> bool:
     return bool(record["event"] in ("start", START_AFTER_LOSS) and record["at_s"] > down_s - ROUNDING_S)
 
 
-def first_violation(records: list[TimedRecord], last_s: Mapping[str, float]) -> RuleViolation | None:
-    """Return the first illegal transition. `last_s` has the time of each node's last record."""
-    checker = TraceChecker(last_s)
-    for timed in records:
-        if timed.record["event"] == START_AFTER_LOSS:
-            checker.lose_disk(timed.node)
-        if (violation := checker.check(timed.node, timed.record)) is not None:
-            return violation._replace(timed=timed)
-    return None
-
-
 def _last_record_times(evidence: Evidence) -> Mapping[str, float]:
     """Return the time of each node's last record, or {} if a clock fault makes timestamps incomparable."""
     if any(isinstance(began.fault, ClockDrift) for began in evidence.records(FaultBegan)):
@@ -172,14 +164,14 @@ def _last_record_times(evidence: Evidence) -> Mapping[str, float]:
 # Formatting
 
 
-def _details(violation: RuleViolation, records: list[TimedRecord]) -> Iterator[str]:
+def _details(records: list[TimedRecord], position: int) -> Iterator[str]:
     """Yield the node's last records, the illegal one, and related records of other nodes."""
-    before = records[: records.index(violation.timed)]
-    _, node, record = violation.timed
+    before = records[:position]
+    _, node, record = records[position]
     own = [timed for timed in before if timed.node == node and timed.record["event"] not in ("lease", "applied")]
     others = [timed for timed in records if timed.node != node and _is_related(timed.record, record)]
     yield from (f"before: {_line(timed)}" for timed in own[-MAX_CONTEXT:])
-    yield f"not allowed: {_line(violation.timed)}"
+    yield f"not allowed: {_line(records[position])}"
     yield from (f"others: {_line(timed)}" for timed in others[:MAX_CONTEXT])
 
 
