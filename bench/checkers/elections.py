@@ -75,12 +75,8 @@ def no_disruptive_elections(evidence: Evidence) -> Finding:
                 return Finding(check, Verdict.INVALID, reason, at_s, nodes=(node, by), terms=(term,))
             causes[cause] += 1
     ended = "".join(f", {count} ended by {cause}" for cause, count in sorted(causes.items()))
-    elections = sum(map(_count_elections_won, evidence.traces.values()))
+    elections = len(list(leaderships(evidence)))
     return _passed(check, elections, f"{counted(elections, 'leadership')}, none disrupted{ended}", bounded_s)
-
-
-def _count_elections_won(trace: Iterable[TraceRecord]) -> int:
-    return sum(record["event"] == "role" and record["role"] == "Leader" for record in trace)
 
 
 def _step_downs(trace: Iterable[TraceRecord]) -> Iterator[TraceRecord]:

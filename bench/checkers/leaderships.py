@@ -32,11 +32,12 @@ def leaderships(evidence: Evidence) -> Iterator[Leadership]:
     """
     for node, trace in evidence.traces.items():
         kills = [kill.at_s for kill in evidence.records(Killed) if kill.node == node]
-        for start, records in _leadership_records(trace):
-            ends = [record["at_s"] for record in records if record["event"] != "lease"]
-            ends += [_leased_until(start, records), *(at_s for at_s in kills if at_s >= start["at_s"])]
-            began_s = next((record["at_s"] for record in records if record["event"] == "lease"), start["at_s"])
-            yield Leadership(began_s, min(ends), node, start["term"])
+        for start, leases, ended_s in _leadership_records(trace):
+            # A leadership without a lease ends as soon as it starts.
+            began_s, leased_s = (leases[0]["at_s"], leases[-1]["until_s"]) if leases else (start["at_s"], start["at_s"])
+            killed_s = (at_s for at_s in kills if at_s >= start["at_s"])
+            until_s = min(ended_s, math.inf if leased_s is None else leased_s, *killed_s)
+            yield Leadership(began_s, until_s, node, start["term"])
 
 
 def reported_leaderships(statuses: Iterable[Status]) -> Iterator[Leadership]:
@@ -50,24 +51,16 @@ def reported_leaderships(statuses: Iterable[Status]) -> Iterator[Leadership]:
     yield from periods.values()
 
 
-def _leadership_records(trace: Iterable[TraceRecord]) -> Iterator[tuple[TraceRecord, list[TraceRecord]]]:
-    """Yield the first record of each leadership, with its lease records and its end record, if any."""
+def _leadership_records(trace: Iterable[TraceRecord]) -> Iterator[tuple[TraceRecord, list[TraceRecord], float]]:
+    """Yield the first record of each leadership, its lease records, and the time of its end record or infinity."""
     start: TraceRecord | None = None
-    records: list[TraceRecord] = []
+    leases: list[TraceRecord] = []
     for record in trace:
         if record["event"] == "lease":
-            records.append(record)
+            leases.append(record)
         elif record["event"] in ("role", "start", "stop"):
             if start is not None:
-                yield start, [*records, record]
-            start, records = (record if record.get("role") == "Leader" else None), []
+                yield start, leases, record["at_s"]
+            start, leases = (record if record.get("role") == "Leader" else None), []
     if start is not None:
-        yield start, records
-
-
-def _leased_until(start: TraceRecord, records: Iterable[TraceRecord]) -> float:
-    """Return when the last lease expires. A leadership without a lease ends as soon as it starts."""
-    leases = [record["until_s"] for record in records if record["event"] == "lease"]
-    if not leases:
-        return float(start["at_s"])
-    return math.inf if leases[-1] is None else float(leases[-1])
+        yield start, leases, math.inf
