@@ -62,10 +62,12 @@ class KeepOnFailure:
         self._deferred.clear()
 
     def _is_unwinding(self) -> bool:
-        errors = [error for error, _ in self._deferred]
-        current = sys.exception()
-        while current is not None:
-            if any(current is error for error in errors):
-                return True
-            current = current.__context__
-        return False
+        return any(current is error for current in handled_errors() for error, _ in self._deferred)
+
+
+def handled_errors() -> Iterator[BaseException]:
+    """Yield the exception that is being handled, if any, and then its context chain."""
+    error = sys.exception()
+    while error is not None:
+        yield error
+        error = error.__context__

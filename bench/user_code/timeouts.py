@@ -11,10 +11,10 @@ from __future__ import annotations
 
 import contextlib
 import signal
-import sys
 import threading
 from collections.abc import Callable, Iterator
 
+from faults.keep_on_failure import handled_errors
 from faults.unpatched import time
 
 SIGNAL = signal.SIGUSR2
@@ -72,7 +72,8 @@ def time_limit(seconds: float) -> Iterator[None]:
 
     def on_signal(*_: object) -> None:
         _last_handled_s[0] = time.monotonic()
-        may_interrupt = not is_handling(TimeLimitError) or time.monotonic() > grace_ends_s
+        is_unwinding = any(isinstance(error, TimeLimitError) for error in handled_errors())
+        may_interrupt = not is_unwinding or time.monotonic() > grace_ends_s
         if reached.is_set() and not ended.is_set() and may_interrupt:
             raise TimeLimitError(message)
 
@@ -96,11 +97,3 @@ def time_limit(seconds: float) -> Iterator[None]:
         signal.signal(SIGNAL, previous_handler)
     if reached.is_set():
         raise TimeLimitError(message)
-
-
-def is_handling(*kinds: type[BaseException]) -> bool:
-    """Return whether the current exception, or one in its context chain, has one of these types."""
-    error = sys.exception()
-    while error is not None and not isinstance(error, kinds):
-        error = error.__context__
-    return error is not None
