@@ -11,6 +11,7 @@ from typing import Any, Literal, TypeVar
 from urllib.parse import quote, urlencode, urlsplit
 
 import msgspec
+from msgspec.json import Decoder
 
 from bench.core.errors import UnsupportedError
 from bench.core.operations import Join, Leave, Outcome, Request, Response, TakeSnapshot, Transfer
@@ -155,20 +156,15 @@ class StatusBody(msgspec.Struct):
 
 
 # Created at import: msgspec prepares a type on first use, and crashes if two threads do that at once.
-STORED = msgspec.json.Decoder(StoredBody)
-FOUND = msgspec.json.Decoder(FoundBody)
-ALL_FOUND = msgspec.json.Decoder(AllFoundBody)
-LEADER = msgspec.json.Decoder(LeaderBody)
-DONE = msgspec.json.Decoder(DoneBody)
-ERROR = msgspec.json.Decoder(ErrorBody)
-STATUS = msgspec.json.Decoder(StatusBody)
-Parser = tuple[msgspec.json.Decoder[Any], Callable[[Any], Response]]
-WRITE_PARSER: Parser = STORED, lambda body: Response(Outcome.OK, modify_index=body.modify_index)
-ADMIN_PARSER: Parser = DONE, lambda body: Response(Outcome.OK)
+ERROR, STATUS = Decoder(ErrorBody), Decoder(StatusBody)
+
+Parser = tuple[Decoder[Any], Callable[[Any], Response]]
+WRITE_PARSER: Parser = Decoder(StoredBody), lambda body: Response(Outcome.OK, modify_index=body.modify_index)
+ADMIN_PARSER: Parser = Decoder(DoneBody), lambda body: Response(Outcome.OK)
 PARSERS: Mapping[type, Parser] = {
-    Get: (FOUND, lambda body: Response(Outcome.OK, result=body.value, modify_index=body.modify_index)),
-    GetAll: (ALL_FOUND, lambda body: Response(Outcome.OK, result=body.found)),
-    Transfer: (LEADER, lambda body: Response(Outcome.OK, result=body.leader_id)),
+    Get: (Decoder(FoundBody), lambda body: Response(Outcome.OK, result=body.value, modify_index=body.modify_index)),
+    GetAll: (Decoder(AllFoundBody), lambda body: Response(Outcome.OK, result=body.found)),
+    Transfer: (Decoder(LeaderBody), lambda body: Response(Outcome.OK, result=body.leader_id)),
     **dict.fromkeys((Join, Leave, TakeSnapshot), ADMIN_PARSER),
     **dict.fromkeys((Put, Cas, Delete, SetAll, DeleteAll), WRITE_PARSER),
 }
@@ -199,7 +195,7 @@ def _parse_error(request: Request, status: int, body: Body, redirect: str) -> Re
     return Response(outcome, failure.error, None, failure.modify_index, failure.message, redirect)
 
 
-def _decode(decoder: msgspec.json.Decoder[T], body: Body) -> T:
+def _decode(decoder: Decoder[T], body: Body) -> T:
     return decoder.decode(body) if isinstance(body, bytes) else msgspec.convert(body, decoder.type)
 
 
