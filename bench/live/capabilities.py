@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from bench.core.capabilities import CAPABILITIES, NEEDS_INTERCEPTOR
-from bench.live import rlimits
 from bench.monitoring.prometheus import find_prometheus
 from bench.systems import find_system, versions_of
 from bench.workloads import FUNCTIONS
@@ -17,8 +16,6 @@ UNSUPPORTED = {
     "moves": "all ports are assigned before the first node starts",
 }
 """Capabilities that real processes lack, with the reason for each."""
-if not rlimits.AVAILABLE:
-    UNSUPPORTED["memory_limit"] = "the limits of a running process cannot be changed on this platform"
 
 
 def why_unsupported_here(need: str, system: str) -> str | None:

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import contextlib
 import socket
-import sys
 from collections.abc import Iterator
 
 import psutil
@@ -57,21 +56,11 @@ class Ports:
 @contextlib.contextmanager
 def _reserve(port: int) -> Iterator[None]:
     """Hold the port until the block ends. Raises OSError if it is taken."""
-    with _new_claim() as claim, socket.socket() as bound:
-        claim.bind(f"\0raft-bench-port-{port}" if claim.family == socket.AF_UNIX else (HOST, port))
+    with socket.socket(socket.AF_UNIX) as claim, socket.socket() as bound:
+        claim.bind(f"\0raft-bench-port-{port}")  # An abstract name is scoped to the network namespace, like a port.
         bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         bound.bind((HOST, port))
         yield
-
-
-def _new_claim() -> socket.socket:
-    """Create an abstract Unix socket, which is scoped to the network namespace like a port.
-
-    Only Linux has these. Elsewhere the claim is the UDP port with the same number, which nodes then cannot use.
-    """
-    if sys.platform == "linux":
-        return socket.socket(socket.AF_UNIX)
-    return socket.socket(type=socket.SOCK_DGRAM)
 
 
 def listening_program(address: Address) -> str | None:

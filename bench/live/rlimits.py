@@ -10,9 +10,6 @@ from collections.abc import Iterable
 
 import psutil
 
-AVAILABLE = hasattr(psutil.Process, "rlimit")
-"""Whether another process's limits can be changed. Only Linux has prlimit."""
-
 
 def limit_memory(pids: Iterable[int], *, is_full: bool) -> None:
     """Limit the processes to the memory that they have, or restore the limit that they inherited from the bench."""

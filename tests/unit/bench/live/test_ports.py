@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import os
 import socket
-import sys
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
@@ -19,21 +18,12 @@ from faults.errors import UserError
 BASE = 25000
 
 
-@pytest.fixture(params=["linux", "darwin"])
-def system(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each way of claiming a port."""
-    if request.param == "linux" and sys.platform != "linux":
-        pytest.skip("only Linux has abstract sockets")
-    monkeypatch.setattr(sys, "platform", request.param)
-
-
 @pytest.fixture
 def bench() -> Iterator[Ports]:
     with contextlib.closing(Ports()) as reserved:
         yield reserved
 
 
-@pytest.mark.usefixtures("system")
 def test_benches_with_different_temp_folders_get_different_ports(
     bench: Ports, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -43,7 +33,6 @@ def test_benches_with_different_temp_folders_get_different_ports(
         assert other.first_free(held.port).port > held.port
 
 
-@pytest.mark.usefixtures("system")
 def test_close_releases_ports(bench: Ports) -> None:
     with contextlib.closing(Ports()) as former:
         held = former.first_free(BASE)
