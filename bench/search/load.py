@@ -12,7 +12,7 @@ import psutil
 
 MAX_PER_CORE = 4
 WINDOW_S = 5.0
-IDLE, BUSY = 0.6, 0.85
+IDLE, BUSY = 0.7, 0.93
 """The shares of the cores' time below which a cluster is added, and above which one is dropped."""
 SPARE_BYTES = 3 << 30
 """The free memory that another cluster needs: five JVMs take most of this."""
@@ -46,10 +46,13 @@ class ClusterCount:
     ) -> None:
         self._most, self._measure, self._clock = most, measure, clock
         self._count, self._measured_s = max(1, most // MAX_PER_CORE), clock()
+        self._busy = IDLE
         measure()
 
     def __call__(self) -> int:
         if self._clock() >= self._measured_s + WINDOW_S:
-            busy, self._measured_s = self._measure(), self._clock()
-            self._count = min(max(1, self._count + (busy < IDLE) - (busy > BUSY)), self._most)
+            # An average, because every start is a burst, and a dropped cluster runs on until its case ends.
+            self._busy, self._measured_s = (self._busy + self._measure()) / 2, self._clock()
+            if change := (self._busy < IDLE) - (self._busy > BUSY):
+                self._count, self._busy = min(max(1, self._count + change), self._most), (IDLE + BUSY) / 2
         return self._count
