@@ -18,8 +18,8 @@ from bench.core.operations import Access, Operation, Outcome, Request
 from bench.core.timeline import FaultBegan, FaultEnded, Record
 from bench.core.workload import FULL_SPEED, OpGenerator, Rate, Workload, until_done
 
-REQUESTS_PER_S = 40
-"""About the rate of all fast writers together, and of all fast readers."""
+WRITES_PER_S, READS_PER_S = 40, 160
+"""About the rates of all fast writers, and of all fast readers. These pause for longer if the system is slow."""
 SLOW_RATE = Rate(0.6)
 MIN_TIMEOUT_S, TIMEOUT_LATENCIES = 0.25, 8
 LARGE_SHARE, REWRITE_SHARE = 0.1, 0.04
@@ -65,12 +65,13 @@ class Load:
         self.timeout_s = timeout_s
         self._backend.client_timeouts_s[self._reader] = 2 * timeout_s
         # A workload without a read of one key must read every write at the end.
-        total_per_s, count = REQUESTS_PER_S / (1 if self._workload.read else 2), len(self.nodes)
+        total_per_s, count = WRITES_PER_S / (1 if self._workload.read else 2), len(self.nodes)
+        reading = Rate(max(count / READS_PER_S, min(count / WRITES_PER_S, 2 * latency_s)))
         roaming = [self._writes() for _ in range(self._size.writers - count)]
         self._fast = [self._start(roaming, self.nodes, Rate(2 * len(roaming) / total_per_s), timeout_s)]
         for node in self.nodes:
             self._fast.append(self._start([self._writes()], [node], Rate(1.5 * count / total_per_s), timeout_s))
-            self._fast.append(self._start([self._reads(node)], [node], Rate(count / total_per_s), timeout_s))
+            self._fast.append(self._start([self._reads(node)], [node], reading, timeout_s))
 
     def burst(self, node: str, count: int = 32, value_bytes: int = 0) -> list[str]:
         """Send `count` writes to the node at once, and return their keys without waiting for the responses."""
