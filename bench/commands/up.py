@@ -18,7 +18,6 @@ import click
 import psutil
 from rich.console import Console
 
-from bench.runs.scenario_files import check_unsupported
 from bench import PROGRAM
 from bench.checkers import SAFETY, no_bench_failure
 from bench.commands.options import (
@@ -46,6 +45,7 @@ from bench.report.terminal import storage_summary
 from bench.runs import store
 from bench.runs.checking import NODE_CHECKS, name_of
 from bench.runs.manifest import Manifest, RunKind
+from bench.runs.scenario_files import check_unsupported
 from bench.systems import BUILT_IN, command_system_name, find_system
 from bench.workloads import default_workload
 from faults.disk.data_loss import DiskModel

@@ -170,7 +170,9 @@ def by_name(scenarios: Iterable[Scenario]) -> dict[str, Scenario]:
     return named
 
 
-def find(name: str, among: Mapping[str, Scenario], listing: str = f"{PROGRAM} list", kind: str = "scenario") -> list[Scenario]:
+def find(
+    name: str, among: Mapping[str, Scenario], listing: str = f"{PROGRAM} list", kind: str = "scenario"
+) -> list[Scenario]:
     """Return the scenarios selected by a scenario name, a family name, `all` or a glob, tried in that order.
 
     If none matches, raises a UserError that suggests the command `listing`.

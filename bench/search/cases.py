@@ -96,7 +96,9 @@ class SearchSpace(NamedTuple):
         rng, size = random.Random(f"{seed}/life"), self.sizes[seed % len(self.sizes)]
         rounds = fitting(self.rounds, size)
         if seed % FULL_DISK_EVERY == FULL_DISK_EVERY - 1:
-            rounds = [it._replace(weight=FULL_DISK_EVERY * it.weight) if "full_disk" in it.needs else it for it in rounds]
+            rounds = [
+                it._replace(weight=FULL_DISK_EVERY * it.weight) if "full_disk" in it.needs else it for it in rounds
+            ]
         else:
             rounds = fitting(rounds, size, ["full_disk"]) or rounds
         return Case(

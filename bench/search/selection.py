@@ -2,9 +2,9 @@
 
 import random
 from collections.abc import Collection, Iterable, Mapping, Sequence
+from functools import partial
 from typing import NamedTuple
 
-from functools import partial
 from bench import PROGRAM
 from bench.core.case import Turn
 from bench.core.expected import FAULT_KINDS
