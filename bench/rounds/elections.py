@@ -10,6 +10,13 @@ from faults.links import Mode
 ELECTS = ("cut", "leader", "one_leader")
 
 
+def cut_at_vote(steer: Steering, candidates: list[str], voters: list[str]) -> None:
+    """Set a trap that cuts the candidates off before their first append. A voter's fsync is the sign of its vote."""
+    if steer.supports("file_calls"):
+        trap = Trigger("sync", node=voters[0])
+        steer.begin(Cut(sources=tuple(candidates), targets=tuple(voters), both_ways=False, on=trap))
+
+
 @fault_round(needs=[*ELECTS, "pause", "crash"], sources="raft-java#57, camunda#5356, CCF#8094", weight=3)
 def two_votes(steer: Steering) -> None:
     """Let a node vote, cut the winner off before its first append, restart the voter, and let a rival ask it."""
@@ -19,9 +26,7 @@ def two_votes(steer: Steering) -> None:
     steer.partition(voters, far)
     steer.begin(*map(Pause, voters + far))  # They stay in the old term.
     steer.step_down(leader)
-    if steer.supports("file_calls"):  # The voter's fsync is the sign of its vote.
-        trap = Trigger("sync", node=voters[0])
-        steer.begin(Cut(sources=tuple(near), targets=tuple(voters), both_ways=False, on=trap))
+    cut_at_vote(steer, near, voters)
     steer.partition(far)
     steer.wait_at_most(steer.election_s / 2)  # The request for a vote should come before the voter's own timeout.
     steer.start(*voters)

@@ -1,5 +1,6 @@
 """Rounds in which logs differ, and nodes must truncate them or catch up."""
 
+from bench.rounds.elections import cut_at_vote
 from bench.rounds.registry import fault_round
 from bench.rounds.steering import Cast, Steering
 from faults import cuts
@@ -57,6 +58,9 @@ def figure_8(steer: Steering) -> None:
     with steer.cluster.network.delayed(cuts.one_way(cast.far, cast.shared), 80):
         steer.partition(cast.near)
         steer.load.burst(cast.leader, value_bytes=9000)
+        if steer.chance(0.75):  # A status may come too late. But without pre-vote, a voter's own campaign syncs too.
+            steer.wait_at_most(steer.election_s / 4)
+            cut_at_vote(steer, cast.far, cast.shared)
         steer.wait_for_victory(cast.far)
         steer.partition(cast.near, cast.far)
     with steer.cluster.network.limited(cuts.one_way(cast.near, cast.shared), 400):  # The new term's entry comes last.
