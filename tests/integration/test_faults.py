@@ -24,7 +24,7 @@ from bench.cluster.injector import Injector
 from bench.cluster.network import Network
 from bench.core.backend import Backend
 from bench.core.faults import Bandwidth, Cut, Delay
-from bench.core.faults.mechanisms import Hits
+from bench.core.faults.mechanisms import Hits, Links
 from bench.core.timeline import FaultBegan, FaultEnded, Record
 from bench.live.ports import Ports
 from bench.live.waiting import wait_until
@@ -48,13 +48,16 @@ class ProxiedNetwork(Network):
         self.sent = 0
         """The number of messages that each link has been given."""
         self.proxies = ToxiproxyNetwork(server, routes, self.restarts.append, lambda: self.down, both_ways)
-        backend = SimpleNamespace(
+        backend: SimpleNamespace = SimpleNamespace(
             nodes=("a", "b"),
             now_s=0.0,
             processes=None,
             disks=None,
             links=SimpleNamespace(
-                faults=self.proxies.faults, traffic=lambda links: dict.fromkeys(links, self.sent), unit="message"
+                faults=self.proxies.faults,
+                traffic=lambda links: dict.fromkeys(links, self.sent),
+                unit="message",
+                count_from_now=lambda links, count: Links.count_from_now(backend.links, links, count),
             ),
             timeline=SimpleNamespace(record=self.timeline.append),
             require=lambda *needs: None,

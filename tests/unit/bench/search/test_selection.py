@@ -101,7 +101,9 @@ def test_rounds_are_chosen_by_name_family_or_pattern(names: str, expected: set[s
     assert {it.name for it in select_rounds(names.split(), ROUNDS)} == expected
 
 
-@pytest.mark.parametrize(("names", "left_out"), [("cut pause", {*FAULTS} - {"cut", "pause"}), ("-crash", {"crash"})])
+@pytest.mark.parametrize(
+    ("names", "left_out"), [("cut pause", {*FAULTS} - {"cut", "pause"}), ("-crash", {"crash", "crash_during_fsync"})]
+)
 def test_a_fault_that_is_left_out_takes_its_rounds_with_it(names: str, left_out: set[str]) -> None:
     space = space_of(faults=names)
     assert {*space.case_of(0).left_out} == left_out
