@@ -107,7 +107,7 @@ class LiveProcesses(Processes):
             self[node].plan = replace(self[node].plan, datagram_filters=self._links.datagram_filters(node))
             self[node].start(self.plans, self._log, bootstrap=node in self.founders)
             if interceptor := self[node].interceptor:
-                interceptor.before_connect = self._links.proxies.open_if_listening
+                interceptor.admits = self._links.proxies.admits
             self[node].note_version()
 
     def stop_gracefully(self, node: str) -> None:

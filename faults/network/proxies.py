@@ -125,15 +125,19 @@ class ToxiproxyNetwork:
             if not self._server.is_stopped and self._poll_nodes():
                 self._call_with_restart(self._apply)
 
-    def open_if_listening(self, port: int) -> None:
-        """Reopen the proxy on this port now if its target has begun to listen.
+    def admits(self, port: int) -> bool:
+        """Prepare the proxy on this port for a connection. Return False if it would accept one that its target refuses.
 
-        The next poll is too late for a node that opens a port and has a peer connect at once, as Galera does.
+        Running nodes open and close ports. Galera has a peer connect before the next poll. ZooKeeper listens for
+        followers only while it leads, and they retry a refused connection but not a closed one.
         """
         route = next(route for route in self._routes if route.listen.port == port)
-        if not is_listening(route.listen) and is_listening(route.upstream):
+        if not is_listening(route.upstream):
+            return is_silent(self._applied[route]) or not is_listening(route.listen)
+        if self.faults.states[route.link].cut is not Mode.REFUSE and not is_listening(route.listen):
             with contextlib.suppress(ToxiproxyError):  # The next poll reports it.
                 self.sync_with_nodes()
+        return True
 
     def open_links_to(self, node: str) -> None:
         """Open the links to a node that has just responded, without waiting for the next poll."""

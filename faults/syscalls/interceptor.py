@@ -99,8 +99,8 @@ class SyscallInterceptor:
         """Extra latency of each fsync."""
         self.fails_next = False
         """Whether the next fsync fails with EIO."""
-        self.before_connect: Callable[[int], None] = lambda port: None
-        """Called with the proxy's port before a redirected connection proceeds."""
+        self.admits: Callable[[int], bool] = lambda port: True
+        """Called with the proxy's port before a redirected connection proceeds. False refuses it."""
         self.install_error: str | None = None
         self.redirects: Counter[int] = Counter()
         """The number of redirected connections, per proxy port."""
@@ -234,6 +234,8 @@ class SyscallInterceptor:
             if seccomp.is_pending(listener, call):
                 for pointer, length in _address_buffers(call, memory):
                     self._route(call, memory, pointer, os.pread(memory, min(length, MAX_SOCKADDR_BYTES), pointer))
+        except ConnectionRefusedError:
+            return errno.ECONNREFUSED
         except (OSError, OverflowError):
             # Bad pointer or descriptor: let the kernel report it.
             return 0
@@ -242,14 +244,15 @@ class SyscallInterceptor:
         return 0
 
     def _route(self, call: Call, memory: int, pointer: int, sockaddr: bytes) -> None:
-        """Redirect a TCP connection to a peer to the link's proxy, and note the destination."""
+        """Redirect a TCP connection to a peer to the link's proxy, and note the destination. Raises OSError."""
         protocol = protocol_of(call.thread, call.arguments[0])
         is_tcp_connect = (call.name, protocol) == ("connect", "TCP")
         if is_tcp_connect and (redirected := redirect_sockaddr(sockaddr, self._dial)) != sockaddr:
             os.pwrite(memory, sockaddr := redirected, pointer)
             port = int.from_bytes(redirected[2:4])
             self.redirects[port] += 1
-            self.before_connect(port)
+            if not self.admits(port):
+                raise ConnectionRefusedError
         if destination := parse_sockaddr(protocol, sockaddr, call.thread):
             self.destinations.add(destination)
 

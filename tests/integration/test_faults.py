@@ -647,3 +647,21 @@ def test_start_fails_if_the_api_port_is_taken(toxiproxy: Path, tmp_path: Path) -
         server = ToxiproxyServer(toxiproxy, api, [], tmp_path / "log", start_deadline_s=1.0)
         with pytest.raises(ToxiproxyError, match="did not start"):
             server.start()
+
+
+def test_a_port_that_a_running_node_has_closed_refuses_unless_its_link_is_silent(
+    toxiproxy: Path, tmp_path: Path, ports: Ports
+) -> None:
+    node = socket.create_server(("127.0.0.1", 0))
+    route = Route(LINK, ports.first_free(BASE), Address(*node.getsockname()))
+    server = ToxiproxyServer(toxiproxy, ports.first_free(BASE), [route], tmp_path / "toxiproxy.log")
+    server.start()
+    try:
+        network = ProxiedNetwork(server, [route])
+        with node:
+            assert network.proxies.admits(route.listen.port)
+        assert not network.proxies.admits(route.listen.port)
+        network.cut([LINK], Mode.BLACKHOLE)
+        assert network.proxies.admits(route.listen.port)
+    finally:
+        server.stop()
