@@ -249,7 +249,7 @@ class LiveBackend(Backend):
 
     def _create_workers(self, clients: Sequence[tuple[int, OpGenerator]], nodes: Sequence[str], rate: Rate) -> Workers:
         rng = random.Random(f"{self.plan.seed}/workers/{len(self.all_workers)}")
-        return LiveWorkers(clients, nodes, self.call, rate=rate, rng=rng)
+        return LiveWorkers(clients, nodes, self.call, rate=rate, rng=rng, on_end=self._connections.end_client)
 
     def _connect(self, client: int, node: str) -> Connection:
         timeout_s = self.client_timeouts_s.get(client, self.plan.settings.client_timeout_s)

@@ -32,6 +32,13 @@ class Connections:
         finally:
             self._release(client, node, connection)
 
+    def end_client(self, client: int) -> None:
+        """Close the connections of a client that has ended. Many libraries keep reconnecting while they are idle."""
+        with self._lock:
+            ended = [self._idle.pop(key) for key in list(self._idle) if key[0] == client]
+        for connection in ended:
+            connection.close()
+
     def check_open(self) -> None:
         """Raise ClusterStoppedError if the pool is closed."""
         if self._closed:

@@ -35,8 +35,9 @@ class LiveWorkers:
         *,
         rate: Rate,
         rng: random.Random,
+        on_end: Callable[[int], None] = lambda client: None,
     ) -> None:
-        self._call = call
+        self._call, self._on_end = call, on_end
         self._rate = rate
         self._random = rng.random
         self._clients = [
@@ -81,6 +82,7 @@ class LiveWorkers:
     def _run(self, number: int, client: ClientState, at_once: bool) -> None:
         try:
             self._work(number, client, at_once)
+            self._on_end(number)
         except ClusterStoppedError:
             return
         except BaseException as error:  # noqa: BLE001

@@ -65,6 +65,18 @@ def test_least_recently_used_connection_is_evicted() -> None:
     assert [connection for connection in opened if connection.closed] == [opened[1]]
 
 
+def test_a_client_that_ends_closes_only_its_own_connections() -> None:
+    opened = Opened()
+    connections = Connections(opened.open)
+    for client, node in [(1, "a"), (2, "a"), (1, "b")]:
+        connections.call(client, node, REQUEST)
+    call, rng = FakeNodes("a").call, random.Random(1)
+    workers = LiveWorkers([(1, reads("x"))], ["a"], call, rate=Rate(0), rng=rng, on_end=connections.end_client)
+    workers.start()
+    wait_until(lambda: workers.idle, "the client ends")
+    assert [connection.closed for connection in opened] == [True, False, True]
+
+
 def test_close_also_closes_busy_connections() -> None:
     opened = Opened()
     connections = Connections(opened.open)
