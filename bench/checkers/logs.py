@@ -31,7 +31,10 @@ SUSPICIOUS = (
 )
 """A node may repair corruption, and Python code may assert to reject a request, so these are only notes.
 Options such as --corrupt-check do not match."""
-KEYWORDS = re.compile("pani|fatal|assert|invariant|failed|exception|race|sanitizer|runtime|corrupt|sig|terminate")
+KEYWORDS = re.compile(
+    "pani|fatal|assert|invariant|check failed|exception in|data race|sanitizer|runtime error|corrupt"
+    "|sigsegv|sigbus|signal 11|terminate called"
+)
 """Every built-in pattern contains one of these. Looking for them is far faster than the patterns."""
 COLOUR = re.compile(r"(\x1b|\\u001[bB]|\\x1b)\[[\d;]*[mK]")
 MESSAGE_FIELD = re.compile(r'\b(?:msg|message)"?[:=] ?"(.+?)(?:"(?:, ?"|}| \w+=)|"?$)', re.MULTILINE)
