@@ -94,6 +94,8 @@ class Rate(NamedTuple):
     """Mean pause after a response."""
     rate_per_s: float | None = None
     """Mean requests per second, if responses are fast enough. Overrides `pause_s`."""
+    retry_s: float = 0.0
+    """The least pause of a live client after a failure, which often costs a new connection."""
 
     def wait_s(self, latency_s: float, chance: float) -> float:
         """Return the pause after a response that took `latency_s`. `chance` is uniformly random in [0, 1)."""

@@ -18,6 +18,8 @@ Call = Callable[[int, str, Request], Operation]
 SHUTDOWN_S = 5.0
 BACKOFF_SHARE, MAX_BACKOFF_S = 0.05, 0.5
 """The least pause during an outage, as a share of its length so far. Fast retries starve nodes that restart."""
+MAX_REFUSAL_S, REFUSAL_FACTOR = 0.2, 10
+"""A quicker failure is no timeout, so its duration is mostly CPU time. The least pause is this multiple of it."""
 
 
 class LiveWorkers:
@@ -99,8 +101,10 @@ class LiveWorkers:
             is_served = self._send(number, client, client.next_request)
             now_s = time.monotonic()
             outage_since_s = math.inf if is_served else min(outage_since_s, now_s)
-            backoff_s = min(BACKOFF_SHARE * (now_s - outage_since_s), MAX_BACKOFF_S)
-            self._stopping.wait(max(backoff_s, self._rate.wait_s(now_s - sent_s, self._random())))
+            refusal_s = 0 if is_served or now_s - sent_s > MAX_REFUSAL_S else now_s - sent_s
+            backoff_s = min(max(BACKOFF_SHARE * (now_s - outage_since_s), REFUSAL_FACTOR * refusal_s), MAX_BACKOFF_S)
+            retry_s = 0 if is_served else self._rate.retry_s
+            self._stopping.wait(max(backoff_s, retry_s, self._rate.wait_s(now_s - sent_s, self._random())))
 
     def _send(self, number: int, client: ClientState, request: Request) -> bool:
         """Send the request, and return whether a node served it."""

@@ -20,7 +20,7 @@ from bench.core.workload import FULL_SPEED, OpGenerator, Rate, Workload, until_d
 
 WRITES_PER_S, READS_PER_S = 40, 160
 """About the rates of all fast writers, and of all fast readers. These pause for longer if the system is slow."""
-SLOW_RATE = Rate(0.6)
+SLOW_RATE = Rate(0.6, retry_s=2.5)
 MIN_TIMEOUT_S, TIMEOUT_LATENCIES = 0.25, 8
 LARGE_SHARE, REWRITE_SHARE = 0.1, 0.04
 RECENT_READS, OLDER_READS = 16, 4
