@@ -15,7 +15,9 @@ def request_until_done(steer: Steering, request: Request, *away: str) -> None:
     steer.wait_until(succeeds, f"a leader accepts the request to {request.function}")
 
 
-@fault_round(needs=["cut", "leave"], sources="redisraft#17, NuRaft#67, canonical/raft#250, copycat#23", place="last")
+@fault_round(
+    needs=["cut", "leave"], sources="redisraft#17, NuRaft#67, canonical/raft#250, copycat#23", place="last", weight=2
+)
 def uncommitted_change(steer: Steering) -> None:
     """Ask a leader that is cut off to remove the other side, and its successor to remove the leader."""
     cast = steer.cast()
@@ -29,7 +31,9 @@ def uncommitted_change(steer: Steering) -> None:
         steer.restart(cast.leader)
 
 
-@fault_round(needs=["cut", "join", "leave"], sources="raft-rs#571, hashicorp/raft#524, redisraft#2", place="last")
+@fault_round(
+    needs=["cut", "join", "leave"], sources="raft-rs#571, hashicorp/raft#524, redisraft#2", place="last", weight=2
+)
 def removed_and_back(steer: Steering) -> None:
     """Remove a follower while its links hold their traffic, and mostly add it again in the same term."""
     node, steer.mode = steer.cast().followers[0], Mode.HOLD

@@ -64,7 +64,7 @@ def lagging_follower(steer: Steering, slow: str) -> None:
     steer.wait_for_writes(40)
 
 
-@fault_round(needs=["cut", "leader"], sources="Vault's deposed node", place="first")
+@fault_round(needs=["cut", "leader"], sources="Vault's deposed node", place="first", weight=3)
 def leaders_take_turns(steer: Steering) -> None:
     """Depose one leader after the other without a restart, and read on each when it has returned."""
     for _ in range(3):

@@ -28,6 +28,8 @@ OVERHEAD_SHARE, CHECK_SHARE = 0.2, 0.05
 """The shares of a life for its start and ending, and for the checks between its rounds."""
 MAX_WRITES = 20_000
 """A longer history takes too long to check."""
+MIN_ROUNDS = 12
+"""Otherwise a system with a quick start and slow elections would play little but first and last rounds."""
 TRIES_ALONE = 3
 
 
@@ -64,8 +66,8 @@ class RoundRunner:
 
     @property
     def _ending_s(self) -> float:
-        """An estimate of the time for restarting all nodes, and for the final reads."""
-        return 2 + self._start_s + self._steering.load.final_reads_s
+        """An estimate of the time for restarting all nodes, their election, and the final reads."""
+        return 1 + self._start_s + 2 * self._steering.election_s + self._steering.load.final_reads_s
 
     def play(self, turn: Turn, steer: Steer) -> str:
         """Play one round and heal its faults. Return why it did not reach its state, or ""."""
@@ -106,7 +108,8 @@ class RoundRunner:
             raise UserError(OUT_OF_TIME)
         until_s = (self._start_s + self._ending_s) / OVERHEAD_SHARE - self._ending_s
         for number, turn in enumerate(case.rounds, 1):
-            is_young = self._cluster.now_s < until_s and len(self._steering.load.writes) < MAX_WRITES
+            is_young = number <= MIN_ROUNDS or self._cluster.now_s < until_s
+            is_young &= len(self._steering.load.writes) < MAX_WRITES
             if (is_young or number == len(case.rounds)) and self._has_time():
                 yield turn
 

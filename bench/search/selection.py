@@ -1,6 +1,7 @@
 """The rounds of a live search: those that the system supports and the user wants, and their order in each case."""
 
 import random
+from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import partial
 from typing import NamedTuple
@@ -14,8 +15,7 @@ from faults.errors import UserError, require_known
 
 FAULTS = (*FAULT_KINDS, "upgrades", "join", "leave", "transfer", "snapshot", "perform")
 """The names for --faults: the kinds of faults, and the operators' requests."""
-GOLDEN_RATIO = 0.618034
-SEEDS_PER_ORDER, PASSES = 8, 3
+PARTS, STRIDE, PASSES = 8, 5, 3
 
 
 class Choice(NamedTuple):
@@ -58,15 +58,17 @@ def turns_of(seed: int, rounds: Sequence[Choice]) -> tuple[Turn, ...]:
     """Return more rounds than a case will have time for.
 
     The rounds stand in a ring, each as often as its weight and evenly spaced. Neighbouring seeds share a ring, and
-    enter it at places that are far apart, so that any few of them play a broad sample.
+    each begins with another part of it, so that together they play every round. A case then skips to distant parts.
     """
-    rng, ring = random.Random(f"{seed}/rounds"), list[tuple[float, Choice]]()
-    for it in (it for it in rounds if it.place == "any"):
-        offset = random.Random(f"{seed // SEEDS_PER_ORDER}/{it.name}").random() - seed % SEEDS_PER_ORDER * GOLDEN_RATIO
-        ring += [((offset + number / it.weight) % 1, it) for number in range(it.weight)]
-    first, last = ([it for it in rounds if it.place == place] for place in ("first", "last"))
-    first = rng.sample(first, 1) if first and (rng.random() < 1 / 3 or not ring) else []
-    last = rng.sample(last, 1) if last and (rng.random() < 2 / 3 or not ring) else []
-    return tuple(
-        Turn(it.name, rng.randrange(10**6)) for it in (*first, *[it for _, it in sorted(ring)] * PASSES, *last)
-    )
+    group, own_part = divmod(seed, PARTS)
+    parts: dict[tuple[str, int], list[str]] = defaultdict(list)
+    for it in rounds:
+        offset = random.Random(f"{group}/{it.name}").random()
+        for number in range(it.weight):
+            parts[it.place, int(PARTS * (offset + number / it.weight)) % PARTS].append(it.name)
+    rng, order = random.Random(f"{seed}/rounds"), [(own_part + STRIDE * step) % PARTS for step in range(PARTS)]
+    for names in parts.values():
+        rng.shuffle(names)
+    first, ring, last = ([name for part in order for name in parts[place, part]] for place in ("first", "any", "last"))
+    first = parts["first", own_part] if ring else first
+    return tuple(Turn(name, rng.randrange(10**6)) for name in (*first[:1], *ring * PASSES, *last[:1]))
