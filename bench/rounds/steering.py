@@ -190,6 +190,8 @@ class Steering:
 
         for node in nodes:
             self.wait_until(partial(is_back, node), f"{node} is back")
+        if not self.all_serve:  # A follower names its leader before it has caught up.
+            self.wait_at_most(self.election_s / 2, self.written(10))
 
     def step_down(self, leader: str) -> None:
         """Wait until a leader without a majority steps down, and restart it if it does not."""
