@@ -9,14 +9,14 @@ from faults import cuts
 @fault_round(
     needs=lambda harm: ["cut", harm, *["power_loss"] * (harm != "cut"), *["crash"] * (harm == "failed_fsync")],
     each={"harm": ["cut", "slow_disk", "failed_fsync"]},
-    sources="ZOOKEEPER-4646, ZOOKEEPER-4785, etcd#14370, robustmq#2039",
+    sources="ZOOKEEPER-4646, ZOOKEEPER-4785, robustmq#2039",
     weight=2,
 )
 def weakest_majority(steer: Steering, harm: str) -> None:
     """Commit on a bare majority, harm the one follower that the next majority shares, and let that one continue."""
     cast = steer.cast()
     if steer.chance(0.3):  # The follower has only just caught up.
-        steer.partition(cast.shared)
+        steer.partition(cast.shared[:1])
         steer.wait_for_writes(10)
     steer.partition(cast.far)
     steer.wait_for_writes()
@@ -26,6 +26,25 @@ def weakest_majority(steer: Steering, harm: str) -> None:
         steer.begin(*map(Crash, cast.shared) if harm == "failed_fsync" else [PowerLoss(tuple(cast.shared))])
         steer.cluster.injector.heal(cast.shared, lambda fault: isinstance(fault, SlowDisk))
     steer.depend_on(cast)
+
+
+@fault_round(needs=["cut", "slow_disk", "power_loss"], sources="etcd#14370", weight=2)
+def leader_syncs_last(steer: Steering) -> None:
+    """Commit on a bare majority whose leader has the slowest disk, cut its power, and let it meet the others."""
+    cast = steer.cast()
+    steer.partition(cast.far)
+    steer.wait_for_writes()
+    with steer.cluster.inject(SlowDisk(cast.leader, 100)):
+        steer.wait_at_most(2 * steer.election_s, steer.written(3))
+        steer.begin(PowerLoss((cast.leader,)))
+    steer.depend_on(cast.sharing_leader())
+
+
+@fault_round(needs=["cut"], sources="Jepsen's random halves", weight=8, nodes=4)
+def two_halves(steer: Steering) -> None:
+    """Split the cluster in the middle for longer than an election. At an even size, neither half may serve."""
+    steer.partition(steer.cast().followers[: (len(steer.cluster.nodes) + 1) // 2])
+    steer.wait_at_most(2 * steer.election_s)
 
 
 @fault_round(needs=["power_loss"], sources="nats-server#7564, ZOOKEEPER-2003", weight=3, nodes=1)

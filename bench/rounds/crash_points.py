@@ -89,7 +89,7 @@ def crash_while_serving(steer: Steering, fault: str) -> None:
     steer.partition(cast.far)
     steer.wait_for_writes(10)
     if steer.chance(0.3):
-        cast = cast._replace(near=[*cast.shared, *cast.near[1:]], shared=[cast.leader])
+        cast = cast.sharing_leader()
     at_a_point(steer, cast.shared[0], fault, lambda has_fired: steer.compact(2.2, has_fired))
     steer.depend_on(cast)
 

@@ -32,6 +32,20 @@ def old_leader_reads(steer: Steering, fault: str) -> None:
     steer.read_back(old)
 
 
+@fault_round(needs=["delay", "pause", "leader"], sources="etcd#20418")
+def late_heartbeats(steer: Steering) -> None:
+    """Pause the leader while its followers' responses are on their way, replace it, and read on it as they arrive."""
+    others, delay_s = steer.others(old := steer.leader()), 2.5 * steer.election_s
+    steer.begin(Delay(sources=tuple(others), targets=(old,), both_ways=False, latency_ms=round(1000 * delay_s)))
+    arrival_s = steer.cluster.now_s + delay_s
+    steer.wait_at_most(steer.election_s / 5)
+    steer.begin(Pause(old))
+    steer.wait_for_writes(1, others)
+    steer.wait_at_most(arrival_s - 0.05 - steer.cluster.now_s)
+    steer.start(old)
+    steer.read_back(old)
+
+
 @fault_round(needs=["delay", "cut"], sources="redisraft#18, redisraft#22", weight=2)
 def new_leader_reads(steer: Steering) -> None:
     """Lose the leader at an acknowledgement, and read while its successor needs long for its first commit."""

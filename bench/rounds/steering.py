@@ -43,6 +43,10 @@ class Cast(NamedTuple):
     def followers(self) -> list[str]:
         return [*self.shared, *self.far, *self.near[1:]]
 
+    def sharing_leader(self) -> "Cast":
+        """Return the same first majority, of which the other one shares the leader in place of a follower."""
+        return self._replace(near=[self.shared[0], *self.near[1:]], shared=[self.leader, *self.shared[1:]])
+
 
 class Steering:
     """A cluster under `load`. Faults last until they are healed, at the latest when the round ends."""

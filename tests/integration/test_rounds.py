@@ -29,6 +29,8 @@ class Control(NamedTuple):
 
 CONTROLS = {
     "old_leader_reads[cut]": Control("unconfirmed_read"),
+    "late_heartbeats": Control("any_response_confirms"),
+    "two_halves": Control("half_is_a_quorum", nodes=4),
     "new_leader_reads": Control("early_read"),
     "full_restart": Control("deleted_key_returns"),
     "lost_response": Control("hidden_retry"),

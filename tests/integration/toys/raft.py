@@ -28,6 +28,8 @@ BUGS = {
     "vote_is_lost": "does not restore its vote at a restart",
     "deaf_leader_stays": "keeps leading without responses",
     "quorum_too_large": "needs four of five nodes",
+    "half_is_a_quorum": "needs only two of four nodes",
+    "any_response_confirms": "confirms a read by responses to earlier heartbeats",
     "removal_is_permanent": "sends nothing to a member that was once removed",
     "unconfirmed_read": "serves a read without confirming its leadership",
     "early_read": "serves a read before the first commit of its term",
@@ -187,7 +189,7 @@ class Node:
 
     @property
     def quorum(self) -> int:
-        return len(self.members) // 2 + 1 + (self.bug == "quorum_too_large")
+        return len(self.members) // 2 + 1 + (self.bug == "quorum_too_large") - (self.bug == "half_is_a_quorum")
 
     def majority(self, own: int, of_peers: dict[str, int]) -> int:
         return sorted([own, *(of_peers[peer] for peer in self.peers)])[-self.quorum]
@@ -328,6 +330,8 @@ class Node:
         if not self.leads or message["term"] != self.disk.term:
             return
         self.contact[peer], self.confirmed[peer] = self.now, max(self.confirmed[peer], message["read"])
+        if self.bug == "any_response_confirms":
+            self.confirmed[peer] = self.read_number
         if message["ok"]:
             self.match[peer] = max(self.match[peer], message["index"])
         else:

@@ -43,6 +43,7 @@ CONTROLS = {
     "weakest_majority[cut]": Control("ack_on_append"),
     "weakest_majority[slow_disk]": Control("ack_before_fsync"),
     "weakest_majority[failed_fsync]": Control("ack_before_fsync"),
+    "leader_syncs_last": Control("commit_ahead"),
     "power_loss": Control("ack_before_fsync"),
     "empty_voter": Control(None),  # Raft itself does not survive this round.
     "lagging_follower[bandwidth]": Control("erase_on_stale_append"),
@@ -79,7 +80,7 @@ def play(name: str, control: Control, seed: int, runs: Path) -> Run:
 @pytest.mark.parametrize("nodes", long_except({3}, SIZES))
 @pytest.mark.parametrize("name", SIMULATED)
 def test_the_round_reaches_its_state_on_the_correct_node(name: str, nodes: int, tmp_path: Path) -> None:
-    run = play(name, Control(None, nodes, COMPACTING, Visibility.WHITE_BOX), nodes, tmp_path)
+    run = play(name, Control(None, max(nodes, ROUNDS[name].minimum), COMPACTING, Visibility.WHITE_BOX), nodes, tmp_path)
     if name == "empty_voter":
         assert run.verdict is Verdict.INVALID
     else:
