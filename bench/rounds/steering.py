@@ -16,6 +16,7 @@ from bench.core.errors import WaitTimeoutError
 from bench.core.faults import AnyFault, Crash, Cut, FailedFsync, FullDisk, Pause, PowerLoss, Stop
 from bench.core.operations import Request
 from bench.core.phrases import counted
+from bench.core.timeline import Logged, select
 from bench.core.workload import until_done
 from bench.rounds.load import Load
 from faults import cuts
@@ -23,6 +24,8 @@ from faults.links import Mode
 
 T = TypeVar("T")
 POLL_S = 0.015
+ANNOUNCED_OUTAGE_S = 4.0
+"""The rest of a wait once a node has logged an outage that its description expects."""
 OUT_OF_TIME = "the search ran out of time"
 GUESSED_INTERVAL, LONG_INTERVAL = 200, 1000
 """The writes between two compactions if the description omits them, and the number that takes many clients."""
@@ -59,6 +62,7 @@ class Steering:
         """The faults so far at each crash point, by round and point."""
         self.all_serve = False
         """Whether followers accept writes too."""
+        self._outage_logs = {it.log for it in cluster.backend.evidence().expected or () if it.outage == "any"}
         self._failovers_s: list[float] = []
         self.begin_turn(Turn(""))
 
@@ -153,8 +157,11 @@ class Steering:
         """Return the first truthy value of `condition`. The default timeout is long enough to prove an outage."""
         backend, settings = self.cluster.backend, self.cluster.plan.settings
         deadline_s = backend.deadline_s(timeout_s or 1.2 * liveness_deadline_s(settings) + settings.client_timeout_s)
-        if result := self.wait_at_most(deadline_s - backend.now_s, condition):
-            return result
+        while (since_s := backend.now_s) < deadline_s:
+            if result := self.wait_at_most(min(deadline_s - since_s, 1), condition):
+                return result
+            if any(it.at_s > since_s and self._outage_logs & {*it.matches} for it in select(backend.timeline, Logged)):
+                deadline_s = min(deadline_s, backend.now_s + ANNOUNCED_OUTAGE_S)
         raise WaitTimeoutError(f"timed out waiting until {what}")
 
     def wait_at_most(self, seconds: float, condition: Callable[[], T | None] = lambda: None) -> T | None:
