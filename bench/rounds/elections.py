@@ -1,6 +1,6 @@
 """Rounds that disturb elections: lost votes, late messages, and leaders that are only half dead."""
 
-from bench.core.faults import Cut, Delay, Pause, SlowDisk, Trigger
+from bench.core.faults import Cut, Delay, Pause, PowerLoss, SlowDisk, Trigger
 from bench.core.operations import Transfer
 from bench.rounds.registry import fault_round
 from bench.rounds.steering import Steering
@@ -18,7 +18,7 @@ def cut_at_vote(steer: Steering, candidates: list[str], voters: list[str]) -> No
 
 
 @fault_round(needs=[*ELECTS, "pause", "crash"], sources="raft-java#57, camunda#5356, CCF#8094", weight=3)
-def two_votes(steer: Steering) -> None:
+def two_votes(steer: Steering, *, loses_power: bool = False) -> None:
     """Let a node vote, cut the winner off before its first append, restart the voter, and let a rival ask it."""
     leader, near, voters, far = steer.cast()
     steer.partition(voters)  # With the shorter log, they can only vote.
@@ -26,12 +26,18 @@ def two_votes(steer: Steering) -> None:
     steer.partition(voters, far)
     steer.begin(*map(Pause, voters + far))  # They stay in the old term.
     steer.step_down(leader)
-    cut_at_vote(steer, near, voters)
+    if loses_power:
+        steer.begin(PowerLoss(tuple(voters), on=Trigger("sync")))
+    else:
+        cut_at_vote(steer, near, voters)
     steer.partition(far)
     steer.wait_at_most(steer.election_s / 2)  # The request for a vote should come before the voter's own timeout.
     steer.start(*voters)
-    steer.wait_for_victory(near)
-    steer.crash(*voters)
+    if loses_power:
+        steer.wait_for_trigger()
+    else:
+        steer.wait_for_victory(near)
+        steer.crash(*voters)
     steer.cluster.network.cut(cuts.split(near, voters))
     steer.partition(near)
     steer.start(*voters, *far)
@@ -39,6 +45,12 @@ def two_votes(steer: Steering) -> None:
     steer.wait_for_writes(30)
     steer.restart(second)  # The next leader compares its log with the first winner's only at that log's end.
     steer.wait_for_writes()
+
+
+@fault_round(needs=[*ELECTS, "pause", "crash", "power_loss", "file_calls"], weight=2)
+def unsynced_vote(steer: Steering) -> None:
+    """Play `two_votes`, but cut the voter's power at its first fsync. A correct node has not yet sent its vote."""
+    two_votes(steer, loses_power=True)
 
 
 @fault_round(needs=[*ELECTS, "pause"], sources="little-raft#44, eatonphil/raft-rs#3, akka-raft#46", weight=3)

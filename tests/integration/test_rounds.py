@@ -39,6 +39,8 @@ CONTROLS = {
     "staggered_return": Control("catch_up_leaves_hole", nodes=5),
     "overtaking_snapshots": Control("old_snapshot_installed", pre_votes="yes"),
     "two_votes": Control("vote_is_lost", pre_votes="yes"),
+    "unsynced_vote": Control("vote_is_not_synced", pre_votes="yes"),
+    "leader_syncs_last": Control("leader_does_not_sync"),
     "late_vote": Control("late_vote_counts"),
     "half_dead[deaf]": Control("deaf_leader_stays", Verdict.OUTAGE),
     "minority_dies": Control("quorum_too_large", Verdict.OUTAGE, nodes=5),

@@ -26,6 +26,8 @@ from typing import Any, NoReturn
 BUGS = {
     "late_vote_counts": "counts a vote of an earlier term",
     "vote_is_lost": "does not restore its vote at a restart",
+    "vote_is_not_synced": "syncs its vote only with the next entries",
+    "leader_does_not_sync": "counts its own entries without a sync",
     "deaf_leader_stays": "keeps leading without responses",
     "quorum_too_large": "needs four of five nodes",
     "half_is_a_quorum": "needs only two of four nodes",
@@ -118,14 +120,15 @@ class Storage:
         if self.bug == "deleted_key_returns":
             self.entries = [(term, NO_OP if command[0] == "delete" else command) for term, command in self.entries]
 
-    def save(self, after: int, entries: list[Entry]) -> None:
+    def save(self, after: int, entries: list[Entry], *, syncs: bool = True) -> None:
         """Store the term and the vote, and replace the entries after an index."""
         self.number += 1
         record, since_s = self.encode(after=after, entries=entries), time.monotonic()
         try:
             while record:
                 record = record[os.write(self.file, record) :]
-            os.fsync(self.file)
+            if syncs:
+                os.fsync(self.file)
         except OSError as error:
             if self.bug != ("ignores_full_disk" if error.errno == errno.ENOSPC else "ignores_failed_fsync"):
                 die(error)
@@ -222,7 +225,7 @@ class Node:
 
     def save_vote(self, term: int, candidate: str) -> None:
         self.disk.term, self.disk.vote = term, candidate
-        self.disk.save(self.disk.last, [])
+        self.disk.save(self.disk.last, [], syncs=self.bug != "vote_is_not_synced")
 
     def follow(self, leader: str) -> None:
         if self.bug == "hidden_retry":
@@ -312,7 +315,7 @@ class Node:
             self.propose(message["command"])
 
     def propose(self, command: list[str]) -> None:
-        self.disk.save(self.disk.last, [(self.disk.term, command)])
+        self.disk.save(self.disk.last, [(self.disk.term, command)], syncs=self.bug != "leader_does_not_sync")
         self.replicate(*self.peers)
 
     def replicate(self, *peers: str) -> None:

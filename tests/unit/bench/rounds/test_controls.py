@@ -43,7 +43,6 @@ CONTROLS = {
     "weakest_majority[cut]": Control("ack_on_append"),
     "weakest_majority[slow_disk]": Control("ack_before_fsync"),
     "weakest_majority[failed_fsync]": Control("ack_before_fsync"),
-    "leader_syncs_last": Control("commit_ahead"),
     "power_loss": Control("ack_before_fsync"),
     "empty_voter": Control(None),  # Raft itself does not survive this round.
     "lagging_follower[bandwidth]": Control("erase_on_stale_append"),
