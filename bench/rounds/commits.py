@@ -6,6 +6,16 @@ from bench.rounds.steering import Steering
 from faults import cuts
 
 
+@fault_round(needs=[], sources="Galera's lost updates", weight=8, nodes=1, place="first")
+def contention(steer: Steering) -> None:
+    """Let clients race for the same keys on all nodes. Most bugs of isolation and compare-and-set need no fault."""
+    clients = steer.load.contend(6)
+    try:
+        steer.wait_at_most(steer.election_s, lambda: clients.acknowledged() >= 150)
+    finally:
+        clients.stop()
+
+
 @fault_round(
     needs=lambda harm: ["cut", harm, *["power_loss"] * (harm != "cut"), *["crash"] * (harm == "failed_fsync")],
     each={"harm": ["cut", "slow_disk", "failed_fsync"]},

@@ -20,7 +20,7 @@ from bench.core.workload import FULL_SPEED, OpGenerator, Rate, Workload, until_d
 
 WRITES_PER_S, READS_PER_S = 40, 160
 """About the rates of all fast writers, and of all fast readers. These pause for longer if the system is slow."""
-SLOW_RATE = Rate(0.6, retry_s=2.5)
+SLOW_RATE, WORKLOAD_RATE = Rate(0.6, retry_s=2.5), Rate(0.15, retry_s=1)
 MIN_TIMEOUT_S, TIMEOUT_LATENCIES = 0.25, 8
 LARGE_SHARE, REWRITE_SHARE = 0.1, 0.04
 RECENT_READS, OLDER_READS = 16, 4
@@ -53,6 +53,8 @@ class Load:
         self._backend.timeline.listeners.append(self._on_record)
         for node in self.nodes:
             self._start([self._workload_client(), self._writes(), self._reads(node)], [node], SLOW_RATE)
+        if not self._workload.read:  # Only the workload's own clients can then read.
+            self._start([self._workload_client() for _ in self.nodes], self.nodes, WORKLOAD_RATE)
 
     def follow_latency(self) -> None:
         """Start the fast clients, or replace them if the latency has changed. Short timeouts add to an overload."""
@@ -90,6 +92,10 @@ class Load:
     def flood(self, nodes: Sequence[str], writers: int = 6, value_bytes: int = 0) -> Workers:
         """Start more writers, which run at full speed until they are stopped."""
         return self._start([self._writes(value_bytes) for _ in range(writers)], nodes, FULL_SPEED)
+
+    def contend(self, clients: int) -> Workers:
+        """Start more clients of the workload, which share their keys, at full speed until they are stopped."""
+        return self._start([self._workload_client() for _ in range(clients)], self.nodes, FULL_SPEED)
 
     def read_newest(self, nodes: Iterable[str]) -> None:
         """Read the newest write on each of these nodes, over a connection that stays open."""

@@ -27,7 +27,7 @@ class Round(Scenario):
     weight: int
     """Its share of a search. At 0 it plays only on request, because few systems promise to survive it."""
     place: Place
-    """The first round finds a new cluster, and the last one may harm it for good."""
+    """First rounds find nodes that have never restarted, and the last one may harm the cluster for good."""
 
 
 def fault_round(

@@ -67,8 +67,9 @@ def turns_of(seed: int, rounds: Sequence[Choice]) -> tuple[Turn, ...]:
         for number in range(it.weight):
             parts[it.place, int(PARTS * (offset + number / it.weight)) % PARTS].append(it.name)
     rng, order = random.Random(f"{seed}/rounds"), [(own_part + STRIDE * step) % PARTS for step in range(PARTS)]
-    for names in parts.values():
-        rng.shuffle(names)
+    for part in order:
+        rng.shuffle(parts["any", part])
+        rng.shuffle(parts["last", part])
     first, ring, last = ([name for part in order for name in parts[place, part]] for place in ("first", "any", "last"))
-    first = parts["first", own_part] if ring else first
-    return tuple(Turn(name, rng.randrange(10**6)) for name in (*first[:1], *ring * PASSES, *last[:1]))
+    first = parts["first", own_part] if ring else list(dict.fromkeys(first))
+    return tuple(Turn(name, rng.randrange(10**6)) for name in (*first, *ring * PASSES, *last[:1]))
