@@ -23,6 +23,7 @@ def two_votes(steer: Steering, *, loses_power: bool = False) -> None:
     leader, near, voters, far = steer.cast()
     steer.partition(voters)  # With the shorter log, they can only vote.
     steer.wait_at_most(steer.election_s, steer.written(2))
+    steer.wait_at_most(steer.election_s / 6)  # A voter's background sync would spring the trap.
     steer.partition(voters, far)
     steer.begin(*map(Pause, voters + far))  # They stay in the old term.
     steer.step_down(leader)
@@ -32,7 +33,8 @@ def two_votes(steer: Steering, *, loses_power: bool = False) -> None:
         cut_at_vote(steer, near, voters)
     steer.partition(far)
     steer.wait_at_most(steer.election_s / 2)  # The request for a vote should come before the voter's own timeout.
-    steer.start(*voters)
+    for voter in voters:
+        steer.cluster.resume(voter)
     if loses_power:
         steer.wait_for_trigger()
     else:

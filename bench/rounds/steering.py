@@ -138,7 +138,7 @@ class Steering:
         self.begin(*map(Crash, nodes))
 
     def start(self, *nodes: str) -> None:
-        """Start or resume the nodes on a working disk, without waiting for them."""
+        """Start or resume the nodes on a working disk, without waiting. This disarms the traps that would stop them."""
         self.cluster.injector.heal(nodes, lambda fault: isinstance(fault, Stop | Pause | FullDisk | FailedFsync))
 
     def restart(self, *nodes: str) -> None:
