@@ -25,9 +25,11 @@ class Control(NamedTuple):
     verdict: Verdict = Verdict.INVALID
     nodes: int = 3
     pre_votes: str = "no"
+    workload: str = "keys"
 
 
 CONTROLS = {
+    "contention": Control("concurrent_puts_mix", workload="plain"),
     "old_leader_reads[cut]": Control("unconfirmed_read"),
     "late_heartbeats": Control("any_response_confirms"),
     "two_halves": Control("half_is_a_quorum", nodes=4),
@@ -69,7 +71,7 @@ def play(name: str, bug: str, seed: int, runs: Path) -> Run:
         nodes=control.nodes,
         seed=seed,
         settings=SETTINGS,
-        workload="keys",
+        workload=control.workload,
         left_out=("full_restart",),  # The restart of the ending must not find the bug in place of the round.
     )
     return run_case(case, runs=runs, world="live")

@@ -28,6 +28,7 @@ BUGS = {
     "vote_is_lost": "does not restore its vote at a restart",
     "vote_is_not_synced": "syncs its vote only with the next entries",
     "leader_does_not_sync": "counts its own entries without a sync",
+    "concurrent_puts_mix": "garbles a value while another put of its key is pending",
     "deaf_leader_stays": "keeps leading without responses",
     "quorum_too_large": "needs four of five nodes",
     "half_is_a_quorum": "needs only two of four nodes",
@@ -296,6 +297,9 @@ class Node:
                 return {}
             if not self.leads:
                 return {"error": "not the leader"}
+            is_pending = any(pending[:2] == command[:2] for pending, _ in self.writes.values())
+            if is_pending and self.bug == "concurrent_puts_mix" and command[0] == "put":
+                command[2] += "?"
             if command[0] != "get":
                 self.propose(command)
                 self.writes[self.disk.last] = command, response
