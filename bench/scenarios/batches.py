@@ -2,18 +2,14 @@
 
 from __future__ import annotations
 
-import itertools
 from collections.abc import Sequence
 
 from bench.cluster import Client, Cluster
 from bench.core.operations import Operation, Outcome
-from bench.core.workload import OpGenerator
 from bench.scenarios.registry import KEYS, scenario
-from bench.scenarios.steps import repeat_on_new_key, write_more
-from bench.workloads.key_value import BATCHES, PLAIN
-from bench.workloads.key_value.requests import Item, SetAll
+from bench.scenarios.steps import repeat_on_new_key
+from bench.workloads.key_value import BATCHES
 
-READ_ROUNDS = 100
 BATCH_SIZE = 5
 
 
@@ -39,24 +35,6 @@ def batches(cluster: Cluster) -> None:
     assert list(kept.values.values()) == ["a"] * BATCH_SIZE
     assert list(changed.values.values()) == ["c"] * BATCH_SIZE
     assert not gone.values
-
-
-@scenario(nodes=3, needs=[*PLAIN, *BATCHES, "identical_nodes"])
-def atomic_batch_reads(cluster: Cluster) -> None:
-    """A multi-key read returns the values of a single batch while those keys are being overwritten."""
-    clients = {node: cluster.client(node) for node in cluster.nodes}
-    with cluster.run_clients([_overwriting_batches()]) as load:
-        write_more(cluster, load, 1)
-        for _ in range(READ_ROUNDS):
-            for node, client in clients.items():
-                values = client.get_all(_keys("x")).values.values()
-                assert len(set(values)) <= 1, f"{node} returned a mix of batches: {sorted(values)}"
-    cluster.wait_until_converged()
-
-
-def _overwriting_batches() -> OpGenerator:
-    for count in itertools.count():
-        yield SetAll(tuple(Item(key, str(count)) for key in _keys("x")))
 
 
 def _keys(name: str) -> list[str]:
