@@ -57,7 +57,7 @@ def two_halves(steer: Steering) -> None:
     steer.wait_at_most(2 * steer.election_s)
 
 
-@fault_round(needs=["power_loss"], sources="nats-server#7564, ZOOKEEPER-2003", weight=3, nodes=1)
+@fault_round(needs=["power_loss"], sources="nats-server#7564, ZOOKEEPER-2003", weight=6, nodes=1)
 def power_loss(steer: Steering) -> None:
     """Cut the power of all nodes at an acknowledgement."""
     steer.wait_for_writes(10)

@@ -28,7 +28,7 @@ OVERHEAD_SHARE, CHECK_SHARE = 0.2, 0.05
 """The shares of a life for its start and ending, and for the checks between its rounds."""
 MAX_WRITES = 20_000
 """A longer history takes too long to check."""
-MIN_ROUNDS = 12
+MIN_ROUNDS = 14
 """Otherwise a system with a quick start and slow elections would play little but first and last rounds."""
 TRIES_ALONE = 3
 

@@ -61,15 +61,12 @@ def turns_of(seed: int, rounds: Sequence[Choice]) -> tuple[Turn, ...]:
     each begins with another part of it, so that together they play every round. A case then skips to distant parts.
     """
     group, own_part = divmod(seed, PARTS)
+    rng, order = random.Random(f"{seed}/rounds"), [(own_part + STRIDE * step) % PARTS for step in range(PARTS)]
     parts: dict[tuple[str, int], list[str]] = defaultdict(list)
-    for it in rounds:
+    for it in sorted(rounds, key=lambda it: -it.weight - 3 * rng.random()):  # Common bugs tend to come first.
         offset = random.Random(f"{group}/{it.name}").random()
         for number in range(it.weight):
             parts[it.place, int(PARTS * (offset + number / it.weight)) % PARTS].append(it.name)
-    rng, order = random.Random(f"{seed}/rounds"), [(own_part + STRIDE * step) % PARTS for step in range(PARTS)]
-    for part in order:
-        rng.shuffle(parts["any", part])
-        rng.shuffle(parts["last", part])
     first, ring, last = ([name for part in order for name in parts[place, part]] for place in ("first", "any", "last"))
     first = parts["first", own_part] if ring else list(dict.fromkeys(first))
     return tuple(Turn(name, rng.randrange(10**6)) for name in (*first, *ring * PASSES, *last[:1]))
