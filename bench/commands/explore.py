@@ -115,7 +115,8 @@ def explore_command(
     prepared = replace(prepare_world(world, system, "explore", visibility, jobs, round_file), keep_all=keep_all)
     if world == "live":
         names = [name for name in _names(rounds) if name != round_file]
-        space = space.with_rounds(select_rounds(names, known_rounds(prepared.round_file)), nodes)
+        promised = _names(faults) + (["damaged_files"] if find_system(system).checksummed_files else [])
+        space = space.with_rounds(select_rounds(names, known_rounds(prepared.round_file), promised), nodes)
     keep_going = keep_going or shard is not None or dask is not None
     search = Search(space, prepared, ranges_of(chosen), shard=ranges_of(own_seeds), keep_going=keep_going)
     began_s, ended_s = time.monotonic(), None

@@ -110,7 +110,7 @@ class LiveDisks(Disks):
 
     def damage(self, node: str, damage: Damage, pattern: str) -> int:
         live, number = self._nodes[node], len(list(select(self._timeline, FileDamaged)))
-        pattern = self._system.checksummed_files if pattern == "*" else pattern
+        pattern = (pattern == "*" and self._system.checksummed_files) or pattern
         damaged = damage_file(live.plan.data, damage, pattern, random.Random(f"{self._plan.seed}/damage/{number}"))
         live.synced.assume_synced()  # No later power loss must repair it.
         if damaged is None:

@@ -73,7 +73,11 @@ def kill_loop(steer: Steering) -> None:
 
 
 @fault_round(
-    needs=["damaged_files", "cut"], each={"damage": list(Damage)}, sources="Consul's flipped bit", place="last"
+    needs=["damaged_files", "cut"],
+    each={"damage": list(Damage)},
+    sources="Consul's flipped bit",
+    weight=0,
+    place="last",
 )
 def damaged_file(steer: Steering, damage: Damage) -> None:
     """Damage a file of one node, commit without it, and give it the chance to serve and to lead."""

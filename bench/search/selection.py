@@ -41,12 +41,16 @@ def faults_left_out(names: Sequence[str]) -> frozenset[str]:
     return frozenset(FAULTS) - left
 
 
-def select_rounds(names: Sequence[str], known: Mapping[str, Round]) -> list[Round]:
-    """Return the rounds that --rounds selects by name, family or pattern, with a minus to exclude. Raises UserError."""
+def select_rounds(names: Sequence[str], known: Mapping[str, Round], promised: Collection[str] = ()) -> list[Round]:
+    """Return the rounds that --rounds selects by name, family or pattern, with a minus to exclude. Raises UserError.
+
+    By default, a round of weight 0 plays only if it needs a fault that the system has `promised` to survive.
+    """
     named = partial(find, among=known, kind="round", listing=f"{PROGRAM} list, or add your own file: --rounds FILE.py")
     wanted = {it.name for name in names if not name.startswith("-") for it in named(name)}
     excluded = {it.name for name in names if name.startswith("-") for it in named(name[1:])}
-    return [it for name, it in known.items() if (name in wanted if wanted else it.weight) and name not in excluded]
+    wanted = wanted or {name for name, it in known.items() if it.weight or {*promised} & {*it.needs}}
+    return [it for name, it in known.items() if name in wanted - excluded]
 
 
 def fitting(rounds: Iterable[Choice], size: int, without: Collection[str] = ()) -> list[Choice]:

@@ -131,7 +131,9 @@ def _gaps(search: Search, rounds: Collection[Round]) -> Iterator[tuple[str, str]
         return next(filter(None, reasons), "left out by --faults" * bool(space.left_out & {*needs}))
 
     for kind in (kind for kind in FAULTS if kind not in NEVER_PLAYED and not coverage.hit[kind]):
-        is_chosen = any(kind in it.needs or it.name == "random_schedule" for it in space.rounds)
+        is_chosen = any(
+            kind in it.needs or (it.name == "random_schedule" and kind != "damaged_files") for it in space.rounds
+        )
         yield kind, why_not(kind) or coverage.misses.get(kind, not_reached if is_chosen else NOT_CHOSEN)
     yield from ((gap, why_not(need)) for need, gap in FEATURES.items() if why_not(need) and "put" not in space.without)
     missed = {it.turn.name: it.missed for it in sorted(coverage.rounds, key=lambda it: not it.missed)}
@@ -143,6 +145,8 @@ def _gaps(search: Search, rounds: Collection[Round]) -> Iterator[tuple[str, str]
             yield it.name if 2 * len(chosen) > len(rounds) else "all other rounds", NOT_CHOSEN
     others = {it.checks: it.name for it in reversed(supported_workloads(system)) if it.name not in space.workloads}
     yield from ((f"the workload {name}", "search again with --workload NAME") for name in others.values())
+    if not (system.checksummed_files or coverage.hit["damaged_files"] or why_not("damaged_files")):
+        yield "checksums", 'if the system detects damaged files, add checksummed_files = "*" to the description'
     if system.compacts_after(space.case_of(0).plan) is None:
         yield "compactions, perhaps", COMPACTIONS.advice
     if coverage.hit["power_loss"] and (space.disk or system.disk) != "posix":

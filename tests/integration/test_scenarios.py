@@ -18,7 +18,7 @@ from bench.runs.runner import run_scenario
 from bench.scenarios import SCENARIOS
 from tests.marks import long_except
 
-ALL = SCENARIOS | {name: it for name, it in ROUNDS.items() if it.weight}
+ALL = SCENARIOS | {name: it for name, it in ROUNDS.items() if name != "empty_voter"}
 SAMPLE = (
     # Every shape, direction and mode occurs once.
     "split_brain[leader_alone-both_ways-blackhole]",

@@ -200,7 +200,7 @@ class Description(_Table, frozen=True, kw_only=True):
     """Glob patterns in {data} by kind, such as ``log``, for restarts without some files."""
     snapshot_files: str = ""
     """The glob pattern of the snapshots in {data}. The numbers in their paths must grow."""
-    checksummed_files: str = "*"
+    checksummed_files: str = ""
     """A wildcard for the files in which the system claims to notice damage. By default, no others are damaged."""
     log: LogPatterns = LogPatterns()
     konsul_metrics: bool = False

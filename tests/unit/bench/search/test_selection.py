@@ -22,6 +22,7 @@ put = { path = "/{key}", body = "{value}" }
 get = { path = "/{key}" }
 """
 REACHED = tuple(f"round {name}" for name in ROUNDS)
+DEFAULT = {name for name, it in ROUNDS.items() if it.family not in ("empty_voter", "damaged_file")}
 
 
 def space_of(system: str = "etcd", faults: str = "", nodes: int | None = None) -> SearchSpace:
@@ -94,7 +95,7 @@ def test_a_case_has_only_the_settings_that_the_system_follows(setting: str, tmp_
         ("two_votes empty_voter", {"two_votes", "empty_voter"}),
         ("late_* -late_append", {"late_vote"}),
         ("slow_disk -slow_disk[leader]", {"slow_disk[follower]"}),
-        ("-two_votes", ROUNDS.keys() - {"two_votes", "empty_voter"}),
+        ("-two_votes", DEFAULT - {"two_votes"}),
     ],
 )
 def test_rounds_are_chosen_by_name_family_or_pattern(names: str, expected: set[str]) -> None:
@@ -159,3 +160,8 @@ def test_clusters_are_added_until_the_cores_are_nearly_busy(share_per_cluster: f
     for _ in range(20):
         count, now_s = capacity(), now_s + WINDOW_S
     assert count == expected
+
+
+def test_files_are_damaged_only_if_the_system_promises_to_notice() -> None:
+    added = {it.family for it in select_rounds([], ROUNDS, ["damaged_files"]) if it.name not in DEFAULT}
+    assert added == {"damaged_file"}
