@@ -66,18 +66,21 @@ def power_loss(steer: Steering) -> None:
     steer.wait_for_writes()
 
 
-@fault_round(needs=["cut"], sources="golang/go#11978, go-dqlite's repeated statement", weight=2)
+@fault_round(needs=["cut"], sources="golang/go#11978, go-dqlite's repeated statement", weight=3)
 def lost_response(steer: Steering) -> None:
     """Let writes reach the followers but drop their responses, overwrite under the next leader, and heal."""
     old = steer.leader()
+    steer.load.stop_fast_clients()  # A leader may have only one write in flight, which should be one of the burst.
+    steer.wait_at_most(steer.load.timeout_s / 2)
     steer.cluster.network.cut(cuts.one_way(steer.others(old), [old]))
     keys = steer.load.burst(old, 4)
     steer.wait_at_most(steer.load.timeout_s)
+    steer.load.follow_latency()
     steer.partition([old])
     new = steer.fail_over(old)
     steer.load.overwrite(new, keys)
     steer.partition()
-    steer.wait_at_most(2 * steer.election_s)  # The time for a hidden retry.
+    steer.wait_at_most(min(2 * steer.election_s, 10))  # The time for a hidden retry.
 
 
 @fault_round(needs=["cut", "crash", "disk_loss"], sources="NuRaft#185, nats-server#7038, braft#292", weight=0)

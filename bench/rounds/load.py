@@ -62,8 +62,7 @@ class Load:
         timeout_s = min(self._backend.plan.settings.client_timeout_s, max(MIN_TIMEOUT_S, TIMEOUT_LATENCIES * latency_s))
         if self._fast and 0.5 < timeout_s / self.timeout_s < 2:
             return
-        for workers in self._fast:
-            workers.stop()
+        self.stop_fast_clients()
         self.timeout_s = timeout_s
         self._backend.client_timeouts_s[self._reader] = 2 * timeout_s
         # A workload without a read of one key must read every write at the end.
@@ -74,6 +73,11 @@ class Load:
         for node in self.nodes:
             self._fast.append(self._start([self._writes()], [node], Rate(1.5 * count / total_per_s), timeout_s))
             self._fast.append(self._start([self._reads(node)], [node], reading, timeout_s))
+
+    def stop_fast_clients(self) -> None:
+        """Leave only the slow clients until the next `follow_latency`, at the latest when the round ends."""
+        while self._fast:
+            self._fast.pop().stop()
 
     def burst(self, node: str, count: int = 32, value_bytes: int = 0) -> list[str]:
         """Send `count` writes to the node at once, and return their keys without waiting for the responses."""
