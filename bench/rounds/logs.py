@@ -70,7 +70,7 @@ def figure_8(steer: Steering) -> None:
         steer.depend_on(cast)
 
 
-@fault_round(needs=["crash", "cut"], sources="ZOOKEEPER-4925, ZOOKEEPER-4882, nats-server#7038", weight=2)
+@fault_round(needs=["crash", "cut"], sources="ZOOKEEPER-4925, ZOOKEEPER-4882, nats-server#7038", weight=8, nodes=5)
 def staggered_return(steer: Steering) -> None:
     """Let two nodes miss writes. One catches up, leads without a restart, and brings the other up to date."""
     cast = steer.cast()
