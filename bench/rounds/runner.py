@@ -30,7 +30,7 @@ MAX_WRITES = 20_000
 """A longer history takes too long to check."""
 MIN_ROUNDS = 14
 """Otherwise a system with a quick start and slow elections would play little but first and last rounds."""
-TRIES_ALONE = 3
+TRIES_ALONE, INVALID_ENDING_S = 3, 4.0
 
 
 @dataclass(frozen=True)
@@ -95,7 +95,7 @@ class RoundRunner:
             self.play(turn, rounds[turn.name])
             found = self._check_if_due(check)
             if found and found.verdict is Verdict.INVALID:  # A diverged cluster may stall the ending for a minute.
-                self._backend.ends_s = min(self._backend.ends_s, self._cluster.now_s + self._ending_s)
+                self._backend.ends_s = min(self._backend.ends_s, self._cluster.now_s + INVALID_ENDING_S)
                 return
             if not self.is_serving or (found and case.repeat > 1):
                 break
