@@ -42,12 +42,9 @@ def test_scenario_is_valid(name: str, tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("nodes", [3, 4, 5])
 @pytest.mark.parametrize("name", [name for name, it in ROUNDS.items() if it.weight])
-def test_round_finds_nothing_in_the_correct_node(name: str, nodes: int, tmp_path: Path) -> None:
-    finished = run_scenario(ROUNDS[name], runs=tmp_path, world="simulated", seed=SEED, nodes=nodes)
-    if (name, nodes, finished.verdict) == ("uncommitted_change", 4, Verdict.UNKNOWN):
-        pytest.xfail("on four nodes, the other side acknowledges no write, so the round misses its state")
+def test_round_finds_nothing_in_the_correct_node(name: str, tmp_path: Path) -> None:
+    finished = run_scenario(ROUNDS[name], runs=tmp_path, world="simulated", seed=SEED)
     assert finished.verdict in (Verdict.VALID, Verdict.SKIPPED), explain(finished.stored)
 
 
