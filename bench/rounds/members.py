@@ -63,6 +63,7 @@ def rolling_restart(steer: Steering, stop: str) -> None:
 @fault_round(needs=["upgrades", "shutdown", "cut"], weight=4)
 def rolling_upgrade(steer: Steering) -> None:
     """Upgrade one node after the other, and let each lead the mixed cluster."""
+    steer.compact()  # The new version must read an old snapshot too.
     for node in steer.cluster.nodes:
         steer.begin(Shutdown(node, upgrade=True))
         steer.wait_for_writes()
