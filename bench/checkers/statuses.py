@@ -10,6 +10,9 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
+
+import msgspec
 
 from bench.checkers.clocks import drift_bounded_until_s
 from bench.checkers.leaderships import reported_leaderships
@@ -17,7 +20,7 @@ from bench.core.evidence import Evidence
 from bench.core.faults import DamagedFile, DiskLoss
 from bench.core.operations import Join
 from bench.core.phrases import counted, in_term
-from bench.core.timeline import FaultBegan, Started, StateDigest, Status
+from bench.core.timeline import FaultBegan, Record, Started, StateDigest, Status
 from bench.core.verdict import Finding, Verdict, passed
 
 CHECK = "statuses_are_consistent"
@@ -25,6 +28,8 @@ CHECK = "statuses_are_consistent"
 
 def statuses_are_consistent(evidence: Evidence) -> Finding:
     """Check that digests match at each index, terms never decrease, and no term or instant has two leaders."""
+    if not evidence.leases:  # Only the bundled node is known to report its role and its term atomically.
+        evidence = replace(evidence, timeline=tuple(_without_stale_roles(evidence.timeline)))
     statuses = list(evidence.records(Status))
     until_s = drift_bounded_until_s(evidence)
     with_safe_leases = [record for record in statuses if evidence.leases and record.at_s < until_s]
@@ -43,6 +48,18 @@ def statuses_are_consistent(evidence: Evidence) -> Finding:
     counts = {"term": len(list(_with_a_term(statuses))), "digest": len(digests) - len({index for index, _ in digests})}
     compared = " and ".join(counted(count, noun) for noun, count in counts.items() if count)
     return passed(CHECK, sum(counts.values()), f"{compared} compared", "no polled status has a term or a digest")
+
+
+def _without_stale_roles(timeline: Iterable[Record]) -> Iterator[Record]:
+    """Drop the role of a leader whose term has grown. It may store its successor's term before it steps down."""
+    led: dict[str, int] = {}
+    for record in timeline:
+        if isinstance(record, Started) or (isinstance(record, Status) and record.role != "Leader"):
+            led.pop(record.node, None)
+        elif isinstance(record, Status) and record.term and led.setdefault(record.node, record.term) < record.term:
+            yield msgspec.structs.replace(record, role="Unknown")
+            continue
+        yield record
 
 
 def _violation(reason: str, record: Status | StateDigest, *others: str, indexes: tuple[int, ...] = ()) -> Finding:

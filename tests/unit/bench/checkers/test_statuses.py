@@ -59,6 +59,14 @@ def test_two_leaders_in_one_term_are_detected() -> None:
     assert verdict(status(1, "n1", "Leader"), status(9, "n2", "Leader", term=3)) is Verdict.VALID
 
 
+@pytest.mark.parametrize(
+    ("between", "expected"), [((), "VALID"), ((status(2, "n1"),), "INVALID"), ((Started(2, "n1"),), "INVALID")]
+)
+def test_a_deposed_leader_may_report_the_new_term_before_its_new_role(between: tuple[Record], expected: str) -> None:
+    timeline = (status(1, "n1", "Leader"), *between, status(3, "n2", "Leader", 3), status(4, "n1", "Leader", 3))
+    assert statuses_are_consistent(Evidence((), {}, timeline, leases=False)).verdict == expected
+
+
 def test_term_must_not_decrease_across_a_restart() -> None:
     started = Started(1.5, "n1")
     assert verdict(status(1, "n1", term=4), started, status(2, "n1", term=3)) is Verdict.INVALID
