@@ -35,12 +35,14 @@ Provoke = Callable[[Callable[[], object]], None]
 def at_a_point(steer: Steering, node: str, fault: str, provoke: Provoke, prepare: Callable[[], object] = bool) -> None:
     """Begin the fault at one of the node's calls: by chance at a new one, or in a second try at the least tried."""
     backend, name, wanted = steer.cluster.backend, steer.turn.name, steer.turn.point
-    fired: list[str] = []
+    fired, kinds = list[str](), [""]
 
     @cache
     def is_drawn(point: str) -> bool:
-        # The other calls are many and come earlier, so their chance grows only with the number of tries.
-        chance = 0.6 if point.startswith(DESTRUCTIVE) else min(0.2, 0.04 * sum(it == name for it, _ in steer.tries))
+        # Risky calls give up the old state, or begin to replace it. The others are many and come earlier, so their
+        # chance grows only with the number of tries.
+        is_risky = point.startswith(DESTRUCTIVE) or (fault == "crash" and kinds[-1] in ("remove", "truncate"))
+        chance = 0.6 if is_risky else min(0.2, 0.04 * sum(it == name for it, _ in steer.tries))
         return not steer.tries[name, point] and steer.chance(chance)
 
     def accepts(caller: str, call: FileCall | str) -> bool:
@@ -50,6 +52,7 @@ def at_a_point(steer: Steering, node: str, fault: str, provoke: Provoke, prepare
         steer.points_seen.add(point := call.pattern)
         if is_wanted := (point == wanted or fnmatchcase(point, wanted)) if wanted else is_drawn(point):
             steer.turn = replace(steer.turn, point=point)
+        kinds.append(call.kind)
         return is_wanted
 
     def fire(_: str) -> None:
