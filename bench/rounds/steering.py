@@ -47,7 +47,7 @@ class Cast(NamedTuple):
         return [*self.shared, *self.far, *self.near[1:]]
 
     def sharing_leader(self) -> "Cast":
-        """Return the same first majority, of which the other one shares the leader in place of a follower."""
+        """Return the cast in which the leader and a shared follower have changed places."""
         return self._replace(near=[self.shared[0], *self.near[1:]], shared=[self.leader, *self.shared[1:]])
 
 

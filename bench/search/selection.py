@@ -16,6 +16,7 @@ from faults.errors import UserError, require_known
 FAULTS = (*FAULT_KINDS, "upgrades", "join", "leave", "transfer", "snapshot", "perform")
 """The names for --faults: the kinds of faults, and the operators' requests."""
 PARTS, STRIDE, PASSES = 8, 5, 3
+"""The parts of the ring in `turns_of`, the step from one part to the next, and the passes around the ring."""
 
 
 class Choice(NamedTuple):
