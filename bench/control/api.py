@@ -22,19 +22,19 @@ from werkzeug.exceptions import Forbidden, HTTPException, NotFound, RequestEntit
 
 from bench import PROGRAM
 from bench.control.commands import Command
-from bench.control.dashboard.pages import MAX_STREAMS, PAGE, page_blueprint
+from bench.control.dashboard.pages import PAGE, page_blueprint
 from faults.errors import describe_os_error
 
 TOKEN_PATH = "/token"
 """Exchanges a single-use key for the token."""
-THREADS = 8 + MAX_STREAMS
+THREADS = 8
 MAX_BODY = 64 * 1024
 HOSTS = ["127.0.0.1", "localhost"]
 """Accepted values of the Host header."""
 
 
 class LoopbackServer:
-    """A server for `app` on a free loopback port. `stop` waits for pending responses, so close streams first."""
+    """A server for `app` on a free loopback port. `stop` waits for pending responses."""
 
     def __init__(self, app: Flask) -> None:
         listener = socket.create_server(("127.0.0.1", 0))
@@ -60,7 +60,7 @@ class LoopbackServer:
         self._thread.join()
 
     def _close(self) -> None:
-        """Flush and close all connections. A page that misses the end event would keep polling."""
+        """Flush and close all connections."""
         for connection in list(self._sockets.values()):
             if connection.writable():
                 connection.handle_write()

@@ -35,14 +35,10 @@ Command = tuple[Any, Callable[[Any], dict[str, Any]]]
 class Commands:
     """The command handlers. They raise NoSuchNodeError or ValueError for invalid requests."""
 
-    def __init__(
-        self, cluster: LiveCluster, on_down: Callable[[str], None], on_change: Callable[[], None] = lambda: None
-    ) -> None:
-        """`on_change` is called whenever a command may have changed the cluster."""
+    def __init__(self, cluster: LiveCluster, on_down: Callable[[str], None]) -> None:
         self._cluster = cluster
         self._backend = cluster.backend
         self._on_down = on_down
-        self._on_change = on_change
         self._workload = BackgroundWorkload(cluster)
         self.feed = EventFeed(cluster.backend.recording.log, cluster.timeline)
         self.table = {name: self._command(name) for name in NAMES}
@@ -54,13 +50,8 @@ class Commands:
         fields = [(p.name, p.annotation, msgspec.NODEFAULT if p.default is p.empty else p.default) for p in parameters]
 
         def perform(request: msgspec.Struct) -> dict[str, Any]:
-            n_warnings, n_records = len(self._backend.warnings), len(self._cluster.timeline)
-            try:
-                response = method(**msgspec.structs.asdict(request))
-                return {**response, "warnings": self._backend.warnings[n_warnings:]}
-            finally:
-                if len(self._cluster.timeline) > n_records:
-                    self._on_change()
+            earlier = len(self._backend.warnings)
+            return {**method(**msgspec.structs.asdict(request)), "warnings": self._backend.warnings[earlier:]}
 
         return msgspec.defstruct(name, fields, kw_only=True, forbid_unknown_fields=True), perform
 

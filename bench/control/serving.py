@@ -13,13 +13,12 @@ from functools import partial
 from bench.control import registry
 from bench.control.api import LoopbackServer, control_app
 from bench.control.commands import Commands
-from bench.control.dashboard.cache import Cache
-from bench.control.dashboard.pages import cluster_blueprint
+from bench.control.dashboard.pages import cluster_blueprint, shared
 from bench.control.dashboard.recent import RecentActivity
 from bench.live.backend import LiveCluster
 
 STATUS_TTL_S, PICTURE_TTL_S = 0.4, 1.0
-"""Cache lifetimes for the dashboard. A command that changes the cluster invalidates the status early."""
+"""Cache lifetimes for the dashboard. A fault that begins or ends invalidates the status early."""
 SIGNALS = {signal.SIGINT: "Ctrl-C", signal.SIGTERM: "SIGTERM", signal.SIGHUP: "SIGHUP"}
 """The signals that stop the cluster gracefully."""
 
@@ -50,10 +49,10 @@ class Shutdown(queue.SimpleQueue[str]):
 def serving(name: str, cluster: LiveCluster, shutdown: Shutdown) -> Iterator[Commands]:
     """Serve the control API and list the cluster in the registry during the block. Call this in `registry.reserved`."""
     token = secrets.token_urlsafe(32)
-    commands: Commands = Commands(cluster, lambda by: shutdown.put(f"taken down by: {by}"), lambda: status.invalidate())
-    status = Cache(partial(commands.status, scan_bypasses=False), STATUS_TTL_S)
+    commands = Commands(cluster, lambda by: shutdown.put(f"taken down by: {by}"))
+    status = shared(partial(commands.status, scan_bypasses=False), STATUS_TTL_S, lambda: len(cluster.injector.active()))
     recent = RecentActivity(cluster, {node: cluster.backend.processes[node].plan.trace for node in cluster.nodes})
-    views = cluster_blueprint(status, Cache(recent.picture, PICTURE_TTL_S), commands.feed.after)
+    views = cluster_blueprint(status, shared(recent.picture, PICTURE_TTL_S), commands.feed.after)
     server = LoopbackServer(control_app(token, commands.table, views))
     cluster.backend.processes.on_crash = "ignore"
     server.start()
@@ -63,5 +62,4 @@ def serving(name: str, cluster: LiveCluster, shutdown: Shutdown) -> Iterator[Com
         yield commands
     finally:
         registry.unregister(name)
-        status.close()
         server.stop()

@@ -5,6 +5,5 @@ reads the token from its URL fragment and sends it in a header. There is no cook
 requests.
 
 * `pages`: the routes. `static/dashboard.js`: the script, which inserts data as text, never as markup.
-* `cache`: values computed once for all open pages, within a CPU budget.
 * `recent`: evidence of the last minute, which `bench.report` draws as a timeline.
 """

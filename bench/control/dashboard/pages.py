@@ -1,33 +1,32 @@
 """The dashboard's routes in the control API.
 
     GET /          the page, without cluster data; its scripts and styles are in /static and /report
-    GET /stream    status updates as Server-Sent Events; 204 if too many streams are open
-    GET /poll      one status, for pages without a stream
+    GET /poll      the status, with the events after the number `after`
     GET /picture   the timeline of the last minute, as SVG
 
-/stream, /poll and /picture require the control API's token.
+/poll and /picture require the control API's token.
 """
 
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Iterator, Sequence
-from http import HTTPStatus
+import time
+from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 import msgspec
 from flask import Blueprint, Response, render_template, request, send_from_directory
 
 from bench import report
-from bench.control.dashboard.cache import Cache
 from bench.workloads import WORKLOADS
 
+T = TypeVar("T")
 PAGE = "page"
+CPU_BUDGET = 0.01
+"""The share of a core that the refreshes of one value may use."""
 REPORT_STATIC = Path(report.__file__).with_name("static")
 """The timeline script and styles, shared with the report."""
-MAX_STREAMS = 3
-"""A browser opens at most six connections per server across all tabs. This leaves three for other requests."""
 SECURITY_HEADERS = {
     "Content-Security-Policy": "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; "
     "connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
@@ -41,6 +40,21 @@ SECURITY_HEADERS = {
 Status = dict[str, Any]
 EventsAfter = Callable[[int], Sequence[tuple[int, float, str, str]]]
 """A function that returns the events after a given number, as (number, time, source, message)."""
+
+
+def shared(compute: Callable[[], T], ttl_s: float, version: Callable[[], int] = int) -> Callable[[], T]:
+    """Cache `compute` for all open pages: until `version` changes, or for `ttl_s`, or longer if it is expensive."""
+    lock, cached, due_s = threading.Lock(), dict[int, T](), 0.0
+
+    def get() -> T:
+        nonlocal cached, due_s
+        with lock:
+            if (current := version()) not in cached or time.monotonic() >= due_s:
+                began_s, cached = time.thread_time(), {current: compute()}
+                due_s = time.monotonic() + max(ttl_s, (time.thread_time() - began_s) / CPU_BUDGET)
+            return cached[current]
+
+    return get
 
 
 def page_blueprint() -> Blueprint:
@@ -64,38 +78,16 @@ def _add_security_headers(response: Response) -> Response:
     return response
 
 
-def cluster_blueprint(statuses: Cache[Status], picture: Cache[str], events_after: EventsAfter) -> Blueprint:
+def cluster_blueprint(status: Callable[[], Status], picture: Callable[[], str], events_after: EventsAfter) -> Blueprint:
     blueprint = Blueprint("cluster", __name__)
-    streams = threading.Semaphore(MAX_STREAMS)
-
-    def as_json(status: Status, after: int) -> tuple[bytes, int]:
-        """Encode the status with the events since `after`. Also returns the last event's number."""
-        new = events_after(after)
-        return msgspec.json.encode({**status, "events": new}), new[-1][0] if new else after
-
-    @blueprint.get("/stream")
-    def stream() -> Response:
-        if not streams.acquire(blocking=False):
-            return Response(status=HTTPStatus.NO_CONTENT)
-
-        def events() -> Iterator[bytes]:
-            last = 0
-            for status in statuses.subscribe():
-                body, last = as_json(status, last)
-                yield b"data: " + body + b"\n\n"
-            yield b"event: end\ndata: \n\n"
-
-        response = Response(events(), content_type="text/event-stream")
-        response.call_on_close(streams.release)
-        return response
 
     @blueprint.get("/poll")
     def poll() -> Response:
-        body, _ = as_json(statuses.get(), request.args.get("after", 0, int))
-        return Response(body, content_type="application/json")
+        body = {**status(), "events": events_after(request.args.get("after", 0, int))}
+        return Response(msgspec.json.encode(body), content_type="application/json")
 
     @blueprint.get("/picture")
     def draw() -> Response:
-        return Response(picture.get(), content_type="image/svg+xml")
+        return Response(picture(), content_type="image/svg+xml")
 
     return blueprint

@@ -1,10 +1,10 @@
-// The live page of a cluster. Data comes from bench/dashboard/pages.py and is inserted as text, never as markup.
+// The live page of a cluster. Data comes from bench/control/dashboard/pages.py and is inserted as text, never as markup.
 // Controls send the same commands as `python -m bench`.
 
 import { draw } from "/report/chart.js";
 
 let token = location.hash.slice(1);
-const POLL_MS = 1000, MAX_TRIES = 5, MAX_LOG_ENTRIES = 300;
+const POLL_MS = 250, PICTURE_MS = 1000, MAX_TRIES = 5, MAX_LOG_ENTRIES = 300;
 const $ = (selector, inside = document) => inside.querySelector(selector);
 const create = (name, properties) => Object.assign(document.createElement(name), properties);
 const showMessage = (text) => { $("#message").textContent = text; };
@@ -304,41 +304,21 @@ onSubmit("#workload", ({ workload, clients, rate_per_s }) =>
 
 // Updates, while the cluster runs and the page is visible
 
-const pause = () => new Promise((resolve) => setTimeout(resolve, POLL_MS));
+const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 const untilVisible = () => new Promise((resolve) => {
   if (document.hidden) document.addEventListener("visibilitychange", resolve, { once: true });
   else resolve();
 });
 let ended = false;
 
-/** Render status updates until the stream ends. Polls once if the server has no free stream. */
-async function follow() {
-  const controller = new AbortController();
-  document.addEventListener("visibilitychange", () => controller.abort(), { once: true });
-  const response = await request("/stream", { signal: controller.signal });
-  if (response.status === 204) return show(await (await request(`/poll?after=${last}`)).json());
-  const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
-  for (let text = ""; !ended;) {
-    const { value, done } = await reader.read();
-    if (done) return undefined;
-    const events = (text + value).split("\n\n");
-    text = events.pop();
-    for (const event of events) {
-      if (event.startsWith("event: end")) ended = true;
-      else show(JSON.parse(event.slice("data: ".length)));
-    }
-  }
-  return undefined;
-}
-
 async function watch() {
-  for (let tries = 0; !ended; await pause()) {
+  for (let tries = 0; !ended; await pause(POLL_MS)) {
     await untilVisible();
     try {
-      await follow();
+      show(await (await request(`/poll?after=${last}`)).json());
       tries = 0;
-    } catch (error) {
-      if (error.name !== "AbortError") ended = (tries += 1) >= MAX_TRIES;
+    } catch {
+      ended = (tries += 1) >= MAX_TRIES;
     }
   }
   $("main").inert = true;
@@ -346,7 +326,7 @@ async function watch() {
 }
 
 async function paint() {
-  for (let picture; !ended; await pause()) {
+  for (let picture; !ended; await pause(PICTURE_MS)) {
     await untilVisible();
     const svg = await request("/picture").then((response) => response.text(), () => "");
     if (svg && picture) picture.update(svg);

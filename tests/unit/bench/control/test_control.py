@@ -6,7 +6,6 @@ import contextlib
 import errno
 import os
 import threading
-from collections.abc import Callable
 from typing import Any
 from unittest.mock import MagicMock
 
@@ -21,10 +20,8 @@ from bench.control import registry
 from bench.control.api import LoopbackServer, control_app
 from bench.control.client import send_command
 from bench.control.commands import Command, Commands
-from bench.control.dashboard.cache import Cache
-from bench.control.dashboard.pages import MAX_STREAMS, cluster_blueprint
 from bench.core.case import plan
-from bench.core.faults import Cut, Delay, Pause
+from bench.core.faults import Cut, Delay
 from bench.simulated.backend import SimulatedCluster
 from faults.links import Link, Mode
 from faults.network.http_client import HttpClient, HttpResponse
@@ -148,17 +145,6 @@ def test_key_is_single_use_and_only_yields_the_token(client: FlaskClient, handle
     assert handlers == []
 
 
-def test_every_stream_receives_the_end_event() -> None:
-    """Otherwise the page keeps polling."""
-    statuses, picture = Cache(lambda: {"version": 1}, ttl_s=3600.0), Cache(lambda: "", ttl_s=3600.0)
-    server = LoopbackServer(control_app("secret", {}, cluster_blueprint(statuses, picture, lambda _: [])))
-    server.start()
-    pages = [requests.get(f"{server.url}/stream", headers=TOKEN, stream=True, timeout=10) for _ in range(MAX_STREAMS)]
-    statuses.close()
-    server.stop()
-    assert [page.content.endswith(b"event: end\ndata: \n\n") for page in pages] == [True] * MAX_STREAMS
-
-
 def test_server_responds_although_the_bench_has_many_files_open() -> None:
     """The tracking of unsynced data keeps each data file open, and select() takes only the first 1,024 descriptors."""
     allow_open_files(4096)
@@ -171,7 +157,7 @@ def test_server_responds_although_the_bench_has_many_files_open() -> None:
         server.stop()
 
 
-def simulated_commands(on_change: Callable[[], None] = lambda: None) -> tuple[Commands, Any]:
+def simulated_commands() -> tuple[Commands, Any]:
     """Return commands on a simulated cluster that has the few live parts which they need."""
     cluster: Any = SimulatedCluster(plan(3))
     cluster.backend.recording, cluster.backend.warnings, cluster.backend.links.scan_bypasses = (
@@ -180,21 +166,12 @@ def simulated_commands(on_change: Callable[[], None] = lambda: None) -> tuple[Co
         frozenset,
     )
     cluster.backend.start_all()
-    return Commands(cluster, lambda _: None, on_change), cluster
+    return Commands(cluster, lambda _: None), cluster
 
 
 def send(commands: Commands, name: str, **arguments: object) -> dict[str, Any]:
     kind, perform = commands.table[name]
     return perform(msgspec.json.decode(msgspec.json.encode(arguments), type=kind))
-
-
-def test_only_commands_that_change_the_cluster_notify_pages() -> None:
-    changes: list[int] = []
-    commands, _ = simulated_commands(lambda: changes.append(1))
-    send(commands, "resolve", node="n1")
-    assert changes == []
-    send(commands, "inject", fault=Pause("n1"))
-    assert changes == [1]
 
 
 @pytest.mark.parametrize(

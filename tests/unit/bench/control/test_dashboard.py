@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import queue
 import threading
 from pathlib import Path
 
@@ -12,8 +11,7 @@ from flask.testing import FlaskClient
 
 from bench.checkers.availability import gaps_of
 from bench.control.api import control_app
-from bench.control.dashboard.cache import Cache
-from bench.control.dashboard.pages import MAX_STREAMS, cluster_blueprint
+from bench.control.dashboard.pages import cluster_blueprint, shared
 from bench.control.dashboard.recent import TAIL_BYTES, WINDOW_S, RecentActivity
 from bench.core.case import plan
 from bench.simulated.backend import SimulatedCluster
@@ -40,36 +38,9 @@ def calls() -> Calls:
 
 
 def test_value_is_computed_lazily_and_once(calls: Calls) -> None:
-    cache = Cache(calls, DAY_S)
+    cache = shared(calls, DAY_S)
     assert calls == []
-    assert [cache.get() for _ in range(10)] == [{"version": 1}] * 10
-
-
-def test_subscribers_get_new_values_until_close(calls: Calls) -> None:
-    cache = Cache(calls, DAY_S)
-    first, second = cache.subscribe(), cache.subscribe()
-    assert next(first) == next(second) == {"version": 1}
-    cache.invalidate()
-    assert next(first) == next(second) == {"version": 2}
-    cache.close()
-    assert [*first, *second] == []
-
-
-def test_invalidation_wakes_a_waiting_subscriber(calls: Calls) -> None:
-    cache, seen = Cache(calls, DAY_S), queue.SimpleQueue[dict[str, int]]()
-
-    def follow() -> None:
-        for status in cache.subscribe():
-            seen.put(status)
-
-    page = threading.Thread(target=follow, daemon=True)
-    page.start()
-    for number in range(1, 50):
-        assert seen.get(timeout=10) == {"version": number}
-        cache.invalidate()
-    cache.close()
-    page.join(10)
-    assert not page.is_alive()
+    assert [cache() for _ in range(10)] == [{"version": 1}] * 10
 
 
 def test_value_invalidated_during_computation_is_recomputed() -> None:
@@ -78,12 +49,10 @@ def test_value_invalidated_during_computation_is_recomputed() -> None:
 
     def compute() -> int:
         seen.append(len(seen))
-        if len(seen) == 1:
-            cached.invalidate()
         return len(seen)
 
-    cached = Cache(compute, DAY_S)
-    assert (cached.get(), cached.get(), cached.get()) == (1, 2, 2)
+    cached = shared(compute, DAY_S, lambda: min(1, len(seen)))
+    assert (cached(), cached(), cached()) == (1, 2, 2)
 
 
 def test_expensive_value_is_cached_beyond_its_ttl() -> None:
@@ -94,22 +63,17 @@ def test_expensive_value_is_cached_beyond_its_ttl() -> None:
         seen.append(sum(range(1_000_000)))
         return len(seen)
 
-    cache = Cache(compute, 0.0)
-    assert [cache.get() for _ in range(3)] == [1, 1, 1]
+    cache = shared(compute, 0.0)
+    assert [cache() for _ in range(3)] == [1, 1, 1]
 
 
 # Routes
 
 
 @pytest.fixture
-def cache(calls: Calls) -> Cache[dict[str, int]]:
-    return Cache(calls, DAY_S)
-
-
-@pytest.fixture
-def client(cache: Cache[dict[str, int]]) -> FlaskClient:
+def client(calls: Calls) -> FlaskClient:
     events = [(1, 0.5, "n1", "<script>"), (2, 1.0, "bench", "kills n1")]
-    blueprint = cluster_blueprint(cache, Cache(lambda: "<svg/>", DAY_S), lambda after: events[after:])
+    blueprint = cluster_blueprint(calls, lambda: "<svg/>", lambda after: events[after:])
     return control_app("secret", {}, blueprint).test_client()
 
 
@@ -118,7 +82,7 @@ def test_page_is_public_but_cluster_data_needs_the_token(client: FlaskClient, ca
     assert (page.status_code, b"dashboard.js" in page.data) == (200, True)
     for script in ("/static/dashboard.js", "/static/dashboard.css", "/report/chart.js", "/report/chart.css"):
         assert client.get(script).status_code == 200
-    for path in ("/poll", "/stream", "/picture", "/static", "/report/../pages.py"):
+    for path in ("/poll", "/picture", "/static", "/report/../pages.py"):
         assert client.get(path).status_code in (401, 404), path
         assert client.get(path, headers={"Authorization": "Bearer other"}).status_code in (401, 404), path
     assert calls == []
@@ -141,24 +105,6 @@ def test_poll_returns_events_after_the_given_number(client: FlaskClient) -> None
     whole = client.get("/poll", headers=TOKEN).get_json()
     assert whole == {"version": 1, "events": [[1, 0.5, "n1", "<script>"], [2, 1.0, "bench", "kills n1"]]}
     assert client.get("/poll?after=1", headers=TOKEN).get_json()["events"] == [[2, 1.0, "bench", "kills n1"]]
-
-
-def test_stream_sends_each_status_and_an_end_event(client: FlaskClient, cache: Cache[dict[str, int]]) -> None:
-    events = client.get("/stream", headers=TOKEN, buffered=False).iter_encoded()
-    first = json.loads(next(events).removeprefix(b"data: "))
-    cache.invalidate()
-    second = json.loads(next(events).removeprefix(b"data: "))
-    assert [(item["version"], len(item["events"])) for item in (first, second)] == [(1, 2), (2, 0)]
-    cache.close()
-    assert list(events) == [b"event: end\ndata: \n\n"]
-
-
-def test_streams_are_limited_until_one_closes(client: FlaskClient) -> None:
-    streams = [client.get("/stream", headers=TOKEN, buffered=False) for _ in range(MAX_STREAMS)]
-    assert [stream.status_code for stream in streams] == [200] * MAX_STREAMS
-    assert client.get("/stream", headers=TOKEN).status_code == 204
-    streams[0].close()
-    assert client.get("/stream", headers=TOKEN, buffered=False).status_code == 200
 
 
 # The last minute
@@ -230,8 +176,8 @@ def test_concurrent_readers_share_one_computation(calls: Calls) -> None:
         assert proceed.wait(10)
         return calls()
 
-    cache = Cache(slow, DAY_S)
-    pages = [threading.Thread(target=cache.get) for _ in range(10)]
+    cache = shared(slow, DAY_S)
+    pages = [threading.Thread(target=cache) for _ in range(10)]
     for page in pages:
         page.start()
     assert begun.wait(10)
