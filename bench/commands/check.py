@@ -48,7 +48,6 @@ MODEL_NAMES = ", ".join([*MODELS, LIST_APPEND])
 @click.option("--model", help=f"The model for a FILE: {MODEL_NAMES} or FILE.py::NAME. The default is kv.")
 @click.option("--isolation", metavar="LEVEL", help=f"The level for {LIST_APPEND}: {', '.join(transactions.LEVELS)}.")
 @click.option("--for", "limit_ms", type=Milliseconds(), default="1m", show_default=True, help="Time limit for a FILE.")
-@click.option("--seconds", type=click.IntRange(1), hidden=True, help="The earlier form of --for.")
 @click.option("--to", type=click.Choice(list(history_formats.WRITERS)), help="Only print the history in this format.")
 def check_command(
     run: str,
@@ -57,7 +56,6 @@ def check_command(
     model: str | None,
     isolation: str | None,
     limit_ms: int,
-    seconds: int | None,
     to: str | None,
 ) -> None:
     """Check a stored run, or a history for linearizability or isolation.
@@ -72,7 +70,7 @@ def check_command(
     if is_file or to:
         refuse("is for checking a stored run; leave it out", "--scenarios", "--system")
     if not is_file or to or isolation:
-        refuse("is for checking a file for linearizability; leave it out", "--for", "--seconds")
+        refuse("is for checking a file for linearizability; leave it out", "--for")
     if to is not None:
         refuse("conflicts with --to, which checks nothing; use one of them", "--model")
         calls = _read_history(run) if is_file else calls_of(store.find(runs_path(), run).evidence().history)
@@ -81,7 +79,7 @@ def check_command(
     elif is_file and isolation is not None:
         sys.exit(_check_transactions(run, isolation).exit_status)
     elif is_file:
-        sys.exit(_check_history(run, _find_model(model or "kv"), seconds or limit_ms / 1000).exit_status)
+        sys.exit(_check_history(run, _find_model(model or "kv"), limit_ms / 1000).exit_status)
     elif model is not None:
         raise UserError(f"--model is for a file with a history, and {run} is not a file")
     else:
