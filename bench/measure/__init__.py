@@ -1,6 +1,6 @@
 """Benchmarks of live clusters: failover, election, start, write latency and throughput.
 
-`experiments` takes the samples with the lightweight HTTP clients of `load`; `results` summarizes and draws them.
+`experiments` takes the samples; `results` summarizes and draws them.
 Samples alternate between systems, so that background load affects them equally.
 docs/performance.md has targets and figures.
 """

@@ -3,26 +3,30 @@
 from __future__ import annotations
 
 import itertools
+import statistics
 import tempfile
 import time
 from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import AbstractContextManager, closing, contextmanager
-from http import HTTPStatus
 from pathlib import Path
 from typing import NamedTuple
 
 from bench.core.case import Plan
 from bench.core.faults import Crash, Pause
+from bench.core.operations import Operation
+from bench.core.workload import OpGenerator, Rate
 from bench.live.backend import LiveCluster
-from bench.measure.load import TimedResponse, Writer, drive
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.store import Recording
 from bench.systems import find_system
+from bench.workloads import default_workload
 from faults.errors import UserError
 from faults.links import Mode
 
 WARM_UP_WRITES = 50
 DEADLINE_S = 60.0
+PROBES, PROBE_RATE, MIN_TIMEOUT_S = 8, Rate(0.02), 0.05
+"""The clients that measure an outage. They give up early: a node may hold a write for seconds, and serve the next."""
 
 Fault = Callable[[LiveCluster, str], AbstractContextManager[object]]
 Samples = Generator[float, None, None]
@@ -52,7 +56,7 @@ def election(cluster: LiveCluster, fault: Fault) -> Samples:
         while True:
             cluster.wait_until_converged()
             old = cluster.wait_for_leader()
-            since_s = _lose_leader(cluster, fault)[0] - cluster.backend.recording.zero_s
+            since_s = _lose_leader(cluster, fault)[0]
             traces = cluster.backend.recording.evidence().traces
             records = [event for node in traces if node != old for event in traces[node] if event["at_s"] >= since_s]
             new_terms = {event["term"] for event in records if event.get("role") == "Leader"}
@@ -63,24 +67,24 @@ def election(cluster: LiveCluster, fault: Fault) -> Samples:
 
 def start(cluster: LiveCluster, _: Fault) -> Samples:
     """Yield the time from starting the first process to the first acknowledged write."""
-    began_s = time.monotonic()
-    with cluster, _writer(cluster) as writer:
-        cluster.wait_until(lambda: bool(writer.acknowledged), "a write is acknowledged", DEADLINE_S)
-    yield 1000 * (writer.acknowledged[0].received_s - began_s)
+    with cluster, _writing(cluster, cluster.nodes, PROBES, PROBE_RATE) as done:
+        first = cluster.wait_until(lambda: next((op for op in done if op.ok), None), "a write succeeds", DEADLINE_S)
+    yield 1000 * first.completed_s
 
 
 def writes(cluster: LiveCluster, _: Fault) -> Samples:
     """Yield the latency of each write of a single client, through Toxiproxy."""
-    with cluster, closing(_responses(cluster, clients=1)) as responses:
-        yield from (response.latency_ms for response in responses)
+    with cluster, closing(_leader_writes(cluster, clients=1)) as done:
+        yield from (1000 * (op.completed_s - op.invoked_s) for op in done)
 
 
 def throughput(cluster: LiveCluster, _: Fault) -> Samples:
     """Yield the acknowledged writes per second, with 64 concurrent clients."""
-    with cluster, closing(_responses(cluster, clients=64)) as responses:
-        began_s = next(responses).received_s
-        for _second, group in itertools.groupby(responses, lambda response: int(response.received_s - began_s)):
-            yield len(list(group))
+    with cluster, closing(_leader_writes(cluster, clients=64)) as done:
+        until_s = next(done).completed_s
+        while True:
+            until_s += 1
+            yield next(count for count, op in enumerate(done, 1) if op.completed_s > until_s)
 
 
 class Measurement(NamedTuple):
@@ -120,34 +124,48 @@ def _new_cluster(plan: Plan, server: Path) -> Iterator[LiveCluster]:
 def _lose_leader(cluster: LiveCluster, fault: Fault) -> list[float]:
     """Inject the fault on the leader, and return the times of the acknowledgements around the failover."""
     cluster.wait_until_converged()
-    with _writer(cluster) as writer:
-        acks = writer.acknowledged
-        cluster.wait_until(lambda: len(acks) >= WARM_UP_WRITES, "a client is served")
-        leader, last_before = cluster.wait_for_leader(), len(acks) - 1
+    with closing(_leader_writes(cluster, PROBES)) as warm_up:
+        latency_s = statistics.median(op.completed_s - op.invoked_s for op in itertools.islice(warm_up, PROBES))
+    with _writing(cluster, cluster.nodes, PROBES, PROBE_RATE, max(MIN_TIMEOUT_S, 4 * latency_s)) as done:
+        cluster.wait_until(lambda: sum(op.ok for op in done) >= WARM_UP_WRITES, "the clients are served")
+        leader, before_s = cluster.wait_for_leader(), max(op.completed_s for op in done if op.ok)
         with fault(cluster, leader):
-            injected_s = time.monotonic()
+            injected_s = cluster.now_s
             cluster.wait_until(
-                lambda: any(ack.node != leader and ack.sent_s > injected_s for ack in acks),
+                lambda: any(op.ok and op.node != leader and op.invoked_s > injected_s for op in done),
                 "another node acknowledges a write",
                 DEADLINE_S,
             )
-            return [ack.received_s for ack in acks[last_before:]]
+            return sorted(op.completed_s for op in done if op.ok and op.completed_s >= before_s)
 
 
-def _writer(cluster: LiveCluster) -> Writer:
-    addresses = {node: cluster.backend.processes[node].plan.proxy for node in cluster.nodes}
-    return Writer(addresses, _puts(cluster))
+def _leader_writes(cluster: LiveCluster, clients: int) -> Generator[Operation, None, None]:
+    """Yield the writes of clients that never pause, after a warm-up."""
+    with _writing(cluster, [cluster.wait_for_leader()], clients, Rate(0)) as done:
+        for number in itertools.count(WARM_UP_WRITES):
+            while len(done) <= number:
+                cluster.backend.check_clients()
+                time.sleep(0.1)
+            if not done[number].ok:  # Rejections are fast and would skew the result.
+                raise UserError(f"a write failed: {done[number].reason}; measure again on a less busy machine")
+            yield done[number]
 
 
-def _responses(cluster: LiveCluster, clients: int) -> Generator[TimedResponse, None, None]:
-    leader = cluster.backend.processes[cluster.wait_for_leader()].plan.proxy
-    with closing(drive(leader, _puts(cluster), connections=clients)) as responses:
-        for response in itertools.islice(responses, WARM_UP_WRITES, None):
-            # Rejections are fast and would skew the result.
-            if response.status != HTTPStatus.OK:
-                raise UserError(f"a write failed with status {response.status}; measure again on a less busy machine")
-            yield response
+@contextmanager
+def _writing(
+    cluster: LiveCluster, nodes: Sequence[str], clients: int, rate: Rate, timeout_s: float = 0
+) -> Iterator[list[Operation]]:
+    """Run writers during the block, and yield the growing list of their operations."""
 
+    def writer() -> OpGenerator:
+        while write:
+            done.append((yield write(f"k{next(numbers) % 1000}", "x" * 100)))
 
-def _puts(cluster: LiveCluster) -> Iterator[bytes]:
-    return (cluster.backend.system.put_request(f"k{number % 1000}", "x" * 100) for number in itertools.count())
+    cluster.backend.require("single_writes")
+    write, numbers, done = default_workload(cluster.backend).write, itertools.count(), list[Operation]()
+    workers = cluster.backend.workers([writer() for _ in range(clients)], nodes, rate, timeout_s)
+    workers.start(at_once=True)
+    try:
+        yield done
+    finally:
+        workers.stop()

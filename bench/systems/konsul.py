@@ -10,12 +10,10 @@ from bench.core.case import Plan
 from bench.core.operations import Request, Response
 from bench.core.status import NodeStatus
 from bench.systems import forkserver, konsul_http
-from bench.systems.http_request import as_bytes
 from bench.systems.konsul_http import STATUS, UNREADABLE, StatusBody, build_request, parse_response, redirect_target
 from bench.systems.module import NodeProcess
 from bench.systems.protocol import NodePlan, System
 from bench.systems.sessions import HttpConnection, ThreadLocalSession
-from bench.workloads.key_value.requests import Put
 from faults.links import Address
 from faults.network.http_client import HttpResponse
 from faults.processes import syscall_probe
@@ -73,9 +71,6 @@ class KonsulSystem(System):
             f"curl -L {url}/kv/greeting",
             f"curl -L {url}/cluster/leader",
         )
-
-    def put_request(self, key: str, value: str) -> bytes:
-        return as_bytes(build_request(Put(key, value), {}))
 
     # Node status
 

@@ -1,6 +1,6 @@
 """The interface between the bench and a system under test.
 
-`bench.live` and `bench.measure` start and query nodes only through this interface.
+`bench.live` starts and queries nodes only through this interface.
 There are two adapters: one for the bundled node, and one for descriptions (docs/your-database.md).
 """
 
@@ -241,10 +241,6 @@ class System(abc.ABC):
     @abc.abstractmethod
     def examples(self, node: NodePlan) -> Sequence[str]:
         """Return example shell commands for trying the node."""
-
-    @abc.abstractmethod
-    def put_request(self, key: str, value: str) -> bytes:
-        """Return a raw HTTP/1.1 write for the load generator, whose response has a Content-Length."""
 
     # Node status. These queries bypass the links.
 

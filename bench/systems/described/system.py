@@ -27,7 +27,7 @@ from bench.systems.described import helpers, probes
 from bench.systems.described.capabilities import why_lacking
 from bench.systems.described.definition import Definition
 from bench.systems.described.functions import CallError, FunctionConnection
-from bench.systems.described.http import DescribedConnection, build_request, curl_command, templates_of
+from bench.systems.described.http import DescribedConnection, curl_command, templates_of
 from bench.systems.described.node import (
     DescribedNode,
     Fields,
@@ -41,7 +41,6 @@ from bench.systems.described.schema import Description, decode_inline, read
 from bench.systems.described.status import StatusReader
 from bench.systems.described.templates import fill, fill_command, settings_fields
 from bench.systems.direct_traffic import DirectTraffic
-from bench.systems.http_request import as_bytes
 from bench.systems.protocol import Connection, Launch, NodePlan, System
 from bench.workloads import FUNCTIONS, default_workload, served_workloads, supported_workloads
 from bench.workloads.key_value.requests import Get, Put
@@ -324,9 +323,6 @@ class DescribedSystem(System):
         templates = templates_of(description)
         commands = [curl_command(description, node.proxy, it) for it in requests if it.function in templates]
         return commands or [f"clients reach {node.name} at {node.proxy}"]
-
-    def put_request(self, key: str, value: str) -> bytes:
-        return as_bytes(build_request(self._description, Put(key, value)))
 
     # Node status
 

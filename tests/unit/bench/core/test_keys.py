@@ -13,7 +13,7 @@ from bench.core.workload import FULL_SPEED, OpGenerator
 from bench.live.workers import LiveWorkers
 from bench.scenarios.steps import write_more
 from bench.simulated.backend import SimulatedCluster
-from bench.systems.http_request import as_bytes
+from bench.systems.http_request import HttpRequest
 from bench.systems.konsul_http import build_request, parse_response
 from bench.workloads.key_value.requests import Cas, Delete, DeleteAll, Freshness, Get, GetAll, Item, Put, SetAll
 from node.config import Address
@@ -40,6 +40,14 @@ def requests_for(key: str, value: str) -> list[Request]:
         DeleteAll((Item(key),)),
         GetAll((key, "other")),
     ]
+
+
+def as_bytes(request: HttpRequest) -> bytes:
+    """Serialize the request as HTTP/1.1."""
+    headers, body = request.encode()
+    headers = {"Host": "localhost", **headers, "Content-Length": str(len(body))}
+    lines = (f"{request.method} {request.path} HTTP/1.1", *(f"{name}: {value}" for name, value in headers.items()))
+    return "\r\n".join((*lines, "", "")).encode() + body
 
 
 def real_responses(requests: list[Request]) -> list[Response]:

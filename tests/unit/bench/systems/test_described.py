@@ -23,7 +23,6 @@ from bench.systems.described.node import follow_version
 from bench.systems.described.releases import Release
 from bench.systems.described.schema import ACTIONS, Description, read
 from bench.systems.described.templates import fill, fill_command, fill_table
-from bench.systems.http_request import as_bytes
 from bench.workloads.key_value.requests import Cas, Delete, Get, Put
 from faults.errors import UserError
 from faults.links import Address
@@ -226,7 +225,7 @@ def test_request_follows_template(tmp_path: Path) -> None:
     assert put[:2] == ("PUT", "/kv/a%2Fb")
     assert put.encode()[1] == b'{"value":"say \\"hi\\"","note":["for a/b"]}'
     assert build_request(load_description(tmp_path), Cas("k", "v", 7)).encode()[1] == b'{"value":"v","cas":7}'
-    assert as_bytes(build_request(load_description(tmp_path), Get("k"))).startswith(b"GET /kv/k?fresh HTTP/1.1\r\n")
+    assert build_request(load_description(tmp_path), Get("k"))[:2] == ("GET", "/kv/k?fresh")
     with pytest.raises(UnsupportedError, match="has no template"):
         build_request(load_description(tmp_path), Delete("k"))
 

@@ -205,14 +205,6 @@ def test_retryable_write_carries_request_id(request_: WriteRequest) -> None:
         assert with_id.body == {**(plain.body or {}), "client_id": "a & b", "sequence": 4}
 
 
-def test_put_request_is_valid_http() -> None:
-    system = KonsulSystem()
-    head, _, body = system.put_request("k", 'v"').partition(b"\r\n\r\n")
-    content_type, length = b"Content-Type: application/json", b"Content-Length: %d" % len(body)
-    assert head.split(b"\r\n") == [b"PUT /kv/k HTTP/1.1", b"Host: localhost", content_type, length]
-    assert json.loads(body) == {"value": 'v"'}
-
-
 BODIES: dict[str, msgspec.json.Decoder[Any]] = {
     "/batch/kv/get": BATCH_GET,
     **{f"/batch/kv/{name}": decoder for name, decoder in BATCHES.items()},
