@@ -4,8 +4,6 @@ A command's module is imported only when the command runs. That keeps `--help` a
 `up` start the forkserver before anything heavy is imported.
 """
 
-from __future__ import annotations
-
 import atexit
 import gc
 import importlib

@@ -3,8 +3,6 @@
 `faults.network.proxies` decides what happens to the traffic.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Collection, Iterable, Sequence
 

@@ -4,8 +4,6 @@ An exception normally heals each fault as it unwinds the `with` blocks. This mod
 scenario catches the exception and continues, the deferred cleanups run before its next action.
 """
 
-from __future__ import annotations
-
 import contextlib
 import sys
 import threading

@@ -1,7 +1,5 @@
 """The gaps between acknowledged writes, and whether enough operations succeeded to prove anything."""
 
-from __future__ import annotations
-
 import bisect
 import itertools
 import math

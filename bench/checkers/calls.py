@@ -1,7 +1,5 @@
 """The operations of a run as calls for the linearizability checker, and as the evidence of a finding."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """The other events around a finding. They become its notes, and the entries of `expected` refer to them."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Collection, Iterator, Sequence

@@ -4,8 +4,6 @@ A leader times its lease on its own clock. Its voters and its successor wait sli
 expires first unless one clock runs too much faster than another.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection
 

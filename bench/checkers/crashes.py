@@ -4,8 +4,6 @@ Every exit and every such line is in the timeline. Each is a crash unless the de
 does.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 from typing import Literal

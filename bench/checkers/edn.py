@@ -5,8 +5,6 @@ Integers, strings, nil, vectors and sets map to `int`, `str`, `None`, `tuple` an
 classes in this module. All values are hashable.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable, Iterator, Mapping

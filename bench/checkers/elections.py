@@ -1,7 +1,5 @@
 """Checks of leadership, based on the nodes' traces and their shared clock."""
 
-from __future__ import annotations
-
 import itertools
 import math
 from collections import Counter

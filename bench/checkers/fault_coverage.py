@@ -1,7 +1,5 @@
 """Checks that the faults hit. A cut of an idle link proves nothing, and neither does a power loss without files."""
 
-from __future__ import annotations
-
 import itertools
 import math
 from bisect import bisect_left

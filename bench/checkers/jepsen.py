@@ -1,7 +1,5 @@
 """The events of Jepsen's histories: EDN or JSON, as one map after another or as one list of them."""
 
-from __future__ import annotations
-
 import json
 import math
 import re

@@ -1,7 +1,5 @@
 """The intervals in which nodes led, from their traces or their polled statuses."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass

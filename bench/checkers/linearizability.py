@@ -6,8 +6,6 @@ and first tries the model's `shortcut`. For the remaining parts it interleaves b
 the `Budget` runs out or the history is malformed. `bench.checkers.calls` applies this to a run.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -5,8 +5,6 @@ Faults can make any single request fail, so progress is due only from a majority
 after the deadline. Traces also show one without clients.
 """
 
-from __future__ import annotations
-
 import bisect
 import itertools
 import math

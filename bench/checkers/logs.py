@@ -1,7 +1,5 @@
 """The lines of a node's log that report a panic or corruption."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple

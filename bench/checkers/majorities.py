@@ -8,8 +8,6 @@ each. An interval lasts while a subset of its nodes remains such a majority. A m
 change starts a new interval. If no node reports the members, they are the nodes that were started.
 """
 
-from __future__ import annotations
-
 import itertools
 import math
 from collections import Counter

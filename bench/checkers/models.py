@@ -23,8 +23,6 @@ A history is linearizable if each object's subhistory is linearizable (Herlihy a
 splits the calls by object, which makes the check much faster.
 """
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Mapping, Sequence

@@ -20,8 +20,6 @@ The completion that eliminates the last configuration ends the shortest illegal 
 second search.
 """
 
-from __future__ import annotations
-
 import heapq
 import traceback
 from bisect import insort

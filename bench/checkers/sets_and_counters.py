@@ -4,8 +4,6 @@ For a set that only grows, the check decides linearizability. For a counter that
 with its bounds, as in Jepsen, and a short search follows if few outcomes are unknown.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 

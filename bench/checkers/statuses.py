@@ -6,8 +6,6 @@ term before and after B's poll. A then led throughout, since a deposed leader ne
 Some systems do not always report their term. Unknown terms are not compared.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace

@@ -13,8 +13,6 @@ node has seen that state, and the next `start` record reports it. So a rule may 
   was changed. Otherwise its trace may be incomplete, or an effect may be dated before its cause.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Collection, Mapping
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The state of a cluster according to its traces, which `bench.checkers.trace_rules` checks each record against."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass, field

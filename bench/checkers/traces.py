@@ -3,8 +3,6 @@
 It checks every transition, so it finds a node's first wrong step even before clients can see a violation.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace

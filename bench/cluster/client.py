@@ -1,7 +1,5 @@
 """The synchronous client of scenarios and tests."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass

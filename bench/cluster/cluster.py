@@ -10,8 +10,6 @@ A scenario touches no process, socket, thread or clock, so the same code runs on
 * Using a capability that the cluster lacks (`bench.core.capabilities`) raises `UnsupportedError`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import random

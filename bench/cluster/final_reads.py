@@ -1,7 +1,5 @@
 """One attempt to bring a healed cluster into service: converge, read on every node, and write."""
 
-from __future__ import annotations
-
 import itertools
 import math
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """The active faults of a cluster. Every fault begins and ends here, whether a schedule, scenario or command asks."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import threading

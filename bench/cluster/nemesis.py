@@ -4,8 +4,6 @@ Actions run sequentially. A slow one, such as killing a process, delays the foll
 times.
 """
 
-from __future__ import annotations
-
 import heapq
 import itertools
 import random

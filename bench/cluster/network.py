@@ -1,7 +1,5 @@
 """The link faults of a cluster, as readable calls."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from contextlib import AbstractContextManager
 

@@ -3,8 +3,6 @@
 The recovery only steers. It records which step helped, and `bench.checkers.liveness` turns that into a finding.
 """
 
-from __future__ import annotations
-
 import itertools
 import random
 from collections.abc import Callable, Sequence

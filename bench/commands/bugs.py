@@ -1,7 +1,5 @@
 """The `bugs` command: lists and runs the seeded bugs."""
 
-from __future__ import annotations
-
 import sys
 
 import click

@@ -1,7 +1,5 @@
 """The `runs merge` command, and the output for campaigns."""
 
-from __future__ import annotations
-
 import json
 import sys
 from pathlib import Path

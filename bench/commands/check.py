@@ -1,7 +1,5 @@
 """The `check` command: checks a stored run again, or a history from another tool."""
 
-from __future__ import annotations
-
 import gc
 import io
 import os

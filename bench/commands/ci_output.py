@@ -1,7 +1,5 @@
 """Machine-readable results: JSON, and JUnit XML for CI servers."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import json

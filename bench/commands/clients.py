@@ -1,7 +1,5 @@
 """Client and operator commands. Their requests pass through the client links and are recorded in the history."""
 
-from __future__ import annotations
-
 import click
 
 from bench.commands.options import cluster_command

@@ -1,7 +1,5 @@
 """The `clusters` and `down` commands."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The `doctor` command: checks the prerequisites."""
 
-from __future__ import annotations
-
 import platform
 import sys
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Reporting of user errors: one line on stderr, and exit status 2."""
 
-from __future__ import annotations
-
 import contextlib
 import signal
 import sys

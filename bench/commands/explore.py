@@ -1,7 +1,5 @@
 """The `explore` command: runs random cases until one fails."""
 
-from __future__ import annotations
-
 import json
 import math
 import sys

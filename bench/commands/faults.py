@@ -1,7 +1,5 @@
 """Commands that inject and heal faults of processes, links and disks."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from typing import Any
 

@@ -1,7 +1,5 @@
 """`run --keep`: leaves the cluster of a failed scenario running for inspection."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

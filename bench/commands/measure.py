@@ -1,7 +1,5 @@
 """The `measure` command: benchmarks of live clusters."""
 
-from __future__ import annotations
-
 import json
 from contextlib import closing
 from datetime import UTC, datetime

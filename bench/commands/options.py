@@ -1,7 +1,5 @@
 """Options shared by several commands."""
 
-from __future__ import annotations
-
 import os
 import tempfile
 from collections.abc import Callable

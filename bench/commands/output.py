@@ -1,7 +1,5 @@
 """Terminal output: wrapped lines and the cluster status table."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Fetching of the programs that a live cluster needs, with progress on stderr."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from pathlib import Path
 

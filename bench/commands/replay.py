@@ -1,7 +1,5 @@
 """The `replay` command: reruns a case, live or simulated."""
 
-from __future__ import annotations
-
 import json
 import sys
 from collections import Counter

@@ -1,7 +1,5 @@
 """The `list` and `run` commands, for built-in and user scenarios."""
 
-from __future__ import annotations
-
 import gc
 import itertools
 import os

@@ -1,7 +1,5 @@
 """The `runs` and `show` commands: list stored runs, and show one."""
 
-from __future__ import annotations
-
 import webbrowser
 from datetime import UTC, datetime, timedelta
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The `shrink` command: reduces a failing case."""
 
-from __future__ import annotations
-
 import time
 from contextlib import closing, suppress
 from dataclasses import replace

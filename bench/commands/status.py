@@ -1,7 +1,5 @@
 """The `status` and `logs` commands."""
 
-from __future__ import annotations
-
 import json
 import time
 import webbrowser

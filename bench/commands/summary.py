@@ -1,7 +1,5 @@
 """The summary of a live search, as text and as an HTML page."""
 
-from __future__ import annotations
-
 import os
 import urllib.parse
 from collections.abc import Iterator

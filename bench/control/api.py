@@ -5,8 +5,6 @@ in `bench.control.commands`. Without the token, only the static page of `bench.c
 with another website's Host or Origin are rejected even with the token.
 """
 
-from __future__ import annotations
-
 import hmac
 import secrets
 import socket

@@ -1,7 +1,5 @@
 """Workloads that a user starts on a running cluster."""
 
-from __future__ import annotations
-
 import threading
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The client of a running cluster's control API."""
 
-from __future__ import annotations
-
 import json
 import sys
 from contextlib import closing

@@ -1,7 +1,5 @@
 """The commands of the control API, used by the command line and the dashboard."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable, Iterable
 from typing import Annotated, Any, Literal, get_args

@@ -1,7 +1,5 @@
 """Recent node log lines and bench actions, merged into one feed."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import re

@@ -4,8 +4,6 @@ Each cluster's process also holds a lock file, which the kernel releases when th
 free is stale, even if its pid has been reused.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

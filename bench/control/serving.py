@@ -1,7 +1,5 @@
 """A cluster that other terminals control, until a command or a signal ends it."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import queue

@@ -4,8 +4,6 @@ The nemesis, the recovery and the user's `bench.cluster.Cluster` reach time, sta
 `Backend`, and faults reach only its `processes`, `disks` and `links`.
 """
 
-from __future__ import annotations
-
 import abc
 import contextlib
 import itertools

@@ -1,7 +1,5 @@
 """The encodings of files that other tools and editors write."""
 
-from __future__ import annotations
-
 import json
 
 

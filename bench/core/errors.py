@@ -1,7 +1,5 @@
 """The errors that a cluster raises."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from bench.core.verdict import Finding, Verdict

@@ -1,7 +1,5 @@
 """The recorded data of a run, which is the input of the checkers."""
 
-from __future__ import annotations
-
 import itertools
 import math
 from collections.abc import Iterator, Mapping

@@ -1,7 +1,5 @@
 """The entries of a description's `expected`: exits, log lines and outages that are by design (docs/results.md)."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Collection

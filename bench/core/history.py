@@ -5,8 +5,6 @@ loses at most one line, and requests in flight remain in the history with outcom
 the same JSON lines. `parse_lines` pairs the records and merges the retries of each write.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import math

@@ -1,7 +1,5 @@
 """The periods of a run in which faults were active and nodes were down."""
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence

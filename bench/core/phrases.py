@@ -1,7 +1,5 @@
 """Short descriptions of requests, operations, nodes and links, for display."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Iterable, Sequence

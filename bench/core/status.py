@@ -1,7 +1,5 @@
 """The status that a node reports, and what the statuses of all nodes say about the cluster."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field

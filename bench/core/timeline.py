@@ -3,8 +3,6 @@
 Checks select records by their class and fields. A record's `phrase` is only for display.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from typing import Literal, TypeVar
 

@@ -5,8 +5,6 @@ An `OpGenerator` yields a client's next request and is sent the completed operat
 `Workload` objects that a case can name.
 """
 
-from __future__ import annotations
-
 import itertools
 import random
 from collections.abc import Callable, Generator, Iterable, Sequence

@@ -4,8 +4,6 @@ catalogue.toml lists them, `node.flaws` has the broken code, and cases/ has the 
 third_party/ has cases for bugs in unmodified releases of third-party systems.
 """
 
-from __future__ import annotations
-
 import tomllib
 from pathlib import Path
 from typing import NamedTuple

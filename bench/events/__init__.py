@@ -4,8 +4,6 @@ The terminal, the simulator's log, explanations, the live feed and the HTML page
 display only: code selects events by their kind, nodes, terms and indexes. `listing` prints them as lines.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """A run as lines of text, in time order."""
 
-from __future__ import annotations
-
 import itertools
 import math
 from collections import Counter

@@ -1,7 +1,5 @@
 """The `Backend` of real processes. It connects the other parts of this package, from startup to cleanup."""
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import random

@@ -3,8 +3,6 @@
 The evidence is a destination of one node at which another node receives. An open socket alone proves nothing.
 """
 
-from __future__ import annotations
-
 import threading
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping

@@ -1,7 +1,5 @@
 """The capabilities that live clusters lack: always, on this machine, or for a given system."""
 
-from __future__ import annotations
-
 from bench.core.capabilities import CAPABILITIES, NEEDS_INTERCEPTOR
 from bench.monitoring.prometheus import find_prometheus
 from bench.systems import find_system, versions_of

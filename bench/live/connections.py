@@ -1,7 +1,5 @@
 """A connection pool with one connection per client and node."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 

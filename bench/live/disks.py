@@ -1,7 +1,5 @@
 """The data folders of live nodes, and the faults that change them between two incarnations."""
 
-from __future__ import annotations
-
 import random
 import stat
 from collections.abc import Callable, Iterable, Mapping

@@ -1,7 +1,5 @@
 """The files of a live run, as the cluster needs them. `bench.runs.store` decides where they are."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Protocol
 

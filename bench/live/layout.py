@@ -1,7 +1,5 @@
 """The assignment of ports and folders to the nodes and links of a live cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from bench.live.files import RunFiles

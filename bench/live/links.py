@@ -1,7 +1,5 @@
 """The links of a live cluster: Toxiproxy for TCP, filters for datagrams, and the traffic over and past them."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 import threading

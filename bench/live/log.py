@@ -1,7 +1,5 @@
 """The merged log of all nodes, with times relative to the start of the run, and the search for errors in it."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterable
 from pathlib import Path

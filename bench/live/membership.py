@@ -5,8 +5,6 @@ a node cannot run before it is a member. There a spare node, a removed node and 
 the same way: the cluster removes the node, its data is deleted, the cluster adds it, and then it starts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from bench.core.backend import Backend

@@ -1,7 +1,5 @@
 """Message counts per link, summed over all incarnations of the nodes."""
 
-from __future__ import annotations
-
 import threading
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping

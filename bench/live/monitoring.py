@@ -1,7 +1,5 @@
 """Prometheus for a live cluster."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Iterator
 

@@ -1,7 +1,5 @@
 """One live node through all its incarnations: its process, and the faults that act on it."""
 
-from __future__ import annotations
-
 import logging
 import signal
 from collections import Counter

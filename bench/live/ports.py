@@ -7,8 +7,6 @@ Two sockets hold each port until they are closed or the process exits:
   listen on the port, and connections are refused while they are down. Any other program that sets it can take the port.
 """
 
-from __future__ import annotations
-
 import contextlib
 import socket
 from collections.abc import Iterator

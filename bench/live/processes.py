@@ -1,7 +1,5 @@
 """The processes of a live cluster: starts, stops, and the reaction to nodes that exit by themselves."""
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import threading

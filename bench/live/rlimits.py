@@ -3,8 +3,6 @@
 Only soft limits change, because a lowered hard limit cannot be raised again.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterable
 

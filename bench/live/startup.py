@@ -1,7 +1,5 @@
 """The waits at the first start of a live cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator
 from pathlib import Path
 

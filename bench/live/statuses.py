@@ -1,7 +1,5 @@
 """The nodes' statuses and state digests as evidence: those that any part of the bench sees, and regular polls."""
 
-from __future__ import annotations
-
 import contextlib
 import threading
 from collections.abc import Callable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """The events at which faults can begin: the nodes' file calls, and the lines in their logs."""
 
-from __future__ import annotations
-
 import contextlib
 import threading
 from collections.abc import Iterator, Mapping

@@ -1,7 +1,5 @@
 """Polling for a condition in real time."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TypeVar
 

@@ -1,7 +1,5 @@
 """Detection of failures in the bench or its machine."""
 
-from __future__ import annotations
-
 import errno
 import os
 import resource

@@ -1,7 +1,5 @@
 """Background clients that send generated requests and switch to another node after a failure."""
 
-from __future__ import annotations
-
 import math
 import random
 import threading

@@ -1,7 +1,5 @@
 """The measurements. Each is a generator that starts a cluster, yields samples, and stops the cluster when closed."""
 
-from __future__ import annotations
-
 import itertools
 import statistics
 import tempfile

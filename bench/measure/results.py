@@ -1,7 +1,5 @@
 """The samples of a measurement, their percentiles, and an SVG plot."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from html import escape

@@ -1,7 +1,5 @@
 """Prometheus's configuration files, adapted to a cluster's addresses and time scale."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping

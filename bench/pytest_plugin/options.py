@@ -1,7 +1,5 @@
 """The plugin's options. Each `--cluster-NAME` is also `cluster_NAME` in the ini file."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import chdir
 from pathlib import Path

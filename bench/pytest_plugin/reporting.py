@@ -1,7 +1,5 @@
 """The report section of a failed test, and the table for GitHub's step summary."""
 
-from __future__ import annotations
-
 import html
 import os
 import shlex

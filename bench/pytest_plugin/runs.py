@@ -1,7 +1,5 @@
 """The pipeline of `bench.runs.runner`, with a pytest test in the place of the scenario."""
 
-from __future__ import annotations
-
 import contextlib
 import warnings
 from collections.abc import Iterator, Sequence

@@ -7,8 +7,6 @@ these terms and indexes, all membership changes, and the faults that hit a node 
 No single event causes a liveness violation. Its explanation also summarises the longest period without new faults.
 """
 
-from __future__ import annotations
-
 import itertools
 import textwrap
 from collections import defaultdict

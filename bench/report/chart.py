@@ -4,8 +4,6 @@ In a large run, only the operations closest to a violation are drawn individuall
 a violation, the operations closest to a fault or role change are drawn.
 """
 
-from __future__ import annotations
-
 import bisect
 import heapq
 import itertools

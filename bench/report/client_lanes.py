@@ -4,8 +4,6 @@ An operation gets its own labelled lane if a finding cites it or a scenario issu
 a client keeps its row until its last operation, and then another client reuses it.
 """
 
-from __future__ import annotations
-
 import heapq
 import itertools
 import math

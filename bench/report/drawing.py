@@ -4,8 +4,6 @@ The plot is always `WIDTH` units wide. Zooming stretches the shapes in `g.time`.
 stretched; each carries the range in which it may be placed. Idle periods get only a narrow strip of the axis.
 """
 
-from __future__ import annotations
-
 import bisect
 import itertools
 import math

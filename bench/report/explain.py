@@ -1,7 +1,5 @@
 """Explains a violation, by replaying its case in the simulator or from the evidence of a stored run."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """A text summary of link faults: the partition, and a matrix of the other faults. Pure."""
 
-from __future__ import annotations
-
 import itertools
 import textwrap
 from collections.abc import Collection, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The lines of a run's log that bear on a finding: a panic with its stack, or what its nodes logged last."""
 
-from __future__ import annotations
-
 import re
 from collections import deque
 from collections.abc import Iterable, Iterator

@@ -1,7 +1,5 @@
 """The node and fault lanes of a run's diagram: roles, terms, votes, commits and faults. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence

@@ -3,8 +3,6 @@
 Keys, values and names are escaped, and only the page's own script may run.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import inspect

@@ -1,7 +1,5 @@
 """The data behind a run's report."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 

@@ -1,7 +1,5 @@
 """The shapes on the time axis, in seconds rather than pixels. All are serialisable as JSON."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 
 import msgspec

@@ -1,7 +1,5 @@
 """A run as plain text: findings, timeline and commands to reproduce it."""
 
-from __future__ import annotations
-
 import shlex
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Writing of report.html into a run's folder."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from bench import PROGRAM

@@ -1,7 +1,5 @@
 """Loads a case from a file. Cases come from other people, so the file cannot choose the code that runs."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from bench.core.case import Case

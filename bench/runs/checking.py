@@ -4,8 +4,6 @@ A check is a function from evidence to a finding. A run stores only the names of
 only in a file that the user passes, so a stored run can never cause code to be executed.
 """
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
@@ -40,7 +38,7 @@ WORKLOAD_CHECKS = {check.__name__: check for workload in WORKLOADS.values() for 
 BUILT_IN_CHECKS: dict[str, Check] = WORKLOAD_CHECKS | {
     name: function
     for name, function in inspect.getmembers(checkers, inspect.isfunction)
-    if inspect.get_annotations(function).get("return") == Finding.__name__
+    if inspect.get_annotations(function, eval_str=True).get("return") is Finding
 }
 TRACE_CHECKS: tuple[Check, ...] = (*SAFETY, leadership_transfer_is_prompt, no_disruptive_elections)
 NODE_CHECKS = (statuses_are_consistent, service_recovers, healthy_majority_is_available)

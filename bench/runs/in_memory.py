@@ -1,7 +1,5 @@
 """A simulated run of a case that stores nothing. It has the ending and the checks of a stored run."""
 
-from __future__ import annotations
-
 from bench.checkers import some_fault_hit, traces_follow_raft
 from bench.cluster.nemesis import Nemesis
 from bench.cluster.recovery import Recovery

@@ -1,7 +1,5 @@
 """The manifest of a run: its parameters, machine, code version and verdict."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import platform

@@ -6,8 +6,6 @@
 that does not start, make the run UNKNOWN, so that later runs continue. Only Ctrl-C and a full disk raise exceptions.
 """
 
-from __future__ import annotations
-
 import math
 import traceback
 from collections import Counter

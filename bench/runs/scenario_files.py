@@ -1,7 +1,5 @@
 """The loader for the user's scenarios and rounds: ``my_scenarios.py`` or ``my_scenarios.py::name``."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """An end-to-end test of one alert on a real Prometheus. The tests check all rules with promtool."""
 
-from __future__ import annotations
-
 from bench.cluster import Cluster
 from bench.scenarios.registry import KEYS, scenario
 from bench.scenarios.steps import followers, write

@@ -1,7 +1,5 @@
 """Scenarios for batches: atomic operations on several keys."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from bench.cluster import Client, Cluster

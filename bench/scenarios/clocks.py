@@ -1,7 +1,5 @@
 """A scenario with a frozen clock. Random schedules cover the drift that leases tolerate."""
 
-from __future__ import annotations
-
 from bench.cluster import Cluster
 from bench.core.faults import ClockDrift
 from bench.core.operations import Outcome

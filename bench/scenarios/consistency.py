@@ -1,7 +1,5 @@
 """Scenarios for read consistency, compare-and-set and retries."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Sequence
 from functools import partial

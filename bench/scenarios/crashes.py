@@ -1,7 +1,5 @@
 """Scenarios with crashes, lost disks and memory pressure."""
 
-from __future__ import annotations
-
 import itertools
 from contextlib import suppress
 from functools import partial

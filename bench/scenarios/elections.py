@@ -1,7 +1,5 @@
 """Scenarios for leader election and client redirects."""
 
-from __future__ import annotations
-
 import itertools
 
 from bench.checkers import no_disruptive_elections

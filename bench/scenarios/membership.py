@@ -1,7 +1,5 @@
 """Scenarios for membership changes and leadership transfer."""
 
-from __future__ import annotations
-
 from bench.checkers import leadership_transfer_is_prompt, no_disruptive_elections
 from bench.cluster import Cluster
 from bench.core.operations import Join, Leave

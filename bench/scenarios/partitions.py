@@ -1,7 +1,5 @@
 """Scenarios with network partitions."""
 
-from __future__ import annotations
-
 from bench.cluster import Cluster
 from bench.core.operations import Outcome
 from bench.scenarios.registry import WRITES, scenario

@@ -1,7 +1,5 @@
 """A random fault schedule under each workload."""
 
-from __future__ import annotations
-
 import random
 
 from bench.checkers import some_fault_hit

@@ -4,8 +4,6 @@ Most patterns target the leader or the moments after a leader fails, because tha
 random faults mostly hit nodes that do not matter.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from typing import Any

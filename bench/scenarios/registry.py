@@ -1,7 +1,5 @@
 """The `@scenario` decorator and lookup of scenarios by name."""
 
-from __future__ import annotations
-
 import difflib
 import fnmatch
 import inspect

@@ -1,7 +1,5 @@
 """Scenarios for taking, restoring, installing and corrupting snapshots."""
 
-from __future__ import annotations
-
 import itertools
 from functools import partial
 

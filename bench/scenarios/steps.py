@@ -1,7 +1,5 @@
 """Steps shared by scenarios."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager

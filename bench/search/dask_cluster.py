@@ -1,7 +1,5 @@
 """Workers on a Dask cluster. Needs the extra `campaign`."""
 
-from __future__ import annotations
-
 import logging
 import signal
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Random search, the same in both worlds: runs the case of each seed on any `concurrent.futures` executor."""
 
-from __future__ import annotations
-
 import math
 import tempfile
 import time

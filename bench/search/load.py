@@ -1,7 +1,5 @@
 """The number of live clusters that this machine can run at once without starving their nodes."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import time

@@ -4,8 +4,6 @@ Each of `PASSES` simplifies one aspect of a case, largest steps first. The shrin
 `size`. Times are whole milliseconds, so shrinking terminates.
 """
 
-from __future__ import annotations
-
 import itertools
 import math
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Live cases on a machine that has neither the user's description nor the runs folder. Both travel by content."""
 
-from __future__ import annotations
-
 import multiprocessing
 import platform
 import tempfile

@@ -1,7 +1,5 @@
 """Sets of seeds, as inclusive ranges and as text such as 0,5,7-9."""
 
-from __future__ import annotations
-
 import itertools
 import re
 from collections.abc import Iterable, Sequence

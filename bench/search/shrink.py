@@ -7,8 +7,6 @@ The result is a local minimum: no single reduction preserves the violation. The 
 cases.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 

@@ -1,7 +1,5 @@
 """The summary of a live search: what it tested, what it found, and what it did not test."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
 import msgspec

@@ -1,7 +1,5 @@
 """The two worlds of a search. Each runs a case, starts workers and shrinks; all else is the same for both."""
 
-from __future__ import annotations
-
 import gc
 import os
 import signal

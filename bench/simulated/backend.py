@@ -1,7 +1,5 @@
 """The simulator's `Backend`, and its `Cluster`."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Sequence
 from typing import Any, TypeVar

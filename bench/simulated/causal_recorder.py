@@ -3,8 +3,6 @@
 Recording is slow, so the bench attaches this observer only when it replays a case to explain it.
 """
 
-from __future__ import annotations
-
 import functools
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence

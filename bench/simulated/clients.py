@@ -1,7 +1,5 @@
 """Workload clients in virtual time."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from bench.core.errors import NoSuchNodeError

@@ -1,7 +1,5 @@
 """A node's local clock."""
 
-from __future__ import annotations
-
 import math
 
 

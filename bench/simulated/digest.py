@@ -1,7 +1,5 @@
 """The digest of a simulated run."""
 
-from __future__ import annotations
-
 import hashlib
 from collections import deque
 

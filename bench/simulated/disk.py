@@ -4,8 +4,6 @@ As in `node.disk`, each write is atomic. After a crash during fsync, the write m
 make the disk slow or full, or allow torn writes.
 """
 
-from __future__ import annotations
-
 import random
 from dataclasses import dataclass, field, replace
 

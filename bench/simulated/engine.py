@@ -1,7 +1,5 @@
 """The event queue and the seeded random generators."""
 
-from __future__ import annotations
-
 import heapq
 import random
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The part of a simulation that its nodes share."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 
 from bench.core.case import Settings

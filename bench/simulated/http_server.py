@@ -8,8 +8,6 @@ Pausing the process also pauses its handlers.
 Unlike in `node.web`, threads never run out, a joining node's identity is not verified, and store reads take no time.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """The simulated processes, disks and links on which faults act."""
 
-from __future__ import annotations
-
 import contextlib
 import inspect
 import itertools

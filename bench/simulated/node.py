@@ -1,7 +1,5 @@
 """A simulated node. Its disk, clock and address survive a crash; its process does not."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 

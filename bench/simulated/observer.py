@@ -4,8 +4,6 @@ An observer sees more than a checker of a finished run: each node's Raft state a
 response. It must not change anything. To stop the run, it raises an exception.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from bench.core.evidence import TraceRecord

@@ -7,8 +7,6 @@ are slow, `Server.during_fsync` also gets peer messages at once. A crash can hap
 only the timing; all protocol logic is in the server.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field

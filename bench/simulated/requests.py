@@ -4,8 +4,6 @@ The live client (`bench.systems.konsul_http`) builds requests and parses replies
 (`node.web.endpoints`) handle them. This module only replaces Flask's routing and skips the JSON encoding.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """A complete simulation: nodes, network, clients and observer."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 
 import msgspec

@@ -4,8 +4,6 @@ The bench's own actions take the same way, from the same process. So a connectio
 during an action on that node, and has sent more between such actions than during them.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import threading

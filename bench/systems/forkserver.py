@@ -1,7 +1,5 @@
 """Early start of the forkserver, before a command imports anything heavy."""
 
-from __future__ import annotations
-
 from faults.processes import managed
 
 PRELOADED = ["bench.systems.module", "node.__main__"]

@@ -1,7 +1,5 @@
 """The HTTP request that adapters build. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 

@@ -1,7 +1,5 @@
 """The adapter for the bundled node."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Mapping, Sequence
 from pathlib import Path

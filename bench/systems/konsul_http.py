@@ -3,8 +3,6 @@
 An unparsable response has the outcome UNKNOWN, regardless of its status.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from http import HTTPStatus
 from typing import Any, Literal, TypeVar

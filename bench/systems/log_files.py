@@ -1,7 +1,5 @@
 """Log files that a program writes, followed as `tail -F` does."""
 
-from __future__ import annotations
-
 import contextlib
 import glob
 import io

@@ -6,8 +6,6 @@ to its own file and, through a queue, to the cluster log.
 Each incarnation gets its own queue: a node killed while it holds a shared queue's lock would block all logging.
 """
 
-from __future__ import annotations
-
 import contextlib
 import faulthandler
 import logging

@@ -3,8 +3,6 @@
 The program's output goes to the node's folder and, line by line, to the cluster log.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import io

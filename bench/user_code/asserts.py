@@ -3,8 +3,6 @@
 The values cannot be recomputed after the failure, because the cluster's state has changed by then.
 """
 
-from __future__ import annotations
-
 import ast
 from types import CodeType
 

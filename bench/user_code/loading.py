@@ -1,7 +1,5 @@
 """Execution of a user's file. Like a script, it can import modules from its own directory."""
 
-from __future__ import annotations
-
 import contextlib
 import sys
 from collections.abc import Iterator

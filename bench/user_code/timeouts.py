@@ -7,8 +7,6 @@ Some C code, such as `os.system`, cannot be interrupted; the watchdog then calls
 stop C code that also holds the GIL, such as `sum(itertools.repeat(0))`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import signal
 import threading

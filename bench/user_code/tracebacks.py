@@ -1,7 +1,5 @@
 """Tracebacks that show the user's frames and hide the bench's."""
 
-from __future__ import annotations
-
 import contextlib
 import linecache
 import sysconfig

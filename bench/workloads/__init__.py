@@ -1,7 +1,5 @@
 """The workloads, each in a package of its own. A new one is added to `WORKLOADS`, and nowhere else."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterable
 from typing import Protocol, get_args

@@ -3,8 +3,6 @@
 The store may resolve concurrent writes in any way. Successive writes on one node must keep their order.
 """
 
-from __future__ import annotations
-
 import itertools
 import math
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """A workload of the user's own: a generator, and a model or a check, in the client file (docs/workloads.md)."""
 
-from __future__ import annotations
-
 import random
 import re
 from collections.abc import Callable, Mapping

@@ -4,8 +4,6 @@ If taking and confirming are two steps, clients abandon some messages, and each 
 A dequeue in one step may have consumed any one message if its outcome is unknown, so clients send few of those.
 """
 
-from __future__ import annotations
-
 import itertools
 import math
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """Silent damage to the files of a stopped program, as from a failing disk."""
 
-from __future__ import annotations
-
 import math
 import random
 from fnmatch import fnmatchcase

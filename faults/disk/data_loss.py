@@ -1,7 +1,5 @@
 """The models of a disk, and the result of a power loss."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Literal
 

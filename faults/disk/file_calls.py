@@ -1,7 +1,5 @@
 """The calls by which a program changes or syncs its files, apart from writes. A crash between two of them is rare."""
 
-from __future__ import annotations
-
 import re
 from typing import NamedTuple
 

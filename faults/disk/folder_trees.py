@@ -1,7 +1,5 @@
 """The names below a folder, now and at the last sync of each subfolder, and the way back to the synced ones."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

@@ -10,8 +10,6 @@ ext4 also writes a file's data when it replaces another by a rename, and when it
 (auto_da_alloc).
 """
 
-from __future__ import annotations
-
 import contextlib
 import copy
 import os

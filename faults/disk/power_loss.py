@@ -10,8 +10,6 @@ Copying a large file at each sync would slow the node, so copies have a budget. 
 is idle or a power loss is near (`SyncTracker.expect_power_loss`).
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import math

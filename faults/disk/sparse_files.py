@@ -1,7 +1,5 @@
 """Reclaims the disk space that programs preallocate with zeros. etcd preallocates 2 x 64 MB per member."""
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import os

@@ -4,8 +4,6 @@ Isolating a node takes up to 32 calls. Sent one by one, they cut the last link 1
 one connection, 8 calls take 1 ms.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import socket

@@ -1,7 +1,5 @@
 """A small HTTP/1.1 client for frequent requests to local servers. `requests` takes ten times the CPU time."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import select

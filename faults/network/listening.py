@@ -1,7 +1,5 @@
 """A check for listening ports, and a discard server."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import socket

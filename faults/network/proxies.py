@@ -8,8 +8,6 @@ The desired state is kept here, so that an unresponsive Toxiproxy can be restart
 state is read back from Toxiproxy, which may have failed to apply a change.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping

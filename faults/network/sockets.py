@@ -3,8 +3,6 @@
 The counters show that a fault affected traffic even if the program exposes no metrics.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import socket

@@ -1,7 +1,5 @@
 """Translation of link states into Toxiproxy toxics. Written for Toxiproxy 2.13.0."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace
 from functools import partial

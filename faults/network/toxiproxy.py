@@ -4,8 +4,6 @@ The library has no timeout and treats 5xx as success, so `faults.network.batched
 library also stores the server address on a class, so a lock guards each call.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass

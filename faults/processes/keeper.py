@@ -8,8 +8,6 @@ node, and so does the bench's death, even by kill -9. The keeper then removes th
 program's status.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import resource

@@ -1,7 +1,5 @@
 """The parent-death signal, by which Linux kills a child when its parent dies, even by kill -9."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 import signal

@@ -3,8 +3,6 @@
 Each use names the version it was written for, and a unit test checks it against the installed version.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """Reads of /proc that are cheap enough for polling. `pathlib` and psutil take several times as long."""
 
-from __future__ import annotations
-
 import os
 
 STOPPED, DISK_SLEEP, RUNNABLE = "T", "D", "R"

@@ -5,8 +5,6 @@ the program's processes created it (System V) or had it open for writing (/dev/s
 another process still uses are kept.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import fcntl

@@ -1,7 +1,5 @@
 """Context managers that change signal handling. All but `postponed` are for the main thread only."""
 
-from __future__ import annotations
-
 import contextlib
 import math
 import signal

@@ -1,7 +1,5 @@
 """A check for whether this machine supports the syscall interceptor."""
 
-from __future__ import annotations
-
 import functools
 import os
 import platform

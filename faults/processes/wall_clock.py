@@ -8,8 +8,6 @@ The monotonic clock, file timestamps and direct system calls keep the true time.
 a wall-clock time, such as `pthread_cond_timedwait` by default, ends late or early by the offset.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import platform

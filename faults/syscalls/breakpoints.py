@@ -4,8 +4,6 @@ The call first waits for `HOLD_S`, as if its thread had lost its core. The progr
 more writes, which a faulty recovery loses. The process stays stopped until it gets SIGCONT or SIGKILL.
 """
 
-from __future__ import annotations
-
 import os
 import threading
 from collections.abc import Callable

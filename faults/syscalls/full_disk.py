@@ -10,8 +10,6 @@ that frees nothing for later calls.
   programs that rename such a file into place.
 """
 
-from __future__ import annotations
-
 import ctypes
 import fcntl
 import os

@@ -26,8 +26,6 @@ Limits
 * When the bench exits, pending calls fail with ENOSYS just before the program is killed (`faults.processes.keeper`).
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

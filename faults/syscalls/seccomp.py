@@ -3,8 +3,6 @@
 Selected system calls of a process block until another process responds.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import errno

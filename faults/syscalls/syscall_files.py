@@ -1,7 +1,5 @@
 """The meaning of intercepted system calls for a `SyncTracker`. Their files are looked up through /proc."""
 
-from __future__ import annotations
-
 import contextlib
 import mmap
 import os

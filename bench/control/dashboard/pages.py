@@ -7,8 +7,6 @@
 /poll and /picture require the control API's token.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable, Sequence

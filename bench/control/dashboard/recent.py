@@ -1,7 +1,5 @@
 """The last minute of a running cluster, as evidence and as a timeline."""
 
-from __future__ import annotations
-
 import contextlib
 import mmap
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """The base classes of faults and of the other actions of a schedule."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from fnmatch import fnmatchcase

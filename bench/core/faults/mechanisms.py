@@ -3,8 +3,6 @@
 Methods take node names, not roles. A world implements the optional ones only for the faults that it supports.
 """
 
-from __future__ import annotations
-
 import abc
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence

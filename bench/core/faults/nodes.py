@@ -1,7 +1,5 @@
 """Faults of a node's process, disk, clock and address."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from functools import partial

@@ -1,7 +1,5 @@
 """Invariants of admin requests: joins, leaves, leadership transfers and snapshots."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any
 

@@ -3,8 +3,6 @@
 The values that clients receive are checked after the run, by the workload's checks.
 """
 
-from __future__ import annotations
-
 import math
 
 from bench.simulated.invariants.ledger import AppliedCommand, Ledger

@@ -1,7 +1,5 @@
 """Committed entries are on a majority of disks, and in the log of every later leader."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from bench.simulated.invariants.ledger import Ledger, Step

@@ -1,7 +1,5 @@
 """Invariants for pre-votes and leader stickiness. Both depend on messages, which traces do not record."""
 
-from __future__ import annotations
-
 from bench.simulated.invariants.ledger import Ledger, ServerState, Step, accepts
 from bench.simulated.invariants.violation import listed, violated
 from node.raft import Message, PreVote, RequestVote, RequestVoteResponse, SteppedDown

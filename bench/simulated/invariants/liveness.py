@@ -1,7 +1,5 @@
 """Invariants against message storms and dropped requests. `bench.checkers.liveness` checks progress."""
 
-from __future__ import annotations
-
 from bench.simulated.invariants.ledger import Ledger
 from bench.simulated.invariants.violation import violated
 from node.client_requests import ClientRequest, Consistency, MakeSnapshot, Read, TransferLeadership

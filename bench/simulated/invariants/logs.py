@@ -1,7 +1,5 @@
 """Invariants of the term, vote and log, in memory and on disk."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from bench.simulated.invariants.ledger import Disk, Ledger, Step

@@ -1,7 +1,5 @@
 """Membership: which configuration a server uses, and how a leader changes it."""
 
-from __future__ import annotations
-
 import math
 
 from bench.simulated.invariants.ledger import Ledger, Step

@@ -1,7 +1,5 @@
 """The invariant on the status that a node reports."""
 
-from __future__ import annotations
-
 from bench.simulated.invariants.ledger import Ledger
 from bench.simulated.invariants.violation import violated
 from node.status import Status

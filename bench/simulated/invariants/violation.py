@@ -1,7 +1,5 @@
 """Helpers for reporting violations."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import NoReturn
 

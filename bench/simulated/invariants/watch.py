@@ -1,7 +1,5 @@
 """The observer that checks each event of a simulation and then records it in the ledger."""
 
-from __future__ import annotations
-
 import hashlib
 import math
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """A description together with its client file and release."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from functools import cached_property
 from pathlib import Path

@@ -4,8 +4,6 @@ The bench enforces the timeouts, because many client libraries have none. Each c
 or a timeout, the connection is closed and the next call opens a new one.
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import logging

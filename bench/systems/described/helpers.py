@@ -1,7 +1,5 @@
 """The helper programs of a described system: they run once per cluster, and no fault hits them."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Callable, Iterator

@@ -3,8 +3,6 @@
 An ambiguous response has the outcome UNKNOWN.
 """
 
-from __future__ import annotations
-
 import shlex
 from base64 import b64decode, b64encode
 from collections.abc import Callable, Collection

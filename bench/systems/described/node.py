@@ -1,7 +1,5 @@
 """One running node of a described system: its files, programs and actions."""
 
-from __future__ import annotations
-
 import contextlib
 import glob
 import logging

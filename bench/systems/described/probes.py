@@ -3,8 +3,6 @@
 Without them, a mistake in the description would look like an outage or a loss of data.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 from base64 import b64encode

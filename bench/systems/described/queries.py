@@ -3,8 +3,6 @@
 Waiting for every timeout would stretch a schedule to several times its length.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable
 from concurrent.futures import Future, wait
 from typing import Any

@@ -1,7 +1,5 @@
 """One version of a described system: its options and programs, and their installation into the bench's cache."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import re

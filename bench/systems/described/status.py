@@ -1,7 +1,5 @@
 """The status of a described node, from the results of its actions `leader`, `members` and `status`."""
 
-from __future__ import annotations
-
 import itertools
 import re
 from collections import defaultdict

@@ -5,8 +5,6 @@ every member, and ``{each ROLE:TEXT}`` for those of one role. ``{{name}}`` gives
 are literal, so a template may be JSON.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Mapping

@@ -8,8 +8,6 @@
 * `histories`: the history by key. `history_formats`: the files of Jepsen and Porcupine.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from functools import partial
 

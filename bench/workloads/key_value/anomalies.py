@@ -4,8 +4,6 @@ An old value is a *stale read* if a newer one is read later, and a *lost write* 
 differ* if a node keeps returning it while others have the new value.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """The key-value methods of `bench.cluster.Client`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 
 from bench.core.operations import Operation, Request

@@ -8,8 +8,6 @@ fresh as of its invocation, and so is a lease read while clock drift is bounded.
 time the cluster converged (`agreed` in the timeline), unless its node has restarted since. Other reads are ignored.
 """
 
-from __future__ import annotations
-
 import bisect
 import itertools
 import math

@@ -1,7 +1,5 @@
 """The request generators of the key-value workloads. Each takes a client's number and its random generator."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Sequence
 from random import Random

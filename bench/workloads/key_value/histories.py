@@ -1,7 +1,5 @@
 """The history of a run by key, which the checks of durability, sessions and totals share."""
 
-from __future__ import annotations
-
 import bisect
 import math
 from collections import defaultdict

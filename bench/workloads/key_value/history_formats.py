@@ -14,8 +14,6 @@ false. A call that ends in `:info`, or never ends, may have happened. File order
 If writes complete with a map or vector around their value, such as `{:value 1 :version 7}`, only the values are read.
 """
 
-from __future__ import annotations
-
 import itertools
 import math
 import re

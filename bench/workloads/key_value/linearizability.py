@@ -1,7 +1,5 @@
 """The check that a key-value history is linearizable. Stale reads and batch reads are left to `sessions`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """The requests of a key-value store. A key's *index* is the log index of its last write, or 0 if it is absent."""
 
-from __future__ import annotations
-
 import unicodedata
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from enum import StrEnum

@@ -8,8 +8,6 @@ next acknowledged write of the key. A value that was written twice gives no boun
 have been deleted.
 """
 
-from __future__ import annotations
-
 import bisect
 import math
 from collections import Counter

@@ -5,8 +5,6 @@ The properties checked here follow from linearizability, but need no search: the
 are easy to verify by hand.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence

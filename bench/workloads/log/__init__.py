@@ -7,8 +7,6 @@
 No read has to be fresh. A reader that has not reached an entry proves nothing; one that has passed it does.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterable
 from random import Random

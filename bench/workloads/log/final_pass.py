@@ -3,8 +3,6 @@
 A node that returns the marker has caught up, so the loss of an entry shows without a fresh read or a timeout.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections import defaultdict
 from collections.abc import Sequence

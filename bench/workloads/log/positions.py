@@ -4,8 +4,6 @@ An acknowledgement or a read says which entry is at a position. A read also says
 are empty. These statements must agree whenever they were made, so a gap or a lagging replica is no violation.
 """
 
-from __future__ import annotations
-
 import bisect
 from collections import defaultdict
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """The requests of the log workload. A position is an integer that grows along the log, possibly with gaps."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterable
 from typing import Any, ClassVar

@@ -5,8 +5,6 @@
 * `formats`: Jepsen's histories.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Any
 

@@ -16,8 +16,6 @@ A transaction of unknown outcome has committed if one of its appends was read. I
 otherwise no edge leaves it.
 """
 
-from __future__ import annotations
-
 import bisect
 import itertools
 import math

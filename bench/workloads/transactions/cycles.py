@@ -4,8 +4,6 @@ Transaction `t` owns the nodes `3t` and `3t + 1`. A node `3t + 2` is a junction,
 predecessors and its successors, and adds nothing to the length of a cycle. Junctions keep the graph linear in size.
 """
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Mapping

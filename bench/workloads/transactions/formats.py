@@ -1,7 +1,5 @@
 """Jepsen's list-append histories as transactions."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any

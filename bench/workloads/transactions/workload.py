@@ -1,7 +1,5 @@
 """The requests, the generator and the checks of the workload `transactions`."""
 
-from __future__ import annotations
-
 import hashlib
 import itertools
 import random
