@@ -44,19 +44,12 @@ class Connections:
 
     def close(self) -> None:
         """Close idle connections now, and busy ones when their response arrives."""
-        with self._lock:
-            self._closed = True
-            idle, self._idle = self._idle, {}
-        for connection in idle.values():
-            connection.close()
+        self._closed = True
+        self.end_client()
 
     def _release(self, client: int, node: str, connection: Connection) -> None:
-        evicted = []
         with self._lock:
-            if self._closed:
-                evicted.append(connection)
-            else:
-                self._idle[client, node] = connection
-                evicted += [self._idle.pop(next(iter(self._idle))) for _ in range(len(self._idle) - MAX_IDLE)]
+            self._idle[client, node] = connection
+            evicted = [self._idle.pop(key) for key in list(self._idle)[: None if self._closed else -MAX_IDLE]]
         for unused in evicted:
             unused.close()
