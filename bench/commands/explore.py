@@ -190,7 +190,8 @@ def _explore(out: Console, search: Search, dask: str | None, limit_s: float) -> 
                 if goes_on and failure.finding.fingerprint not in reported:
                     reported.add(failure.finding.fingerprint)
                     where = replay_command(campaign, failure) if campaign else f"at seed {failure.case.seed}; going on"
-                    print_lines(out, f"{next(terminal.finding(failure.finding))}\n  {where}")
+                    is_shown = trials and trials[-1].run and trials[-1].finding == failure.finding
+                    print_lines(out, f"{next(terminal.finding(failure.finding))}\n" * (not is_shown) + f"  {where}")
             playing = f"; playing {', '.join(search.playing)}" * bool(search.playing)
             progress = f"exploring: {count(search.total.seeds)} of {count(search.seeds)} seeds{playing}"
             status.update(escape(progress))

@@ -131,7 +131,10 @@ def outcome(run: StoredRun) -> str:
 
 def findings(items: Iterable[Finding], evidence: Evidence | None = None, system: str = "") -> list[str]:
     """Return the findings from worst to best, the events that were expected, and what was not tested."""
-    ordered = by_precedence(items)
+    # With the system's name in place of the checks', two proofs of one anomaly would read the same.
+    ordered = {
+        (it.reason if system and it.verdict.is_violation else id(it)): it for it in by_precedence(items)
+    }.values()
     lines = [line for it in ordered if it.verdict is not Verdict.SKIPPED for line in finding(it, evidence, system)]
     lines += expected(Counter(rule for item in ordered for rule in item.expected))
     skipped = [item for item in ordered if item.verdict is Verdict.SKIPPED]
@@ -197,7 +200,7 @@ def world_options(world: str, system: str) -> list[str]:
 
 
 def replay_command(file: Path, visibility: Visibility, *options: str) -> str:
-    return command("replay", file, *options, *VISIBILITY_OPTIONS[visibility])
+    return command("replay", file, *options, *VISIBILITY_OPTIONS[visibility] * ("--system" not in options))
 
 
 def command(name: str, file: Path, *options: str) -> str:

@@ -66,6 +66,7 @@ from faults.unpatched import time
 START_STOP_LIMIT_S = 120.0
 """The time limit for starting a cluster, and again for stopping it."""
 MAX_PENDING_SHOWN = 5
+CUT_SHORT = "it was cut short by the end of the search, or because it was already INVALID"
 LEFT_OUT = "left out"
 """The `rule` of the finding for the faults of a case that the cluster cannot inject."""
 TIME_LIMIT, FAILED_WAIT = "time limit", "wait"
@@ -372,7 +373,8 @@ def play(scenario: Scenario, cluster: Cluster) -> Finding:
     except UnsupportedError as error:
         return Finding(OUTCOME, Verdict.SKIPPED, str(error))
     except TimeLimitError as error:
-        return _timed_out(cluster, error, f"it did not end within {limit_s:.4g} s")
+        reason = f"it did not end within {limit_s:.4g} s" if limit_s == scenario.limit_s else CUT_SHORT
+        return _timed_out(cluster, error, reason)
     except BaseException as error:
         if _ends_all_runs(error):
             raise

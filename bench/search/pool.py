@@ -50,7 +50,8 @@ def processes(jobs: int, initializer: Callable[[], None], capacity: Callable[[],
         try:
             yield Workers(pool, capacity)
         except BrokenExecutor as error:
-            raise UserError("a worker process died; if memory ran out, try again with fewer --jobs") from error
+            advice = "if memory ran out, use fewer --jobs; if a client's C library aborted, give the client a `close`"
+            raise UserError(f"a worker process died; {advice}") from error
         finally:
             for worker in set(multiprocessing.active_children()) - earlier_children:
                 worker.terminate()
