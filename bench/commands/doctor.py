@@ -15,7 +15,8 @@ from bench.monitoring.prometheus import find_prometheus
 from bench.runs.manifest import code_digest
 from bench.systems import NAMES, find_system, versions_of
 from faults.errors import UserError
-from faults.install.download import VARIABLE, configured_server, describe_sources
+from faults.install.download import Locations, installed_server
+from faults.install.go_build import UnavailableError
 from faults.processes import syscall_probe, wall_clock
 
 
@@ -31,18 +32,14 @@ def doctor_command(system: str | None) -> None:
         table.add_column(heading, overflow="fold")
     rows = [*_environment(), *map(_system, versions_of(system) if system else ())]
     systems = map(_system, () if system else NAMES)
-    sources = [(f"toxiproxy-server: {name}", found, detail) for name, found, detail in describe_sources()]
     for group, missing_colour in (
         (rows, "red"),
-        ([*sources, *systems, _probe("Prometheus", find_prometheus), _interceptor(), _clock()], "dim"),
+        ([*systems, _probe("Prometheus", find_prometheus), _interceptor(), _clock()], "dim"),
     ):
         for item, ok, detail in group:
             mark = "?" if detail.startswith("not checked") else "[green]ok[/]" if ok else f"[{missing_colour}]no[/]"
             table.add_row(escape(item), mark, escape(detail))
-    out = console()
-    out.print(table)
-    if not any(found for _, found, _ in sources):
-        out.print("toxiproxy-server will be fetched at the first `up` or `run`.")
+    console().print(table)
     sys.exit(0 if all(ok for _, ok, _ in rows) else 2)
 
 
@@ -57,6 +54,13 @@ def _probe(item: str, find: Callable[[], object]) -> tuple[str, bool, str]:
 def _system(name: str) -> tuple[str, bool, str]:
     with console(stderr=True).status(escape(f"looking for {name}")):
         return _probe(f"system {name}", lambda: find_system(name).installation(lambda _: None))
+
+
+def _toxiproxy() -> object:
+    try:
+        return installed_server(Locations())
+    except UnavailableError as error:
+        return f"the first `up` or `run` will fetch it\n{error}"
 
 
 def _interceptor() -> tuple[str, bool, str]:
@@ -76,5 +80,5 @@ def _environment() -> list[tuple[str, bool, str]]:
         _probe("version", lambda: f"sources {code_digest()[:8]}, Python {platform.python_version()}"),
         _probe("runs folder", lambda: runs_folder().absolute()),
         _probe("state folder", state_folder),
-        _probe(VARIABLE, configured_server),
+        _probe("toxiproxy-server", _toxiproxy),
     ]

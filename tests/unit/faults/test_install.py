@@ -18,8 +18,8 @@ import pytest
 
 from bench.live.waiting import wait_until
 from faults.errors import UserError
-from faults.install.download import VERSION, Locations, describe_sources, find_server
-from faults.install.go_build import Stage, Step
+from faults.install.download import VERSION, Locations, find_server, installed_server
+from faults.install.go_build import Stage, Step, UnavailableError
 
 ASSET = f"toxiproxy-server-{platform.system().lower()}-"
 
@@ -112,7 +112,9 @@ def test_unusable_server_is_skipped_on_path_but_rejected_in_environment(
     text, reason = UNUSABLE[kind]
     unusable, cached = executable(bin_dir / "toxiproxy-server", text), executable(offline.binary)
     assert find_server(silent, offline) == cached
-    assert reason in next(detail for name, _, detail in describe_sources(offline) if name == "PATH")
+    cached.unlink()
+    with pytest.raises(UnavailableError, match=f"PATH: .*{reason}"):
+        installed_server(offline)
     monkeypatch.setenv("TOXIPROXY_SERVER", str(unusable))
     with pytest.raises(UserError, match=f"{reason}.*; correct it or unset it"):
         find_server(silent, offline)
@@ -263,11 +265,7 @@ def test_concurrent_installs_build_once(bin_dir: Path, offline: Locations, tmp_p
     assert counter.read_text() == "built\n"
 
 
-def test_describe_sources_installs_nothing(bin_dir: Path, offline: Locations) -> None:
-    assert {name: usable for name, usable, _ in describe_sources(offline)} == {
-        "TOXIPROXY_SERVER": False,
-        "PATH": False,
-        "cache": False,
-        "go": False,
-    }
+def test_looking_for_the_server_installs_nothing(bin_dir: Path, offline: Locations) -> None:
+    with pytest.raises(UnavailableError, match="TOXIPROXY_SERVER: not set\nPATH: no .*\ncache: no "):
+        installed_server(offline)
     assert not offline.cache.exists()
