@@ -438,7 +438,8 @@ class Cluster:
             return leader.name if len(same_term) * 2 > len(leader.members) else None
 
         try:
-            return self.wait_until(elected, "a leader that a majority follows", timeout_s)
+            which = f", among {', '.join(among)}" if among else f", other than {other_than}" * bool(other_than)
+            return self.wait_until(elected, f"a leader that a majority follows{which}", timeout_s)
         except WaitTimeoutError as error:
             if blockers := describe_blockers(self.backend.blockers()):
                 error.args = (f"{error}\n  {blockers}",)

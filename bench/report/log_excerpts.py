@@ -15,6 +15,7 @@ LINES, STACK_LINES, MAX_CHARS = 18, 24, 200
 MAX_COMPARED = 5000
 LIVE_LINE = re.compile(r"(?P<node>\S+) +(?P<at_s>\d+\.\d+) (?:INFO +log: ?)?(?P<text>.*)")
 SIMULATED_LINE = re.compile(r" *(?P<at_s>\d+\.\d+) +(?P<node>\S+) +(?P<text>.*)")
+FRAME_OR_RULE = re.compile(r"\s*at \S+\(.*\)|\W*")
 NUMBER = re.compile(r"\b[\da-f]{8}[\da-f-]*\b|\d+")
 
 
@@ -64,7 +65,7 @@ def _around_panic(lines: list[Line]) -> list[str]:
 def _distinct(lines: Iterable[Line]) -> list[str]:
     """Return the last line of each kind with the number of such lines. Their messages differ only in numbers."""
     last: dict[str, tuple[Line, int]] = {}
-    for line in deque(lines, MAX_COMPARED):
+    for line in deque((it for it in lines if not FRAME_OR_RULE.fullmatch(it.text)), MAX_COMPARED):
         text = readable(line.text).partition("\n")[0]
         message = text.partition(" [")[0] if line.text.startswith("{") else text
         _, count = last.pop(kind := NUMBER.sub("", message), (line, 0))

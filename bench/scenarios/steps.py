@@ -96,7 +96,7 @@ def background_requests(cluster: Cluster, requests: Mapping[str, Request]) -> It
 
 
 def read_newest(cluster: Cluster, key: str, among: Sequence[str] | None = None) -> str | None:
-    """Return the value of a linearizable read, with retries. If the system reports no leader, try each node."""
+    """Read linearizably, with retries, on a leader `among` these nodes. If the system reports no leader, try each."""
     cluster.backend.aim_at(key)
     turns = itertools.cycle(cluster.backend.with_clients(among or cluster.nodes))
 

@@ -48,6 +48,13 @@ def test_wait_for_leader_requires_a_strict_majority() -> None:
         assert cluster.leads(leader)
 
 
+def test_a_failed_wait_for_a_leader_names_the_nodes_that_should_lead() -> None:
+    with SimulatedCluster(plan(3)) as cluster:
+        follower = cluster.wait_for_leader() and cluster.resolve("follower")
+        with pytest.raises(WaitTimeoutError, match=f"follows, among {follower}"):
+            cluster.wait_for_leader(among=[follower], timeout_s=0.05)
+
+
 def test_restart_during_startup_takes_the_full_startup_time() -> None:
     cluster = SimulatedCluster(plan(1, seed=1, settings=Settings(start_s=1.0)))
     with cluster.opened():

@@ -18,6 +18,8 @@ LINES = [
     ("n2", 3, "cannot reach peer 75647a0b-f0bc-454d-a818-78c1be0011aa"),
     ("n2", 4, "cannot reach peer 1"),
     *(("n2", 5, f"campaigning in term {term}") for term in range(50)),
+    ("n2", 6, "\tat java.base/java.lang.Thread.run(Thread.java:840)"),
+    ("n2", 6, "-----"),
     ("n2", 11, "lost the connection"),
 ]
 EVIDENCE = Evidence((), {}, (Started(0, "n1"), Started(2, "n1"), ScenarioEnded(10)))
