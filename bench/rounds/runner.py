@@ -26,6 +26,8 @@ from faults.errors import UserError
 
 OVERHEAD_SHARE, CHECK_SHARE = 0.2, 0.05
 """The shares of a life for its start and ending, and for the checks between its rounds."""
+SPARE_SHARE = 0.15
+"""The share of a case's time that is kept for a slow ending. A case without its ending has no verdict."""
 MAX_WRITES = 20_000
 """A longer history takes too long to check."""
 MIN_ROUNDS = 14
@@ -116,7 +118,7 @@ class RoundRunner:
                 yield turn
 
     def _has_time(self) -> bool:
-        self._steering.until_s = self._backend.ends_s - self._ending_s
+        self._steering.until_s = (1 - SPARE_SHARE) * self._backend.ends_s - self._ending_s
         return self._cluster.now_s < self._steering.until_s
 
     def _check_if_due(self, check: Callable[[], Finding | None]) -> Finding | None:
@@ -147,8 +149,9 @@ class RoundRunner:
         backend = self._backend
         recovery = Recovery(backend, self._cluster.injector, self._workload)
         recovery.run(self._steering.load.reads_of_unknown_writes)
-        has_stalled = any(ended.stall for ended in select(backend.timeline, RecoveryEnded))
-        if self._has_time() and not has_stalled and all(map(backend.supports, ("crash", "restart", "full_restart"))):
+        *_, first = select(backend.timeline, RecoveryEnded)
+        has_time = first.at_s + self._ending_s + 2 * (first.at_s - first.since_s) < backend.ends_s
+        if has_time and not first.stall and all(map(backend.supports, ("crash", "restart", "full_restart"))):
             self._cluster.annotate("restarting all nodes, to read again what is on their disks")
             self._steering.kill(*(node for node in backend.nodes if not backend.processes.may_be_down(node)))
             recovery.run(self._steering.load.reads_of_unknown_writes)

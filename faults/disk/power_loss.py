@@ -360,7 +360,7 @@ class SyncTracker:
         if self._why_blind:
             return f"the bench could not follow a sync ({self._why_blind})"
         if file.bypass:
-            return f"the bench cannot follow {file.bypass}; configure plain writes and fsync"
+            return f"the bench cannot follow {file.bypass}; use plain writes and fsync, or --faults -power_loss"
         if file.is_too_large:
             return f"it is too large to track; configure files of less than {self._max_bytes >> 20} MB in all"
         return "it was synced too often to copy; configure smaller files, or write less" if file.is_behind else ""

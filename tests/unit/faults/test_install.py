@@ -266,6 +266,6 @@ def test_concurrent_installs_build_once(bin_dir: Path, offline: Locations, tmp_p
 
 
 def test_looking_for_the_server_installs_nothing(bin_dir: Path, offline: Locations) -> None:
-    with pytest.raises(UnavailableError, match="TOXIPROXY_SERVER: not set\nPATH: no .*\ncache: no "):
+    with pytest.raises(UnavailableError, match=r"TOXIPROXY_SERVER: not set\nPATH: no .*\ncache: no "):
         installed_server(offline)
     assert not offline.cache.exists()
