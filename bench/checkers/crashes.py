@@ -152,6 +152,7 @@ def _describe(exited: Exit) -> tuple[str, str]:
     if (code := exited.exit_code) is None:
         return exited.printed.partition(",")[0], f"crashed: {exited.printed}"
     kind, how = SIGNALS.get(code, f"status {code}"), "died of" if code in SIGNALS else "exited with"
+    kind += f" ({SIGNALS[128 - code]}, as a shell reports it)" if 128 - code in SIGNALS else ""
     kind += " at a graceful stop" * isinstance(exited, ShutDown)
     return kind, f"{how} {kind}"
 
