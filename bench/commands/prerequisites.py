@@ -8,7 +8,7 @@ from rich.markup import escape
 from bench.commands.output import console, print_lines
 from bench.systems import find_system, versions_of
 from faults.install.download import find_server
-from faults.install.go_build import Stage, Step
+from faults.install.go_build import Step
 
 
 def fetch_programs(system: str, *, spinner: bool = True) -> Path:
@@ -17,7 +17,7 @@ def fetch_programs(system: str, *, spinner: bool = True) -> Path:
 
     def show(step: Step) -> None:
         progress.update(escape(str(step)))
-        if step.stage in (Stage.STARTED, Stage.DONE, Stage.FAILED):
+        if not step.is_transient:
             print_lines(out, str(step))
 
     progress = out.status("looking for toxiproxy-server")

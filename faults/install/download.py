@@ -111,18 +111,15 @@ def _from_path(_: Locations) -> Path:
 
 def _verify(path: Path) -> Path:
     """Return the path if it is a working, recent toxiproxy-server. Otherwise raise UnavailableError."""
-    output: list[str] = []
-    reason = "it prints nothing"
     try:
-        go_build.run([str(path), "-version"], os.environ, path.parent, output.append, timeout_s=VERSION_TIMEOUT_S)
+        output = go_build.run([str(path), "-version"], os.environ, path.parent, timeout_s=VERSION_TIMEOUT_S)
     except UnavailableError as error:
-        reason = str(error)
+        output = str(error)
     # A build by `go install` has the version "git".
-    version = re.match(rf"{NAME} version v?([\d.]*)", "".join(output))
+    version = re.match(rf"{NAME} version v?([\d.]*)", output)
     if version is None or _numbers(version[1] or MIN_VERSION) < _numbers(MIN_VERSION):
-        raise UnavailableError(
-            f"{path} is not {NAME} {MIN_VERSION} or later ({output[0].strip() if output else reason})"
-        )
+        reason = output.partition("\n")[0] or "it prints nothing"
+        raise UnavailableError(f"{path} is not {NAME} {MIN_VERSION} or later ({reason})")
     return path
 
 

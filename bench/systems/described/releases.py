@@ -76,9 +76,7 @@ class Release:
 
     def _run(self, argv: list[str], timeout_s: float | None = None) -> str:
         env = {**os.environ, "PATH": search_path(self.fields), **self._fill_common(self._description.env)}
-        lines: list[str] = []
-        go_build.run(argv, env, self._folder, lines.append, timeout_s=timeout_s)
-        return "".join(lines)
+        return go_build.run(argv, env, self._folder, timeout_s=timeout_s)
 
     def _fill_common(self, templates: Fields) -> Fields:
         """Fill the templates that need no field of a node, and omit the others."""
@@ -108,7 +106,7 @@ def _install(description: Description, version: str, progress: Progress) -> Path
             GO_BUILDERS[method](Recipe(steps, binary=name), release / name, report)
         else:
             argv = fill_command(source, {"version": version, "release": release, "python": sys.executable})
-            go_build.run(argv, os.environ, release, lambda line: report(line.strip()))
+            go_build.run(argv, os.environ, release, report)
         marker.touch()
 
     methods = ["install"] if description.install else GO_BUILDERS

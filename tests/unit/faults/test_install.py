@@ -19,7 +19,7 @@ import pytest
 from bench.live.waiting import wait_until
 from faults.errors import UserError
 from faults.install.download import VERSION, Locations, find_server, installed_server
-from faults.install.go_build import Stage, Step, UnavailableError
+from faults.install.go_build import Step, UnavailableError
 
 ASSET = f"toxiproxy-server-{platform.system().lower()}-"
 
@@ -133,7 +133,8 @@ def test_go_build_leaves_only_the_binary(bin_dir: Path, offline: Locations) -> N
     binary = find_server(steps.append, offline)
     assert binary.read_text() == "built\n"
     assert {path.name for path in offline.cache.iterdir()} <= {binary.name, "toxiproxy-server.lock"}
-    assert [(step.method, step.stage) for step in steps] == [("go install", Stage.STARTED), ("go install", Stage.DONE)]
+    assert [step.method for step in steps] == ["go install", "go install"]
+    assert "is in the cache" in steps[-1].message
 
 
 def test_go_gets_the_hash_of_this_version(bin_dir: Path, offline: Locations) -> None:
@@ -147,15 +148,15 @@ def test_the_go_wheel_is_pinned(bin_dir: Path, offline: Locations, monkeypatch: 
         find_server(silent, offline)
 
 
-def test_go_progress_counts_modules_and_packages(bin_dir: Path, offline: Locations) -> None:
+def test_go_output_is_transient_progress(bin_dir: Path, offline: Locations) -> None:
     commands = "echo go: downloading example.com/a v1.0.0 >&2\necho example.com/a >&2\necho example.com/b >&2\n"
     executable(bin_dir / "go", f'{ONLY_INSTALL}/bin/mkdir -p "$GOBIN"\n{commands}echo built > "$GOBIN/server"\n')
     steps: list[Step] = []
     find_server(steps.append, offline)
-    assert [step.message for step in steps if step.stage is Stage.RUNNING] == [
-        "modules downloaded: 1",
-        "modules downloaded: 1, packages compiled: 1",
-        "modules downloaded: 1, packages compiled: 2",
+    assert [step.message for step in steps if step.is_transient] == [
+        "go: downloading example.com/a v1.0.0",
+        "example.com/a",
+        "example.com/b",
     ]
 
 
@@ -168,12 +169,7 @@ def test_failure_is_reported_before_next_installer_starts(
     executable(bin_dir / "go", "#!/bin/sh\necho no network >&2\nexit 1\n")
     steps: list[Step] = []
     find_server(steps.append, Locations(tmp_path / "cache", url))
-    assert [(step.method, step.stage) for step in steps if step.stage is not Stage.RUNNING] == [
-        ("go install", Stage.STARTED),
-        ("go install", Stage.FAILED),
-        ("release download", Stage.STARTED),
-        ("release download", Stage.DONE),
-    ]
+    assert [step.method for step in steps if not step.is_transient] == 2 * ["go install"] + 2 * ["release download"]
     assert "go failed: no network" in [step.message for step in steps]
     assert any(step.message.startswith(f"downloading {ASSET}") for step in steps)
 
@@ -187,8 +183,7 @@ def test_go_timeout_is_reported_as_timeout(
     executable(bin_dir / "go", "#!/bin/sh\nexec /bin/sleep 1000\n")
     steps: list[Step] = []
     find_server(steps.append, Locations(tmp_path / "cache", url))
-    (failed,) = (step.message for step in steps if step.stage is Stage.FAILED)
-    assert failed.startswith("go was killed (the time limit is ")
+    assert steps[1].message.startswith("go was killed (the time limit is ")
 
 
 def test_interrupted_build_leaves_no_files_or_processes(bin_dir: Path, offline: Locations) -> None:
@@ -197,7 +192,7 @@ def test_interrupted_build_leaves_no_files_or_processes(bin_dir: Path, offline: 
     executable(bin_dir / "go", f"#!/bin/sh\n{commands}")
 
     def interrupt(step: Step) -> None:
-        if "compiled" in step.message:
+        if step.is_transient:
             raise KeyboardInterrupt
 
     with pytest.raises(KeyboardInterrupt):
