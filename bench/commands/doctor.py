@@ -15,7 +15,7 @@ from bench.monitoring.prometheus import find_prometheus
 from bench.runs.manifest import code_digest
 from bench.systems import NAMES, find_system, versions_of
 from faults.errors import UserError
-from faults.install.download import Locations, installed_server
+from faults.install.download import installed_server
 from faults.install.go_build import UnavailableError
 from faults.processes import syscall_probe, wall_clock
 
@@ -58,7 +58,7 @@ def _system(name: str) -> tuple[str, bool, str]:
 
 def _toxiproxy() -> object:
     try:
-        return installed_server(Locations())
+        return installed_server()
     except UnavailableError as error:
         return f"the first `up` or `run` will fetch it\n{error}"
 
