@@ -12,7 +12,7 @@ Read from the top. `backend` connects the parts, and none imports it.
 * `membership`: joins. `triggers`: faults at a file call or a log line.
 * `processes`: the starts, stops and exits of all nodes.
 * `connections`, `workers`: clients. `waiting`, `startup`: waits.
-* `statuses`, `log`, `watchdog`, `monitoring`: the observers of statuses, output, the bench itself and metrics.
+* `statuses`, `log`, `watchdog`: the observers of statuses, output and the bench itself.
 * `backend`: `LiveBackend` and `LiveCluster`.
 
 This package reaches nodes only through `bench.systems.protocol`.

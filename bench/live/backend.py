@@ -41,7 +41,6 @@ from bench.live.layout import API_BASE, lay_out
 from bench.live.links import LiveLinks
 from bench.live.log import ErrorScanner, last_lines, log_warning, merged_log_handler
 from bench.live.membership import Membership
-from bench.live.monitoring import monitoring
 from bench.live.node import LiveNode
 from bench.live.ports import Ports
 from bench.live.processes import LiveProcesses
@@ -53,7 +52,7 @@ from bench.live.watchdog import Watchdog
 from bench.live.workers import LiveWorkers, stop_all
 from bench.monitoring.prometheus import Prometheus
 from bench.systems.protocol import Connection, System
-from faults.links import Link
+from faults.links import Address, Link
 from faults.network.toxiproxy import ToxiproxyServer
 from faults.processes.managed import allow_open_files
 from faults.unpatched import direct_loopback, time
@@ -62,6 +61,7 @@ T = TypeVar("T")
 
 MAX_OPEN_FILES = 1 << 16
 """High because each client has a connection to each node."""
+PROMETHEUS_BASE = 9090
 DECLARE_FULL_DISK = 'use up --full-disk, or needs=["full_disk"] in a scenario or test'
 
 
@@ -172,8 +172,18 @@ class LiveBackend(Backend):
         """Start a Prometheus that scrapes the nodes. Raises UserError, or ValueError on a second call."""
         if self.prometheus is not None:
             raise ValueError(f"Prometheus is already monitoring the nodes: {self.prometheus}")
-        self.prometheus = self._monitoring.enter_context(monitoring(self, self.recording, self._warn, speedup))
-        return self.prometheus
+        files, exits = self.recording, self._monitoring
+        server = Prometheus(exits.enter_context(closing(Ports())).first_free(PROMETHEUS_BASE), files.prometheus_log)
+        exits.enter_context(server.running(files.prometheus_folder, self._scrape_targets, self._warn, speedup))
+        words = f"{server} monitors the nodes, with rule durations divided by {speedup}"
+        self.timeline.record(Remark(self.now_s, words))
+        self.prometheus = server
+        return server
+
+    def _scrape_targets(self) -> dict[str, Address]:
+        """Return the real port of each member, even if it is down, so Prometheus sees both sides of a partition."""
+        members = self.members()
+        return {node: self.links.client_route(node)[0] for node in self.nodes if node in members}
 
     def watching(self, watch: Watch, needs: Collection[str]) -> contextlib.AbstractContextManager[None]:
         for node in self.nodes:  # A process that is stopped at a call cannot be prepared.

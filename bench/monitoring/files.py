@@ -28,28 +28,17 @@ def faster(text: str, times: int) -> str:
     return text if times == 1 else DURATION.sub(divide, text)
 
 
-def contents(folder: Path, *, targets: Mapping[str, Address] | None = None, speedup: int = 1) -> dict[Path, str]:
-    """Return the configuration files to write to `folder`, as text by path.
-
-    `targets` maps nodes to addresses, and defaults to those of manually started nodes.
-    """
-    texts = {folder / file.name: faster(file.read_text(), speedup) for file in FILES.iterdir() if file.is_file()}
-    if targets is not None:
-        texts[folder / TARGETS] = targets_text(targets)
-    return texts
+def write_configuration(folder: Path, speedup: int) -> None:
+    """Copy the files to `folder`, with their durations divided by `speedup`."""
+    folder.mkdir(parents=True, exist_ok=True)
+    for file in filter(Path.is_file, FILES.iterdir()):
+        (folder / file.name).write_text(faster(file.read_text(), speedup))
 
 
-def targets_text(targets: Mapping[str, Address]) -> str:
-    """Format the scrape targets for Prometheus's `file_sd_configs`."""
-    groups = [{"targets": [str(address)], "labels": {"instance": node}} for node, address in targets.items()]
-    lines = ",\n  ".join(map(json.dumps, groups))
-    return f"[\n  {lines}\n]\n" if groups else "[]\n"
-
-
-def write(files: Mapping[Path, str]) -> None:
-    """Write each file atomically, because Prometheus reloads the targets on every change."""
-    for file, text in files.items():
-        file.parent.mkdir(parents=True, exist_ok=True)
-        draft = file.with_name(f".{file.name}.new")
+def write_targets(folder: Path, targets: Mapping[str, Address]) -> None:
+    """Write the nodes' addresses for `file_sd_configs`: atomically, because Prometheus reloads them on every change."""
+    text = json.dumps([{"targets": [str(address)], "labels": {"instance": node}} for node, address in targets.items()])
+    if text != (folder / TARGETS).read_text():
+        draft = folder / f".{TARGETS}.new"
         draft.write_text(text)
-        draft.replace(file)
+        draft.replace(folder / TARGETS)

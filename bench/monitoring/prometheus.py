@@ -1,36 +1,30 @@
 """A Prometheus server that the bench starts and queries."""
 
-from __future__ import annotations
-
+import contextlib
 import os
 import re
 import shutil
 import threading
-from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from bench.monitoring import files
 from faults.errors import UserError
 from faults.links import Address
+from faults.network.http_client import HttpClient, HttpResponse
 from faults.processes import managed
-from faults.processes.managed import ManagedProcess, launch_program
-from faults.unpatched import new_session, time
-
-if TYPE_CHECKING:
-    import requests
+from faults.unpatched import time
 
 BINARY_VARIABLE = "PROMETHEUS"
-INSTALL_HINT = (
-    f"install it (Debian: apt install prometheus) so that it is on PATH, or set {BINARY_VARIABLE} to its path"
-)
+INSTALL_HINT = f"install it on PATH (Debian: apt install prometheus), or set {BINARY_VARIABLE} to its path"
 
 START_DEADLINE_S = 30.0
 RESPONSE_TIMEOUT_S = 10.0
 POLL_TIMEOUT_S = 1.0
 """Short, because the dashboard polls twice a second and can use the previous result."""
 TARGET_REFRESH_S = 1.0
+GetTargets = Callable[[], Mapping[str, Address]]
 
 
 class Alert(NamedTuple):
@@ -51,92 +45,76 @@ def find_prometheus() -> Path:
     return Path(binary).absolute()
 
 
-@dataclass(eq=False)
 class Prometheus:
-    """A Prometheus process at `address`. Its files are in `folder`, which `stop` deletes.
+    """A Prometheus process at `address`, whose output goes to `log`."""
 
-    `get_targets` is polled for the nodes' addresses. `on_exit` is called with the reason if the process exits
-    unexpectedly.
-    """
-
-    binary: Path
-    address: Address
-    folder: Path
-    log: Path
-    get_targets: Callable[[], Mapping[str, Address]]
-    on_exit: Callable[[str], None]
-    speedup: int = 1
-
-    def __post_init__(self) -> None:
-        self.url = f"http://{self.address}"
-        self._targets: dict[str, Address] = {}
+    def __init__(self, address: Address, log: Path) -> None:
+        self.url, self._address, self._log = f"http://{address}", address, log
         self._last_alerts: list[Alert] = []
-        self._process: ManagedProcess | None = None
         self._stopping = threading.Event()
-        self._refresher = threading.Thread(target=self._refresh_targets, name="prometheus", daemon=True)
 
     def __str__(self) -> str:
         """Return the URL, or the reason why the process exited."""
-        return self.url if self._is_alive else self._describe_exit()
-
-    @property
-    def _is_alive(self) -> bool:
-        return self._process is not None and self._process.alive
+        return self.url if self._process.alive else self._describe_exit()
 
     # Lifecycle
 
-    def start(self) -> None:
-        """Start the server and wait until it is ready. Raises UserError."""
-        self._targets = dict(self.get_targets())
-        files.write(files.contents(self.folder, targets=self._targets, speedup=self.speedup))
-        self.log.touch()
+    @contextlib.contextmanager
+    def running(
+        self, folder: Path, get_targets: GetTargets, warn: Callable[[str], None], speedup: int
+    ) -> Iterator[None]:
+        """Run the server until the block ends, and then delete its `folder`. Raises UserError.
+
+        `get_targets` is polled for the nodes' addresses. `warn` gets the reason if the process exits unexpectedly.
+        """
         argv = [
-            str(self.binary),
-            f"--config.file={self.folder / files.CONFIGURATION}",
-            f"--storage.tsdb.path={self.folder / 'data'}",
-            f"--web.listen-address={self.address}",
+            str(find_prometheus()),
+            f"--config.file={folder / files.CONFIGURATION}",
+            f"--storage.tsdb.path={folder / 'data'}",
+            f"--web.listen-address={self._address}",
             # By default, any website could read its API.
             f"--web.cors.origin={re.escape(self.url)}",
             "--log.level=warn",
         ]
-        self._process = launch_program(argv, env={}, output=self.log, name="prometheus")
+        with contextlib.ExitStack() as exits:
+            exits.callback(managed.wipe, folder, folder.parent)
+            files.write_configuration(folder, speedup)
+            files.write_targets(folder, get_targets())
+            self._log.touch()
+            self._process = managed.launch_program(argv, env={}, output=self._log, name="prometheus")
+            exits.callback(self._process.kill)
+            self._wait_until_ready()
+            watcher = threading.Thread(target=self._watch, args=(folder, get_targets, warn), daemon=True)
+            watcher.start()
+            exits.callback(watcher.join)
+            exits.callback(self._stopping.set)
+            yield
+
+    def _wait_until_ready(self) -> None:
         deadline_s = time.monotonic() + START_DEADLINE_S
-        while not self._is_ready():
-            if not self._is_alive:
-                raise UserError(f"Prometheus {self._describe_exit()}")
-            if time.monotonic() > deadline_s:
-                raise UserError(f"Prometheus did not start within {START_DEADLINE_S:g} s; see {self.log}")
-            time.sleep(0.02)
-        self._refresher.start()
-
-    def stop(self) -> None:
-        self._stopping.set()
-        if self._refresher.is_alive():
-            self._refresher.join()
-        if self._process is not None:
-            self._process.kill()
-        managed.wipe(self.folder, self.folder.parent)
-
-    def _is_ready(self) -> bool:
-        try:
-            return self._get("/-/ready", POLL_TIMEOUT_S).ok
-        except UserError:
-            return False
-
-    def _refresh_targets(self) -> None:
-        while not self._stopping.wait(TARGET_REFRESH_S):
-            if not self._is_alive:
-                self.on_exit(f"Prometheus {self._describe_exit()}")
+        while time.monotonic() < deadline_s:
+            try:
+                self._get("/-/ready", POLL_TIMEOUT_S)
                 return
-            targets = dict(self.get_targets())
-            if targets != self._targets:
-                files.write({self.folder / files.TARGETS: files.targets_text(targets)})
-                self._targets = targets
+            except UserError:
+                self._require_alive()
+            time.sleep(0.02)
+        raise UserError(f"Prometheus did not start within {START_DEADLINE_S:g} s; see {self._log}")
+
+    def _watch(self, folder: Path, get_targets: GetTargets, warn: Callable[[str], None]) -> None:
+        while not self._stopping.wait(TARGET_REFRESH_S):
+            if not self._process.alive:
+                warn(f"monitoring stopped: Prometheus {self._describe_exit()}")
+                return
+            files.write_targets(folder, get_targets())
+
+    def _require_alive(self) -> None:
+        if not self._process.alive:
+            raise UserError(f"Prometheus {self._describe_exit()}")
 
     def _describe_exit(self) -> str:
-        status = self._process.exit_code if self._process is not None else None
-        *_, last = "", *self.log.read_text(errors="replace").splitlines()
-        return f"exited with status {status}; {last.partition('msg=')[2] or last or 'no output'}"
+        *_, last = "", *self._log.read_text(errors="replace").splitlines()
+        return f"exited with status {self._process.exit_code}; {last.partition('msg=')[2] or last or 'no output'}"
 
     # Queries
 
@@ -151,23 +129,17 @@ class Prometheus:
 
     def poll_alerts(self) -> list[Alert]:
         """Return the firing alerts, the previous result if the request fails, or [] if the server has exited."""
-        try:
+        with contextlib.suppress(UserError):
             self._last_alerts = self.alerts(POLL_TIMEOUT_S)
-        except UserError:
-            return self._last_alerts if self._is_alive else []
-        return self._last_alerts
+        return self._last_alerts if self._process.alive else []
 
     def fires(self, name: str) -> bool:
         """Return whether this alert is firing for any node. Raises UserError."""
         return any(alert.name == name for alert in self.alerts())
 
-    def _get(self, path: str, timeout_s: float) -> requests.Response:
-        if not self._is_alive:
-            raise UserError(f"Prometheus {self._describe_exit()}")
-        with new_session() as session:
-            try:
-                response = session.get(self.url + path, timeout=timeout_s)
-                response.raise_for_status()
+    def _get(self, path: str, timeout_s: float) -> HttpResponse:
+        self._require_alive()
+        with contextlib.suppress(OSError), contextlib.closing(HttpClient(self._address, timeout_s)) as client:
+            if (response := client.request("GET", path)).status_code == 200:
                 return response
-            except OSError as error:
-                raise UserError(f"Prometheus at {self.url} does not respond ({type(error).__name__})") from error
+        raise UserError(f"Prometheus at {self.url} does not respond; see {self._log}")

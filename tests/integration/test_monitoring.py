@@ -21,7 +21,7 @@ from bench.core.case import plan
 from bench.live.backend import LiveCluster
 from bench.live.ports import Ports
 from bench.live.waiting import wait_until
-from bench.monitoring.files import CONFIGURATION, FILES, contents, faster, write
+from bench.monitoring.files import CONFIGURATION, FILES, faster, write_configuration
 from bench.monitoring.prometheus import Prometheus, find_prometheus
 from bench.scenarios.steps import add_member, followers, remove_member, transfer_leadership, write_more
 from faults.errors import UserError
@@ -42,7 +42,7 @@ def run_promtool(promtool: str, *arguments: str, stdin: bytes = b"") -> subproce
 
 @pytest.mark.parametrize("times", [1, FASTER])
 def test_alert_rules_pass_their_promtool_cases(promtool: str, tmp_path: Path, times: int) -> None:
-    write(contents(tmp_path, speedup=times))
+    write_configuration(tmp_path, times)
     cases = tmp_path / CASES.name
     (named,) = (line for line in CASES.read_text().splitlines() if line.endswith(ALERTS.name))
     cases.write_text(faster(CASES.read_text().replace(named, f"  - {ALERTS.name}"), times))
@@ -51,7 +51,7 @@ def test_alert_rules_pass_their_promtool_cases(promtool: str, tmp_path: Path, ti
 
 
 def test_promtool_accepts_the_configuration(promtool: str, tmp_path: Path) -> None:
-    write(contents(tmp_path, speedup=FASTER))
+    write_configuration(tmp_path, FASTER)
     result = run_promtool(promtool, "check", "config", str(tmp_path / CONFIGURATION))
     assert (result.returncode, b"4 rules found" in result.stdout) == (0, True), result.stderr.decode()
 
@@ -183,12 +183,9 @@ def test_prometheus_exit_is_reported_and_the_cluster_keeps_running(cluster: Live
 def test_prometheus_start_failure_reports_the_cause(prometheus: Path, tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as busy:
         address = Address(*busy.getsockname())
-        server = Prometheus(
-            prometheus, address, tmp_path / "own", tmp_path / "log", get_targets=dict, on_exit=lambda _: None
-        )
-        with pytest.raises(UserError, match=r"exited with status 1; .*address already in use"):
-            server.start()
-        server.stop()
+        running = Prometheus(address, tmp_path / "log").running(tmp_path / "own", dict, print, 1)
+        with pytest.raises(UserError, match=r"exited with status 1; .*address already in use"), running:
+            pass
 
 
 # Fake nodes
@@ -221,17 +218,8 @@ def test_two_lasting_leaders_fire_the_split_brain_alert(prometheus: Path, tmp_pa
     with ExitStack() as exits:
         for address in nodes:
             exits.enter_context(fake_leader(address))
-        server = Prometheus(
-            prometheus,
-            own,
-            tmp_path / "prometheus",
-            tmp_path / "log",
-            get_targets=lambda: targets,
-            on_exit=lambda _: None,
-            speedup=FASTER,
-        )
-        exits.callback(server.stop)
-        server.start()
+        server = Prometheus(own, tmp_path / "log")
+        exits.enter_context(server.running(tmp_path / "prometheus", lambda: targets, print, FASTER))
         wait_until(lambda: server.fires("KonsulSplitBrain"), "KonsulSplitBrain fires", 60)
         response = requests.get(f"{server.url}/api/v1/alerts", headers={"Origin": "http://evil.example"}, timeout=10)
         assert "Access-Control-Allow-Origin" not in response.headers, "other origins cannot read the API"

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.monitoring.files import FILES, TARGETS, contents, faster
+from bench.monitoring.files import FILES, TARGETS, faster, write_configuration, write_targets
 from faults.links import Address
 
 METRICS = ("state", "is_leader", "leader_changes_total", "peers_total", "last_index", "commit_index", "applied_index")
@@ -36,9 +36,9 @@ def test_every_metric_of_konsuls_document_has_a_panel() -> None:
 
 
 def test_targets_list_every_node(tmp_path: Path) -> None:
-    text = contents(tmp_path, targets={"n1": Address("127.0.0.1", 1), "n2": Address("127.0.0.1", 2)})[
-        tmp_path / TARGETS
-    ]
+    write_configuration(tmp_path, 1)
+    write_targets(tmp_path, {"n1": Address("127.0.0.1", 1), "n2": Address("127.0.0.1", 2)})
+    text = (tmp_path / TARGETS).read_text()
     assert [(group["labels"]["instance"], group["targets"]) for group in json.loads(text)] == [
         ("n1", ["127.0.0.1:1"]),
         ("n2", ["127.0.0.1:2"]),
