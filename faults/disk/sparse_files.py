@@ -3,8 +3,6 @@
 import contextlib
 import ctypes
 import os
-import sys
-from collections.abc import Callable
 from pathlib import Path
 
 from faults.disk.tracked_file import CHUNK_BYTES, ZEROS, data_spans
@@ -15,17 +13,15 @@ KEEP_SIZE, PUNCH_HOLE = 1, 2
 
 def punch_holes(folder: Path) -> None:
     """Deallocate all-zero blocks in the files under `folder`, where supported. Contents do not change."""
-    if sys.platform != "linux":
-        return
-    fallocate = ctypes.CDLL(None).fallocate
-    fallocate.argtypes = (ctypes.c_int, ctypes.c_int, ctypes.c_int64, ctypes.c_int64)
     for path in folder.rglob("*"):
         if path.is_file() and not path.is_symlink() and path.stat().st_size > len(ZEROS):
             with contextlib.suppress(OSError), path.open("r+b", buffering=0) as file:
-                _punch_file(file.fileno(), fallocate)
+                _punch_file(file.fileno())
 
 
-def _punch_file(file: int, fallocate: Callable[..., int]) -> None:
+def _punch_file(file: int) -> None:
+    fallocate = ctypes.CDLL(None).fallocate
+    fallocate.argtypes = (ctypes.c_int, ctypes.c_int, ctypes.c_int64, ctypes.c_int64)
     size = os.fstat(file).st_size
     spans = data_spans(file, size)  # Preallocated space that was never written is not among them, and is not read.
     for offset in range(0, size, CHUNK_BYTES):

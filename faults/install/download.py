@@ -67,7 +67,7 @@ def find_server(progress: Progress) -> Path:
     raise UserError(
         "there is no toxiproxy-server, and none could be fetched.\n"
         + "".join(f"  tried {line}\n" for line in tried)
-        + f"Install it (Homebrew: toxiproxy; else {RELEASE}) so that it is on PATH, or set {VARIABLE} to it."
+        + f"Install it from {RELEASE} so that it is on PATH, or set {VARIABLE} to it."
     )
 
 
@@ -107,7 +107,7 @@ def _numbers(version: str) -> list[int]:
 
 def _download(target: Path, report: ReportProgress) -> None:
     machine = platform.machine().lower()
-    asset = f"{NAME}-{platform.system().lower()}-{GO_ARCHITECTURES.get(machine, machine)}"
+    asset = f"{NAME}-linux-{GO_ARCHITECTURES.get(machine, machine)}"
     try:
         checksums = _get(f"{RELEASE}/checksums.txt").decode()
         checksum = next((line.split()[0] for line in checksums.splitlines() if line.split()[1:] == [asset]), None)

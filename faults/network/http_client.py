@@ -41,12 +41,12 @@ class HttpClient:
     def request(self, method: str, path: str, body: bytes = b"", headers: Mapping[str, str] = {}) -> HttpResponse:
         """Send a request and return its response. Raises OSError, such as TimeoutError."""
         fields = {"Host": str(self._address), "Accept": "*/*"}
-        fields |= {"Content-Length": str(len(body))} if body or method not in ("GET", "HEAD") else {}
+        fields |= {"Content-Length": str(len(body))} if body or method != "GET" else {}
         fields |= {name.title(): value for name, value in headers.items()}
         lines = [f"{method} {quote(path, URL_SYNTAX)} HTTP/1.1", *map(": ".join, fields.items())]
         if any("\r" in line or "\n" in line for line in lines):
             raise OSError("a header has a line break")
-        reader, connection = ResponseReader(is_head=method == "HEAD"), self._connect()
+        reader, connection = ResponseReader(), self._connect()
         try:
             with contextlib.suppress(ConnectionError):  # A server may respond and close before it has read the body.
                 connection.sendall("\r\n".join((*lines, "", "")).encode() + body)
@@ -79,10 +79,10 @@ class HttpClient:
 class ResponseReader:
     """A parser for the responses on one connection, which may be pipelined."""
 
-    def __init__(self, *, is_head: bool = False) -> None:
+    def __init__(self) -> None:
         self.keeps_alive = False
         """Whether a response is complete and allows another request."""
-        self._is_head, self._ends_at_close = is_head, False
+        self._ends_at_close = False
         self._parser = HttpResponseParser(self)
         self._responses: list[HttpResponse] = []
         self._headers: dict[str, str] = {}
@@ -104,8 +104,6 @@ class ResponseReader:
 
     def on_headers_complete(self) -> None:
         self._ends_at_close = self._headers.keys().isdisjoint(("content-length", "transfer-encoding"))
-        if self._is_head:
-            self.on_message_complete()
 
     def on_body(self, part: bytes) -> None:
         self._parts.append(part)

@@ -3,7 +3,6 @@
 import ctypes
 import os
 import signal
-import sys
 from multiprocessing import forkserver
 from typing import Any
 
@@ -36,7 +35,6 @@ def die_with_parent() -> None:
     os.setpgid(0, 0)
     release_forkserver()
     parent = os.getppid()
-    if sys.platform == "linux":
-        prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
+    prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
     if os.getppid() != parent:
         os._exit(1)

@@ -73,11 +73,10 @@ ARCHITECTURES: Mapping[str, tuple[int, int, Mapping[int, str]]] = {
 """Per architecture: its AUDIT_ARCH value, the number of `seccomp`, and the intercepted calls by number."""
 O_DSYNC, MS_SYNC, RWF_DSYNC, RWF_SYNC = 0o10000, 4, 2, 4
 """O_SYNC includes O_DSYNC."""
-O_DIRECT = getattr(os, "O_DIRECT", 0)
 SYNC_FILE_RANGE_WAITS, FICLONE, FICLONERANGE = 1 | 4, 0x40049409, 0x4020940D
 FLAG_CONDITIONS: Mapping[str, tuple[int, int]] = {
-    "open": (1, O_DSYNC | O_DIRECT | os.O_CREAT | os.O_TRUNC),
-    "openat": (2, O_DSYNC | O_DIRECT | os.O_CREAT | os.O_TRUNC),
+    "open": (1, O_DSYNC | os.O_DIRECT | os.O_CREAT | os.O_TRUNC),
+    "openat": (2, O_DSYNC | os.O_DIRECT | os.O_CREAT | os.O_TRUNC),
     "sync_file_range": (3, SYNC_FILE_RANGE_WAITS),
     "pwritev2": (5, RWF_DSYNC | RWF_SYNC),
     "msync": (2, MS_SYNC),
