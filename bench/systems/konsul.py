@@ -14,7 +14,6 @@ from bench.systems.protocol import NodePlan, System
 from bench.systems.sessions import HttpConnection, ThreadLocalSession
 from faults.links import Address
 from faults.network.http_client import HttpResponse
-from faults.processes import syscall_probe
 
 MODULE = "node"
 STATUS_TIMEOUT_S = 1.0
@@ -44,10 +43,7 @@ class KonsulSystem(System):
         # Only the first member bootstraps. The others receive the configuration from it.
         bootstrap = bootstrap and node.name == cluster.members[0]
         env = environment(node, cluster, [peers[member] for member in cluster.members] if bootstrap else [])
-        interceptor = None if syscall_probe.why_unavailable() else node.interceptor({})
-        return NodeProcess(
-            MODULE, node.name, env=env, folder=node.folder, stream=stream, zero_s=node.zero_s, interceptor=interceptor
-        )
+        return NodeProcess(MODULE, node, env, stream)
 
     # Client requests
 

@@ -17,14 +17,17 @@ import sys
 import warnings
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import multiprocessing_logging
 
 from bench.systems.log_format import RunFormatter
+from faults.processes import syscall_probe
 from faults.processes.managed import CONTEXT, SPAWN_LOCK, ManagedProcess, launch, redirect_output
 from faults.processes.private_api import replace, written_for
-from faults.syscalls.interceptor import SyscallInterceptor
+
+if TYPE_CHECKING:  # The forkserver imports this module, and must start fast.
+    from bench.systems.protocol import NodePlan
 
 DRAIN_TIMEOUT_S = 2.0
 
@@ -49,28 +52,19 @@ class _NodeLogForwarder(logging.Handler):
 class NodeProcess:
     """A `bench.systems.protocol.RunningNode` that runs a Python module.
 
-    Its output and log go to `folder`. Log times are relative to the monotonic time `zero_s`.
+    Its output and log go to the node's folder.
     """
 
-    def __init__(
-        self,
-        module: str,
-        name: str,
-        *,
-        env: Mapping[str, str],
-        folder: Path,
-        stream: logging.Handler,
-        zero_s: float,
-        interceptor: SyscallInterceptor | None = None,
-    ) -> None:
-        self._output = folder / "stdout.log"
+    def __init__(self, module: str, node: "NodePlan", env: Mapping[str, str], stream: logging.Handler) -> None:
+        name, interceptor = node.name, None if syscall_probe.why_unavailable() else node.interceptor({})
+        self._output = node.folder / "stdout.log"
         self._output_offset = self._output.stat().st_size if self._output.exists() else 0
         """The size in bytes of earlier incarnations' output."""
         with SPAWN_LOCK:
             self._handler: Any = multiprocessing_logging.MultiProcessingHandler(
                 f"log-of-{name}", _NodeLogForwarder(stream, name)
             )
-            arguments = (module, dict(env), self._output, zero_s, self._handler.queue)
+            arguments = (module, dict(env), self._output, node.zero_s, self._handler.queue)
             self.process: ManagedProcess = launch(run_module, arguments, name=name, interceptor=interceptor)
             close_write_end(self._handler.queue)
 
