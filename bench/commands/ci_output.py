@@ -32,6 +32,7 @@ JUNIT_ELEMENTS = {
     Verdict.SKIPPED: ("skipped", "skipped"),
 }
 """The JUnit element and counter attribute for each verdict. A test case with no such element passed."""
+FINDING_FIELDS = ("check", "verdict", "reason", "details", "notes", "expected", "detected_by")
 REPLACE_ERRNOS = (errno.EBUSY, errno.EACCES, errno.EPERM)
 """If an atomic replace fails with one of these, as on a bind mount, the file is written in place."""
 
@@ -45,8 +46,6 @@ class ScenarioResult:
     """None if the scenario never started."""
     run: Run | None
     """None if the run did not finish."""
-    error: str = ""
-    """The reason why the run did not finish."""
 
     @property
     def verdict(self) -> Verdict:
@@ -66,19 +65,12 @@ class Report:
     results: list[ScenarioResult] = field(default_factory=list)
     interrupted: bool = False
     stopped_by: str = "the bench was killed"
-    current: tuple[Scenario, int] | None = None
-    """The most recently started scenario and its seed."""
 
     def record(self, scenario: Scenario, seed: int, play: Callable[[], Run]) -> Run:
-        """Call `play` and record the result, even if it raises or is interrupted."""
-        self.current = scenario, seed
-        try:
-            run = play()
-        except (KeyboardInterrupt, Exception) as error:
-            reason = "interrupted" if isinstance(error, KeyboardInterrupt) else f"the run failed: {error}"
-            self.results.append(ScenarioResult(scenario, seed, None, reason))
-            raise
-        self.results.append(ScenarioResult(scenario, seed, run))
+        """Call `play` and record the result. If it raises or hangs, the result has no run."""
+        self.results.append(ScenarioResult(scenario, seed, None))
+        run = play()
+        self.results[-1] = ScenarioResult(scenario, seed, run)
         return run
 
     @property
@@ -89,10 +81,11 @@ class Report:
     @property
     def all(self) -> list[ScenarioResult]:
         """The results, plus an entry for each scenario that was not run."""
-        return [
-            *self.results,
-            *(ScenarioResult(scenario, None, None, f"not run: {self.stopped_by}") for scenario in self.waiting),
-        ]
+        return self.results + [ScenarioResult(scenario, None, None) for scenario in self.waiting]
+
+    def error_of(self, result: ScenarioResult) -> str:
+        """Return why the run did not finish, or "" if it did."""
+        return "" if result.run else f"not run: {self.stopped_by}" if result.seed is None else self.stopped_by
 
     def as_json(self) -> dict[str, Any]:
         verdicts = Counter(result.verdict for result in self.all)
@@ -105,16 +98,16 @@ class Report:
             "seconds": round(sum(run.seconds for run in self.runs), 3),
             "interrupted": self.interrupted,
             "evidence": str(self.evidence),
-            "runs": [
-                {
-                    "scenario": result.scenario.name,
-                    "family": result.scenario.family,
-                    "file": str(result.scenario.file) if result.scenario.file is not None else None,
-                    "seed": self.seed_of(result),
-                    **(as_json(result.run) if result.run else {"verdict": result.verdict, "error": result.error}),
-                }
-                for result in self.all
-            ],
+            "runs": list(map(self._result_as_json, self.all)),
+        }
+
+    def _result_as_json(self, result: ScenarioResult) -> dict[str, Any]:
+        return {
+            "scenario": result.scenario.name,
+            "family": result.scenario.family,
+            "file": str(result.scenario.file) if result.scenario.file is not None else None,
+            "seed": self.seed_of(result),
+            **(as_json(result.run) if result.run else {"verdict": result.verdict, "error": self.error_of(result)}),
         }
 
     def seed_of(self, result: ScenarioResult) -> int | None:
@@ -126,7 +119,7 @@ class Report:
             scenario, seed = result.scenario, self.seed_of(result)
             group = f"{self.world}.{scenario.file.stem if scenario.file is not None else 'bench'}"
             name = scenario.name if seed is None else f"{scenario.name}, seed {seed}"
-            cases.append(JunitCase(group, name, result.verdict, result.run, result.error))
+            cases.append(JunitCase(group, name, result.verdict, result.run, self.error_of(result)))
         return _junit("run", self.world, cases, profile=self.profile, flaw=self.flaw, evidence=str(self.evidence))
 
 
@@ -160,18 +153,7 @@ def as_json(run: Run) -> dict[str, Any]:
         "digest": run.digest,
         "folder": str(run.folder),
         "repeat_command": terminal.repeat_command(run.stored) if run.folder.exists() else "",
-        "findings": [
-            {
-                "check": finding.check,
-                "verdict": finding.verdict,
-                "reason": finding.reason,
-                "details": finding.details,
-                "notes": finding.notes,
-                "expected": finding.expected,
-                "detected_by": finding.detected_by,
-            }
-            for finding in run.findings
-        ],
+        "findings": [{name: getattr(finding, name) for name in FINDING_FIELDS} for finding in run.findings],
     }
 
 
@@ -203,10 +185,9 @@ def writing_report(report: Report, json_to: TextIO | None, junit: Path | None) -
                 click.echo(json.dumps(report.as_json(), indent=2), file=json_to)
 
     def write_and_exit() -> None:
-        assert report.current is not None
-        scenario, seed = report.current
-        report.stopped_by = f"{scenario.name} is blocked in C code that no time limit can interrupt"
-        report.results.append(ScenarioResult(scenario, seed, None, report.stopped_by))
+        if (last := report.results[-1]).run:  # The block came after the run, but the report must still show an error.
+            report.results.append(ScenarioResult(last.scenario, last.seed, None))
+        report.stopped_by = f"{last.scenario.name} is blocked in C code that no time limit can interrupt"
         try:
             write()
             click.echo(f"bench: {report.stopped_by}; scenarios not run: {len(report.waiting)}", err=True)

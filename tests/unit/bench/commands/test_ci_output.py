@@ -152,7 +152,8 @@ def test_junit_escapes_characters_invalid_in_xml(run_file: RunFile, tmp_path: Pa
 
 def test_junit_escapes_lone_surrogates(tmp_path: Path) -> None:
     report = Report("live", "default", None, tmp_path, waiting=[])
-    report.results.append(ScenarioResult(SCENARIOS["kill_leader"], 0, None, "half: \ud800"))
+    report.results.append(ScenarioResult(SCENARIOS["kill_leader"], 0, None))
+    report.stopped_by = "half: \ud800"
     assert rb'message="half: \ud800"' in report.as_junit()
 
 
