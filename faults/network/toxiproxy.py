@@ -65,8 +65,6 @@ class ToxiproxyServer:
 
         The affected proxy never accepts again, although it still shows as enabled.
         """
-        if self.log.stat().st_size == self._log_offset:
-            return False
         with self.log.open("rb") as log:
             log.seek(self._log_offset)
             output = log.read()

@@ -1,5 +1,6 @@
 """Reads of /proc that are cheap enough for polling. `pathlib` and psutil take several times as long."""
 
+import io
 import os
 
 STOPPED, DISK_SLEEP, RUNNABLE = "T", "D", "R"
@@ -10,11 +11,8 @@ HALTED = (STOPPED, "t", *DEAD)
 def read(name: str) -> bytes:
     """Return the content of a file below /proc, or nothing if its process has exited."""
     try:
-        file = os.open(f"/proc/{name}", os.O_RDONLY)
-        try:
-            return b"".join(iter(lambda: os.read(file, 4096), b""))
-        finally:
-            os.close(file)
+        with io.FileIO(f"/proc/{name}") as file:
+            return file.readall()
     except (FileNotFoundError, ProcessLookupError):
         return b""
 

@@ -5,7 +5,7 @@ An ambiguous response has the outcome UNKNOWN.
 
 import shlex
 from base64 import b64decode, b64encode
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from functools import cache, partial
 from typing import Any
 from urllib.parse import quote
@@ -113,13 +113,7 @@ def extract(content: bytes, json_path: str) -> Any:
 
     An empty path selects the whole body as text. Raises ValueError or a decoding error.
     """
-    return extract_all(content, [json_path])[0]
-
-
-def extract_all(content: bytes, json_paths: Collection[str]) -> list[Any]:
-    """Do what `extract` does for several paths, decoding the content once."""
-    document = msgspec.json.decode(content) if any(json_paths) else None
-    return [_compiled(path).search(document) if path else content.decode() for path in json_paths]
+    return _compiled(json_path).search(msgspec.json.decode(content)) if json_path else content.decode()
 
 
 def wrong_path(key: str, json_path: str, content: bytes) -> str:

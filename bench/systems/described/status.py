@@ -10,7 +10,7 @@ import msgspec
 
 from bench.core.status import UNKNOWN_ROLE, NodeStatus
 from bench.systems.described.functions import CallError
-from bench.systems.described.http import extract, extract_all, wrong_path
+from bench.systems.described.http import extract, wrong_path
 from bench.systems.described.node import DescribedNode
 from bench.systems.described.schema import Action, to_jmespath
 from bench.systems.protocol import NodePlan
@@ -88,8 +88,8 @@ class StatusReader:
                 reported[name] = result
                 continue
             content = result if isinstance(result, bytes) else msgspec.json.encode(result, enc_hook=str)
-            reported |= zip(action.paths, extract_all(content, action.paths.values()), strict=True)
             for field, path in action.paths.items():
+                reported[field] = extract(content, path)
                 is_due = reported[field] is None and field not in MAY_BE_OMITTED and to_jmespath(path) != path
                 # JMESPath returns None both for null and for a missing key.
                 if is_due and extract(re.sub(rb":\s*null", b":0", content), path) is None:
