@@ -452,7 +452,7 @@ def _decode(decode: Callable[[], D], form: str) -> D:
 
 def _choices(location: str, problem: str) -> str:
     """Return the valid keys or values at a location such as ``ports[...]``, as the end of a message, or ""."""
-    if re.search("unknown field `(expected|stop_statuses|ignore|unknown|needs_operator|recovered)`", problem):
+    if "unknown field `expected`" in problem:
         return "; list the exits, log lines and outages that are by design in expected, above the first [table]"
     if re.fullmatch(r"expected.*\.(exit|outage)", location):
         return '; give a number without quotes, or exit = "hang", or outage = "any"'

@@ -356,10 +356,9 @@ def test_a_file_follows_the_version_and_keeps_edits_if_it_can(edited: str, expec
     assert file.read_text() == expected
 
 
-@pytest.mark.parametrize("key", ["stop_statuses", "log.ignore", "log.unknown", "log.needs_operator", "log.recovered"])
-def test_a_removed_key_points_to_expected(tmp_path: Path, key: str) -> None:
-    with pytest.raises(UserError, match=f"`{key.removeprefix('log.')}`; .* by design in expected"):
-        load_description(tmp_path, f"command = 'mydb'\n{key} = []")
+def test_expected_inside_a_table_is_sent_to_the_top(tmp_path: Path) -> None:
+    with pytest.raises(UserError, match=r"`expected`; .* above the first \[table\]"):
+        load_description(tmp_path, "command = 'mydb'\nlog.expected = []")
 
 
 @pytest.mark.parametrize(
