@@ -15,7 +15,7 @@ def put(http: HTTPConnection, key: str, value: str) -> None:
     assert (response := http.getresponse().read()) == b"done\n", response
 
 
-def call(fields: dict[str, str], timeout_s: float, *requests: tuple[int, bytes]) -> bytes:
+def call(fields: dict[str, str], timeout_s: float | None, *requests: tuple[int, bytes]) -> bytes:
     """Send the requests over one connection to the node itself, and return the last response."""
     address = fields["peer.host"], int(fields["peer.port"])
     with socket.create_connection(address, timeout_s) as peer, peer.makefile("rb") as stream:
@@ -23,9 +23,9 @@ def call(fields: dict[str, str], timeout_s: float, *requests: tuple[int, bytes])
         for request_type, body in requests:
             peer.sendall(struct.pack("<II", len(body) // 8 + 1, request_type) + body + bytes(8 - len(body) % 8))
             words, response_type = struct.unpack("<IB3x", stream.read(8))
-            assert len(response := stream.read(8 * words)) == 8 * words
+            (response,) = struct.unpack(f"{8 * words}s", stream.read(8 * words))
             assert response_type, response
-    return response
+    return bytes(response)
 
 
 def get(http: HTTPConnection, key: str, linearizable: bool, fields: dict[str, str]) -> bytes | None:
