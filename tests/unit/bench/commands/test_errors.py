@@ -32,7 +32,7 @@ def test_bench_refuses_to_run_without_assertions(option: str) -> None:
     assert "without assertions; unset PYTHONOPTIMIZE" in result.stderr
 
 
-@pytest.mark.parametrize("command", [("clusters",), ("status",), ("up", "1"), ("doctor",), ("run", "three_nodes")])
+@pytest.mark.parametrize("command", [("clusters",), ("status",), ("up", "1"), ("run", "three_nodes")])
 def test_missing_home_suggests_setting_home(
     command: tuple[str, ...], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -45,6 +45,7 @@ def test_missing_home_suggests_setting_home(
     monkeypatch.setenv("BENCH_RUNS", str(tmp_path / "runs"))
     monkeypatch.setattr("pwd.getpwuid", unknown)
     assert error_of(*command).endswith("; set HOME to a writable folder")
+    assert "set HOME" in CliRunner().invoke(cli, ["doctor", "--system", "konsul"]).output
 
 
 def test_runs_folder_must_not_be_a_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
