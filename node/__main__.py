@@ -135,7 +135,7 @@ def _run_member(config: Config, raft: RaftConfig, stop_signals: set[signal.Signa
     hosts = allowed_hosts(config, listeners)
     http_address = config.http_advertise or f"{config.host}:{listeners[1].getsockname()[1]}"
     parts = flaws.load(raft.flaw)
-    machine = parts.machine(parts.store)
+    machine = StateMachine(parts.store)
     core = _open_raft(parts.raft, raft, storage, machine)
     driver = Driver(
         parts.server(

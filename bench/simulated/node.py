@@ -32,30 +32,20 @@ NOT_DIGESTED = (Applied, Leased)
 
 
 class ObservedMachine(StateMachine):
-    """A state machine wrapper that reports each applied entry to the observer."""
+    """A state machine that reports each applied entry to the observer."""
 
-    def __init__(self, machine: StateMachine, name: str, world: Environment) -> None:
-        super().__init__()
-        self._machine = machine
-        self.store = machine.store
+    def __init__(self, name: str, world: Environment) -> None:
+        super().__init__(world.parts.store)
         self._name = name
         self._world = world
 
     def apply(self, entry: Entry) -> Result | None:
-        result = self._machine.apply(entry)
-        self.digest = self._machine.digest
+        result = super().apply(entry)
         observer, now_s = self._world.observer, self._world.engine.now
         observer.applied(self._name, entry, self.digest, now_s)
         if result is not None:
             observer.performed(self._name, entry, result, self.store, now_s)
         return result
-
-    def freeze(self) -> FrozenState:
-        return self._machine.freeze()
-
-    def restore(self, frozen: FrozenState) -> None:
-        self._machine.restore(frozen)
-        self.digest = self._machine.digest
 
 
 class SimulatedNode:
@@ -114,7 +104,7 @@ class SimulatedNode:
         settings, content = self._world.settings, self.disk.load()
         now = self.clock.at(self._world.engine.now)
         parts = self._world.parts
-        machine = ObservedMachine(parts.machine(parts.store), self.name, self._world)
+        machine = ObservedMachine(self.name, self._world)
         if content.snapshot is not None:
             machine.restore(FrozenState.decode(content.snapshot.data))
         raft = parts.raft(

@@ -18,7 +18,6 @@ from types import ModuleType
 from typing import NamedTuple
 
 from node.machine.kv import KeyValueStore
-from node.machine.state_machine import StateMachine
 from node.pending import Pending
 from node.raft import Raft
 from node.server import Server
@@ -30,7 +29,6 @@ class Parts(NamedTuple):
     raft: type[Raft] = Raft
     server: type[Server] = Server
     pending: type[Pending] = Pending
-    machine: type[StateMachine] = StateMachine
     store: type[KeyValueStore] = KeyValueStore
 
 
