@@ -83,5 +83,3 @@ class RoundOutput(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """Latencies of the writes committed in this round."""
     ended: bool = False
     """Whether the server has stopped. The caller then calls `Server.fail_all`."""
-    has_extras: bool = False
-    """False if only `status` and `messages` are set, which allows an optional fast path."""

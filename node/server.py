@@ -196,7 +196,7 @@ class Server:
         trace, self._trace = self._trace, []
         if self._lease_s != self.status.lease_until_s:
             self.status = msgspec.structs.replace(self.status, lease_until_s=self._lease_s)
-        return RoundOutput(has_extras=True, trace=trace, status=self.status, messages=messages)
+        return RoundOutput(trace=trace, status=self.status, messages=messages)
 
     def saved(self, now: float, stored: Snapshot | None = None) -> RoundOutput:
         """Finish the round once its effects are durable. `stored` is the on-disk copy of its snapshot, if any."""
@@ -229,7 +229,6 @@ class Server:
         log_lines, self._log_lines = self._log_lines, []
         first_kept, self._first_kept = self._first_kept, 0
         return RoundOutput(
-            has_extras=True,
             trace=trace,
             status=self.status,
             messages=effects.messages_after_fsync,

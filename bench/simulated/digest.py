@@ -6,7 +6,6 @@ from collections import deque
 import msgspec
 
 RECENT_EVENTS = 2000
-BUFFER_BYTES = 1 << 16
 
 DigestEvent = tuple[float, str, object]
 """(time, node, message or other record). It contains no prose, so rewording an error leaves digests unchanged."""
@@ -15,24 +14,17 @@ DigestEvent = tuple[float, str, object]
 class RunDigest:
     """A running hash over the events of a run. Two runs with the same digest behaved identically."""
 
-    __slots__ = ("_buffer", "_encode", "_hash", "recent")
+    __slots__ = ("_encode", "_hash", "recent")
 
     def __init__(self) -> None:
-        self._buffer = bytearray()
-        self._encode = msgspec.msgpack.Encoder().encode_into
+        self._encode = msgspec.msgpack.Encoder().encode
         self._hash = hashlib.blake2b(digest_size=16)
         self.recent: deque[DigestEvent] = deque(maxlen=RECENT_EVENTS)
         """Kept so that an explanation can show the message that crashed a node."""
 
     def note(self, event: DigestEvent) -> None:
         self.recent.append(event)
-        buffer = self._buffer
-        self._encode(event, buffer, len(buffer))
-        if len(buffer) > BUFFER_BYTES:
-            self._hash.update(buffer)
-            buffer.clear()
+        self._hash.update(self._encode(event))
 
     def digest(self) -> str:
-        self._hash.update(self._buffer)
-        self._buffer.clear()
         return self._hash.hexdigest()

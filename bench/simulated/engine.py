@@ -26,8 +26,7 @@ class Engine:
         heapq.heappush(self._heap, (when_s, self._sequence, callback, argument))
 
     def after(self, seconds: float, callback: Callable[[Any], None], argument: Any = None) -> None:
-        self._sequence += 1
-        heapq.heappush(self._heap, (self.now + seconds, self._sequence, callback, argument))
+        self.at(self.now + seconds, callback, argument)
 
     def step(self, until_s: float) -> bool:
         """Run the next event. If none is due by `until_s`, advance to that time and return False."""
@@ -41,11 +40,8 @@ class Engine:
 
     def run(self, until_s: float) -> None:
         """Run all events that are due by `until_s`."""
-        heap, pop = self._heap, heapq.heappop
-        while heap and heap[0][0] <= until_s:
-            self.now, _, callback, argument = pop(heap)
-            callback(argument)
-        self.now = max(self.now, until_s)
+        while self.step(until_s):
+            pass
 
     def random(self, name: str) -> random.Random:
         """Return a random generator that depends only on the seed and `name`."""

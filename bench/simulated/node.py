@@ -73,7 +73,6 @@ class SimulatedNode:
         self._http_random = world.engine.random(f"http/{name}").random
         self._http: SimulatedHttpServer | None = None
         self._incarnations = 0
-        self._origin = Origin(name, "", self.address, client_address(self.address))
 
     @property
     def running(self) -> bool:
@@ -239,10 +238,7 @@ class SimulatedNode:
     def send(self, messages: Sequence[AnyMessage], addresses: Mapping[str, str]) -> None:
         """Send the messages, dropping those whose address does not route to the recipient."""
         assert self.process is not None
-        origin, cluster_id = self._origin, self.process.status.cluster_id
-        if origin.cluster_id != cluster_id or origin.raft_address != self.address:
-            http_address = client_address(self.address)
-            origin = self._origin = Origin(self.name, cluster_id, self.address, http_address)
+        origin = Origin(self.name, self.process.status.cluster_id, self.address, client_address(self.address))
         links, routes = self._links, self._world.addresses
         for message in messages:
             to = message.recipient

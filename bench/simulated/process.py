@@ -16,7 +16,6 @@ from bench.simulated.clock import DriftingClock
 from bench.simulated.disk import DiskError, Save, SimulatedDisk
 from bench.simulated.environment import Environment
 from bench.simulated.network import Envelope
-from bench.simulated.observer import PeerItem
 from node.client_requests import ClientResponse
 from node.machine.state_machine import StateMachine
 from node.raft import Effects, Raft, Snapshot, Transition
@@ -146,16 +145,9 @@ class Process:
         now = self.clock.at(self.world.engine.now)
         server = self.server
         effects = server.step(items, now)
-        peer_items: Sequence[PeerItem]
-        if len(items) == 1 and type(items[0]) is Envelope:
-            # Fast path for the common case.
-            peer_items = items[0].messages
-        else:
-            peer_items = [
-                item.messages[0] if type(item) is Envelope else item
-                for item in items
-                if type(item) in (Envelope, PeerUnreachable)
-            ]
+        peer_items = [
+            it.messages[0] if type(it) is Envelope else it for it in items if type(it) in (Envelope, PeerUnreachable)
+        ]
         self.world.observer.stepped(self.name, server.raft, effects, self.world.engine.now, peer_items)
         if effects.has_changes and effects.must_save:
             if effects.early_message_count:
@@ -209,11 +201,6 @@ class Process:
         """Carry out the effects of a durable step, in the order of the fields of `RoundOutput`."""
         host, world = self.host, self.world
         output = self.server.saved(now)
-        if not output.has_extras:
-            if output.messages:
-                host.send(output.messages, self.server.peers.addresses)
-            self._arm_timer()
-            return
         if effects.snapshot is not None:
             self.report_restored()
         if output.trace:

@@ -24,13 +24,6 @@ CONNECTION_LOST = Response(Outcome.UNKNOWN, "ConnectionError")
 NO_RESPONSE = Response(Outcome.UNKNOWN, "ReadTimeout")
 
 
-EXACT_ROUTES = {(endpoint.method, endpoint.path): endpoint for endpoint in ENDPOINTS}
-PREFIX_ROUTES = [
-    (endpoint.method, endpoint.path.partition("<")[0], endpoint) for endpoint in ENDPOINTS if "<" in endpoint.path
-]
-"""Method, path prefix and endpoint of each route that ends in a parameter."""
-
-
 class ParsedRequest(NamedTuple):
     endpoint: Endpoint
     http_request: HttpRequest
@@ -62,12 +55,10 @@ def _body_of(sent: http_request.HttpRequest, endpoint: Endpoint) -> object:
 
 
 def _endpoint_at(method: str, path: str) -> tuple[Endpoint, str]:
-    exact = EXACT_ROUTES.get((method, path))
-    if exact is not None:
-        return exact, ""
-    for route_method, prefix, endpoint in PREFIX_ROUTES:
-        if method == route_method and path.startswith(prefix):
-            return endpoint, path[len(prefix) :]
+    for endpoint in ENDPOINTS:
+        prefix, has_parameter, _ = endpoint.path.partition("<")
+        if method == endpoint.method and (path.startswith(prefix) if has_parameter else path == prefix):
+            return endpoint, path.removeprefix(prefix)
     raise LookupError(f"no endpoint for {method} {path}")
 
 
