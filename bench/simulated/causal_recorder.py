@@ -17,6 +17,7 @@ from bench.core.timeline import Record, Stopped, select
 from bench.events import Event, Kind, event_of, of_traces
 from bench.simulated.clock import DriftingClock
 from bench.simulated.digest import DigestEvent
+from bench.simulated.disk import Save
 from bench.simulated.invariants.ledger import Disk, parts
 from bench.simulated.observer import Observer, PeerItem
 from bench.simulated.requests import ClientCall
@@ -30,7 +31,6 @@ from node.raft import (
     Effects,
     Entry,
     EntryKind,
-    HardState,
     Message,
     Raft,
     RequestVote,
@@ -182,21 +182,19 @@ class CausalRecorder(Observer):
         else:
             self._complete(name, step, at_s)
 
-    def saved(
-        self, name: str, hard_state: HardState | None, entries: Sequence[Entry], snapshot: Snapshot | None, at_s: float
-    ) -> None:
+    def saved(self, name: str, write: Save, at_s: float) -> None:
         step = self._unsaved.pop(name, _Step(at_s))
-        if snapshot is not None:
-            self._events.append(self._installed(name, snapshot, step))
-        for entry in entries:
+        if write.snapshot is not None:
+            self._events.append(self._installed(name, write.snapshot, step))
+        for entry in write.entries:
             # Installing a snapshot rewrites the whole log.
-            if snapshot is None or (name, entry.index, entry.term) not in self._ever_saved:
+            if write.snapshot is None or (name, entry.index, entry.term) not in self._ever_saved:
                 self._events.append(self._appended(name, entry, step))
                 self._ever_saved.add((name, entry.index, entry.term))
             if entry.kind is EntryKind.COMMAND:
                 command = Command.decode(entry.data)
                 self._write_indexes[command.client_id, command.sequence] = entry.index
-        self._disks[name].save(hard_state, entries, snapshot)
+        self._disks[name].save(write)
         self._complete(name, step, at_s)
 
     def logged(self, name: str, line: str, at_s: float) -> None:

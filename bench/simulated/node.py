@@ -135,7 +135,7 @@ class SimulatedNode:
         # Report the crash first, so that the observer does not check the surviving write as a completed step.
         world.observer.crashed(self.name, world.engine.now)
         if survived is not None:
-            process.report_saved(survived)
+            world.observer.saved(self.name, survived, world.engine.now)
         world.reset_connections(self.name)
         world.network.end_connections_to(self.name)
         world.changed = True

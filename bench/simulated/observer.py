@@ -9,11 +9,12 @@ from collections.abc import Sequence
 from bench.core.evidence import TraceRecord
 from bench.core.operations import Response
 from bench.simulated.clock import DriftingClock
+from bench.simulated.disk import Save
 from bench.simulated.requests import ClientCall
 from node.client_requests import ClientResponse
 from node.machine.kv import KeyValueStore, Result
 from node.machine.state_machine import FrozenState
-from node.raft import Effects, Entry, HardState, Message, Raft, Snapshot
+from node.raft import Effects, Entry, Message, Raft, Snapshot
 from node.records import Leased
 from node.rounds import PeerUnreachable
 from node.status import Status
@@ -49,10 +50,8 @@ class Observer:
     def stepped(self, name: str, raft: Raft, effects: Effects, at_s: float, inbox: Sequence[PeerItem] = ()) -> None:
         """Handle a step before its effects are persisted or sent. `inbox` is its input from peers, in order."""
 
-    def saved(
-        self, name: str, hard_state: HardState | None, entries: Sequence[Entry], snapshot: Snapshot | None, at_s: float
-    ) -> None:
-        """Handle a completed fsync. `entries` replace the log from their first index on.
+    def saved(self, name: str, write: Save, at_s: float) -> None:
+        """Handle a completed fsync. Its `entries` replace the log from their first index on.
 
         With a `snapshot` from the leader, `entries` replace the whole log.
         """

@@ -180,7 +180,7 @@ class Process:
         if self.dead:
             return
         self._in_slow_fsync = False
-        self.report_saved(self.disk.sync())
+        self.world.observer.saved(self.name, self.disk.sync(), self.world.engine.now)
         self.world.engine.after(MAX_WAKEUP_S * self.draw_random(), self._on_wakeup, effects)
 
     def _on_wakeup(self, effects: Effects) -> None:
@@ -230,9 +230,6 @@ class Process:
             self.world.observer.published(self.name, output.status, self.world.engine.now)
         if output.messages:
             self.host.send(output.messages, self.server.peers.addresses)
-
-    def report_saved(self, write: Save) -> None:
-        self.world.observer.saved(self.name, write.hard_state, write.entries, write.snapshot, self.world.engine.now)
 
     def report_restored(self) -> None:
         """Report the restored state, which includes entries applied after the snapshot in the same step."""

@@ -12,6 +12,7 @@ import msgspec
 from bench.checkers.traces import TraceChecker
 from bench.simulated import observer
 from bench.simulated.clock import DriftingClock
+from bench.simulated.disk import Save
 from node.machine.kv import Batch, Command, DeleteKey, KeyValueStore, Result, SetKey, Value
 from node.raft import (
     AppendEntries,
@@ -20,7 +21,6 @@ from node.raft import (
     Effects,
     Entry,
     EntryKind,
-    HardState,
     Heartbeat,
     InstallSnapshot,
     Log,
@@ -54,14 +54,14 @@ class Disk:
     def holds(self, index: int, term: int) -> bool:
         return index <= self.base_index or self.terms.get(index) == term
 
-    def save(self, hard_state: HardState | None, entries: Sequence[Entry], snapshot: Snapshot | None) -> None:
-        if hard_state is not None:
-            self.term, self.voted_for = hard_state.current_term, hard_state.voted_for
-        if snapshot is not None:
-            self.base_index = self.last_index = snapshot.meta.index
+    def save(self, write: Save) -> None:
+        if write.hard_state is not None:
+            self.term, self.voted_for = write.hard_state.current_term, write.hard_state.voted_for
+        if write.snapshot is not None:
+            self.base_index = self.last_index = write.snapshot.meta.index
             self.terms.clear()
-            self.keep(snapshot)
-        for entry in entries:
+            self.keep(write.snapshot)
+        for entry in write.entries:
             while self.last_index >= entry.index:
                 self.terms.pop(self.last_index, None)
                 self.last_index -= 1

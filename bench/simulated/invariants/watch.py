@@ -8,6 +8,7 @@ from bench.checkers.traces import finding_of
 from bench.core.errors import ViolationError
 from bench.core.evidence import TraceRecord
 from bench.simulated.clock import DriftingClock
+from bench.simulated.disk import Save
 from bench.simulated.invariants import admin_requests, clients, commits, elections, liveness, logs, membership
 from bench.simulated.invariants.ledger import AppliedCommand, Ledger, Step
 from bench.simulated.invariants.status import status_matches_trace
@@ -17,7 +18,7 @@ from bench.workloads.key_value.requests import Freshness, Get, GetAll
 from node.client_requests import ClientResponse
 from node.machine.kv import KeyValueStore, Result
 from node.machine.state_machine import FrozenState
-from node.raft import Effects, Entry, HardState, PreVoteResponse, Raft, RequestVoteResponse, Snapshot, TimeoutNow
+from node.raft import Effects, Entry, PreVoteResponse, Raft, RequestVoteResponse, Snapshot, TimeoutNow
 from node.raft.effects import NOTHING
 from node.raft.snapshot import Data
 from node.records import Leased
@@ -120,13 +121,11 @@ class Invariants(Observer):
         else:
             check_step(self.ledger, step)
 
-    def saved(
-        self, name: str, hard_state: HardState | None, entries: Sequence[Entry], snapshot: Snapshot | None, at_s: float
-    ) -> None:
-        logs.only_conflicts_are_truncated(self.ledger, name, entries, snapshot)
-        self.ledger.disks[name].save(hard_state, entries, snapshot)
-        if snapshot is not None:
-            self._check_state_machine(name, snapshot.meta.index, snapshot.data)
+    def saved(self, name: str, write: Save, at_s: float) -> None:
+        logs.only_conflicts_are_truncated(self.ledger, name, write.entries, write.snapshot)
+        self.ledger.disks[name].save(write)
+        if write.snapshot is not None:
+            self._check_state_machine(name, write.snapshot.meta.index, write.snapshot.data)
         if (step := self._pending.pop(name, None)) is not None:
             check_step(self.ledger, step)
 

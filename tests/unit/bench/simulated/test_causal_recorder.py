@@ -14,6 +14,7 @@ from bench.report.explain import explain_case
 from bench.runs import case_file
 from bench.search.trial import detect, run_trial
 from bench.simulated.causal_recorder import CausalRecorder
+from bench.simulated.disk import Save
 from bench.simulated.requests import ClientCall
 from bench.workloads.key_value.requests import Put
 from node.raft import Entry, EntryKind
@@ -26,7 +27,7 @@ def log(*terms: int) -> Iterator[Entry]:
 def divergence(*logs: tuple[int, ...]) -> tuple[int, ...]:
     recorder = CausalRecorder()
     for number, terms in enumerate(logs):
-        recorder.saved(f"n{number}", None, tuple(log(*terms)), None, 1.0)
+        recorder.saved(f"n{number}", Save(None, tuple(log(*terms))), 1.0)
     return recorder.first_divergence()
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from functools import partial
 from typing import TypeVar
 
@@ -11,13 +10,14 @@ import pytest
 
 from bench.core.case import Settings
 from bench.core.operations import Join, Leave, Outcome, TakeSnapshot, Transfer
+from bench.simulated.disk import Save
 from bench.simulated.network import initial_address
 from bench.simulated.observer import Observer
 from bench.simulated.world import VirtualWorld
 from bench.workloads.key_value.requests import Cas, Freshness, Get, Put
 from faults import cuts
 from faults.links import CLIENT, Link, LinkState, Mode, peer_links
-from node.raft import Configuration, Entry, HardState, Role, Snapshot
+from node.raft import Configuration, Role
 from node.raft.transitions import RoleChanged, SnapshotInstalled, TermChanged
 from tests.unit.bench.simulated.worlds import call, cutting, followers_of, leader_of, pass_time, put, start_cluster
 
@@ -81,10 +81,8 @@ class CrashAfterSaving(Observer):
         self.world: VirtualWorld | None = None
         self.victim = ""
 
-    def saved(
-        self, name: str, hard_state: HardState | None, entries: Sequence[Entry], snapshot: Snapshot | None, at_s: float
-    ) -> None:
-        if self.world is not None and name == self.victim and entries:
+    def saved(self, name: str, write: Save, at_s: float) -> None:
+        if self.world is not None and name == self.victim and write.entries:
             node = self.world.nodes[name]
             self.world.engine.after(0.0, lambda _: node.crash())
 

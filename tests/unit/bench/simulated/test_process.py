@@ -10,7 +10,7 @@ import pytest
 
 from bench.core.case import Settings
 from bench.simulated.clock import DriftingClock
-from bench.simulated.disk import SimulatedDisk
+from bench.simulated.disk import Save, SimulatedDisk
 from bench.simulated.environment import Environment
 from bench.simulated.observer import Observer
 from bench.simulated.process import Process
@@ -18,7 +18,7 @@ from node.client_requests import ClientResponse, MakeSnapshot, Write
 from node.flaws import Parts
 from node.machine.kv import Command, SetKey
 from node.machine.state_machine import StateMachine
-from node.raft import Configuration, Entry, FlowLimits, HardState, Log, Raft, RequestVote, Snapshot, Timing, Transition
+from node.raft import Configuration, FlowLimits, HardState, Log, Raft, RequestVote, Snapshot, Timing, Transition
 from node.raft.messages import AnyMessage
 from node.raft.transitions import Role, RoleChanged
 from node.records import Leased, Stopped
@@ -40,10 +40,8 @@ class RecordingHost(Observer):
     def fsync_started(self, took_s: float) -> None:
         self.calls.append(("saving", took_s))
 
-    def saved(
-        self, name: str, hard_state: HardState | None, entries: Sequence[Entry], snapshot: Snapshot | None, at_s: float
-    ) -> None:
-        self.calls.append(("durable", entries))
+    def saved(self, name: str, write: Save, at_s: float) -> None:
+        self.calls.append(("durable", write.entries))
 
     def trace(self, records: Sequence[Transition]) -> None:
         self.calls += [("trace", record) for record in records]

@@ -11,6 +11,7 @@ import pytest
 
 from bench.core.errors import ViolationError
 from bench.simulated.clock import DriftingClock
+from bench.simulated.disk import Save
 from bench.simulated.invariants import Ledger
 from bench.simulated.invariants.ledger import Disk, ServerState, Step
 from node.machine.state_machine import StateMachine
@@ -83,7 +84,7 @@ def disks(**terms: Sequence[int]) -> dict[str, Disk]:
     by_name = {}
     for name, log_terms in terms.items():
         by_name[name] = Disk()
-        by_name[name].save(None, entries(*log_terms), None)
+        by_name[name].save(Save(None, entries(*log_terms), None))
     return by_name
 
 
