@@ -15,6 +15,7 @@ from bench.core.errors import UnsupportedError, ViolationError
 from bench.core.faults.mechanisms import Disks, Links, Processes
 from bench.core.operations import Join, Outcome
 from bench.core.timeline import Exited, Killed, Started, Stopped
+from bench.simulated.disk import Content
 from bench.simulated.node import SimulatedNode
 from bench.simulated.process import Process
 from bench.simulated.world import VirtualWorld
@@ -39,16 +40,17 @@ class SimulatedLinks(Links):
 class SimulatedDisks(Disks):
     def __init__(self, nodes: Mapping[str, SimulatedNode], compacts_after: int) -> None:
         self._nodes, self._compacts_after = nodes, compacts_after
+        self._backups: dict[str, Content] = {}
 
     def compacts_after(self) -> int:
         return self._compacts_after
 
     def copy(self, node: str) -> None:
-        self._nodes[node].copy_disk()
+        self._backups[node] = self._nodes[node].disk.backup()
         self.copied |= {node}
 
     def restore(self, node: str) -> None:
-        self._nodes[node].restore_disk()
+        self._nodes[node].restore_disk(self._backups[node])
 
     def wipe(self, node: str) -> None:
         self._nodes[node].wipe()

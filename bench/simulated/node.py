@@ -59,7 +59,6 @@ class SimulatedNode:
         low, high = 1 - world.settings.clock_spread, 1 + world.settings.clock_spread
         self.clock = DriftingClock(initial_s=MAX_CLOCK_OFFSET_S * rng.random(), rate=rng.uniform(low, high))
         self.disk = SimulatedDisk(world.engine.random(f"disk/{name}"))
-        self._disk_copy: Content | None = None
         self.address = initial_address(name)
         """The address that the node advertises to its peers."""
         world.served_at[client_address(self.address)] = name
@@ -149,18 +148,12 @@ class SimulatedNode:
         """Replace the disk with an empty one."""
         assert self.process is None, f"{self.name} is still running"
         self.disk = SimulatedDisk(self._world.engine.random(f"disk/{self.name}/{self._incarnations}"))
-        self._world.observer.wiped(self.name)
+        self._world.observer.disk_replaced(self.name, Content())
 
-    def copy_disk(self) -> None:
-        """Keep a copy of the disk of a node that is down."""
-        self._disk_copy = self.disk.backup()
-        self._world.observer.copied(self.name)
-
-    def restore_disk(self) -> None:
+    def restore_disk(self, backup: Content) -> None:
         assert self.process is None, f"{self.name} is still running"
-        assert self._disk_copy is not None, "nothing was copied"
-        self.disk.restore(self._disk_copy)
-        self._world.observer.rolled_back(self.name)
+        self.disk.restore(backup)
+        self._world.observer.disk_replaced(self.name, backup)
 
     def move(self, address: str) -> None:
         """Change the node's address. Messages to the old one are lost."""

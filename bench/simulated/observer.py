@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from bench.core.evidence import TraceRecord
 from bench.core.operations import Response
 from bench.simulated.clock import DriftingClock
-from bench.simulated.disk import Save
+from bench.simulated.disk import Content, Save
 from bench.simulated.requests import ClientCall
 from node.client_requests import ClientResponse
 from node.machine.kv import KeyValueStore, Result
@@ -35,14 +35,8 @@ class Observer:
     def crashed(self, name: str, at_s: float) -> None:
         """Handle a crash, which loses all unsynced state."""
 
-    def wiped(self, name: str) -> None:
-        """Handle the loss of a stopped node's disk."""
-
-    def copied(self, name: str) -> None:
-        """Handle a backup of a stopped node's disk."""
-
-    def rolled_back(self, name: str) -> None:
-        """Handle the rollback of a stopped node's disk to its backup."""
+    def disk_replaced(self, name: str, content: Content) -> None:
+        """Handle the loss of a stopped node's disk. `content` is empty, or comes from a backup."""
 
     def clocks_differ(self) -> None:
         """Handle clock drift beyond what leases tolerate."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from typing import NamedTuple
 
 import msgspec
@@ -12,7 +12,7 @@ import msgspec
 from bench.checkers.traces import TraceChecker
 from bench.simulated import observer
 from bench.simulated.clock import DriftingClock
-from bench.simulated.disk import Save
+from bench.simulated.disk import Content, Save
 from node.machine.kv import Batch, Command, DeleteKey, KeyValueStore, Result, SetKey, Value
 from node.raft import (
     AppendEntries,
@@ -192,8 +192,6 @@ class Ledger:
     """The latest sequence of each client."""
     values: dict[str, Value | None] = field(default_factory=dict)
     disks: dict[str, Disk] = field(default_factory=dict)
-    copies: dict[str, Disk] = field(default_factory=dict)
-    """Disk backups."""
     wiped: set[str] = field(default_factory=set)
     """Servers that have lost a disk. Raft assumes stable storage (Figure 2), so some invariants exempt them."""
     drift_is_bounded: bool = True
@@ -281,20 +279,14 @@ class Ledger:
             last_vote=(raft.voted_for or "", raft.current_term),
         )
 
-    def note_wipe(self, name: str) -> None:
+    def note_new_disk(self, name: str, content: Content) -> None:
+        """Record a wipe, or a rollback to a backup, which also counts as losing the disk."""
         self.wiped.add(name)
-        self.disks.pop(name, None)
         self.traces.lose_disk(name)
-
-    def note_copy(self, name: str) -> None:
-        disk = self.disks.get(name, Disk())
-        self.copies[name] = replace(disk, terms=dict(disk.terms))
-
-    def note_rollback(self, name: str) -> None:
-        """Roll the disk back to its backup, which counts as losing it."""
-        copy = self.copies[name]
-        self.note_wipe(name)
-        self.disks[name] = replace(copy, terms=dict(copy.terms))
+        disk = self.disks[name] = Disk(base_index=content.base_index, last_index=content.base_index)
+        disk.save(Save(content.hard_state, tuple(content.entries)))
+        if content.snapshot is not None:
+            disk.keep(content.snapshot)
 
     # Commands and message counts
 

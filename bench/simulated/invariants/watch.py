@@ -8,7 +8,7 @@ from bench.checkers.traces import finding_of
 from bench.core.errors import ViolationError
 from bench.core.evidence import TraceRecord
 from bench.simulated.clock import DriftingClock
-from bench.simulated.disk import Save
+from bench.simulated.disk import Content, Save
 from bench.simulated.invariants import admin_requests, clients, commits, elections, liveness, logs, membership
 from bench.simulated.invariants.ledger import AppliedCommand, Ledger, Step
 from bench.simulated.invariants.status import status_matches_trace
@@ -77,14 +77,8 @@ class Invariants(Observer):
         self._pending.pop(name, None)
         self.ledger.servers.pop(name, None)
 
-    def wiped(self, name: str) -> None:
-        self.ledger.note_wipe(name)
-
-    def copied(self, name: str) -> None:
-        self.ledger.note_copy(name)
-
-    def rolled_back(self, name: str) -> None:
-        self.ledger.note_rollback(name)
+    def disk_replaced(self, name: str, content: Content) -> None:
+        self.ledger.note_new_disk(name, content)
 
     def clocks_differ(self) -> None:
         self.ledger.drift_is_bounded = False
