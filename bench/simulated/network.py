@@ -72,15 +72,15 @@ class InFlight(msgspec.Struct, frozen=True):
 class Stream:
     """One connection. Once closed, it delivers nothing more."""
 
-    __slots__ = ("_last_number", "is_open", "last_s", "link", "unanswered", "unanswered_bytes", "waiting")
+    __slots__ = ("is_open", "last_s", "link", "unanswered", "unanswered_bytes", "waiting")
 
     def __init__(self, link: SimulatedLink) -> None:
         self.link = link
         self.is_open = True
         self.last_s = 0.0
         """Arrival time of the last in-order message."""
-        self._last_number = 0
         self.unanswered: dict[int, InFlight] = {}
+        """By identity, oldest first."""
         self.unanswered_bytes = 0
         self.waiting: deque[Any] = deque()
 
@@ -93,18 +93,11 @@ class Stream:
             return
         link.receive(item)
 
-    def track(self, sent: InFlight) -> int:
-        """Record a message as in flight and return its number for `arrive_tracked`."""
-        self._last_number += 1
-        self.unanswered[self._last_number] = sent
-        self.unanswered_bytes += sent.size
-        return self._last_number
-
-    def arrive_tracked(self, number: int) -> None:
+    def arrive_tracked(self, sent: InFlight) -> None:
         """Deliver a tracked message. It stays in flight while the link is held."""
         if not self.is_open or self.link.state.cut is Mode.HOLD:
             return
-        sent = self.unanswered.pop(number)
+        del self.unanswered[id(sent)]
         self.unanswered_bytes -= sent.size
         self.link.receive(sent.item)
         self.link.drain()
@@ -118,10 +111,6 @@ def _ignore(item: Any) -> None:
     """Do nothing. Client connections are closed by the world's `reset_connections`."""
 
 
-def _no_receiver(item: Any) -> None:
-    raise AssertionError(f"{item} arrived on a link without a receiver")
-
-
 @dataclass(slots=True, eq=False)
 class SimulatedLink:
     """A directed link that passes arriving messages to `receive`."""
@@ -130,7 +119,7 @@ class SimulatedLink:
     link: Link
     random: Callable[[], float]
     bounds: Bounds | None = None
-    receive: Receive = _no_receiver
+    receive: Receive = field(init=False)
     notify_sender: Receive = _ignore
     """Delivers `ConnectionChanged` and `PeerUnreachable` to the sending node."""
     state: LinkState = UP
@@ -139,15 +128,10 @@ class SimulatedLink:
     faulty: bool = False
     held: list[Any] = field(default_factory=list)
     """Messages that were in flight when the hold began."""
-    _stream: Stream = field(init=False)
+    stream: Stream = field(init=False)
 
     def __post_init__(self) -> None:
-        self._stream = Stream(self)
-
-    @property
-    def settled_s(self) -> float:
-        """Arrival time of the last in-order message in flight."""
-        return self._stream.last_s
+        self.stream = Stream(self)
 
     def send(self, item: Any) -> None:
         if self.faulty:
@@ -156,19 +140,17 @@ class SimulatedLink:
                 self._enqueue(item)
             return
         chance = self.random()
-        engine, stream = self.engine, self._stream
+        engine, stream = self.engine, self.stream
         when_s = engine.now + MIN_LATENCY_S + USUAL_SPREAD_S * chance * chance * chance
-        if when_s < stream.last_s:
-            when_s = stream.last_s
-        stream.last_s = when_s
-        engine.at(when_s, stream.arrive, item)
+        stream.last_s = max(when_s, stream.last_s)
+        engine.at(stream.last_s, stream.arrive, item)
 
     def _enqueue(self, item: Any) -> None:
         bounds, size = self.bounds, _wire_size(item)
         if bounds is not None:
-            if self._stream.is_stuck(self.engine.now):
+            if self.stream.is_stuck(self.engine.now):
                 self.reset()
-            waiting = self._stream.waiting
+            waiting = self.stream.waiting
             if waiting or not self._has_room(size):
                 if len(waiting) < bounds.waiting:
                     waiting.append(item)
@@ -176,11 +158,11 @@ class SimulatedLink:
         self._write(item, size)
 
     def _has_room(self, size: int) -> bool:
-        in_flight, bounds = self._stream.unanswered_bytes, self.bounds
+        in_flight, bounds = self.stream.unanswered_bytes, self.bounds
         return not in_flight or bounds is None or in_flight + size <= bounds.unanswered_bytes
 
     def _write(self, item: Any, size: int) -> None:
-        engine, state, stream, chance = self.engine, self.state, self._stream, self.random()
+        engine, state, stream, chance = self.engine, self.state, self.stream, self.random()
         when_s = engine.now + MIN_LATENCY_S + USUAL_SPREAD_S * chance * chance * chance
         jitter_ms = state.jitter_ms * (2 * self.random() - 1)
         when_s += max(0.0, state.latency_ms + jitter_ms) / 1000
@@ -188,16 +170,18 @@ class SimulatedLink:
             when_s = max(when_s, stream.last_s) + size / (state.rate_kib_s * KIB)
         if self.random() < state.duplication:
             engine.at(when_s + MAX_REORDER_S * self.random(), stream.arrive, item)
-        number = stream.track(InFlight(item, engine.now, size))
+        sent = InFlight(item, engine.now, size)
+        stream.unanswered[id(sent)] = sent
+        stream.unanswered_bytes += size
         if self.random() < state.reordering:
-            engine.at(when_s + MAX_REORDER_S * self.random(), stream.arrive_tracked, number)
+            engine.at(when_s + MAX_REORDER_S * self.random(), stream.arrive_tracked, sent)
             return
         stream.last_s = max(when_s, stream.last_s)
-        engine.at(stream.last_s, stream.arrive_tracked, number)
+        engine.at(stream.last_s, stream.arrive_tracked, sent)
 
     def drain(self) -> None:
         """Send queued messages while there is room."""
-        waiting = self._stream.waiting
+        waiting = self.stream.waiting
         while waiting and (not self.faulty or self._has_room(_wire_size(waiting[0]))):
             item = waiting.popleft()
             self._write(item, _wire_size(item))
@@ -217,8 +201,8 @@ class SimulatedLink:
 
     def close(self) -> None:
         """Close the connection and drop the messages in flight. The next message opens a new one."""
-        self._stream.is_open = False
-        self._stream = Stream(self)
+        self.stream.is_open = False
+        self.stream = Stream(self)
         self.held.clear()
 
     def reset(self, *, peer_down: bool = False) -> None:
@@ -239,7 +223,7 @@ class SimulatedLink:
 
     def _resend_pending(self) -> None:
         """Resend pending messages under the current link state, without counting them or applying loss again."""
-        stream = self._stream
+        stream = self.stream
         pending = [*self.held, *(sent.item for sent in stream.unanswered.values()), *stream.waiting]
         self.close()
         resend = self._enqueue if self.faulty else self.send
@@ -279,14 +263,11 @@ class SimulatedNetwork:
         """source -> target -> link."""
 
     def deliver_to(self, receivers: Mapping[str, Receive]) -> None:
+        """Register the callbacks for messages. A node's callback also gets the loss of a connection to a peer."""
         for link in (*self.links.values(), *self.responses.values()):
             link.receive = receivers[link.link.target]
-
-    def report_closes_to(self, senders: Mapping[str, Receive]) -> None:
-        """Register each node's callback for closed outgoing connections."""
-        for source, receive in senders.items():
-            for link in self.from_node[source].values():
-                link.notify_sender = receive
+            if CLIENT not in link.link:
+                link.notify_sender = receivers[link.link.source]
 
     def disconnect(self, node: str) -> None:
         """Reset every connection to `node`, dropping the messages in flight."""
@@ -302,9 +283,7 @@ class SimulatedNetwork:
 
     def settled_s(self) -> float:
         """Return when the last message now in flight between nodes arrives."""
-        return max(
-            (simulated.settled_s for link, simulated in self.links.items() if link.source != CLIENT), default=0.0
-        )
+        return max((it.stream.last_s for link, it in self.links.items() if link.source != CLIENT), default=0.0)
 
     def _enforce(self, previous: Mapping[Link, LinkState]) -> None:
         broken = []

@@ -40,7 +40,6 @@ class VirtualWorld(Environment):
         self.nodes = {name: SimulatedNode(name, self) for name in names}
         receivers = {name: node.receive for name, node in self.nodes.items()}
         self.network.deliver_to({CLIENT: lambda call_and_response: self._settle(*call_and_response)} | receivers)
-        self.network.report_closes_to(receivers)
 
     def initial_configuration(self, members: Iterable[str]) -> Configuration:
         return Configuration.first((name, initial_address(name)) for name in members)

@@ -10,6 +10,7 @@ import pytest
 from bench.simulated.engine import Engine
 from bench.simulated.network import Bounds, SimulatedNetwork
 from faults.links import CLIENT, Link, LinkState, Mode
+from node.rounds import ConnectionChanged, PeerUnreachable
 from tests.unit.bench.simulated.worlds import cutting
 
 LINK = Link("a", "b")
@@ -29,8 +30,9 @@ class Wire:
     def _changed(self, broken: Collection[str]) -> None:
         self.broken.append(tuple(broken))
 
-    def _receive(self, item: int) -> None:
-        self.arrived.append((self.engine.now, item))
+    def _receive(self, item: int | ConnectionChanged | PeerUnreachable) -> None:
+        if not isinstance(item, ConnectionChanged | PeerUnreachable):
+            self.arrived.append((self.engine.now, item))
 
     def send(self, count: int) -> None:
         for _ in range(count):
