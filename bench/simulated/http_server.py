@@ -120,7 +120,7 @@ class SimulatedHttpServer:
 
     def _read_store(self, request: ClientCall, read: Read) -> ClientResponse:
         status = self._process.status
-        values = self._process.machine.store.get_all(read.keys)
+        values = self._process.server.machine.store.get_all(read.keys)
         return ClientResponse(request, values, position=LogPosition(status.applied_index, status.term))
 
     def _on_woken(self, answer: ClientResponse) -> None:

@@ -96,7 +96,7 @@ class SimulatedNode:
             self.process.report_restored()
         world.observer.started(self.name, server.raft, self.clock, world.engine.now)
         world.changed = True
-        self.process.begin(() if first is None else (Bootstrap(first),))
+        self.process.step(() if first is None else (Bootstrap(first),))
 
     def _load_server(self) -> Server:
         settings, content = self._world.settings, self.disk.load()
@@ -129,7 +129,7 @@ class SimulatedNode:
             return
         world = self._world
         self._http = None
-        process.die()
+        process.dead = True
         survived = self.disk.crash(torn=torn)
         # Report the crash first, so that the observer does not check the surviving write as a completed step.
         world.observer.crashed(self.name, world.engine.now)

@@ -17,7 +17,6 @@ from bench.simulated.disk import DiskError, Save, SimulatedDisk
 from bench.simulated.environment import Environment
 from bench.simulated.network import Envelope
 from node.client_requests import ClientResponse
-from node.machine.state_machine import StateMachine
 from node.raft import Effects, Raft, Snapshot, Transition
 from node.raft.messages import AnyMessage
 from node.rounds import PeerUnreachable, RoundOutput
@@ -64,6 +63,7 @@ class Process:
     draw_random: Callable[[], float]
     host: ProcessHost
     dead: bool = False
+    """Once set, all pending work is abandoned."""
     paused: bool = False
     _busy: bool = False
     _in_slow_fsync: bool = False
@@ -88,22 +88,10 @@ class Process:
     def raft(self) -> Raft:
         return self.server.raft
 
-    @property
-    def machine(self) -> StateMachine:
-        return self.server.machine
-
     # Lifecycle and input
 
-    def begin(self, items: Sequence[Any] = ()) -> None:
-        """Take the first step."""
-        self._step(items)
-
-    def die(self) -> None:
-        """Stop immediately and abandon all pending work."""
-        self.dead = True
-
     def _end(self, reason: str) -> None:
-        self.die()
+        self.dead = True
         self.host.ended(reason)
 
     def pause(self) -> None:
@@ -133,15 +121,15 @@ class Process:
                 if self._in_slow_fsync and not self.paused and type(item) is Envelope:
                     self._step_during_fsync((item,))
         else:
-            self._step((item,))
+            self.step((item,))
 
     # The loop
 
     def _drain_inbox(self) -> None:
         items, self._inbox = self._inbox, []
-        self._step(items)
+        self.step(items)
 
-    def _step(self, items: Sequence[Any]) -> None:
+    def step(self, items: Sequence[Any]) -> None:
         now = self.clock.at(self.world.engine.now)
         server = self.server
         effects = server.step(items, now)
@@ -233,7 +221,9 @@ class Process:
 
     def report_restored(self) -> None:
         """Report the restored state, which includes entries applied after the snapshot in the same step."""
-        self.world.observer.restored(self.name, self.raft.last_applied, self.machine.freeze(), self.world.engine.now)
+        self.world.observer.restored(
+            self.name, self.raft.last_applied, self.server.machine.freeze(), self.world.engine.now
+        )
 
     # Time
 
@@ -257,7 +247,7 @@ class Process:
         elif self._busy:
             self._step_during_fsync(())
         else:
-            self._step(())
+            self.step(())
 
     # Snapshots
 

@@ -221,7 +221,7 @@ def test_node_converges_after_a_torn_write() -> None:
         kept.add(last_synced(world, follower.name))
         follower.start()
         pass_time(world, 5.0)
-        assert len({node.process.machine.digest for node in world.nodes.values() if node.process}) == 1
+        assert len({node.process.server.machine.digest for node in world.nodes.values() if node.process}) == 1
     assert kept == {2, 3}
 
 
@@ -284,7 +284,7 @@ def test_a_follower_that_is_far_behind_is_sent_a_snapshot() -> None:
     world.nodes[follower].start()
     pass_time(world, 5.0)
     assert events(world, follower, SnapshotInstalled)
-    digests = {node.process.machine.digest for node in world.nodes.values() if node.process}
+    digests = {node.process.server.machine.digest for node in world.nodes.values() if node.process}
     assert len(digests) == 1
     world.nodes[follower].crash()
     world.nodes[follower].start()

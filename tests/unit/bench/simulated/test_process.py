@@ -89,7 +89,7 @@ class Harness:
         )
         server = Server(raft, StateMachine(), policy=SnapshotPolicy(threshold=100, trailing_logs=1), process=1, now=now)
         self.process = Process("n1", server, world, self.clock, self.disk, lambda: 0.5, self.host)
-        self.process.begin([Bootstrap(Configuration.first((name, f"{name}:7000") for name in ("n1", *names)))])
+        self.process.step([Bootstrap(Configuration.first((name, f"{name}:7000") for name in ("n1", *names)))])
 
     def run(self, seconds: float) -> None:
         self.engine.run(self.engine.now + seconds)
@@ -123,7 +123,7 @@ def test_writes_during_an_fsync_are_batched(leader: Harness) -> None:
 
 def test_process_killed_during_fsync_does_nothing_more(leader: Harness) -> None:
     leader.process.deliver(IncomingRequest(PUT, "w"))
-    leader.process.die()
+    leader.process.dead = True
     leader.disk.crash()
     leader.host.calls.clear()
     leader.run(5.0)
