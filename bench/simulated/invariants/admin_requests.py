@@ -18,11 +18,8 @@ def join_is_committed(ledger: Ledger, name: str, request: ClientCall, value: Any
         server = configuration.get(join.node)
         if server is not None and server.address == join.address and server.suffrage is Suffrage.VOTER:
             return
-    violated(
-        join_is_committed,
-        f"{name} acknowledged that {join.node} joined at {join.address}, but the change was never committed",
-        [name],
-    )
+    reason = f"{name} acknowledged that {join.node} joined at {join.address}, but the change was never committed"
+    violated(join_is_committed, reason, [name])
 
 
 def leave_is_committed(ledger: Ledger, name: str, request: ClientCall, value: Any) -> None:
@@ -31,11 +28,8 @@ def leave_is_committed(ledger: Ledger, name: str, request: ClientCall, value: An
     assert isinstance(leave, Leave)
     since = ledger.configurations_since(request.required_index)
     if all(configuration.get(leave.node) is not None for configuration in since):
-        violated(
-            leave_is_committed,
-            f"{name} acknowledged that {leave.node} left, but the change was never committed",
-            [name],
-        )
+        reason = f"{name} acknowledged that {leave.node} left, but the change was never committed"
+        violated(leave_is_committed, reason, [name])
 
 
 def transfer_target_is_up_to_date(ledger: Ledger, step: Step) -> None:

@@ -70,16 +70,11 @@ def _must_change_nothing(ledger: Ledger, name: str, again: AppliedCommand) -> No
 def acknowledged_is_committed(ledger: Ledger, name: str, index: int, term: int, required_index: int) -> None:
     """An acknowledged write is committed, and ordered after every index that clients saw before it began."""
     if index > ledger.commit_index or ledger.committed[index] != term:
-        violated(
-            acknowledged_is_committed, f"{name} acknowledged entry {index} of term {term}, not committed", [name], index
-        )
+        reason = f"{name} acknowledged entry {index} of term {term}, not committed"
+        violated(acknowledged_is_committed, reason, [name], index)
     if index <= required_index:
-        violated(
-            acknowledged_is_committed,
-            f"{name} ordered a write at {index}, but clients had already seen index {required_index}",
-            [name],
-            required_index,
-        )
+        reason = f"{name} ordered a write at {index}, but clients had already seen index {required_index}"
+        violated(acknowledged_is_committed, reason, [name], required_index)
 
 
 def lease_reads_end_with_the_lease(ledger: Ledger, name: str, response: ClientResponse, at_s: float) -> None:
@@ -93,11 +88,8 @@ def lease_reads_end_with_the_lease(ledger: Ledger, name: str, response: ClientRe
 def linearizable_reads_use_no_lease(ledger: Ledger, name: str, response: ClientResponse) -> None:
     """A linearizable read does not rely on a lease, which clock drift can break (thesis 6.4)."""
     if response.until_s != math.inf:
-        violated(
-            linearizable_reads_use_no_lease,
-            f"{name} served a linearizable read from a lease ending at {response.until_s}",
-            [name],
-        )
+        reason = f"{name} served a linearizable read from a lease ending at {response.until_s}"
+        violated(linearizable_reads_use_no_lease, reason, [name])
 
 
 def reads_are_not_stale(

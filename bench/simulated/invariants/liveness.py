@@ -29,12 +29,8 @@ def no_needless_timeouts(ledger: Ledger, name: str, request: ClientRequest, busy
         isinstance(request, Read) and request.consistency is Consistency.DEFAULT
     )
     if not busy and (is_local or not (is_leader or isinstance(request, TransferLeadership))):
-        violated(
-            no_needless_timeouts,
-            f"{name}, {'the' if is_leader else 'not the'} leader, has never answered {request}",
-            [name],
-            since_s=0.0,
-        )
+        reason = f"{name}, {'the' if is_leader else 'not the'} leader, has never answered {request}"
+        violated(no_needless_timeouts, reason, [name], since_s=0.0)
 
 
 def requests_eventually_complete(name: str, request: ClientRequest) -> None:

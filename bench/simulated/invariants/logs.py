@@ -60,12 +60,8 @@ def only_conflicts_are_truncated(
             reason = f"{name} writes entry {first.index} of term {first.term} again, and drops the entries after it"
             violated(only_conflicts_are_truncated, reason, [name], first.index)
         if first.index <= ledger.commit_index and stored_term == ledger.committed[first.index]:
-            violated(
-                only_conflicts_are_truncated,
-                f"{name} drops the committed entry {first.index} of term {stored_term}",
-                [name],
-                first.index,
-            )
+            reason = f"{name} drops the committed entry {first.index} of term {stored_term}"
+            violated(only_conflicts_are_truncated, reason, [name], first.index)
 
 
 def snapshot_covers_compaction(ledger: Ledger, name: str, first_kept: int, trailing_logs: int) -> None:
@@ -89,12 +85,8 @@ def log_matching(ledger: Ledger, step: Step) -> None:
             reason = f"{step.name} has a different entry at index {entry.index} of term {entry.term}, or just before it"
             violated(log_matching, reason, [step.name], entry.index)
         if entry.term < prev_term:
-            violated(
-                log_matching,
-                f"{step.name} has entry {entry.index} of term {entry.term} after an entry of term {prev_term}",
-                [step.name],
-                entry.index,
-            )
+            reason = f"{step.name} has entry {entry.index} of term {entry.term} after an entry of term {prev_term}"
+            violated(log_matching, reason, [step.name], entry.index)
         prev_term = entry.term
 
 

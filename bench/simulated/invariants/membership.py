@@ -14,12 +14,8 @@ def configuration_is_in_log(ledger: Ledger, step: Step) -> None:
     if index <= log.base_index:
         return
     if index > log.last_index or log[index].kind is not EntryKind.CONFIGURATION:
-        violated(
-            configuration_is_in_log,
-            f"{step.name} uses a configuration at {index} that is not in its log",
-            [step.name],
-            index,
-        )
+        reason = f"{step.name} uses a configuration at {index} that is not in its log"
+        violated(configuration_is_in_log, reason, [step.name], index)
 
 
 def new_voter_has_log(ledger: Ledger, step: Step) -> None:
