@@ -7,8 +7,6 @@ from dataclasses import dataclass, field
 from bench.core.evidence import TraceRecord
 
 FOLLOWER, PRE_CANDIDATE, CANDIDATE, LEADER = "Follower", "PreCandidate", "Candidate", "Leader"
-START_AFTER_LOSS = "start anew"
-"""A synthetic event that replaces `start` after a loss of persisted state."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,7 +83,7 @@ def configuration_after(state: NodeState, record: TraceRecord) -> Configuration 
 def advance(state: NodeState, record: TraceRecord, cluster: ClusterState) -> None:
     """Apply a legal record to the state of its node and of the cluster."""
     event = record["event"]
-    if event in ("start", START_AFTER_LOSS):
+    if event == "start":
         # Load the persistent state and reset the volatile state (Figure 2).
         state.term, state.voted_for, state.role = record["term"], record["voted_for"], FOLLOWER
         state.commit_index = state.commit_term = state.applied = state.snapshot = 0

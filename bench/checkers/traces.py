@@ -10,7 +10,7 @@ from operator import itemgetter
 from typing import NamedTuple
 
 from bench.checkers.trace_rules import RULES, Rule
-from bench.checkers.trace_state import LEADER, START_AFTER_LOSS, ClusterState, NodeState, advance
+from bench.checkers.trace_state import LEADER, ClusterState, NodeState, advance
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.faults import ClockDrift, DiskLoss
 from bench.core.phrases import counted
@@ -98,10 +98,11 @@ def traces_follow_raft(evidence: Evidence) -> Finding:
     for node, trace in evidence.traces.items():
         if trace and trace[0]["event"] != "start":
             return Finding(CHECK, Verdict.UNKNOWN, f"the trace of {node} does not begin with its start")
-    records = in_order(_mark_data_losses(evidence))
+    records = in_order(evidence.traces)
+    fresh_starts = set(map(id, _starts_after_data_loss(evidence)))
     checker = TraceChecker(_last_record_times(evidence))
     for position, (_, node, record) in enumerate(records):
-        if record["event"] == START_AFTER_LOSS:
+        if id(record) in fresh_starts:
             checker.lose_disk(node)
         if violation := checker.check(node, record):
             return finding_of(violation, tuple(_details(records, position)))
@@ -135,21 +136,14 @@ def in_order(traces: Mapping[str, tuple[TraceRecord, ...]]) -> list[TimedRecord]
     return sorted(records, key=itemgetter(0))
 
 
-def _mark_data_losses(evidence: Evidence) -> Mapping[str, tuple[TraceRecord, ...]]:
-    """Mark each start that follows a loss of persisted state, so that the checker treats the node as new."""
-    traces = dict(evidence.traces)
+def _starts_after_data_loss(evidence: Evidence) -> Iterator[TraceRecord]:
+    """Yield each start that follows a loss of persisted state. The checker then treats the node as new."""
     losses = (began for began in evidence.records(FaultBegan) if isinstance(began.fault, DiskLoss))
     damages = ((damage.node, damage.at_s) for damage in evidence.records(FileDamaged))
     for node, down_s in (*damages, *((str(node), loss.at_s) for loss in losses for node in loss.targets)):
-        trace = traces.get(node, ())
-        position = next((i for i, record in enumerate(trace) if _starts_after(record, down_s)), None)
-        if position is not None:
-            traces[node] = (*trace[:position], {**trace[position], "event": START_AFTER_LOSS}, *trace[position + 1 :])
-    return traces
-
-
-def _starts_after(record: TraceRecord, down_s: float) -> bool:
-    return bool(record["event"] in ("start", START_AFTER_LOSS) and record["at_s"] > down_s - ROUNDING_S)
+        starts = (record for record in evidence.traces.get(node, ()) if record["event"] == "start")
+        if first := next((start for start in starts if start["at_s"] > down_s - ROUNDING_S), None):
+            yield first
 
 
 def _last_record_times(evidence: Evidence) -> Mapping[str, float]:
