@@ -50,19 +50,12 @@ class FindingView(NamedTuple):
     round: RoundEnded | None
 
 
-class EmbeddedCase(NamedTuple):
-    """The case, embedded so that the page alone is enough to reproduce the run."""
-
-    file: Path
-    """The name under which the browser saves it."""
-    data_url: str
-
-
 def page(view: RunView) -> str:
     manifest = view.run.manifest
     findings = by_precedence(view.findings)
     failures = distinct_violations(findings) or [it for it in findings if it.verdict is Verdict.UNKNOWN]
-    attached = _embed_case(view)
+    # The case is embedded, so that the page alone is enough to reproduce the run.
+    attached = Path(f"{manifest.name}.json") if view.case else None
     return template("run.html").render(
         manifest=manifest,
         outcome=terminal.outcome(view.run),
@@ -79,28 +72,22 @@ def page(view: RunView) -> str:
         explanation=view.explanation.events if view.explanation is not None else (),
         faults=terminal.faults(view.case).splitlines() if view.case is not None else [],
         attached=attached,
+        case_base64=base64.b64encode(view.case.to_json()).decode() if view.case else "",
         commands=dict(_next_commands(view, attached)),
         log=terminal.log(view.run, view.evidence, first_violation(view.findings)),
     )
 
 
-def _embed_case(view: RunView) -> EmbeddedCase | None:
-    if view.case is None:
-        return None
-    file = Path(f"{view.run.manifest.name}.json")
-    return EmbeddedCase(file, f"data:application/json;base64,{base64.b64encode(view.case.to_json()).decode()}")
-
-
-def _next_commands(view: RunView, attached: EmbeddedCase | None) -> Iterator[tuple[str, str]]:
+def _next_commands(view: RunView, attached: Path | None) -> Iterator[tuple[str, str]]:
     """Yield (purpose, command) pairs."""
     run, manifest = view.run, view.run.manifest
-    if repeat := terminal.replay_command_for(attached.file, manifest) if attached else terminal.repeat_command(run):
+    if repeat := terminal.replay_command_for(attached, manifest) if attached else terminal.repeat_command(run):
         yield "to reproduce", repeat
     if run.state is RunState.ENDED and manifest.verdict is None:
         yield "to check the run", terminal.command("check", run.folder)
     if attached is not None and first_violation(view.findings):
         options = terminal.world_options(manifest.world, manifest.plan.system)
-        yield "to shrink the case", terminal.command("shrink", attached.file, *options)
+        yield "to shrink the case", terminal.command("shrink", attached, *options)
 
 
 def _finding_view(finding: Finding, view: RunView) -> FindingView:
