@@ -3,7 +3,6 @@
 * `requests`, `generators`, `client`: what clients send.
 * `durability`: acknowledged writes survive. `anomalies`: the name of a wrong read.
 * `sessions`: stale reads return written values and never go back, batch reads are atomic, retries apply once.
-* `totals`: lists, counters and sets reflect the writes made to them.
 * `linearizability`: the history is linearizable. Uses `model` and `log_order`.
 * `histories`: the history by key. `history_formats`: the files of Jepsen and Porcupine.
 """
@@ -26,7 +25,6 @@ from bench.workloads.key_value.requests import (
     Put,
     acknowledged_keys,
 )
-from bench.workloads.key_value.totals import totals_add_up
 
 KEYS_PER_READ = 500
 CONSISTENCY = (
@@ -35,7 +33,6 @@ CONSISTENCY = (
     sessions.reads_never_go_back,
     sessions.batch_reads_are_atomic,
     sessions.retried_writes_take_effect_once,
-    totals_add_up,
 )
 """Checks that the responses to clients are consistent with each other."""
 CLIENTS = (acknowledged_writes_survive, *CONSISTENCY)

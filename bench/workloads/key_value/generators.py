@@ -26,7 +26,7 @@ PER_KEY = 40
 GROUPS, KEYS_PER_GROUP = 8, 16
 """Each `bulk` client cycles through its groups of keys, writing one group per batch."""
 LIST, COUNTER, SET = "work_list", "work_counter", "work_set"
-"""Key prefixes by which `bench.workloads.key_value.totals` recognizes lists, counters and sets."""
+"""Key prefixes."""
 
 
 def _unique_value(client: int, count: int, rng: Random) -> str:

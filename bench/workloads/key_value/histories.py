@@ -1,4 +1,4 @@
-"""The history of a run by key, which the checks of durability, sessions and totals share."""
+"""The history of a run by key, which the checks of durability and sessions share."""
 
 import bisect
 import math

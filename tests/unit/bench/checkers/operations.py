@@ -7,10 +7,12 @@ from collections.abc import Iterable
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome, Request, Response, Try
 from bench.core.timeline import Record
+from bench.core.verdict import Finding, first_violation
+from bench.workloads.key_value import CLIENTS
 from bench.workloads.key_value.requests import Freshness, Get, GetAll
 
 LOST = Response(Outcome.UNKNOWN, "ReadTimeout")
-MISMATCH = Response(Outcome.FAILED, "cas mismatch", modify_index=1)
+MISMATCH = Response(Outcome.FAILED, "cas mismatch")
 
 
 def done(at_s: float, request: Request, index: int, node: str = "n1", tries: int = 0) -> Operation:
@@ -38,3 +40,8 @@ def read_all(at_s: float, values: dict[str, str | None], node: str = "n1") -> Op
 
 def as_evidence(history: Iterable[Operation], timeline: Iterable[Record] = ()) -> Evidence:
     return Evidence(tuple(history), {}, tuple(timeline))
+
+
+def violation_in(evidence: Evidence) -> Finding | None:
+    """Return the violation that the key-value checks would report first."""
+    return first_violation(check(evidence) for check in CLIENTS)
