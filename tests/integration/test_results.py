@@ -355,8 +355,10 @@ def test_the_correct_register_passes_only_the_checks_that_examined_something(tmp
     passed = {line.split()[1].rstrip(":") for line in output.splitlines() if line.split()[:1] == ["VALID"]}
     assert passed >= {"linearizable", "no_node_crashes", "service_recovers", "statuses_are_consistent"}, output
     for check in (
-        *("stale_reads_were_written", "reads_never_go_back", "batch_reads_are_atomic"),
-        *("retried_writes_take_effect_once", "healthy_majority_is_available"),
+        "stale_reads_were_written",
+        "reads_never_go_back",
+        "batch_reads_are_atomic",
+        "healthy_majority_is_available",
     ):
         assert (check in passed, check in output.partition("not tested")[2]) == (False, True), output
 

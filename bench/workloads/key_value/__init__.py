@@ -2,7 +2,7 @@
 
 * `requests`, `generators`, `client`: what clients send.
 * `durability`: acknowledged writes survive. `anomalies`: the name of a wrong read.
-* `sessions`: stale reads return written values and never go back, batch reads are atomic, retries apply once.
+* `sessions`: stale reads return written values and never go back, and batch reads are atomic.
 * `linearizability`: the history is linearizable. Uses `model` and `log_order`.
 * `histories`: the history by key. `history_formats`: the files of Jepsen and Porcupine.
 """
@@ -32,7 +32,6 @@ CONSISTENCY = (
     sessions.stale_reads_were_written,
     sessions.reads_never_go_back,
     sessions.batch_reads_are_atomic,
-    sessions.retried_writes_take_effect_once,
 )
 """Checks that the responses to clients are consistent with each other."""
 CLIENTS = (acknowledged_writes_survive, *CONSISTENCY)

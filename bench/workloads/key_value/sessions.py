@@ -1,4 +1,4 @@
-"""Guarantees that hold even with stale reads: written values, monotonic and atomic reads, exactly-once retries.
+"""Guarantees that hold even with stale reads: written values, monotonic reads and atomic reads.
 
 A stale read returns the state that its node has applied. That state never goes back within one incarnation, and a
 batch read sees it at a single instant.
@@ -10,7 +10,6 @@ have been deleted.
 
 import bisect
 import math
-from collections import Counter
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import NamedTuple
@@ -20,7 +19,7 @@ from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation
 from bench.core.phrases import counted, short
 from bench.core.verdict import Finding, passed
-from bench.workloads.key_value.histories import KeyHistory, Read, Replicas, key_histories
+from bench.workloads.key_value.histories import KeyHistory, Replicas, key_histories
 from bench.workloads.key_value.requests import Get, GetAll
 
 
@@ -50,8 +49,9 @@ class BoundedRead(NamedTuple):
 def stale_reads_were_written(evidence: Evidence) -> Finding:
     """Check that each stale read returns the value of a write that was invoked before the read completed."""
     check = "stale_reads_were_written"
-    reads = [pair for pair in _in_order(evidence) if pair[1].operation.request.access is Access.STALE_READ]
-    for history, (read, value, _) in reads:
+    every = ((history, read) for history in key_histories(evidence).values() for read in history.reads)
+    reads = [(history, read) for history, read in every if read.operation.request.access is Access.STALE_READ]
+    for history, (read, value, _) in sorted(reads, key=lambda pair: pair[1].operation.completed_s):
         invoked_s = [effect.write.invoked_s for effect in history.effects.get(value, ())]
         if value is not None and not any(at_s <= read.completed_s for at_s in invoked_s):
             why = f"was not written until {min(invoked_s):.4f}" if invoked_s else "no client wrote"
@@ -96,43 +96,6 @@ def batch_reads_are_atomic(evidence: Evidence) -> Finding:
             return violation(check, f"fractured read: {reason}last valid at index {read.last:g}", read.operation)
     count = sum(read.first > 0 and len(read.spans) > 1 for read in reads)
     return passed(check, count, f"{counted(count, 'read')} of several keys, all atomic", f"no batch read {WITH_INDEX}")
-
-
-def retried_writes_take_effect_once(evidence: Evidence) -> Finding:
-    """Check that a retried write with a request ID takes effect at most once (thesis 6.3).
-
-    Its value must not reappear after being overwritten, and must never appear if the write was refused.
-    """
-    check = "retried_writes_take_effect_once"
-    retried: dict[tuple[str, str | None], Operation] = {}
-    for key, history in key_histories(evidence).items():
-        writers = Counter(value for _, value in history.writes)
-        unique = ((write, value) for write, value in history.writes if writers[value] == 1)
-        retried |= {(key, value): write for write, value in unique if len(write.tries) > 1 and write.is_final}
-    for history, read in _in_order(evidence) if retried else ():
-        write = None if read.value is None else retried.get((history.key, read.value))
-        if write is not None and (why := _why_invisible(write, read, history)):
-            reason = f"{history.key} = {read.value!r} was sent {len(write.tries)} times, {why}, but was read at "
-            name = "write took effect twice" if write.ok else "failed write took effect"
-            return violation(check, f"{name}: {reason}{read.operation.completed_s:.4f}", write, read.operation)
-    reason = f"{counted(len(retried), 'retried write')}, none applied twice"
-    return passed(check, len(retried), reason, "no write was retried")
-
-
-def _in_order(evidence: Evidence) -> list[tuple[KeyHistory, Read]]:
-    """Return the reads of all keys in order of completion."""
-    reads = ((history, read) for history in key_histories(evidence).values() for read in history.reads)
-    return sorted(reads, key=lambda pair: pair[1].operation.completed_s)
-
-
-def _why_invisible(write: Operation, read: Read, history: KeyHistory) -> str:
-    """Return why the read must not see the write's value, or an empty string."""
-    if not write.ok:
-        return f"was refused ({write.reason})"
-    for other, _, _, index in history.acknowledged if read.is_fresh else ():
-        if (index or 0) > (write.modify_index or math.inf) and other.completed_s < read.operation.invoked_s:
-            return f"was overwritten at index {index}"
-    return ""
 
 
 def _bounded_reads(evidence: Evidence, *kinds: type[Get | GetAll]) -> Iterator[BoundedRead]:

@@ -29,16 +29,25 @@ from bench.workloads.key_value.requests import Cas, Delete, DeleteAll, Freshness
 from bench.workloads.key_value.sessions import (
     batch_reads_are_atomic,
     reads_never_go_back,
-    retried_writes_take_effect_once,
 )
 from node.machine.kv import Batch, Command, KeyValueStore, Result
 from tests.unit.bench.cases import assert_recovered, play_and_recover
-from tests.unit.bench.checkers.operations import LOST, MISMATCH, as_evidence, done, fresh, operation, read, read_all
+from tests.unit.bench.checkers.operations import (
+    LOST,
+    MISMATCH,
+    as_evidence,
+    done,
+    fresh,
+    operation,
+    read,
+    read_all,
+    violation_in,
+)
 from tests.unit.bench.records import active
 
 FIRST, SECOND = done(1, Put("k", "a"), 5), done(2, Put("k", "b"), 7)
 SEEDS = 100
-CHECKS = (reads_never_go_back, batch_reads_are_atomic, retried_writes_take_effect_once)
+CHECKS = (reads_never_go_back, batch_reads_are_atomic)
 
 
 # Monotonic reads
@@ -127,14 +136,13 @@ RETRIED = Put("k", "a", client_id="me", sequence=1)
 
 def test_reappearing_retried_write_is_detected() -> None:
     history = [done(1, RETRIED, 5, tries=2), SECOND, fresh(3, "k", "b"), fresh(4, "k", "a")]
-    finding = retried_writes_take_effect_once(as_evidence(history))
-    assert finding.verdict is Verdict.INVALID
-    assert finding.reason.startswith("write took effect twice: k = 'a' was sent 2 times, was overwritten at index 7")
+    assert violation_in(as_evidence(history))
 
 
 def test_visible_refused_retry_is_detected() -> None:
-    refused = operation(2, Cas("k", "b", 5, client_id="me", sequence=2), MISMATCH, tries=2)
-    assert retried_writes_take_effect_once(as_evidence([FIRST, refused, read(3, "k", "b")])).verdict is Verdict.INVALID
+    refused = operation(2, Cas("k", "b", 0, client_id="me", sequence=2), MISMATCH, tries=2)
+    assert not violation_in(as_evidence([FIRST, refused, read(3, "k", "a")]))
+    assert violation_in(as_evidence([FIRST, refused, read(3, "k", "b")]))
 
 
 @pytest.mark.parametrize(
@@ -144,12 +152,11 @@ def test_visible_refused_retry_is_detected() -> None:
         [done(1, RETRIED, 5, tries=2), SECOND, read(3, "k", "a")],
         [done(1, RETRIED, 5, tries=2), SECOND, done(3, Put("k", "a"), 9), fresh(4, "k", "a")],
         [operation(1, RETRIED, LOST, tries=2), SECOND, fresh(4, "k", "a")],
-        [FIRST, SECOND, fresh(4, "k", "a")],
     ],
-    ids=["not overwritten", "a stale read", "written by another too", "unknown", "never retried"],
+    ids=["not overwritten", "a stale read", "written by another too", "unknown"],
 )
 def test_history_without_proof_of_a_duplicate_passes(history: list[Operation]) -> None:
-    assert not retried_writes_take_effect_once(as_evidence(history)).verdict.exit_status
+    assert not violation_in(as_evidence(history))
 
 
 def test_history_without_reads_is_not_tested() -> None:
@@ -190,8 +197,7 @@ def test_store_without_deduplication_is_detected(monkeypatch: pytest.MonkeyPatch
         return APPLY(store, index, msgspec.structs.replace(command, sequence=0))
 
     monkeypatch.setattr(KeyValueStore, "apply", again)
-    verdicts = (retried_writes_take_effect_once(evidence_of(seed)).verdict for seed in range(SEEDS))
-    assert Verdict.INVALID in verdicts
+    assert any(violation_in(evidence_of(seed)) for seed in range(SEEDS))
 
 
 def evidence_of(seed: int) -> Evidence:
@@ -206,7 +212,7 @@ def evidence_of(seed: int) -> Evidence:
 def test_linearizable_read_is_fresh_despite_drift() -> None:
     fast = active(ClockDrift("n2", 10.0), 0.5)
     history = [done(1, RETRIED, 5, tries=2), SECOND, fresh(4, "k", "a")]
-    assert retried_writes_take_effect_once(as_evidence(history, fast)).verdict is Verdict.INVALID
+    assert violation_in(as_evidence(history, fast))
 
 
 NOISE = active(MessageFaults(duplication=0.5), 0.5)
@@ -227,12 +233,11 @@ def test_duplicated_request_may_bring_a_value_back() -> None:
 
 def test_write_rejected_during_noise_may_apply() -> None:
     refused = operation(1, RETRIED, Response(Outcome.FAILED, "no leader"), tries=2)
-    finding = retried_writes_take_effect_once(as_evidence([refused, fresh(3, "k", "a")], NOISE))
-    assert finding.verdict is Verdict.SKIPPED
+    assert not violation_in(as_evidence([refused, fresh(3, "k", "a")], NOISE))
 
 
 def test_lease_read_proves_a_duplicate_only_with_bounded_drift() -> None:
     history = [done(1, RETRIED, 5, tries=2), SECOND, read(4, "k", "a", by=Freshness.LEASE)]
     fast = active(ClockDrift("n2", 10.0), 0.5)
-    assert retried_writes_take_effect_once(as_evidence(history)).verdict is Verdict.INVALID
-    assert retried_writes_take_effect_once(as_evidence(history, fast)).verdict is Verdict.VALID
+    assert violation_in(as_evidence(history))
+    assert not violation_in(as_evidence(history, fast))
