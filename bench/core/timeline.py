@@ -3,8 +3,10 @@
 Checks select records by their class and fields. A record's `phrase` is only for display.
 """
 
+import functools
+import operator
 from collections.abc import Callable, Iterable, Iterator
-from typing import Literal, TypeVar
+from typing import Any, Literal, TypeVar
 
 import msgspec
 
@@ -377,36 +379,13 @@ class ScenarioEnded(Record, frozen=True):
     """The end of the scenario. Later records belong to the bench's cleanup."""
 
 
-AnyRecord = (
-    FaultBegan
-    | FaultArmed
-    | Triggered
-    | RoundEnded
-    | FaultEnded
-    | UnsyncedDataLost
-    | FileDamaged
-    | NotFollowed
-    | VersionSet
-    | VersionRan
-    | Started
-    | Killed
-    | ShutDown
-    | Exited
-    | Status
-    | Ready
-    | Evicted
-    | StateDigest
-    | Converged
-    | Logged
-    | RecoveryEnded
-    | Bypassed
-    | BenchFailed
-    | PortTaken
-    | Remark
-    | ScenarioFailed
-    | ScenarioEnded
-)
+def _concrete(kind: type[Record]) -> Any:
+    """Return the union of the classes from `kind` down that have no subclasses."""
+    subclasses = kind.__subclasses__()
+    return functools.reduce(operator.or_, map(_concrete, subclasses)) if subclasses else kind
 
+
+AnyRecord = _concrete(Record)
 R = TypeVar("R", bound=Record)
 
 
