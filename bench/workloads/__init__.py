@@ -69,16 +69,13 @@ def find_workload(name: str, system: Provider) -> Workload:
 
 def needs_of(workload: str | Workload, *, retries: bool = True) -> tuple[str, ...]:
     """Return the capabilities that a workload requires in every variant. Raises UserError for an unknown name."""
+    found = WORKLOADS[require_known("workload", workload, WORKLOADS)] if isinstance(workload, str) else workload
     variants = [it for it in VARIANTS if it.name == workload]
-    needs = (need for need in _named(workload).needs if all(need in it.needs for it in variants))
+    needs = (need for need in found.needs if all(need in it.needs for it in variants))
     return (*needs, *(("deduplication",) if retries else ()))
 
 
-def make_generator(workload: str | Workload, client: int, rng: random.Random, *, retries: bool = True) -> OpGenerator:
+def make_generator(workload: Workload, client: int, rng: random.Random, *, retries: bool = True) -> OpGenerator:
     """Return one client's operation generator."""
-    generator = _named(workload).generator(client, rng)
+    generator = workload.generator(client, rng)
     return retrying(generator, f"client-{client}") if retries else generator
-
-
-def _named(workload: str | Workload) -> Workload:
-    return WORKLOADS[require_known("workload", workload, WORKLOADS)] if isinstance(workload, str) else workload

@@ -27,7 +27,7 @@ from bench.core.operations import (
 )
 from bench.core.workload import ClientState, OpGenerator, Rate, retrying, until_done
 from bench.simulated.backend import SimulatedCluster
-from bench.workloads import make_generator
+from bench.workloads import WORKLOADS, make_generator
 from bench.workloads.key_value import KEY_VALUE
 from bench.workloads.key_value.generators import COUNTER, LIST
 from bench.workloads.key_value.requests import Cas, Delete, Get, Item, Put, SetAll, split_by_key
@@ -213,7 +213,7 @@ def test_retried_batch_is_one_write() -> None:
 
 def written(name: str, client: int) -> Iterator[tuple[str, str]]:
     """Yield the keys and values that a client writes if every request succeeds."""
-    generator = make_generator(name, client, random.Random(client))
+    generator = make_generator(WORKLOADS[name], client, random.Random(client))
     request = next(generator)
     for index in range(1, 300):
         for part in split_by_key(completed(request, DONE)):
@@ -233,7 +233,7 @@ def test_written_values_are_unique_per_key(name: str) -> None:
 @pytest.mark.parametrize("name", sorted({it.name for it in KEY_VALUE} - {"counter"}))
 def test_only_retrying_clients_number_and_repeat_writes(name: str) -> None:
     for retries in (True, False):
-        generator = make_generator(name, 7, random.Random(7), retries=retries)
+        generator = make_generator(WORKLOADS[name], 7, random.Random(7), retries=retries)
         request = next(generator)
         while not isinstance(request, Put | Cas | SetAll):
             request = generator.send(completed(request, DONE))
@@ -242,7 +242,7 @@ def test_only_retrying_clients_number_and_repeat_writes(name: str) -> None:
 
 
 def test_client_reads_current_value_after_cas_mismatch() -> None:
-    generator = make_generator("append", 1, random.Random(3), retries=False)
+    generator = make_generator(WORKLOADS["append"], 1, random.Random(3), retries=False)
     request = next(generator)
     seen: list[Request] = []
     while len(seen) < 40:
