@@ -69,8 +69,6 @@ def chart_of(
 
 def closest(times: Sequence[float], instants: Sequence[float], limit: int) -> frozenset[int]:
     """Return the indexes of up to `limit` times that are closest to any of the sorted `instants`."""
-    if len(times) <= limit:
-        return frozenset(range(len(times)))
 
     def distance(index: int) -> float:
         after = bisect.bisect(instants, times[index])

@@ -4,7 +4,6 @@ An operation gets its own labelled lane if a finding cites it or a scenario issu
 a client keeps its row until its last operation, and then another client reuses it.
 """
 
-import heapq
 import itertools
 import math
 from collections import Counter, defaultdict
@@ -177,15 +176,10 @@ def _rows(operations: Iterable[Operation]) -> Iterator[list[Operation]]:
     by_client: dict[int, list[Operation]] = defaultdict(list)
     for op in operations:
         by_client[op.client].append(op)
-    rows: list[list[Operation]] = []
-    row_ends: list[tuple[float, int]] = []
-    """A heap of (free since, row index)."""
+    rows: dict[int, list[Operation]] = defaultdict(list)
+    ends_s: dict[int, float] = {}
     for client_ops in sorted(by_client.values(), key=lambda client_ops: client_ops[0].invoked_s):
-        if row_ends and row_ends[0][0] < client_ops[0].invoked_s:
-            _, row = heapq.heappop(row_ends)
-            rows[row] += client_ops
-        else:
-            row = len(rows)
-            rows.append(client_ops)
-        heapq.heappush(row_ends, (max(op.completed_s for op in client_ops), row))
-    yield from rows
+        row = next((row for row, end_s in ends_s.items() if end_s < client_ops[0].invoked_s), len(rows))
+        rows[row] += client_ops
+        ends_s[row] = max(op.completed_s for op in client_ops)
+    yield from rows.values()
