@@ -25,7 +25,7 @@ BUG_STATUSES = (None, -7, -11, 128 + 7, 128 + 11)
 BUG_LINES = re.compile(rf"{MEMORY_BUGS}|SIGSEGV|SIGBUS|panic: runtime error|fatal error: concurrent")
 """Go and the JVM catch those signals, and exit with another status."""
 ERROR = re.compile(r"(?i)\b(fatal|cannot|failed)\b|error\b|exception\b")
-CAUSE = re.compile(r"Caused by: |[\w.]+(Error|Exception): ")
+CAUSE = re.compile(r"Caused by: |[\w.]+(Error|Exception)(: |$)")
 """The innermost exception of Java or Python says more than the errors that follow it."""
 
 

@@ -120,7 +120,8 @@ def _outages(evidence: Evidence, rounds: Sequence[RoundEnded]) -> Iterator[tuple
     """Yield the length and the round of the longer gaps between writes, as far as a majority was healthy."""
     for gap, majority in itertools.product(gaps_of(evidence)[: 3 * len(rounds)], majorities(evidence)):
         since_s, until_s = max(gap.since_s, majority.since_s), min(gap.until_s, majority.until_s)
-        yield from ((until_s - since_s, it.turn.name) for it in rounds if it.since_s <= since_s < min(it.at_s, until_s))
+        if since_s < until_s:
+            yield until_s - since_s, next((it.turn.name for it in rounds if since_s < it.at_s), "the ending")
 
 
 def no_bench_failure(evidence: Evidence) -> Finding:

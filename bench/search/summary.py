@@ -13,6 +13,7 @@ from bench.runs.scenario_files import known_rounds
 from bench.search.explore import Search
 from bench.search.seeds import count
 from bench.search.selection import FAULTS
+from bench.search.trial import Trial
 from bench.systems import find_system
 from bench.systems.described.capabilities import COMPACTIONS, FOLDER_SYNCS
 from bench.workloads import supported_workloads
@@ -83,6 +84,7 @@ def summarise(search: Search, seconds: float) -> Summary:
     skipped = (
         (name, it.reason.partition(";")[0]) for name, it in search.checks.items() if it.verdict is Verdict.SKIPPED
     )
+    found = {(_round_of(it), it.finding.verdict) for it in (*search.stored, *search.smallest_trials().values())}
     tried = {(it.turn.name, it.turn.point) for it in coverage.rounds if it.turn.point and not it.missed}
     return Summary(
         system=search.space.system,
@@ -96,7 +98,7 @@ def summarise(search: Search, seconds: float) -> Summary:
         points_seen=len({(it.turn.name, point) for it in coverage.rounds for point in it.points}),
         longest_outage=coverage.longest_outage,
         time_shares={part: round(ms / coverage.milliseconds.total(), 2) for part, ms in coverage.milliseconds.items()},
-        rounds=tuple(row for it in known.values() if (row := _row(it, coverage, violations)).played),
+        rounds=tuple(row for it in known.values() if (row := _row(it, coverage, found)).played),
         faults=tuple(FaultRow(kind, played, coverage.hit[kind]) for kind, played in coverage.played.most_common()),
         violations=violations,
         expected=dict(coverage.expected.most_common()),
@@ -108,14 +110,18 @@ def _violations(search: Search) -> Iterator[Violation]:
     cases = {failure.finding.fingerprint: count(failure.seeds) for failure in search.result.failures}
     for kind, trial in sorted(search.smallest_trials().items(), key=lambda pair: pair[1].finding.verdict.rank):
         if kind and (run := trial.run):
-            it, ended = trial.finding, round_of(trial.finding, run.coverage.rounds)
-            where = str(run.stored.report), ended.turn.name if ended else "", round(search.found_s.get(kind, 0), 1)
+            it, where = trial.finding, (str(run.stored.report), _round_of(trial), round(search.found_s.get(kind, 0), 1))
             yield Violation(it.verdict, str(it.fingerprint), cases.get(kind, 1), it.reason, it.notes, *where)
 
 
-def _row(known: Round, coverage: Coverage, violations: Iterable[Violation]) -> RoundRow:
+def _round_of(trial: Trial) -> str:
+    ended = trial.run and round_of(trial.finding, trial.run.coverage.rounds)
+    return ended.turn.name if ended else ""
+
+
+def _row(known: Round, coverage: Coverage, violations: Collection[tuple[str, Verdict]]) -> RoundRow:
     played = [it for it in coverage.rounds if it.turn.name == known.name]
-    found = tuple(dict.fromkeys(it.verdict for it in violations if it.round == known.name))
+    found = tuple(verdict for verdict in Verdict if (known.name, verdict) in violations)
     seconds = round(sum(it.at_s - it.since_s for it in played), 1)
     return RoundRow(known.name, len(played), sum(not it.missed for it in played), seconds, found, known.sources)
 

@@ -42,6 +42,9 @@ def name_wrong_read(
     for last in (it for it in earlier[-1:] if it.value != read.value and (seen or read.value is None)):
         reason = f"non-monotonic read: {returned}, after {last.operation.node} had returned {_shown(last.value)}"
         return violation(check, reason, last.operation, op)
+    if len(sources) == 1 and read.value and op.modify_index and sources[0].log_index not in (None, op.modify_index):
+        reason = f"write changed its index: {returned} with index {op.modify_index}, not {sources[0].log_index}"
+        return violation(check, reason, sources[0].write, op)
     return None
 
 

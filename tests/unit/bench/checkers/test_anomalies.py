@@ -2,15 +2,25 @@
 
 import pytest
 
+from bench.checkers.fault_coverage import coverage_of
 from bench.core.case import Turn
 from bench.core.evidence import Evidence
 from bench.core.faults import Pause
 from bench.core.operations import Operation, Outcome, Response
-from bench.core.timeline import Exited, Record, RecoveryEnded, RoundEnded, Stall, Started, UnsyncedDataLost
+from bench.core.timeline import (
+    Exited,
+    Record,
+    RecoveryEnded,
+    RoundEnded,
+    ScenarioEnded,
+    Stall,
+    Started,
+    UnsyncedDataLost,
+)
 from bench.core.verdict import Finding, distinct_violations
 from bench.runs.checking import NODE_CHECKS, check_all
 from bench.workloads.key_value import CLIENTS
-from bench.workloads.key_value.requests import Put
+from bench.workloads.key_value.requests import Freshness, Get, Put
 from faults.disk.data_loss import DataLoss
 from tests.unit.bench.checkers.test_durability import NOT_KNOWN, at, done, fresh_read
 from tests.unit.bench.records import active
@@ -29,6 +39,10 @@ HISTORIES = {
         fresh_read(31, "old"),
     ],
     "failed write took effect: n2": [OLD, at(2, Put("k", "no"), Response(Outcome.FAILED, "409")), fresh_read(3, "no")],
+    "write changed its index: n1": [
+        done(1, Put("k", "old"), 4),
+        at(2, Get("k", Freshness.LINEARIZABLE), Response(Outcome.OK, result="old", modify_index=7), node="n1"),
+    ],
     "corrupt read: n2": [OLD, fresh_read(2, "olf")],
     "non-monotonic read: n2": [at(1, Put("k", "old"), NOT_KNOWN), fresh_read(2, "old"), fresh_read(3, None)],
 }
@@ -71,7 +85,15 @@ def test_an_outage_shows_what_each_node_responded() -> None:
     assert [*map(str.strip, finding.details)] == ["requests to n3 meanwhile", "2 x put: status 503: no leader"]
 
 
-def test_a_crash_is_named_after_its_innermost_exception() -> None:
-    output = "java.lang.RuntimeException: no server\nCaused by: no snapshot\n\tat Log.restore\nERROR exiting"
+@pytest.mark.parametrize("cause", ["Caused by: no snapshot", "java.io.EOFException"])
+def test_a_crash_is_named_after_its_innermost_exception(cause: str) -> None:
+    output = f"java.lang.RuntimeException: no server\n{cause}\n\tat Log.restore\nERROR exiting"
     (finding,) = findings_of([OLD], Started(0, "n1"), Exited(2, "n1", 1, output))
-    assert finding.reason.endswith("Caused by: no snapshot")
+    assert finding.reason.endswith(cause)
+
+
+def test_the_longest_outage_can_be_that_of_the_ending() -> None:
+    history = (OLD, *(at(at_s, Put("k", "x"), NOT_KNOWN) for at_s in range(10, 30)), NEW)
+    timeline = Started(0, "n1"), RoundEnded(5, 0, Turn("first")), ScenarioEnded(40)
+    seconds, where = coverage_of(Evidence(history, {}, timeline)).longest_outage
+    assert (round(seconds), where) == (20, "the ending")

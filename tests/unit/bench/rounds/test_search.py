@@ -52,6 +52,12 @@ def test_only_the_round_of_a_violation_is_credited_with_it(tmp_path: Path) -> No
     assert case_file.read(Path(output["violation"]["file"])).rounds[-1].name == FAILING
 
 
+def test_a_campaign_credits_every_round_that_found_a_violation(tmp_path: Path) -> None:
+    options = f"--seeds 4 --keep-going --flaw ack_on_append --rounds conflicting_tails,{FAILING}"
+    rows = json.loads(bench(tmp_path, f"{EXPLORE} {options}").stdout)["summary"]["rounds"]
+    assert [row["found"] for row in rows] == [["INVALID"]] * 2
+
+
 def test_a_finding_is_shrunk_to_one_repeated_round_that_fails_again(tmp_path: Path) -> None:
     (tmp_path / "long.json").write_bytes(
         case_of("harmless", "hopeless", FAILING, "harmless", flaw="ack_on_append").to_json()
