@@ -133,6 +133,15 @@ def half_dead(steer: Steering, leader: str) -> None:
     steer.wait_for_writes(10)
 
 
+@fault_round(needs=ELECTS, sources="openraft#2080", weight=4, nodes=4)
+def leader_without_majority(steer: Steering) -> None:
+    """Leave the leader only one follower, whose vote the others need. The leader must stop its heartbeats."""
+    leader, near, (follower, *_), _ = steer.cast()
+    steer.partition(near[1:])
+    steer.cluster.network.cut(cuts.split([leader], steer.others(*near, follower)), steer.mode)
+    steer.wait_for_writes(on=steer.others(*near))
+
+
 @fault_round(needs=ELECTS, sources="etcd#12704, hashicorp/raft#487, Redis Sentinel's stuck failover", weight=2)
 def interrupted_handover(steer: Steering) -> None:
     """Begin a transfer or a failover, cut off one of its parties, and later let the first leader lead again."""

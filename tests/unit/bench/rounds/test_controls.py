@@ -53,6 +53,7 @@ CONTROLS = {
     "late_append": Control("match_not_reset", nodes=5),
     "term_changes_during_sync": Control("stamp_new_term", settings=COMPACTING),
     "half_dead[deaf]": Control("deaf_leader"),
+    "leader_without_majority": Control("deaf_leader", nodes=5),
     "interrupted_handover": Control("transfer_without_catchup", visibility=Visibility.WHITE_BOX),
     "flapping_network": Control("ack_on_append"),
     "uncommitted_change": Control("two_changes_at_once"),
