@@ -103,8 +103,10 @@ def first_unexpected(outages: Iterable[Outage], evidence: Evidence, otherwise: F
     expected, unexpected = list(otherwise.expected), []
     for finding, lasted_s in outages:
         interval = finding.since_s or 0.0, finding.at_s or 0.0
-        faults = [fault.kind for fault, _ in recent_faults(evidence, (), *interval) if fault.kind in FAULT_KINDS]
-        faults.sort(key=lambda kind: kind == "cut")  # Most rounds cut links, so another fault says more.
+        recent = [pair for pair in recent_faults(evidence, (), *interval) if pair[0].kind in FAULT_KINDS]
+        # Active faults come first. Most rounds cut links, so another fault says more.
+        recent.sort(key=lambda pair: (pair[1].until_s < interval[1], pair[0].kind == "cut"))
+        faults = [fault.kind for fault, _ in recent]
         entries = (it for it in evidence.expected or () if it.outage == "any" or lasted_s <= (it.outage or 0))
         logged = announcements(evidence, finding.nodes, *interval)
         if entry := next((it for it in entries if it.applies(faults, logged)), None):
@@ -112,7 +114,11 @@ def first_unexpected(outages: Iterable[Outage], evidence: Evidence, otherwise: F
             continue
         limit_s: Literal["any"] | int = "any" if math.isinf(lasted_s) else 10 * math.ceil(1.2 * lasted_s / 10)
         finding = replace(finding, details=(*finding.details, *_responses(evidence, *interval)))
-        finding = replace(finding, notes=("if the system is only slow, raise --patience",) * math.isfinite(lasted_s))
+        was_healed = any(interval[1] <= period.until_s <= interval[0] + lasted_s for _, period in recent)
+        advice = (
+            "it ended only after a fault was healed; " * was_healed + "if the system is only slow, raise --patience"
+        )
+        finding = replace(finding, notes=(advice,) * math.isfinite(lasted_s))
         unexpected.append(with_suggestion(finding, evidence, Expected(outage=limit_s, fault=next(iter(faults), ""))))
     return replace(next(iter(unexpected), otherwise), expected=tuple(expected))
 

@@ -49,8 +49,8 @@ def acknowledged_writes_survive(evidence: Evidence) -> Finding:
         return Finding(CHECK, Verdict.UNKNOWN, f"{reason}, because the final reads did not complete")
     count = sum(len(history.acknowledged) for history in written)
     each = "each" if count == len(written) else f"of {counted(len(written), 'key')}, the last of each"
-    nodes = set.union(*each_readers)
-    reason = f"{counted(count, 'acknowledged write')}, {each} read back from {listed(sorted(nodes))}"
+    nodes = listed(sorted(set.intersection(*each_readers)) or ["some node"])
+    reason = f"{counted(count, 'acknowledged write')}, {each} read back from {nodes}"
     return Finding(CHECK, Verdict.VALID, reason)
 
 

@@ -2,10 +2,11 @@
 
 import pytest
 
+from bench.checkers import healthy_majority_is_available
 from bench.checkers.fault_coverage import coverage_of
 from bench.core.case import Turn
 from bench.core.evidence import Evidence
-from bench.core.faults import Pause
+from bench.core.faults import Cut, Pause
 from bench.core.operations import Operation, Outcome, Response
 from bench.core.timeline import (
     Exited,
@@ -22,6 +23,7 @@ from bench.runs.checking import NODE_CHECKS, check_all
 from bench.workloads.key_value import CLIENTS
 from bench.workloads.key_value.requests import Freshness, Get, Put
 from faults.disk.data_loss import DataLoss
+from faults.links import Link
 from tests.unit.bench.checkers.test_durability import NOT_KNOWN, at, done, fresh_read
 from tests.unit.bench.records import active
 
@@ -97,3 +99,12 @@ def test_the_longest_outage_can_be_that_of_the_ending() -> None:
     timeline = Started(0, "n1"), RoundEnded(5, 0, Turn("first")), ScenarioEnded(40)
     seconds, where = coverage_of(Evidence(history, {}, timeline)).longest_outage
     assert (round(seconds), where) == (20, "the ending")
+
+
+def test_an_outage_names_the_fault_whose_end_has_ended_it() -> None:
+    history = (OLD, *(at(tick / 2, Put("k", "x"), NOT_KNOWN, node=f"n{tick % 2 + 1}") for tick in range(20, 60)), NEW)
+    faults = *active(Pause("n3"), 8, 9), *active(Cut(links=(Link("n1", "n3"), Link("n2", "n3"))), 9.5, 29)
+    timeline = *(Started(0, f"n{number}") for number in (1, 2, 3)), *faults, ScenarioEnded(40)
+    *_, advice, entry = healthy_majority_is_available(Evidence(history, {}, timeline, expected=())).notes
+    assert advice.startswith("it ended only after a fault was healed")
+    assert 'fault = "cut"' in entry
