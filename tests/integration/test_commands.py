@@ -431,7 +431,7 @@ def test_failed_detach_reports_error_and_leaves_no_run(terminal: Terminal) -> No
     terminal.environment["TOXIPROXY_SERVER"] = str(terminal.folder / "gone")
     result = terminal.run("up", "1", "--detach")
     assert (result.returncode, len(result.stderr.splitlines())) == (2, 1), result.stderr
-    assert "not an executable file" in result.stderr
+    assert "TOXIPROXY_SERVER cannot be used" in result.stderr
     assert list((terminal.folder / "runs").iterdir()) == []
 
 
