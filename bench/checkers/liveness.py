@@ -120,7 +120,10 @@ def first_unexpected(outages: Iterable[Outage], evidence: Evidence, otherwise: F
         )
         finding = replace(finding, notes=(advice,) * math.isfinite(lasted_s))
         unexpected.append(with_suggestion(finding, evidence, Expected(outage=limit_s, fault=next(iter(faults), ""))))
-    return replace(next(iter(unexpected), otherwise), expected=tuple(expected))
+    first = next(iter(unexpected), otherwise)
+    later = sorted({round(it.since_s or 0) for it in unexpected if (it.since_s or 0) > (first.at_s or 0)})
+    more = [f"further outages began at {', '.join(map(str, later))} s"] * bool(later)
+    return replace(first, notes=(*more, *first.notes), expected=tuple(expected))
 
 
 def _responses(evidence: Evidence, since_s: float, until_s: float) -> Iterator[str]:

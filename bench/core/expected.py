@@ -28,6 +28,8 @@ class Expected(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
     """A regular expression for the line, or for a line that announces the exit or outage."""
     fault: str = ""
     """A kind of fault that is active or has just ended."""
+    until: Literal["service", "restart"] = "service"
+    """The event on its node after which the line no longer counts. A broken node may still forward requests."""
 
     def __post_init__(self) -> None:
         if self.exit is not None and self.outage is not None:

@@ -151,7 +151,7 @@ class _Log:
 def _describe(claim: Claim) -> str:
     op, position, value = claim
     if value is None:
-        return f"{op.node} read past position {position} without an entry there"
+        return f"a read through {op.node} went past position {position} without an entry there"
     return f"{op.node} {'read' if entries_of(op) else 'acknowledged'} {short(value)!r} at position {position}"
 
 

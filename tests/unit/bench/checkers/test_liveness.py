@@ -399,6 +399,19 @@ def test_a_line_announces_outages_until_its_node_serves_again(served_by: str, ve
     assert check_history(history, line, expected=expected).verdict == verdict
 
 
+@pytest.mark.parametrize(("restarted", "verdict"), [("n2", "OUTAGE"), ("n3", "SKIPPED")])
+def test_a_line_can_announce_outages_until_its_node_restarts(restarted: str, verdict: str) -> None:
+    expected = entries("expected = [{ outage = 'any', log = 'restart me', until = 'restart' }]")
+    history = requests(2, 12, OK, nodes=["n2"]) + requests(12)
+    line = Logged(1.0, "n2", "restart me", matches=("restart me",))
+    assert check_history(history, line, Started(1.5, restarted), expected=expected).verdict == verdict
+
+
+def test_an_outage_names_the_later_ones() -> None:
+    history = requests(2, 14) + requests(14, 16, OK) + requests(16)
+    assert "further outages began at 16 s" in check_history(history).notes
+
+
 # Recovery
 
 
