@@ -130,7 +130,8 @@ def _faults(finding: Finding, evidence: Evidence, since_s: float, at_s: float) -
         if gap_s < 0:
             notes.setdefault(fault.kind, f"while {state}")
         elif not isinstance(fault, Stop):
-            notes.setdefault(fault.kind, f"{state} until {gap_s:.1f} s before")
+            late = ", so a call or message may still have been waiting" * (gap_s < fault.delay_s)
+            notes.setdefault(fault.kind, f"{state} until {gap_s:.1f} s before{late}")
         elif period.target not in stopped:
             what = f"the power loss of {subject}" if isinstance(fault, PowerLoss) else state
             notes[state] = f"{gap_s:.1f} s after {what}"

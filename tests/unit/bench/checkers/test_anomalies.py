@@ -6,7 +6,7 @@ from bench.checkers import healthy_majority_is_available
 from bench.checkers.fault_coverage import coverage_of
 from bench.core.case import Turn
 from bench.core.evidence import Evidence
-from bench.core.faults import Cut, Pause
+from bench.core.faults import Cut, Pause, SlowDisk
 from bench.core.operations import Operation, Outcome, Response
 from bench.core.timeline import (
     Exited,
@@ -108,3 +108,9 @@ def test_an_outage_names_the_fault_whose_end_has_ended_it() -> None:
     *_, advice, entry = healthy_majority_is_available(Evidence(history, {}, timeline, expected=())).notes
     assert advice.startswith("it ended only after a fault was healed")
     assert 'fault = "cut"' in entry
+
+
+@pytest.mark.parametrize(("latency_ms", "is_noted"), [(100, False), (5000, True)])
+def test_a_note_says_that_a_slow_fsync_can_outlast_its_fault(latency_ms: int, is_noted: bool) -> None:
+    (finding,) = findings_of(STALE, *active(SlowDisk("n2", latency_ms), 27, 28))
+    assert ("may still have been waiting" in " ".join(finding.notes)) == is_noted
