@@ -169,7 +169,8 @@ class Load:
         while self._workload.write:
             key = f"key-{next(self._numbers)}"
             while not (last := (yield self._workload.write(key, self._text(value_bytes)))).ok:
-                pass
+                if last.outcome is Outcome.FAILED and not self._backend.supports("one_leader"):
+                    key = f"key-{next(self._numbers)}"  # The node may never serve the shard of the refused key.
             while last.ok and key not in self._retired:
                 self._newest = self._newest_by_node[last.node] = key
                 text = self._text(value_bytes)

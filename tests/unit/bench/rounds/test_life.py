@@ -171,3 +171,13 @@ def test_slow_final_reads_end_within_the_time_of_the_search(rounds: int, reads_s
         runner.play_case(case, {"wait": lambda steer: steer.wait_for_writes(60)}, lambda: None, Budget())
         assert cluster.now_s < cluster.backend.ends_s
         assert len(list(select(cluster.timeline, RecoveryEnded))) == endings
+
+
+def test_in_a_sharded_system_a_writer_gives_up_a_key_that_its_node_refuses() -> None:
+    with SimulatedCluster(case_of("wait").plan) as cluster:
+        cluster.backend.left_out = {"one_leader"}
+        RoundRunner(cluster, WORKLOADS["plain"], LoadSize())
+        cluster.backend.pass_time(cluster.now_s + 1)
+        refused = [op.request for op in cluster.history if op.outcome is Outcome.FAILED]
+    keys = [it.key for it in refused if isinstance(it, Put) and it.key.startswith("key-")]
+    assert len(set(keys)) == len(keys) > 10
