@@ -80,7 +80,7 @@ class Stream:
         self.last_s = 0.0
         """Arrival time of the last in-order message."""
         self.unanswered: dict[int, InFlight] = {}
-        """By identity, oldest first."""
+        """The messages in flight, oldest first, keyed by their `id()`."""
         self.unanswered_bytes = 0
         self.waiting: deque[Any] = deque()
 
