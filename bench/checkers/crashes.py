@@ -4,7 +4,6 @@ Every exit and every such line is in the timeline. Each is a crash unless the de
 does.
 """
 
-import itertools
 import re
 from dataclasses import replace
 from typing import Literal
@@ -16,7 +15,7 @@ from bench.core.expected import FAULT_KINDS, Expected
 from bench.core.faults import DamagedFile, DiskLoss, FailedFsync, FullDisk, NoMemory
 from bench.core.periods import fault_periods
 from bench.core.phrases import counted
-from bench.core.timeline import Exit, Logged, ShutDown, Started
+from bench.core.timeline import Exit, Logged, ShutDown, Started, Stopped
 from bench.core.verdict import Finding, Verdict, passed
 
 CHECK = "no_node_crashes"
@@ -35,9 +34,9 @@ def crashes(evidence: Evidence) -> list[Finding]:
     """Return a finding for each kind of crash, or else one that passes. The first has the matches of `expected`."""
     expected: list[str] = []
     found: dict[str, list[Finding]] = {}
-    for panics, exited in _incidents(evidence):
-        default = _by_default(exited, panics, evidence) if exited else ""
-        events: list[Logged | Exit] = [*panics, exited] if exited else [*panics]
+    for panics, end in _incidents(evidence):
+        default = _by_default(end, panics, evidence) if end else ""
+        events: list[Logged | Exit] = [*panics, end] if isinstance(end, Exit) else [*panics]
         rules = {event: default or _declared(event, evidence) for event in events}
         expected += filter(None, dict.fromkeys(rules.values()))
         if unexpected := [event for event, rule in rules.items() if not rule]:
@@ -54,29 +53,28 @@ def is_crash(exited: Exit, evidence: Evidence) -> bool:
     return not (_by_default(exited, [], evidence) or _declared(exited, evidence))
 
 
-def _incidents(evidence: Evidence) -> list[tuple[list[Logged], Exit | None]]:
-    """Return each exit with the panics that its process logged just before, and every other panic by itself."""
+def _incidents(evidence: Evidence) -> list[tuple[list[Logged], Stopped | None]]:
+    """Return each exit or kill with the panics that its process logged just before, and every other panic by itself."""
     panics, incidents = [it for it in evidence.records(Logged) if it.panic], []
-    for exited in evidence.records(Exit):
-        if not (isinstance(exited, ShutDown) and exited.is_clean):
-            started_s, since_s = _started_s(exited, evidence), exited.at_s - aftermath_s(evidence)
-            recent = (it for it in panics if it.node == exited.node and it.at_s >= since_s)
-            own = [it for it in recent if _started_s(it, evidence) == started_s]
+    for end in evidence.records(Stopped):
+        if not (isinstance(end, ShutDown) and end.is_clean):
+            recent = (it for it in panics if it.node == end.node and it.at_s >= end.at_s - aftermath_s(evidence))
+            own = [it for it in recent if _started_s(it, evidence) == _started_s(end, evidence)]
             panics = [it for it in panics if it not in own]
-            incidents.append((own, exited))
-    # A logger reports a panic, and the runtime then repeats it in another form.
-    pairs = ((a, b) for a, b in itertools.pairwise(panics) if a.node == b.node and a.panic != b.panic)
-    repeated = [b for a, b in pairs if _message(b.line) in _message(a.line)]
-    return [*incidents, *(([panic], None) for panic in panics if panic not in repeated)]
+            if own or isinstance(end, Exit):
+                incidents.append((own, end))
+    return [*incidents, *(([panic], None) for panic in panics)]
 
 
-def _started_s(event: Exit | Logged, evidence: Evidence) -> float:
+def _started_s(event: Stopped | Logged, evidence: Evidence) -> float:
     starts_s = (it.at_s for it in evidence.records(Started) if it.node == event.node and it.at_s <= event.at_s)
     return max(starts_s, default=0.0)
 
 
-def _by_default(exited: Exit, panics: list[Logged], evidence: Evidence) -> str:
+def _by_default(end: Stopped, panics: list[Logged], evidence: Evidence) -> str:
     """Return the rule by which any system may exit like this, even with a panic as its last output, or ""."""
+    # The bench may kill a process between its panic and its exit. The panic must then fall within the fault.
+    exited = end if isinstance(end, Exit) else Exit(panics[0].at_s, end.node, exit_code=1)
     output = "\n".join([exited.printed, *(panic.line for panic in panics)])
     if exited.exit_code in BUG_STATUSES or BUG_LINES.search(output) or _status(exited) == "hang":
         return ""
@@ -135,6 +133,7 @@ def _crash(events: list[Logged | Exit], evidence: Evidence) -> Finding:
         if (status := _status(last)) is not None:
             output = [_message(line.strip()) for line in last.printed.splitlines()]
             errors = [*filter(ERROR.search, output[-5:]), *filter(CAUSE.match, output)] if first is last else []
+            errors = [] if status == "hang" else errors  # A process that still runs logs unrelated errors.
             kind += "".join(f", {name}" for line in errors[-1:] for name in EXCEPTION.findall(line)[-1:])
             phrase += "".join(f" after it logged: {line}" for line in errors[-1:])
             details += [f"last output: {line}" for line in output[-5:] if first is last and not errors]

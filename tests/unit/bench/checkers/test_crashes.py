@@ -46,6 +46,8 @@ CRASH_AND_TWIN: dict[str, tuple[list[Record], list[Record]]] = {
     "SIGSEGV on a full disk": ([*FULL, SEGFAULT], [*FULL, EXIT]),
     "SIGBUS behind a shell": ([*FULL, Exited(20, "n1", 135)], [*FULL, Exited(20, "n1", 134)]),
     "a race on a full disk": ([*FULL, RACE, EXIT], [*FULL, PANIC, EXIT]),
+    "a race, and then a kill": ([*FULL, RACE, Killed(20, "n1")], [*FULL, PANIC, Killed(20, "n1")]),
+    "a panic before the fault": ([PANIC, *active(FullDisk("n1"), 20), Killed(21, "n1")], [*FULL, PANIC, EXIT]),
     "another node's fault": ([*active(NoMemory("n2"), 18), EXIT], [*active(NoMemory("n1"), 18), EXIT]),
     "a later fault": ([*active(FailedFsync("n1"), 21), EXIT], [*active(FailedFsync("n1"), 18), EXIT]),
     "long after a full disk": ([*FULL, EXIT, Started(21, "n1"), Exited(60, "n1", 1)], [*FULL, EXIT]),
@@ -131,4 +133,9 @@ def test_exits_with_one_status_are_one_finding_only_if_their_exceptions_match() 
 def test_a_panic_in_two_forms_is_one_finding_although_the_node_is_killed_before_it_exits() -> None:
     first = Logged(19, "n1", '{"level":"panic","msg":"no local ID"}')
     assert len(check([first, Logged(19.1, "n1", "panic: no local ID"), Killed(20, "n1")])) == 1
-    assert len(check([first, PANIC, Killed(20, "n1")])) == 2
+    assert len(check([first, Logged(50, "n1", "panic: no local ID"), Killed(51, "n1")])) == 2
+
+
+def test_a_hang_is_not_put_down_to_the_last_logged_error() -> None:
+    (hang,) = check([ShutDown(20, "n1", -9, "error: n2 is unreachable", forced=True, since_s=10)])
+    assert hang.reason == "n1 hung at a graceful stop, and was killed after 10 s"
