@@ -46,8 +46,8 @@ CONTEXT = multiprocessing.get_context("forkserver")
 SPAWN_LOCK = threading.RLock()
 """Held during a start, so that no other child inherits the new child's descriptors."""
 
-STOP_DEADLINE_S = 10.0
-"""The time for a graceful stop or a pause. A leader of etcd can take 7 s to stop."""
+STOP_DEADLINE_S = 20.0
+"""The time for a graceful stop or a pause. A leader of etcd can take 12 s to stop."""
 POLL_S = 0.001
 HELPER_AGE_S = 2.0
 DEFAULT_OPEN_FILES = 1024
