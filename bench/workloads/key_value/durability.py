@@ -71,7 +71,7 @@ def _fresh_s(history: KeyHistory, replicas: Replicas) -> list[float]:
 def _losses(history: KeyHistory, fresh_s: Sequence[float]) -> Iterator[tuple[Effect, Read]]:
     """Yield each write that a read missed. `fresh_s` has the time as of which each read is fresh."""
     done = sorted(history.acknowledged, key=lambda effect: effect.write.completed_s)
-    by_log = all(effect.log_index is not None for effect in done)
+    by_log = all(effect.log_index is not None for effect in done) and history.has_growing_indexes()
 
     def span(effect: Effect) -> tuple[float, float]:
         """Return the write's place in the log, or else in time. A write overwrites all that end before it starts."""

@@ -11,6 +11,7 @@ from bench.checkers.fault_coverage import duplicated_writes
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome
 from bench.core.timeline import Converged, Started, Stopped
+from bench.workloads.key_value.log_order import inversions
 from bench.workloads.key_value.requests import Freshness, Get, WriteRequest, split_by_key
 
 
@@ -52,6 +53,11 @@ class KeyHistory:
             self.effects.setdefault(value, []).append(self.acknowledged[-1])
         if write.outcome is Outcome.UNKNOWN or duplicated:
             self.effects.setdefault(value, []).append(Effect(write, value, False))
+
+    def has_growing_indexes(self) -> bool:
+        """Return whether the indexes order the writes. A node that has lost data may assign old indexes again."""
+        writes = [it.write for it in self.acknowledged if it.log_index is not None]
+        return not any(inversions(sorted(writes, key=lambda write: (write.modify_index, -write.invoked_s))))
 
 
 def key_histories(evidence: Evidence) -> Mapping[str, KeyHistory]:

@@ -20,6 +20,7 @@ from typing import Any, NamedTuple, TypeVar
 
 from bench.checkers.models import ILLEGAL, Call
 from bench.checkers.order_search import Part
+from bench.core.operations import Operation
 from bench.workloads.key_value.model import enabling_kinds, kinds_of, observed_indexes, write_index
 
 
@@ -57,7 +58,7 @@ def _writes(part: Part) -> Mapping[int, _Write]:
     return {index: writes[index] for index in sorted(writes)}
 
 
-Timed = TypeVar("Timed", Call, _Write)
+Timed = TypeVar("Timed", Call, _Write, Operation)
 
 
 def inversions(order: Sequence[Timed]) -> Iterator[tuple[Timed, Timed]]:

@@ -121,4 +121,4 @@ def _spans(history: KeyHistory) -> dict[str | None, Span]:
         index, *others = {effect.log_index for effect in effects}
         if value is not None and index is not None and not others:
             spans[value] = span_from(index)
-    return spans
+    return spans if history.has_growing_indexes() else {}

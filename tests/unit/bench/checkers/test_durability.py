@@ -231,3 +231,8 @@ def test_write_with_a_sequence_number_applies_once() -> None:
     numbered = done(0.8, Put("k", "b", client_id="c", sequence=1), 3)
     lost = Evidence((numbered, done(2, Put("k", "a"), 5), fresh_read(3, "b")), {}, NOISE)
     assert acknowledged_writes_survive(lost).verdict is Verdict.INVALID
+
+
+@pytest.mark.parametrize(("value", "verdict"), [("new", Verdict.VALID), ("old", Verdict.INVALID)])
+def test_time_orders_the_writes_once_their_indexes_have_gone_back(value: str, verdict: Verdict) -> None:
+    assert check(done(1, Put("k", "old"), 9), done(2, Put("k", "new"), 4), fresh_read(3, value)).verdict is verdict

@@ -53,6 +53,11 @@ CHECKS = (reads_never_go_back, batch_reads_are_atomic)
 # Monotonic reads
 
 
+def test_a_newer_value_with_a_lower_index_is_not_called_an_older_one() -> None:
+    history = [FIRST, read(2, "k", "a"), done(3, Put("k", "b"), 2), read(4, "k", "b")]
+    assert reads_never_go_back(as_evidence(history)).verdict is not Verdict.INVALID
+
+
 def test_older_value_after_a_newer_one_is_detected() -> None:
     finding = reads_never_go_back(as_evidence([FIRST, SECOND, read(3, "k", "b"), read(4, "k", "a")]))
     assert finding.verdict is Verdict.INVALID
