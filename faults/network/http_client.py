@@ -13,6 +13,7 @@ from httptools import HttpParserError, HttpResponseParser
 from faults.links import Address
 
 RECV_BYTES = 1 << 16
+LENGTH_HEADERS = ("content-length", "transfer-encoding")
 URL_SYNTAX = "!$%&'()*+,/:;=?@[]"
 
 
@@ -103,7 +104,7 @@ class ResponseReader:
         self._headers[name.decode("latin-1").lower()] = value.decode("latin-1")
 
     def on_headers_complete(self) -> None:
-        self._ends_at_close = self._headers.keys().isdisjoint(("content-length", "transfer-encoding"))
+        self._ends_at_close = self._headers.keys().isdisjoint(LENGTH_HEADERS)
 
     def on_body(self, part: bytes) -> None:
         self._parts.append(part)

@@ -23,7 +23,7 @@ from bench.systems.protocol import Connection
 from bench.systems.sessions import HttpConnection
 from bench.workloads.key_value.requests import MISMATCH
 from faults.links import Address
-from faults.network.http_client import HttpResponse
+from faults.network.http_client import LENGTH_HEADERS, HttpResponse
 
 SUCCESSFUL, REDIRECTIONS = range(200, 300), range(300, 400)
 
@@ -142,7 +142,10 @@ class DescribedConnection(HttpConnection):
     ) -> None:
         def parse(request: Request, response: HttpResponse) -> Response:
             self.last_body = response.content if response.status_code in SUCCESSFUL else b""
-            return parse_response(description, request, response.status_code, response.content)
+            parsed = parse_response(description, request, response.status_code, response.content)
+            # A server that is killed after its headers seems to have sent an empty value.
+            is_cut_off = not response.content and response.headers.keys().isdisjoint(LENGTH_HEADERS)
+            return Response(Outcome.UNKNOWN, "no body") if is_cut_off and parsed.result == "" else parsed
 
         super().__init__(client, timeout_s, partial(build_request, description), parse)
         self._description, self._functions, self._act = description, functions, act

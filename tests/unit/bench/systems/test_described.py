@@ -325,7 +325,8 @@ def test_snapshot_files_are_sorted_by_their_numbers(tmp_path: Path) -> None:
     assert [path.parent.name for path in find_system("konsul-go").snapshot_files(node)] == names
 
 
-def test_header_accepts_unicode_value(tmp_path: Path) -> None:
+def exchange(tmp_path: Path, request: Request, sent: bytes) -> tuple[bytes, Response]:
+    """Return the request as a server receives it, and the response if that server sends these bytes and closes."""
     text = "command = 'x'\n[put]\npath = '/{key}'\nheaders = {X-Value = '{value}'}\n[get]\npath = '/{key}'"
     arrived: list[bytes] = []
 
@@ -333,7 +334,7 @@ def test_header_accepts_unicode_value(tmp_path: Path) -> None:
         accepted, _ = listener.accept()
         with accepted:
             arrived.append(accepted.recv(4096))
-            accepted.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
+            accepted.sendall(sent)
 
     with socket.create_server(("127.0.0.1", 0)) as listener:
         thread = threading.Thread(target=serve, args=(listener,), daemon=True)
@@ -341,9 +342,23 @@ def test_header_accepts_unicode_value(tmp_path: Path) -> None:
         with closing(
             DescribedConnection(load_description(tmp_path, text), Address(*listener.getsockname()), 10, None, Mock())
         ) as connection:
-            assert connection.call(Put("k", "ключ")).outcome is Outcome.OK
+            response = connection.call(request)
         thread.join()
-    assert "X-Value: ключ\r\n".encode() in arrived[0]
+    return arrived[0], response
+
+
+def test_header_accepts_unicode_value(tmp_path: Path) -> None:
+    arrived, response = exchange(tmp_path, Put("k", "ключ"), b"HTTP/1.0 200 OK\r\n\r\n")
+    assert response.outcome is Outcome.OK
+    assert "X-Value: ключ\r\n".encode() in arrived
+
+
+@pytest.mark.parametrize(
+    ("rest", "outcome"),
+    [(b"\r\n", Outcome.UNKNOWN), (b"\r\nv", Outcome.OK), (b"Content-Length: 0\r\n\r\n", Outcome.OK)],
+)
+def test_a_read_that_may_have_lost_its_body_has_no_value(tmp_path: Path, rest: bytes, outcome: Outcome) -> None:
+    assert exchange(tmp_path, Get("k"), b"HTTP/1.0 200 OK\r\n" + rest)[1].outcome is outcome
 
 
 @pytest.mark.parametrize(
