@@ -40,7 +40,8 @@ class Membership:
         backend = self._backend
         if status.role == "Leader" and backend.has_been_ready and backend.plan.system != BUILT_IN:
             missing = (node for node in backend.with_clients(backend.plan.members) if node not in status.members)
-            previous, self._evicted = self._evicted, {node for node in missing if not self.is_outside(node)}
+            previous = self._evicted
+            self._evicted = {node for node in missing if node in previous or not self.is_outside(node)}
             for node in sorted(previous ^ self._evicted):
                 backend.timeline.record(Evicted(backend.now_s, node, is_back=node in previous))
 

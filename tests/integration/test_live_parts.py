@@ -14,8 +14,8 @@ from bench.core.backend import Watch
 from bench.core.case import plan
 from bench.core.errors import NodeCrashedError, WaitTimeoutError
 from bench.core.faults import Trigger
-from bench.core.operations import Join, Leave, Outcome, Request, Response
-from bench.core.timeline import Exited, FileDamaged, Killed, Started, Timeline, Triggered, select
+from bench.core.operations import Join, Leave, Operation, Outcome, Request, Response
+from bench.core.timeline import Evicted, Exited, FileDamaged, Killed, Started, Timeline, Triggered, select
 from bench.live.disks import LiveDisks
 from bench.live.links import LiveLinks
 from bench.live.membership import Membership
@@ -134,6 +134,15 @@ def test_a_spare_may_start_only_after_a_leave_and_a_join_that_succeeds() -> None
     assert membership.call(Join("n2"), refuse_join).outcome is Outcome.FAILED
     assert sent == [Leave("n2"), Join("n2")]
     assert [membership.prepare_start(node) for node in ("n1", "n2")] == [True, False]
+
+
+def test_a_request_to_remove_an_evicted_member_is_not_its_return() -> None:
+    backend = MagicMock(now_s=2.0, timeline=Timeline(time.monotonic), with_clients=lambda _: ["n1", "n2"])
+    membership, status = Membership(backend, joins_before_start=False), MagicMock(role="Leader", members=["n1"])
+    membership.note(status)
+    backend.history.admin = {0: Operation(0, "n1", Leave("n2"), Response(Outcome.OK), 0.0, 1.0)}
+    membership.note(status)
+    assert [(it.node, it.is_back) for it in select(backend.timeline, Evicted)] == [("n2", False)]
 
 
 def test_a_cluster_that_never_forms_gives_its_last_reason() -> None:
