@@ -203,8 +203,10 @@ class ManagedProcess:
         if request_exit() and self.pids():
             wait([self._control], grace_s)
         keeper.send_signal(self.pids(), signal.SIGTERM)
-        self.resume()
-        self._wait(grace_s)
+        deadline = time.monotonic() + grace_s
+        while self.alive and (left_s := deadline - time.monotonic()) > 0:
+            self.resume()  # Repeatedly, because a breakpoint can stop the program on its way out.
+            self._wait(min(left_s, 1))
         forced = self.alive
         self.kill()
         return forced

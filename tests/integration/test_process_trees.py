@@ -15,7 +15,8 @@ import psutil
 import pytest
 
 from bench.core.case import plan
-from bench.core.faults import Crash
+from bench.core.faults import Crash, Shutdown
+from bench.core.timeline import ShutDown, select
 from bench.live import rlimits
 from bench.live.bypasses import Bypasses
 from bench.live.waiting import wait_until
@@ -203,6 +204,18 @@ def test_kill_during_fsync_ends_all_processes(workdir: Path, toxiproxy: Path, ho
         assert has_exited(pid)
         completed = incarnation.printed().count("saved")
         assert completed == log.stat().st_size - 1, "the last fsync was reported as done"
+
+
+@pytest.mark.usefixtures("interceptor")
+def test_breakpoint_does_not_make_a_graceful_stop_hang(workdir: Path, toxiproxy: Path) -> None:
+    (workdir / "start.sh").write_text("trap 'sleep 0.2; sync $1/log; exit' TERM; : > $1/log; sleep 99 & echo up; wait")
+    with (
+        unopened(plan(1, system=command_system_name("sh start.sh {data}", "up")), workdir, toxiproxy) as cluster,
+        cluster,
+    ):
+        cluster.begin(Crash("n1", during_fsync=True))
+        cluster.begin(Shutdown("n1"))
+        assert [stop.forced for stop in select(cluster.timeline, ShutDown)] == [False]
 
 
 @pytest.mark.usefixtures("interceptor")
