@@ -40,11 +40,10 @@ def removed_and_back(steer: Steering) -> None:
     steer.partition([node])
     request_until_done(steer, Leave(node), node)
     steer.compact(steer.rng.choice((0.1, 1.3)))
-    if not steer.supports("running_spares"):  # Its join includes a new start, which needs the links.
-        steer.partition()
     if steer.chance(0.75):
-        steer.send(steer.leader(steer.others(node)), Join(node))
-        steer.wait_at_most(steer.election_s)
+        if steer.supports("running_spares"):  # Otherwise a join begins with a leave, which undoes a concurrent join.
+            steer.send(steer.leader(steer.others(node)), Join(node))
+            steer.wait_at_most(steer.election_s)
         steer.partition()
         request_until_done(steer, Join(node), node)
     steer.partition()
