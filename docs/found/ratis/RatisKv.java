@@ -79,6 +79,10 @@ public class RatisKv extends BaseStateMachine {
   }
 
   public static void main(String[] a) throws Exception {
+    Thread.currentThread().setUncaughtExceptionHandler((thread, e) -> {
+      thread.getThreadGroup().uncaughtException(thread, e);
+      Runtime.getRuntime().halt(1); // After a failed start, threads of Ratis would keep the process alive.
+    });
     RaftPeerId me = RaftPeerId.valueOf(a[0]);
     List<RaftPeer> peers = new ArrayList<>();
     for (String p : a[1].split(","))
