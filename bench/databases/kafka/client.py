@@ -3,8 +3,7 @@
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 
 Client = tuple[Producer, Consumer]
-TOPIC = "log"
-PAST_THE_END = (KafkaError._PARTITION_EOF, KafkaError._AUTO_OFFSET_RESET)  # noqa: SLF001
+TOPIC, PAST_THE_END = "log", (KafkaError._PARTITION_EOF, KafkaError._AUTO_OFFSET_RESET)  # noqa: SLF001
 
 
 def connect(host: str, port: int, timeout_s: float, fields: dict[str, str]) -> Client:
