@@ -44,13 +44,15 @@ class ClusterCount:
     ) -> None:
         self._most, self._measure, self._clock = most, measure, clock
         self._count, self._measured_s = max(1, most // MAX_PER_CORE), clock()
-        self._busy = IDLE
+        self._busy, self._last_minute = IDLE, 0.0
         measure()
 
     def __call__(self) -> int:
         if self._clock() >= self._measured_s + WINDOW_S:
             # An average, because every start is a burst, and a dropped cluster runs on until its case ends.
             self._busy, self._measured_s = (self._busy + self._measure()) / 2, self._clock()
-            if change := (self._busy < IDLE) - (self._busy > BUSY):
+            # A cluster is idle while its round waits for a timeout, so a short lull leaves no room for another.
+            self._last_minute += (self._busy - self._last_minute) * WINDOW_S / 60
+            if change := (max(self._busy, self._last_minute) < IDLE) - (self._busy > BUSY):
                 self._count, self._busy = min(max(1, self._count + change), self._most), (IDLE + BUSY) / 2
         return self._count

@@ -162,6 +162,15 @@ def test_clusters_are_added_until_the_cores_are_nearly_busy(share_per_cluster: f
     assert count == expected
 
 
+def test_a_short_lull_on_a_busy_machine_adds_no_cluster() -> None:
+    now_s, share, counts = 0.0, 0.0, []
+    capacity = ClusterCount(8, lambda: share, lambda: now_s)
+    for measured in [0.9] * 40 + [0.5] * 20:
+        now_s, share = now_s + WINDOW_S, measured
+        counts.append(capacity())
+    assert counts[0] == counts[44] < counts[-1]
+
+
 def test_files_are_damaged_only_if_the_system_promises_to_notice() -> None:
     added = {it.family for it in select_rounds([], ROUNDS, ["damaged_files"]) if it.name not in DEFAULT}
     assert added == {"damaged_file"}
