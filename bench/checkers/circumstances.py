@@ -116,7 +116,7 @@ def causes_since_s(finding: Finding, evidence: Evidence) -> float:
 
 
 def _faults(finding: Finding, evidence: Evidence, since_s: float, at_s: float) -> Iterator[str]:
-    """Yield the latest fault of each kind, the latest stop of each node, and every loss of synced data."""
+    """Yield the active faults, the latest of each kind, each node's latest stop, and every loss of synced data."""
     nodes = finding.nodes if finding.verdict is Verdict.CRASH else ()  # Any node can cause the other results.
     began_s, notes = at_s if finding.since_s is None else finding.since_s, dict[str, str]()
     recent = [pair for pair in recent_faults(evidence, nodes, since_s, at_s) if pair[1].until_s >= since_s]
@@ -128,7 +128,8 @@ def _faults(finding: Finding, evidence: Evidence, since_s: float, at_s: float) -
         subject = links(sorted(it for it in targets if isinstance(it, Link))) or listed(sorted(map(str, targets)))
         state, gap_s = f"{subject} {'were' if targets[1:] else 'was'} {fault.state}", began_s - period.until_s
         if gap_s < 0:
-            notes.setdefault(fault.kind, f"while {state}")
+            if notes.setdefault(fault.kind, note := f"while {state}") != note and period.until_s >= at_s:
+                notes[note] = note
         elif not isinstance(fault, Stop):
             late = ", so a call or message may still have been waiting" * (gap_s < fault.delay_s)
             notes.setdefault(fault.kind, f"{state} until {gap_s:.1f} s before{late}")

@@ -18,6 +18,7 @@ from bench.core.evidence import Evidence, TraceRecord
 from bench.core.faults import (
     ClockJump,
     Crash,
+    Cut,
     DamagedFile,
     DiskLoss,
     FullDisk,
@@ -38,7 +39,8 @@ from bench.runs.runner import run_scenario
 from bench.scenarios import SCENARIOS
 from bench.workloads.key_value.durability import acknowledged_writes_survive
 from bench.workloads.key_value.requests import Freshness, Get, Put
-from tests.unit.bench.records import active, in_order
+from faults.links import Mode
+from tests.unit.bench.records import active, in_order, links
 
 STALL = BenchFailed(10.0, "the bench stalled for 1.1 s")
 
@@ -74,6 +76,14 @@ def test_the_fault_of_another_node_is_a_note_on_an_outage_but_not_on_a_crash() -
     full = active(FullDisk("leader"), 19, leader="n2")
     assert "while n2 was" in notes(Verdict.OUTAGE, *full)
     assert not notes(Verdict.CRASH, *full)
+
+
+def test_active_faults_of_one_kind_each_have_a_note() -> None:
+    ended = active(Cut(links=links("n1->n3"), mode=Mode.REFUSE), 16, 17)
+    older = active(Cut(links=links("n2->n3"), mode=Mode.BLACKHOLE), 18)
+    newer = active(Cut(links=links("n1->n2"), mode=Mode.HOLD), 19)
+    both = "while n1->n2 was cut (hold); while n2->n3 was cut (blackhole)"
+    assert notes(Verdict.OUTAGE, *ended, *older, *newer) == both
 
 
 def test_a_write_that_is_missed_much_later_has_the_faults_of_its_own_time() -> None:
