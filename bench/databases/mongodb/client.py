@@ -31,7 +31,7 @@ def transact(mongo: MongoClient, steps: list[tuple[str, str, int]]) -> object:
 def init(mongo: MongoClient, fields: dict[str, str]) -> None:
     members = [{"_id": number, "host": host} for number, host in enumerate(fields["members"].split(","))]
     timeouts = {"electionTimeoutMillis": 1000, "heartbeatIntervalMillis": 300, "heartbeatTimeoutSecs": 1}
-    settings = timeouts | {"catchUpTimeoutMillis": 1000, "chainingAllowed": False}
+    settings = timeouts | {"catchUpTimeoutMillis": 1000}
     mongo.admin.command("replSetInitiate", {"_id": "bench", "members": members, "settings": settings})
 
 
