@@ -19,11 +19,7 @@ incomplete is UNKNOWN.
 The checks of what clients read and write belong to their workload: see `bench.workloads`.
 """
 
-from bench.checkers.elections import (
-    leadership_transfer_is_prompt,
-    no_disruptive_elections,
-    one_leader_at_a_time,
-)
+from bench.checkers.elections import leadership_transfer_is_prompt, no_disruptive_elections, one_leader_at_a_time
 from bench.checkers.fault_coverage import faults_hit, no_bench_failure, some_fault_hit
 from bench.checkers.liveness import healthy_majority_is_available, service_recovers
 from bench.checkers.statuses import statuses_are_consistent

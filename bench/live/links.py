@@ -9,11 +9,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
 
 from bench.core.faults.mechanisms import CountTraffic, Links
-from bench.core.timeline import (
-    BenchFailed,
-    Bypassed,
-    Timeline,
-)
+from bench.core.timeline import BenchFailed, Bypassed, Timeline
 from bench.live.bypasses import Bypasses
 from bench.live.message_counts import MessageCounts
 from bench.live.node import LiveNode

@@ -13,10 +13,7 @@ from bench.core.backend import Backend, Watch
 from bench.core.errors import ClusterStoppedError, NodeCrashedError
 from bench.core.faults.base import Trigger
 from bench.core.faults.mechanisms import Processes
-from bench.core.timeline import (
-    Exited,
-    VersionSet,
-)
+from bench.core.timeline import Exited, VersionSet
 from bench.live.links import LiveLinks
 from bench.live.log import last_lines
 from bench.live.membership import Membership

@@ -30,16 +30,7 @@ from bench.core.faults import Fault
 from bench.core.operations import Outcome
 from bench.core.schedule import Admin
 from bench.core.timeline import PortTaken, ScenarioFailed, select
-from bench.core.verdict import (
-    Check,
-    Finding,
-    Fingerprint,
-    Verdict,
-    Visibility,
-    cite,
-    combined,
-    first_violation,
-)
+from bench.core.verdict import Check, Finding, Fingerprint, Verdict, Visibility, cite, combined, first_violation
 from bench.core.workload import Workload
 from bench.events import listing
 from bench.live.backend import LiveCluster
