@@ -16,6 +16,7 @@ from bench.core.timeline import (
     Evicted,
     Exited,
     Logged,
+    Overloaded,
     PortTaken,
     RecoveryEnded,
     RoundEnded,
@@ -167,6 +168,9 @@ def _bench(finding: Finding, evidence: Evidence, at_s: float) -> Iterator[str]:
     # The bench notices its own failure only afterwards.
     failures = [it for it in evidence.records(BenchFailed) if it.at_s <= at_s + AFTERMATH_S]
     yield from (f"at {it.at_s:.4f} {it.detail}" for it in failures[-MAX_NOTES_OF_A_KIND:])
+    loads = [it for it in evidence.records(Overloaded) if (finding.since_s or at_s) - AFTERMATH_S <= it.at_s <= at_s]
+    if loads and finding.verdict is Verdict.OUTAGE:
+        yield f"the machine had a load average of {loads[-1].load_per_core:.0f} per core; replay when it is idle"
     if bypass := bypass_reason(evidence):
         yield bypass
     if INTERRUPTED.search(" ".join((finding.reason, *finding.details))):

@@ -348,6 +348,10 @@ class BenchFailed(Record, frozen=True):
         return f"failed: {self.detail}"
 
 
+class Overloaded(Record, frozen=True):
+    load_per_core: float
+
+
 class PortTaken(NodeRecord, frozen=True):
     """The start of a node while another `program` listened on its port."""
 

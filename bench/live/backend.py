@@ -2,6 +2,7 @@
 
 import contextlib
 import logging
+import os
 import random
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import closing
@@ -25,6 +26,7 @@ from bench.core.timeline import (
     Exited,
     FaultBegan,
     FaultEnded,
+    Overloaded,
     Phase,
     Ready,
     Record,
@@ -61,6 +63,7 @@ T = TypeVar("T")
 
 MAX_OPEN_FILES = 1 << 16
 """High because each client has a connection to each node."""
+MAX_LOAD_PER_CORE, LOAD_INTERVAL_S = 4.0, 5.0
 PROMETHEUS_BASE = 9090
 DECLARE_FULL_DISK = 'use up --full-disk, or needs=["full_disk"] in a scenario or test'
 
@@ -80,7 +83,7 @@ class LiveBackend(Backend):
         self.warnings: list[str] = []
         """Problems of the bench itself to show to the user, such as a Toxiproxy restart."""
         self.prometheus: Prometheus | None = None
-        self._restart_s = self._starting_until_s = 0.0
+        self._restart_s = self._starting_until_s = self._load_noted_s = 0.0
 
         self._nodes = nodes = dict[str, LiveNode]()
         """Empty until the cluster is opened, which assigns the ports."""
@@ -199,6 +202,10 @@ class LiveBackend(Backend):
         for node in self._nodes.values():
             node.watch()
         self.disks.maintain()
+        load = os.getloadavg()[0] / (os.cpu_count() or 1)
+        if load > MAX_LOAD_PER_CORE and self.now_s > self._load_noted_s + LOAD_INTERVAL_S:
+            self._load_noted_s = self.now_s
+            self.timeline.record(Overloaded(self.now_s, load))
         return self.links.maintain()
 
     def _phase_of(self, node: str) -> Phase:

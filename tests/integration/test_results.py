@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import shutil
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -17,7 +18,7 @@ from bench.core.case import Case, Turn
 from bench.core.faults import DamagedFile, FullDisk
 from bench.core.phrases import times
 from bench.core.schedule import AnyAction, Clients, Schedule
-from bench.core.timeline import Exited, FileDamaged, RecoveryEnded, Remark, Started, Status, select
+from bench.core.timeline import Exited, FileDamaged, Overloaded, RecoveryEnded, Remark, Started, Status, select
 from bench.core.verdict import Finding, Verdict
 from bench.live.backend import LiveCluster
 from bench.live.waiting import wait_until
@@ -226,6 +227,17 @@ def assert_outage(run: Run, rule: str, words: str) -> None:
     assert (run.verdict, finding.rule, finding.nodes) == (Verdict.OUTAGE, rule, ("n3",)), explain(run.stored)
     assert words in finding.reason
     assert finding_of(run, "acknowledged_writes_survive").verdict is Verdict.VALID
+
+
+@pytest.mark.long
+def test_an_outage_on_an_overloaded_machine_has_a_note(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def play(cluster: Cluster) -> None:
+        monkeypatch.setattr(os, "getloadavg", lambda: (20.0 * (os.cpu_count() or 1),) * 3)
+        cluster.wait_until(lambda: any(select(cluster.timeline, Overloaded)), "the load is recorded", timeout_s=60)
+        switch(cluster, "n3", "wedged").touch()
+
+    outage = finding_of(run_toy(tmp_path, play, keys=IMPATIENT), "service_recovers")
+    assert "a load average of 20 per core" in " ".join(outage.notes)
 
 
 def test_a_node_that_serves_only_after_the_longer_wait_is_an_outage(tmp_path: Path) -> None:

@@ -30,6 +30,7 @@ from bench.core.timeline import (
     BenchFailed,
     Exited,
     Logged,
+    Overloaded,
     PortTaken,
     Record,
 )
@@ -76,6 +77,12 @@ def test_the_fault_of_another_node_is_a_note_on_an_outage_but_not_on_a_crash() -
     full = active(FullDisk("leader"), 19, leader="n2")
     assert "while n2 was" in notes(Verdict.OUTAGE, *full)
     assert not notes(Verdict.CRASH, *full)
+
+
+def test_a_high_load_is_a_note_on_an_outage_of_that_time() -> None:
+    assert "a load average of 9 per core" in notes(Verdict.OUTAGE, Overloaded(18, 9))
+    assert not notes(Verdict.OUTAGE, Overloaded(3, 9), Overloaded(30, 9))
+    assert not notes(Verdict.INVALID, Overloaded(18, 9))
 
 
 def test_active_faults_of_one_kind_each_have_a_note() -> None:
