@@ -95,13 +95,16 @@ class Recovery:
                 return "without damaged nodes"
         if not backend.plan.settings.escalates:
             return "no restart"
-        backend.timeline.record(Remark(backend.now_s, "waited longer, because the cluster had stalled"))
+        backend.timeline.record(Remark(since_s := backend.now_s, "waited longer, because the cluster had stalled"))
         if not self._attempt(LONGER):
             return "longer wait"
         checks = self._workload.final_checks if self._workload.drain else ()
         if any(check(backend.evidence()).verdict is Verdict.INVALID for check in checks):
             return "data is lost"
+        serving = {op.node for op in backend.history if op.ok and op.invoked_s >= since_s}
         reads.read_what_is_served()  # A restart can erase the evidence.
+        if {op.node for op in backend.history if op.ok and op.invoked_s >= since_s} - serving and not self._attempt():
+            return "longer wait"  # A node has returned during those reads.
         if not backend.supports("restart"):
             return "no restart"
         backend.timeline.record(Remark(backend.now_s, "restarted all nodes, because waiting had not helped"))

@@ -14,6 +14,7 @@ from click.testing import CliRunner, Result
 
 from bench.cli import cli
 from bench.cluster import Cluster
+from bench.cluster.final_reads import FinalReads
 from bench.core.case import Case, Turn
 from bench.core.faults import DamagedFile, FullDisk
 from bench.core.phrases import times
@@ -251,6 +252,22 @@ def test_a_node_that_serves_only_after_the_longer_wait_is_an_outage(tmp_path: Pa
 
     with ThreadPoolExecutor(1) as thread:
         assert_outage(run_toy(tmp_path, play, keys=IMPATIENT), "late", "served only after")
+
+
+@pytest.mark.long
+def test_a_node_that_returns_just_after_the_longer_wait_needs_no_restart(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def play(cluster: Cluster) -> None:
+        def return_and_read(reads: FinalReads) -> None:
+            refuses.unlink()
+            read(reads)
+
+        (refuses := switch(cluster, "n3", "refuses")).touch()
+        read = FinalReads.read_what_is_served
+        monkeypatch.setattr(FinalReads, "read_what_is_served", return_and_read)
+
+    assert_outage(run_toy(tmp_path, play, keys=IMPATIENT), "late", "served only after")
 
 
 def test_a_stall_is_an_outage_although_the_time_limit_ends_the_longer_wait(
