@@ -226,8 +226,8 @@ def _workload(dequeue: Dequeue, *more_needs: str) -> Workload:
         name="queue",
         generator=partial(_generator, dequeue),
         needs=("enqueue", dequeue.function, *more_needs),
-        # Only a new cluster is probed with a dequeue. Retrying one during faults would excuse many losses.
-        final_reads=lambda history: [] if any(history) else [dequeue],
+        # It probes only a new or drained queue. Retrying a dequeue during faults would excuse many losses.
+        final_reads=lambda _: [dequeue],
         drain=partial(_drain, dequeue),
         write=lambda name, text: Enqueue(f"{name}={text}"),
         checks=(no_message_is_unexpected, no_message_is_duplicated),
