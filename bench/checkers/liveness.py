@@ -105,8 +105,8 @@ def first_unexpected(outages: Iterable[Outage], evidence: Evidence, otherwise: F
     for finding, lasted_s in outages:
         interval = finding.since_s or 0.0, finding.at_s or 0.0
         recent = [pair for pair in recent_faults(evidence, (), *interval) if pair[0].kind in FAULT_KINDS]
-        # Active faults come first. Most rounds cut links, so another fault says more.
-        recent.sort(key=lambda pair: (pair[1].until_s < interval[1], pair[0].kind == "cut"))
+        # Rounds cut off or kill other nodes to test the victim of a fault, so that fault says more, even if it is over.
+        recent.sort(key=lambda it: (it[0].kind in ("cut", "crash"), it[1].until_s < interval[1], it[0].kind == "cut"))
         faults = [fault.kind for fault, _ in recent]
         entries = (it for it in evidence.expected or () if it.outage == "any" or lasted_s <= (it.outage or 0))
         logged = announcements(evidence, finding.nodes, *interval)

@@ -12,6 +12,7 @@ from bench.checkers import (
     one_leader_at_a_time,
 )
 from bench.checkers.circumstances import with_notes
+from bench.checkers.liveness import Outage, first_unexpected
 from bench.cluster import Cluster
 from bench.core.errors import ViolationError, WaitTimeoutError
 from bench.core.evidence import Evidence, TraceRecord
@@ -83,6 +84,13 @@ def test_a_high_load_is_a_note_on_an_outage_of_that_time() -> None:
     assert "a load average of 9 per core" in notes(Verdict.OUTAGE, Overloaded(18, 9))
     assert not notes(Verdict.OUTAGE, Overloaded(3, 9), Overloaded(30, 9))
     assert not notes(Verdict.INVALID, Overloaded(18, 9))
+
+
+def test_the_suggested_entry_names_a_fault_that_has_just_ended_rather_than_the_cut_after_it() -> None:
+    timeline = in_order(*active(FullDisk("n1"), 8, 9), *active(Cut(links=links("n2->n3")), 9))
+    outage = Outage(Finding("check", Verdict.OUTAGE, "no writes", 20.0, since_s=10.0), 15.0)
+    found = first_unexpected([outage], Evidence((), {}, timeline, expected=()), Finding("check", Verdict.VALID, ""))
+    assert 'fault = "full_disk"' in found.notes[-1]
 
 
 def test_active_faults_of_one_kind_each_have_a_note() -> None:
