@@ -105,8 +105,9 @@ def first_unexpected(outages: Iterable[Outage], evidence: Evidence, otherwise: F
     for finding, lasted_s in outages:
         interval = finding.since_s or 0.0, finding.at_s or 0.0
         recent = [pair for pair in recent_faults(evidence, (), *interval) if pair[0].kind in FAULT_KINDS]
-        # Rounds cut off or kill other nodes to test the victim of a fault, so that fault says more, even if it is over.
-        recent.sort(key=lambda it: (it[0].kind in ("cut", "crash"), it[1].until_s < interval[1], it[0].kind == "cut"))
+        # Rounds cut off or kill other nodes to test a victim, so a stalled node's own fault says more, even if over.
+        own = [it for it in recent_faults(evidence, finding.nodes, *interval) if it[0].kind not in ("cut", "crash")]
+        recent.sort(key=lambda it: (it not in own, it[1].until_s < interval[1], it[0].kind == "cut"))
         faults = [fault.kind for fault, _ in recent]
         entries = (it for it in evidence.expected or () if it.outage == "any" or lasted_s <= (it.outage or 0))
         logged = announcements(evidence, finding.nodes, *interval)
