@@ -70,14 +70,15 @@ def _later_reads(history: KeyHistory, read: Read) -> list[Read]:
 def _missed_write(check: str, history: KeyHistory, missed: Effect, read: Read, ending_s: float) -> Finding:
     write, op, later = missed.write, read.operation, _later_reads(history, read)
     last = {it.operation.node: it for it in later}
-    lacking = sorted(node for node, it in last.items() if it.value == read.value)
+    is_written_again = any(it.write.invoked_s > op.completed_s for it in history.effects.get(read.value, ()))
+    lacking = sorted(node for node, it in last.items() if it.value == read.value and not is_written_again)
     having = [it.operation for it in last.values() if it.value == missed.value]
     what = f"{history.key} = {_shown(missed.value)}" if missed.value is not None else f"the deletion of {history.key}"
     loss = f"{what} was acknowledged by {write.node} at {write.completed_s:.4f}, but "
     earlier = (it for it in history.reads if write.completed_s < it.operation.completed_s < op.invoked_s)
     still_there = [it.operation for it in earlier if it.value == missed.value][-1:]
     found = f"read {_shown(read.value)} at {op.invoked_s:.4f}{' and later' * (len(later) > 1)}"
-    if later[-1].value == read.value and not having:
+    if later[-1].operation.node in lacking and not having:
         return violation(check, f"lost write: {loss}{listed(lacking)} {found}", write, *still_there, op)
     # A converged node, or one that others have contradicted meanwhile, is not merely late.
     due_s = min([ending_s, *(it.operation.completed_s + LAG_S for it in later if it.value == missed.value)])
@@ -89,7 +90,8 @@ def _missed_write(check: str, history: KeyHistory, missed: Effect, read: Read, e
     reason = f"{STALE}: {op.node} returned {'no' if read.value is None else 'an old'} value of {history.key}, "
     reason += f"{f'{gap_s:.1f} s' if gap_s > 0.9 else f'{1000 * gap_s:.3g} ms'} after {write.node} had acknowledged "
     reason += "its deletion" if missed.value is None else "one" if read.value is None else "a newer one"
-    kept = f"the write is not lost: {listed(sorted(it.node for it in having))} returned it later" if having else ""
+    witnesses = sorted({it.operation.node for it in later if it.value == missed.value})
+    kept = f"the write is not lost: {listed(witnesses)} returned it later" if witnesses else ""
     return replace(
         violation(check, reason, write, op), notes=(kept or "no later read shows whether the write is lost",)
     )

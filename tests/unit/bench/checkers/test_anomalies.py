@@ -21,7 +21,7 @@ from bench.core.timeline import (
 from bench.core.verdict import Finding, distinct_violations
 from bench.runs.checking import NODE_CHECKS, check_all
 from bench.workloads.key_value import CLIENTS
-from bench.workloads.key_value.requests import Freshness, Get, Put
+from bench.workloads.key_value.requests import Delete, Freshness, Get, Put
 from faults.disk.data_loss import DataLoss
 from faults.links import Link
 from tests.unit.bench.checkers.test_durability import NOT_KNOWN, at, done, fresh_read
@@ -58,6 +58,13 @@ def findings_of(history: list[Operation], *timeline: Record) -> list[Finding]:
 def test_the_headline_names_the_anomaly(headline: str) -> None:
     (finding,) = findings_of(HISTORIES[headline])
     assert finding.reason.startswith(headline)
+
+
+def test_a_later_deletion_does_not_turn_a_stale_read_into_a_lost_write() -> None:
+    reads = fresh_read(2, None), fresh_read(3, "old")
+    (finding,) = findings_of([OLD, *reads, done(4, Delete("k"), None), fresh_read(5, None)])
+    assert finding.reason.startswith("stale read")
+    assert "the write is not lost: n2 returned it later" in finding.notes
 
 
 def test_the_check_of_durability_does_not_lead_a_stale_read() -> None:
