@@ -91,7 +91,8 @@ def time_limit(seconds: float) -> Iterator[None]:
         raise
     finally:
         ended.set()
-        watchdog.join()
+        if watchdog.is_alive():  # Ctrl-C may have interrupted its start.
+            watchdog.join()
         signal.signal(SIGNAL, previous_handler)
     if reached.is_set():
         raise TimeLimitError(message)

@@ -157,3 +157,11 @@ def test_uninterruptible_block_triggers_last_resort(monkeypatch: pytest.MonkeyPa
 
     with pytest.raises(TimeLimitError), last_resort(end), time_limit(0.1):
         os.system("exec sleep 60")
+
+
+def test_ctrl_c_while_the_limit_starts_is_still_an_interrupt(monkeypatch: pytest.MonkeyPatch) -> None:
+    handler = signal.getsignal(SIGNAL)
+    monkeypatch.setattr(threading.Thread, "start", lambda _: signal.raise_signal(signal.SIGINT))
+    with pytest.raises(KeyboardInterrupt), time_limit(LONG_S):
+        pytest.fail("the block must not run")
+    assert signal.getsignal(SIGNAL) == handler
