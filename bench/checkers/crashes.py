@@ -22,7 +22,8 @@ CHECK = "no_node_crashes"
 SIGNALS = {-4: "SIGILL", -6: "SIGABRT", -7: "SIGBUS", -8: "SIGFPE", -9: "SIGKILL", -11: "SIGSEGV"}
 BUG_STATUSES = (None, -7, -11, 128 + 7, 128 + 11)
 """An exception in a simulated node, SIGBUS and SIGSEGV. A shell reports a signal as 128 plus its number."""
-BUG_LINES = re.compile(rf"{MEMORY_BUGS}|SIGSEGV|SIGBUS|panic: runtime error|fatal error: concurrent")
+GO_BUGS = r"(?<!fatal )runtime error: |fatal error: (concurrent|sync: |stack overflow|all goroutines)"
+BUG_LINES = re.compile(rf"{MEMORY_BUGS}|{GO_BUGS}|SIGSEGV|SIGBUS|Segmentation fault")
 """Go and the JVM catch those signals, and exit with another status."""
 ERROR = re.compile(r"(?i)\b(fatal|cannot|failed)\b|error\b|exception\b")
 EXCEPTION = re.compile(r"\w+(?:Error|Exception)\b")

@@ -139,3 +139,21 @@ def test_a_panic_in_two_forms_is_one_finding_although_the_node_is_killed_before_
 def test_a_hang_is_not_put_down_to_the_last_logged_error() -> None:
     (hang,) = check([ShutDown(20, "n1", -9, "error: n2 is unreachable", forced=True, since_s=10)])
     assert hang.reason == "n1 hung at a graceful stop, and was killed after 10 s"
+
+
+@pytest.mark.parametrize("end", [EXIT, Killed(20, "n1")])
+@pytest.mark.parametrize(
+    ("line", "verdict"),
+    [
+        ("http: panic serving 127.0.0.1:4000: runtime error: index out of range [3] with length 3", "CRASH"),
+        ('{"level":"error","panic":"runtime error: invalid memory address or nil pointer dereference"}', "CRASH"),
+        ("server process (PID 71) was terminated by signal 11: Segmentation fault", "CRASH"),
+        ("fatal error: sync: unlock of unlocked mutex", "CRASH"),
+        ("fatal error: stack overflow", "CRASH"),
+        ("fatal error: all goroutines are asleep - deadlock!", "CRASH"),
+        ("fatal error: runtime: out of memory", "VALID"),
+        ("panicked at wal.rs:7: fatal runtime error: failed to initiate panic", "VALID"),
+    ],
+)
+def test_a_disk_fault_covers_no_form_of_a_runtime_error(line: str, verdict: str, end: Record) -> None:
+    assert check([*FULL, Logged(18.5, "n1", line), end])[0].verdict == verdict
