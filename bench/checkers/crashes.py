@@ -36,9 +36,8 @@ def crashes(evidence: Evidence) -> list[Finding]:
     expected: list[str] = []
     found: dict[str, list[Finding]] = {}
     for panics, end in _incidents(evidence):
-        default = _by_default(end, panics, evidence) if end else ""
         events: list[Logged | Exit] = [*panics, end] if isinstance(end, Exit) else [*panics]
-        rules = {event: default or _declared(event, evidence) for event in events}
+        rules = {it: (end and _by_default(it, end, panics, evidence)) or _declared(it, evidence) for it in events}
         expected += filter(None, dict.fromkeys(rules.values()))
         if unexpected := [event for event, rule in rules.items() if not rule]:
             finding = _crash(unexpected, evidence)
@@ -51,7 +50,7 @@ def crashes(evidence: Evidence) -> list[Finding]:
 
 def is_crash(exited: Exit, evidence: Evidence) -> bool:
     """Return whether the exit is expected neither by default nor by the description."""
-    return not (_by_default(exited, [], evidence) or _declared(exited, evidence))
+    return not (_by_default(exited, exited, [], evidence) or _declared(exited, evidence))
 
 
 def _incidents(evidence: Evidence) -> list[tuple[list[Logged], Stopped | None]]:
@@ -72,10 +71,10 @@ def _started_s(event: Stopped | Logged, evidence: Evidence) -> float:
     return max(starts_s, default=0.0)
 
 
-def _by_default(end: Stopped, panics: list[Logged], evidence: Evidence) -> str:
+def _by_default(event: Logged | Exit, end: Stopped, panics: list[Logged], evidence: Evidence) -> str:
     """Return the rule by which any system may exit like this, even with a panic as its last output, or ""."""
     # The bench may kill a process between its panic and its exit. The panic must then fall within the fault.
-    exited = end if isinstance(end, Exit) else Exit(panics[0].at_s, end.node, exit_code=1)
+    exited = end if isinstance(end, Exit) else Exit(event.at_s, end.node, exit_code=1)
     output = "\n".join([exited.printed, *(panic.line for panic in panics)])
     if exited.exit_code in BUG_STATUSES or BUG_LINES.search(output) or _status(exited) == "hang":
         return ""
@@ -85,7 +84,7 @@ def _by_default(end: Stopped, panics: list[Logged], evidence: Evidence) -> str:
         return "a start that failed"  # That makes the run UNKNOWN: the description or the machine needs a change.
     if exited.phase == "removed" and not panics:
         return "an exit of a node that was removed"
-    own = [it for it in fault_periods(evidence.timeline) if it.target == exited.node and it.since_s <= exited.at_s]
+    own = [it for it in fault_periods(evidence.timeline) if it.target == exited.node and it.since_s <= event.at_s]
     own = [it for it in own if it.hits is None or it.hits.amount]
     for period in (it for it in own if isinstance(it.fault, FullDisk | FailedFsync | NoMemory)):
         has_met_it = _started_s(exited, evidence) <= period.since_s

@@ -157,3 +157,10 @@ def test_a_hang_is_not_put_down_to_the_last_logged_error() -> None:
 )
 def test_a_disk_fault_covers_no_form_of_a_runtime_error(line: str, verdict: str, end: Record) -> None:
     assert check([*FULL, Logged(18.5, "n1", line), end])[0].verdict == verdict
+
+
+def test_a_disk_fault_covers_only_the_panics_of_its_own_time() -> None:
+    before = [Logged(16, "n1", "panic: two leaders"), *FULL, PANIC]
+    after = [*FULL, Logged(23, "n1", PANIC.line), Logged(27, "n1", "panic: two leaders"), Killed(27.5, "n1")]
+    for records in ([*before, EXIT], [*before, Killed(20, "n1")], after):
+        assert [(it.verdict, it.rule) for it in check(records)] == [("CRASH", "panic: two leaders")]
