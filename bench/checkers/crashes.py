@@ -36,6 +36,7 @@ def crashes(evidence: Evidence) -> list[Finding]:
     expected: list[str] = []
     found: dict[str, list[Finding]] = {}
     for panics, end in _incidents(evidence):
+        panics.sort(key=lambda it: not BUG_LINES.search(it.line))  # The first one names the crash.
         events: list[Logged | Exit] = [*panics, end] if isinstance(end, Exit) else [*panics]
         rules = {it: (end and _by_default(it, end, panics, evidence)) or _declared(it, evidence) for it in events}
         expected += filter(None, dict.fromkeys(rules.values()))
@@ -166,4 +167,5 @@ def _with_repeats(first: Finding, *repeats: Finding) -> Finding:
     if not repeats:
         return first
     note = f"{counted(len(repeats), 'more time')}, last on {repeats[-1].nodes[0]} at {repeats[-1].at_s:.4f}"
-    return replace(first, notes=(note, *first.notes))
+    further = [line for it in repeats for line in it.details if line.startswith("logged") and line not in first.details]
+    return replace(first, details=(*first.details, *dict.fromkeys(further)), notes=(note, *first.notes))

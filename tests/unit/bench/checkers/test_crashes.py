@@ -164,3 +164,10 @@ def test_a_disk_fault_covers_only_the_panics_of_its_own_time() -> None:
     after = [*FULL, Logged(23, "n1", PANIC.line), Logged(27, "n1", "panic: two leaders"), Killed(27.5, "n1")]
     for records in ([*before, EXIT], [*before, Killed(20, "n1")], after):
         assert [(it.verdict, it.rule) for it in check(records)] == [("CRASH", "panic: two leaders")]
+
+
+def test_a_known_panic_hides_no_other_panic_of_its_process() -> None:
+    known = [Logged(5, "n2", PANIC.line), Logged(16, "n1", PANIC.line), Killed(20, "n1")]
+    assert RACE.line in [it.rule for it in check([*known, RACE])]
+    again = [Killed(6, "n2"), Logged(19, "n1", "panic: two leaders")]
+    assert "logged: panic: two leaders" in check([*known, *again])[0].details
