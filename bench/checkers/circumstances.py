@@ -51,20 +51,18 @@ def recent_faults(
     return sorted(own, key=lambda pair: (-min(pair[1].until_s, until_s), -pair[1].since_s))
 
 
-def announcements(evidence: Evidence, nodes: Collection[str], since_s: float, until_s: float) -> set[str]:
-    """Return the patterns of `expected` that these nodes, or any, had logged for an event in this interval.
+def is_announced(entry: Expected, evidence: Evidence, nodes: Collection[str], since_s: float, until_s: float) -> bool:
+    """Return whether one of these nodes, or any, had logged the entry's line for an event in this interval.
 
     A line no longer counts once its node has served a client well after it, or has restarted: see `Expected.until`.
     """
-    lines = [it for it in evidence.records(Logged) if it.matches and it.node in (nodes or [it.node])]
-    served_s = {op.node: op.invoked_s for op in (evidence.history if lines else ()) if op.ok and op.invoked_s < since_s}
-    started_s = {it.node: it.at_s for it in evidence.records(Started) if it.at_s < since_s}
-    lasting = {it.log for it in evidence.expected or () if it.until == "restart"}
-
-    def earliest_s(pattern: str, node: str) -> float:
-        return started_s.get(node, 0.0) if pattern in lasting else served_s.get(node, 0.0) - aftermath_s(evidence)
-
-    return {pattern for it in lines for pattern in it.matches if earliest_s(pattern, it.node) <= it.at_s <= until_s}
+    lines = [it for it in evidence.records(Logged) if entry.log in it.matches and it.node in (nodes or [it.node])]
+    if entry.until == "restart" or entry.exit is not None:
+        started_s = {it.node: it.at_s for it in evidence.records(Started) if it.at_s < since_s}
+        lines = [it for it in lines if started_s.get(it.node, 0.0) <= it.at_s]
+    history = evidence.history if lines and entry.until == "service" else ()
+    served_s = {op.node: op.invoked_s for op in history if op.ok and op.invoked_s < since_s}
+    return not entry.log or any(served_s.get(it.node, 0) - aftermath_s(evidence) <= it.at_s <= until_s for it in lines)
 
 
 def with_suggestion(finding: Finding, evidence: Evidence, *entries: Expected) -> Finding:

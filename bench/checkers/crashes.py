@@ -8,7 +8,7 @@ import re
 from dataclasses import replace
 from typing import Literal
 
-from bench.checkers.circumstances import aftermath_s, announcements, recent_faults, with_suggestion
+from bench.checkers.circumstances import aftermath_s, is_announced, recent_faults, with_suggestion
 from bench.checkers.logs import MEMORY_BUGS, readable
 from bench.core.evidence import Evidence
 from bench.core.expected import FAULT_KINDS, Expected
@@ -103,12 +103,12 @@ def _declared(event: Exit | Logged, evidence: Evidence) -> str:
     """Return the first entry of the description that matches, or ""."""
     if isinstance(event, Logged):
         entries = [it for it in evidence.expected or () if it.exit is None and it.outage is None]
-        logged = set(event.matches)
+        entries = [it for it in entries if it.log in event.matches]
     else:
         entries = [it for it in evidence.expected or () if it.exit == _status(event)]
         # The last lines of a process may reach the bench after its exit.
-        logged = announcements(evidence, [event.node], event.at_s, event.at_s + 1)
-    return next((str(it) for it in entries if it.applies(_fault_kinds(event, evidence), logged)), "")
+        entries = [it for it in entries if is_announced(it, evidence, [event.node], event.at_s, event.at_s + 1)]
+    return next((str(it) for it in entries if it.fault in ("", *_fault_kinds(event, evidence))), "")
 
 
 def _status(exited: Exit) -> int | Literal["hang"] | None:

@@ -15,7 +15,7 @@ from dataclasses import replace
 from typing import Literal, NamedTuple
 
 from bench.checkers.availability import MAX_RETRY_DELAY_S, gaps_of
-from bench.checkers.circumstances import announcements, recent_faults, with_suggestion
+from bench.checkers.circumstances import is_announced, recent_faults, with_suggestion
 from bench.checkers.leaderships import Leadership, leaderships
 from bench.checkers.majorities import Majority, majorities
 from bench.core.case import Settings
@@ -53,6 +53,8 @@ class Outage(NamedTuple):
     finding: Finding
     lasted_s: float
     """Infinite if it did not end by itself."""
+    given_up_s: float = 0.0
+    """The end of the recovery, if the outage outlasted a restart of all nodes."""
 
 
 def healthy_majority_is_available(evidence: Evidence) -> Finding:
@@ -92,7 +94,7 @@ def service_recovers(evidence: Evidence) -> Finding:
         reason = f"{result.format(lasted_s)}: {stall.reason}"
         finding = Finding(RECOVERY, Verdict.OUTAGE, reason, stall.at_s, stall.details, rule=kind)
         finding = replace(finding, nodes=stall.nodes, since_s=ended.since_s)
-        outages.append(Outage(finding, lasted_s if kind == "late" else math.inf))
+        outages.append(Outage(finding, lasted_s if kind == "late" else math.inf, ended.at_s * (ended.remedy == "none")))
     in_time = [it.at_s - it.since_s for it in recoveries if it.stall is None]
     reason = f"the healed cluster converged and served within {max(in_time, default=0):.1f} s"
     otherwise = passed(RECOVERY, len(in_time), reason, "no recovery ended with all nodes in time")
@@ -102,7 +104,7 @@ def service_recovers(evidence: Evidence) -> Finding:
 def first_unexpected(outages: Iterable[Outage], evidence: Evidence, otherwise: Finding) -> Finding:
     """Return the first outage that the description does not expect, or `otherwise`, with the matches of the others."""
     expected, unexpected = list(otherwise.expected), []
-    for finding, lasted_s in outages:
+    for finding, lasted_s, given_up_s in outages:
         interval = finding.since_s or 0.0, finding.at_s or 0.0
         recent = [pair for pair in recent_faults(evidence, (), *interval) if pair[0].kind in FAULT_KINDS]
         # Rounds cut off or kill other nodes to test a victim, so a stalled node's own fault says more, even if over.
@@ -110,8 +112,9 @@ def first_unexpected(outages: Iterable[Outage], evidence: Evidence, otherwise: F
         recent.sort(key=lambda it: (it not in own, it[1].until_s < interval[1], it[0].kind == "cut"))
         faults = [fault.kind for fault, _ in recent]
         entries = (it for it in evidence.expected or () if it.outage == "any" or lasted_s <= (it.outage or 0))
-        logged = announcements(evidence, finding.nodes, *interval)
-        if entry := next((it for it in entries if it.applies(faults, logged)), None):
+        spans = {"service": interval, "restart": (given_up_s, given_up_s) if given_up_s else interval}
+        entries = (it for it in entries if is_announced(it, evidence, finding.nodes, *spans[it.until]))
+        if entry := next((it for it in entries if it.fault in ("", *faults)), None):
             expected.append(str(entry))
             continue
         limit_s: Literal["any"] | int = "any" if math.isinf(lasted_s) else 10 * math.ceil(1.2 * lasted_s / 10)

@@ -2,7 +2,6 @@
 
 import json
 import re
-from collections.abc import Collection
 from typing import Annotated, Literal
 
 import msgspec
@@ -44,10 +43,6 @@ class Expected(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
         """Return the entry as TOML."""
         fields = msgspec.to_builtins(self).items()
         return f"{{ {', '.join(f'{key} = {json.dumps(value, ensure_ascii=False)}' for key, value in fields)} }}"
-
-    def applies(self, faults: Collection[str], logged: Collection[str]) -> bool:
-        """Return whether `fault` and `log` hold for an event with these kinds of faults and matched patterns."""
-        return self.fault in ("", *faults) and self.log in ("", *logged)
 
 
 def require_pattern(pattern: str) -> None:

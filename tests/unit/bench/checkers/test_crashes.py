@@ -171,3 +171,9 @@ def test_a_known_panic_hides_no_other_panic_of_its_process() -> None:
     assert RACE.line in [it.rule for it in check([*known, RACE])]
     again = [Killed(6, "n2"), Logged(19, "n1", "panic: two leaders")]
     assert "logged: panic: two leaders" in check([*known, *again])[0].details
+
+
+def test_a_line_announces_no_exit_of_a_later_process() -> None:
+    records = [Logged(19, "n1", "restart me"), EXIT, Started(21, "n1"), Exited(60, "n1", 1)]
+    (finding,) = check(records, entries("expected = [{ exit = 1, log = 'restart me' }]"))
+    assert (finding.verdict, finding.at_s, len(finding.expected)) == ("CRASH", 60, 1)

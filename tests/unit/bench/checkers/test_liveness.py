@@ -407,6 +407,23 @@ def test_a_line_can_announce_outages_until_its_node_restarts(restarted: str, ver
     assert check_history(history, line, Started(1.5, restarted), expected=expected).verdict == verdict
 
 
+def test_until_applies_only_to_its_own_entry() -> None:
+    expected = entries("expected = [{ outage = 'any', log = 'x' }, { exit = 1, log = 'x', until = 'restart' }]")
+    history = requests(2, 12, OK, nodes=["n2"]) + requests(12)
+    assert check_history(history, Logged(1.0, "n2", "x", matches=("x",)), expected=expected).verdict == "OUTAGE"
+
+
+@pytest.mark.parametrize(
+    ("remedy", "logged_s", "verdict"),
+    [("restart", [5], "SKIPPED"), ("none", [5], "OUTAGE"), ("none", [5, 41], "SKIPPED")],
+)
+def test_until_restart_covers_no_outage_after_the_restart(remedy: Remedy, logged_s: list[int], verdict: str) -> None:
+    expected = entries("expected = [{ outage = 'any', log = 'x', until = 'restart' }]")
+    lines = [Logged(at_s, "n2", "x", matches=("x",)) for at_s in logged_s]
+    ended = RecoveryEnded(51.0, 10.0, Stall(30.0, "n2 did not respond", ("n2",)), remedy)
+    assert service_recovers(Evidence((), {}, (*lines, Started(40, "n2"), ended), expected=expected)).verdict == verdict
+
+
 def test_an_outage_names_the_later_ones() -> None:
     history = requests(2, 14) + requests(14, 16, OK) + requests(16)
     assert "further outages began at 16 s" in check_history(history).notes
