@@ -130,7 +130,7 @@ def _compiled(json_path: str) -> ParsedResult:
 class DescribedConnection(HttpConnection):
     """A connection that passes each request to its action, or else to its HTTP template, or else to its function."""
 
-    last_body = b""
+    last_body, _has_length = b"", True
 
     def __init__(
         self,
@@ -142,10 +142,8 @@ class DescribedConnection(HttpConnection):
     ) -> None:
         def parse(request: Request, response: HttpResponse) -> Response:
             self.last_body = response.content if response.status_code in SUCCESSFUL else b""
-            parsed = parse_response(description, request, response.status_code, response.content)
-            # A server that is killed after its headers seems to have sent an empty value.
-            is_cut_off = not response.content and response.headers.keys().isdisjoint(LENGTH_HEADERS)
-            return Response(Outcome.UNKNOWN, "no body") if is_cut_off and parsed.result == "" else parsed
+            self._has_length = response.status_code == 204 or not response.headers.keys().isdisjoint(LENGTH_HEADERS)
+            return parse_response(description, request, response.status_code, response.content)
 
         super().__init__(client, timeout_s, partial(build_request, description), parse)
         self._description, self._functions, self._act = description, functions, act
@@ -154,7 +152,9 @@ class DescribedConnection(HttpConnection):
         if isinstance(request, AdminRequest):
             return self._act(request)
         if self._functions is None or request.function in templates_of(self._description):
-            return super().call(request)
+            response = super().call(request)
+            # A server that is killed after its headers seems to have sent an empty value, but cannot do so twice.
+            return response if response.result != "" or self.last_body or self._has_length else super().call(request)
         return self._functions.call(request)
 
     def close(self) -> None:

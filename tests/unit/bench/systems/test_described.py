@@ -26,6 +26,7 @@ from bench.systems.described.templates import fill, fill_command, fill_table
 from bench.workloads.key_value.requests import Cas, Delete, Get, Put
 from faults.errors import UserError
 from faults.links import Address
+from faults.network.http_client import HttpClient, HttpResponse
 from tests.unit.bench.systems.test_konsul import node_plan
 
 CONSUL_LIKE = """
@@ -332,6 +333,7 @@ def exchange(tmp_path: Path, request: Request, sent: bytes) -> tuple[bytes, Resp
 
     def serve(listener: socket.socket) -> None:
         accepted, _ = listener.accept()
+        listener.close()
         with accepted:
             arrived.append(accepted.recv(4096))
             accepted.sendall(sent)
@@ -392,3 +394,18 @@ def test_entries_of_expected_are_validated(tmp_path: Path, wrong: str, reason: s
         load_description(tmp_path, f"command = 'mydb'\nexpected = [{{ {wrong} }}]")
     (entry,) = load_description(tmp_path, f"command = 'mydb'\nexpected = [{{ {right} }}]").expected
     assert str(entry) == f"{{ {right} }}"
+
+
+EMPTY = HttpResponse(200, b"")
+
+
+@pytest.mark.parametrize(
+    ("responses", "outcome"),
+    [([EMPTY, EMPTY], Outcome.OK), ([HttpResponse(204, b"")], Outcome.OK), ([EMPTY, OSError()], Outcome.UNKNOWN)],
+)
+def test_an_empty_value_counts_if_it_was_not_cut_off(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, responses: list[object], outcome: Outcome
+) -> None:
+    monkeypatch.setattr(HttpClient, "request", Mock(side_effect=responses))
+    description = load_description(tmp_path, "command = 'x'\n[put]\npath = '/{key}/{value}'\n[get]\npath = '/{key}'")
+    assert DescribedConnection(description, Address("127.0.0.1", 1), 1, None, Mock()).call(Get("k")).outcome is outcome
