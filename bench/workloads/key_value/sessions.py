@@ -20,7 +20,7 @@ from bench.core.operations import Access, Operation
 from bench.core.phrases import counted, short
 from bench.core.verdict import Finding, passed
 from bench.workloads.key_value.histories import KeyHistory, Replicas, key_histories
-from bench.workloads.key_value.requests import Get, GetAll
+from bench.workloads.key_value.requests import Cas, Get, GetAll
 
 
 class Span(NamedTuple):
@@ -47,19 +47,24 @@ class BoundedRead(NamedTuple):
 
 
 def stale_reads_were_written(evidence: Evidence) -> Finding:
-    """Check that each stale read returns the value of a write that was invoked before the read completed."""
+    """Check that each stale read returns the value of a write that may have taken effect by then."""
     check = "stale_reads_were_written"
     every = ((history, read) for history in key_histories(evidence).values() for read in history.reads)
     reads = [(history, read) for history, read in every if read.operation.request.access is Access.STALE_READ]
+    done = (op for op in evidence.history if op.ok)
+    winners = {(op.request.key, op.request.expected_index): op for op in done if isinstance(op.request, Cas)}
     for history, (read, value, _) in sorted(reads, key=lambda pair: pair[1].operation.completed_s):
         invoked_s = [effect.write.invoked_s for effect in history.effects.get(value, ())]
         if value is not None and not any(at_s <= read.completed_s for at_s in invoked_s):
             why = f"was not written until {min(invoked_s):.4f}" if invoked_s else "no client wrote"
             observation = f"{read.node} read {history.key} = {short(value)!r} at {read.completed_s:.4f}"
             return violation(check, f"read of an unwritten value: {observation}, which {why}", read)
-    return passed(
-        check, len(reads), f"{counted(len(reads), 'stale read')}, none of an unwritten value", "no stale read"
-    )
+        if len(invoked_s) == 1 and isinstance(cas := (write := history.effects[value][0].write).request, Cas):
+            winner = winners.setdefault((cas.key, cas.expected_index), write)
+            if winner.request != cas and (cas.expected_index or None not in history.effects):  # A deletion restores 0.
+                reason = f"dirty read: {read.node} returned {cas.key} from a compare-and-set that lost to another"
+                return replace(violation(check, reason, write, winner, read), is_secondary=True)
+    return passed(check, len(reads), f"{counted(len(reads), 'stale read')}, all of written values", "no stale read")
 
 
 def reads_never_go_back(evidence: Evidence) -> Finding:

@@ -246,3 +246,18 @@ def test_lease_read_proves_a_duplicate_only_with_bounded_drift() -> None:
     fast = active(ClockDrift("n2", 10.0), 0.5)
     assert violation_in(as_evidence(history))
     assert not violation_in(as_evidence(history, fast))
+
+
+@pytest.mark.parametrize(
+    ("rival", "is_wrong"),
+    [
+        ([done(3, Cas("k", "y", 0), 7)], True),
+        ([operation(3, Cas("k", "y", 0), LOST), read(4, "k", "y")], True),
+        ([operation(3, Cas("k", "y", 0), LOST), read(4, "k", "x")], False),
+        ([done(3, Cas("k", "y", 6), 7)], False),
+        ([operation(2.5, Delete("k"), LOST), done(3, Cas("k", "y", 0), 7)], False),
+    ],
+)
+def test_a_stale_read_must_not_show_a_cas_that_lost(rival: list[Operation], is_wrong: bool) -> None:
+    history = [operation(1, Cas("k", "x", 0), LOST), read(2, "k", "x", "n2"), *rival]
+    assert (violation_in(as_evidence(history)) is not None) is is_wrong

@@ -84,8 +84,9 @@ def test_change_rejected_during_noise_may_apply() -> None:
 def test_mismatch_during_noise_is_final_only_with_a_sequence_number() -> None:
     """The response may belong to the duplicate, which failed because the original succeeded."""
     noise = active(MessageFaults(duplication=0.5), 0.5)
-    numbered = operation(2, Cas(LISTED, "a c", 0, client_id="c", sequence=1), MISMATCH)
-    assert not violation_in(as_evidence([A, REFUSED, read(3, LISTED, "a c")], noise))
+    plain = operation(2, Cas(LISTED, "a c", 5), MISMATCH)
+    numbered = operation(2, Cas(LISTED, "a c", 5, client_id="c", sequence=1), MISMATCH)
+    assert not violation_in(as_evidence([A, plain, read(3, LISTED, "a c")], noise))
     assert violation_in(as_evidence([A, numbered, read(3, LISTED, "a c")], noise))
 
 
