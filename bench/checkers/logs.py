@@ -39,6 +39,7 @@ MESSAGE_FIELD = re.compile(r'\b(?:msg|message)"?[:=] ?"(.+?)(?:"(?:, ?"|}| \w+=)
 ESCAPES = {r"\"": '"', r"\n": "\n", r"\t": "\t"}
 VOLATILE = re.compile(r"0x[\da-f]+|\d+(?:[-:.,/T]\d+)+|\d{3,}")
 """The parts of a line that differ each time it is logged: addresses, times and process IDs."""
+UUID = re.compile(r"[\da-f]{8}(?:-[\da-f]{4}){3}-[\da-f]{12}", re.IGNORECASE)
 JSON_FIELD = re.compile(r'"([^"]+)": ?(?:"((?:[^"\\]|\\.)*)|([^,{}]+))"?')
 """It also matches the last field of a line that was cut short."""
 TIME_FIELDS, MAIN_FIELDS = ("ts", "time", "timestamp", "$date"), ("level", "msg", "message", "error")
@@ -68,7 +69,7 @@ class LogMatch(NamedTuple):
     @property
     def pattern(self) -> str:
         """A regular expression for this message, on any node and at any time."""
-        text = self.match.string[self.match.start() :]
+        text = UUID.sub("0", self.match.string[self.match.start() :])  # Like any number, it becomes a wildcard.
         text = (
             (field[1] if (field := MESSAGE_FIELD.search(text)) else text).strip()[:MAX_PATTERN_CHARS].partition("\n")[0]
         )

@@ -1,5 +1,6 @@
 from __future__ import annotations
 
+import re
 import tomllib
 
 import pytest
@@ -73,3 +74,11 @@ def test_pattern_of_a_line_survives_toml_and_matches_it_at_any_time(line: str) -
     lines = line.format(time="2027-11-12T23:59:48.25"), "panic: another line"
     matches = [LogPatterns().search(it, [pattern]) for it in lines]
     assert [match.expected for match in matches if match] == [(pattern,), ()]
+
+
+@pytest.mark.parametrize("words", [1, 12], ids=["whole", "across the length limit"])
+def test_lines_that_differ_in_a_uuid_have_one_pattern(words: int) -> None:
+    uuids = "6d9cc7ca-02e8-11f2-9aa4-2e2671cb4a9a", "F414DBCF-A2E9-41F2-BADD-5B9007620DB1"
+    lines = [f"panic: {'word ' * words}{uuid}:1074 failed" for uuid in uuids]
+    (pattern,) = {found.pattern for line in lines if (found := LogPatterns().search(line))}
+    assert all(re.search(pattern, line) for line in lines)
