@@ -75,7 +75,9 @@ def test_the_evidence_of_stored_runs_gets_its_recorded_verdict(tmp_path: Path) -
         archive.extractall(tmp_path, filter="data")
     runs = store.runs_in(tmp_path).runs
     assert len(runs) == 198
+    removed = {"totals_add_up", "retried_writes_take_effect_once"}  # The other checks must reach their verdicts.
     for run in runs:
         again = recheck(run)
         assert again.stored is not None
-        assert combined(again.findings.offline) is combined(again.stored.offline), run.folder
+        findings = [it for it in again.findings.offline if it.check not in removed]
+        assert combined(findings) is combined(again.stored.offline), run.folder
