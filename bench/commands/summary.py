@@ -26,7 +26,8 @@ def summary_text(summary: Summary) -> str:
     lines += _footer(summary)
     lines += ["not tested", *(f"  {gap}: {remedy}" for gap, remedy in summary.not_tested.items())]
     for it in reversed(summary.violations):  # The worst one stays on the screen.
-        lines.append(f"{it.verdict:8}{counted(it.cases, 'case')}{it.round and f', in {it.round}'}: {it.reason}")
+        where = it.round and f", {'one ' * (it.cases > 1)}in {it.round}"
+        lines.append(f"{it.verdict:8}{counted(it.cases, 'case')}{where}: {it.reason}")
         lines += (f"{'':8}{line}" for line in (*(f"note: {note}" for note in it.notes), it.report))
     return "\n".join(lines)
 
