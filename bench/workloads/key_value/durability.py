@@ -75,8 +75,8 @@ def _losses(history: KeyHistory, fresh_s: Sequence[float]) -> Iterator[tuple[Eff
 
     def span(effect: Effect) -> tuple[float, float]:
         """Return the write's place in the log, or else in time. A write overwrites all that end before it starts."""
-        index = effect.log_index or 0
-        return (index, index) if by_log else (effect.write.invoked_s, effect.write.completed_s)
+        index = effect.log_index or 0  # Writes with one index overlap; `linearizable` reports them.
+        return (index, index + 1) if by_log else (effect.write.invoked_s, effect.write.completed_s)
 
     latest: list[Effect] = list(itertools.accumulate(done, partial(max, key=lambda effect: span(effect)[0])))
     for read, since_s in zip(history.reads, fresh_s, strict=True):

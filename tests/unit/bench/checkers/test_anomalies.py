@@ -1,6 +1,7 @@
 """A history with one wrong event gives one finding, whose first words name the anomaly."""
 
 import pytest
+from msgspec.structs import replace
 
 from bench.checkers import healthy_majority_is_available
 from bench.checkers.fault_coverage import coverage_of
@@ -121,3 +122,9 @@ def test_an_outage_names_the_fault_whose_end_has_ended_it() -> None:
 def test_a_note_says_that_a_slow_fsync_can_outlast_its_fault(latency_ms: int, is_noted: bool) -> None:
     (finding,) = findings_of(STALE, *active(SlowDisk("n2", latency_ms), 27, 28))
     assert ("may still have been waiting" in " ".join(finding.notes)) == is_noted
+
+
+def test_concurrent_writes_with_one_index_are_neither_lost_nor_read_stale() -> None:
+    read = at(2, Get("k", Freshness.LINEARIZABLE), Response(Outcome.OK, result="b", modify_index=4))
+    (finding,) = findings_of([done(1, Put("k", "a"), 4), replace(done(1.01, Put("k", "b"), 4), client=1), read])
+    assert finding.reason.startswith("not linearizable")
