@@ -219,4 +219,5 @@ def test_page_reports_cluster_shutdown(up: Terminal, browser: Chrome) -> None:
     page = Page(browser, find("last").page())
     assert up.run("down", "--name", "last").returncode == 0
     page.until(lambda: "The cluster has ended" in page.find("#message").text, "the page reports the shutdown")
-    assert errors(browser) == []
+    # The page learns of the end from failed connections, which the browser logs.
+    assert [error for error in errors(browser) if "net::ERR_" not in error] == []
