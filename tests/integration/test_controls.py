@@ -100,7 +100,7 @@ def write_during(fault: AnyFault, cluster: Cluster) -> None:
 def write_without_memory(cluster: Cluster) -> None:
     write(cluster, "a")
     with cluster.inject(NoMemory("n1")):
-        # The store may lack even the memory for the request's thread, until an earlier thread has ended.
+        # The store may lack even the memory to read a request.
         cluster.wait_until(
             lambda: cluster.client("n1").put("b", "value").ok or not cluster.is_running("n1"), "a result"
         )

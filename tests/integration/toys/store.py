@@ -19,6 +19,7 @@ import urllib.request
 import zlib
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
+from typing import Any
 
 BUGS = {
     "no_sync": "acknowledges writes without syncing them",
@@ -173,6 +174,15 @@ class Store(ThreadingHTTPServer):
         theirs = json.loads(send(peer, "GET", "/") or "{}")
         for key in reversed([*itertools.takewhile(lambda key: key not in self.values, reversed(theirs))]):
             self.put(key, theirs[key])
+
+    def process_request(self, request: Any, client_address: Any) -> None:
+        """Start no thread without memory: Python waits forever for one that dies before its first line."""
+        try:
+            bytes(BUFFER_BYTES)
+        except MemoryError:
+            self.process_request_thread(request, client_address)
+        else:
+            super().process_request(request, client_address)
 
     def put(self, key: str, value: str) -> None:
         with self.lock:
