@@ -31,6 +31,7 @@ def test_examples_print_what_is_shown(page: str, tmp_path: Path, toxiproxy: Path
                 assert missing_lines(shown, terminal.run(*arguments).stdout) == []
 
 
+@pytest.mark.long
 def test_the_tutorial_finds_keeps_and_fixes_its_bug(tmp_path: Path, toxiproxy: Path) -> None:
     def beginnings(lines: list[str]) -> list[str]:
         return [" ".join(line.split()[:4]) for line in lines]

@@ -70,6 +70,7 @@ def test_clients_get_the_result_of_each_operation(cluster: LiveCluster) -> None:
     under_one_leader(leadership_of(cluster), steps)
 
 
+@pytest.mark.long
 def test_a_wiped_member_rejoins_and_can_lead(cluster: LiveCluster) -> None:
     old = put(cluster, "k", "kept")
     new = next(node for node in cluster.nodes if node != old)
@@ -121,6 +122,7 @@ def test_clients_do_not_retry_writes(cluster: LiveCluster) -> None:
     assert {one.request.sequence for one in cluster.history if isinstance(one.request, WriteRequest)} == {0}
 
 
+@pytest.mark.long
 def test_a_one_way_cut_passes_black_box_checks(tmp_path: Path, toxiproxy: Path) -> None:
     done = run_scenario(SCENARIOS[ONE_WAY_CUT], runs=tmp_path, world="live", system=SYSTEM)
     assert done.verdict is Verdict.VALID, explain(done.stored)

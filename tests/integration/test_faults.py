@@ -586,6 +586,7 @@ def fill(connection: socket.socket) -> None:
         connection.send(bytes(65536))
 
 
+@pytest.mark.long
 def test_toxiproxy_wedged_by_a_paused_node_is_replaced(
     sink: subprocess.Popen[str], toxiproxy: Path, tmp_path: Path, ports: Ports
 ) -> None:

@@ -28,7 +28,6 @@ from bench.runs import store
 from bench.runs.runner import Run, run_case, run_scenario
 from bench.scenarios import SCENARIOS, Scenario, inject_until_exit, put
 from bench.user_code.timeouts import TimeLimitError
-from tests.marks import long_except
 from tests.unit.bench.rounds.test_life import write_rounds
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
@@ -294,6 +293,7 @@ def test_a_node_that_no_wait_brings_back_is_an_outage(mode: str, rule: str, tmp_
 
 
 @pytest.mark.parametrize("is_stuck", [True, False])
+@pytest.mark.long
 def test_a_stuck_follower_is_found_although_only_the_leader_serves(is_stuck: bool, tmp_path: Path) -> None:
     def play(cluster: Cluster) -> None:
         cluster.restart("n3")
@@ -315,6 +315,7 @@ def test_a_restarted_follower_that_serves_but_no_longer_replicates_is_an_outage(
     assert_outage(run, "only after a restart", "no write succeeded that needed n3")
 
 
+@pytest.mark.long
 def test_followers_that_served_must_serve_again_even_after_the_last_recovery(tmp_path: Path) -> None:
     def play(cluster: Cluster) -> None:
         cluster.recover()
@@ -372,6 +373,7 @@ def test_the_history_shows_an_outage_while_a_minority_is_down(
 # FAILED, and not tested
 
 
+@pytest.mark.long
 def test_a_failed_wait_fails_a_run(tmp_path: Path) -> None:
     """The register elects no other leader, and serves without one."""
     system = describe(tmp_path, keys=TERMS + IMPATIENT)
@@ -379,7 +381,8 @@ def test_a_failed_wait_fails_a_run(tmp_path: Path) -> None:
     assert (result.exit_code, store.find(tmp_path / "runs", "last").manifest.verdict) == (1, "FAILED"), result.output
 
 
-@pytest.mark.parametrize("first", long_except(["harmless"], ["harmless", "random_schedule", "conflicting_tails"]))
+@pytest.mark.parametrize("first", ["harmless", "random_schedule", "conflicting_tails"])
+@pytest.mark.long
 def test_no_node_of_a_system_without_a_disk_ever_restarts(first: str, tmp_path: Path) -> None:
     system = describe(tmp_path, "forgets", 'unsupported = ["restart"]')
     counted_cut = [Turn("flapping_network")] * (first == "conflicting_tails")  # Its own cut is too short on this toy.
@@ -432,6 +435,7 @@ def test_outage(cluster):
 """
 
 
+@pytest.mark.long
 def test_each_result_fails_a_pytest_test_and_a_valid_case_passes(
     pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch, toxiproxy: Path
 ) -> None:

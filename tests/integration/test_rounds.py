@@ -60,7 +60,7 @@ CONTROLS = {
     "power_loss_when_idle": Control("index_outlives_rename"),
     "all_crash_while_compacting": Control("compacts_in_place", Verdict.CRASH),
 }
-NAMES = long_except({"old_leader_reads[cut]", "crash_while_starting[crash]"}, CONTROLS)
+NAMES = long_except({"old_leader_reads[cut]"}, CONTROLS)
 
 
 def play(name: str, bug: str, seed: int, runs: Path) -> Run:

@@ -128,6 +128,7 @@ def kept(tmp_path: Path, toxiproxy: Path) -> Iterator[Kept]:
     session.program.communicate()
 
 
+@pytest.mark.long
 def test_keep_leaves_failed_cluster_running_until_down(kept: Kept) -> None:
     output = kept.read_until("records nothing from here on")
     assert "mine.py:14 cut off is n" in output

@@ -25,6 +25,8 @@ from tests.marks import long_except
 
 DATA = Path(__file__).parent / "testdata" / "regression"
 CASES = sorted((Path(corpus.__file__).parent / "cases").glob("*.json"))
+SLOW = {"ack_last_index", "applied_index_split", "commit_past_prev", "deaf_leader", "no_prev_check", "vote_by_length"}
+QUICK = [file for file in CASES if file.stem not in SLOW]
 
 Compare = Callable[[str, str, object], None]
 
@@ -53,7 +55,7 @@ def test_each_seed_has_its_recorded_digest(nodes: int, seeds: int, compare: Comp
         compare("digests.json", f"{nodes} nodes, seed {seed}", trial.digest)
 
 
-@pytest.mark.parametrize("file", CASES, ids=lambda file: file.stem)
+@pytest.mark.parametrize("file", long_except(QUICK, CASES), ids=lambda file: file.stem)
 def test_a_seeded_bug_has_its_recorded_fingerprint_and_explanation(file: Path, compare: Compare) -> None:
     case = Case.from_json(file.read_bytes())
     detected = detect(case)

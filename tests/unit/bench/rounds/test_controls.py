@@ -61,7 +61,7 @@ CONTROLS = {
     "kill_loop": Control("applied_index_split", settings=COMPACTING),
     "random_schedule": Control("ack_on_append"),
 }
-SLOW = {"weakest_majority[slow_disk]", "weakest_majority[failed_fsync]", "kill_loop"}
+SAMPLE = {"weakest_majority[cut]", "power_loss", "conflicting_tails", "late_append"}
 
 
 def play(name: str, control: Control, seed: int, runs: Path) -> Run:
@@ -88,7 +88,7 @@ def test_the_round_reaches_its_state_on_the_correct_node(name: str, nodes: int, 
         assert [ended.missed for ended in run.coverage.rounds] == [""]
 
 
-@pytest.mark.parametrize("name", long_except(CONTROLS.keys() - SLOW, CONTROLS))
+@pytest.mark.parametrize("name", long_except(SAMPLE, CONTROLS))
 def test_the_round_finds_a_bug_that_the_load_alone_misses(name: str, tmp_path: Path) -> None:
     control = CONTROLS[name]
     seed = next((seed for seed in SEEDS if play(name, control, seed, tmp_path).verdict.is_violation), None)

@@ -20,6 +20,7 @@ from bench.search.seeds import count, ranges_of
 from bench.search.trial import Trial, run_trial
 from bench.search.worlds import Simulated
 from node.machine.kv import KeyValueStore
+from tests.marks import long_except
 from tests.unit.bench.search.test_campaign import bench
 from tests.unit.bench.search.test_explore import as_node_code
 
@@ -65,7 +66,7 @@ def test_a_search_has_one_entry_for_each_kind(monkeypatch: pytest.MonkeyPatch) -
     }
 
 
-@pytest.mark.parametrize("verdict", ["CRASH", "OUTAGE"])
+@pytest.mark.parametrize("verdict", long_except(["CRASH"], ["CRASH", "OUTAGE"]))
 def test_a_crash_or_an_outage_is_shrunk_and_replayed(
     verdict: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -84,6 +85,7 @@ def test_a_crash_or_an_outage_is_shrunk_and_replayed(
 
 
 @pytest.mark.parametrize("timeout_s", [8.0, 0.5])
+@pytest.mark.long
 def test_a_deaf_leader_is_an_outage_with_any_client_timeout(timeout_s: float, tmp_path: Path) -> None:
     case = case_file.load(BUGS["deaf_leader"].case_file)
     case = replace(case, settings=replace(case.settings, client_timeout_s=timeout_s))

@@ -155,6 +155,7 @@ def test_every_workload_has_a_size() -> None:
     } == {*range(len(WORKLOADS))}
 
 
+@pytest.mark.long
 def test_result_is_independent_of_job_count() -> None:
     failed = run_trial(case_of(0, 5, "commit_old_term"))
     assert failed.violation

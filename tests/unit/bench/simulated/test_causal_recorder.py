@@ -82,6 +82,7 @@ def test_explanation_names_the_cause_of_a_bug(bug: str, line: str) -> None:
     assert any(line in str(event) for event in explanation.events), "\n".join(explanation.lines())
 
 
+@pytest.mark.long
 def test_rewording_the_event_table_changes_neither_explanation_nor_digest(monkeypatch: pytest.MonkeyPatch) -> None:
     def replay() -> object:
         case = case_file.load(BUGS["ack_last_index"].case_file)
