@@ -31,6 +31,8 @@ NO_PROOFS = {
     **dict.fromkeys(("dqlite_213", "hashicorp_612", "valkey_clock", "valkey_nodes_conf"), "OUTAGE"),
 }
 """The third-party bugs whose result is not INVALID."""
+OTHER_FORMS = {"zookeeper_autopurge": "CRASH"}
+"""The bugs that have a second symptom, which their page describes."""
 
 
 def require(system: str) -> None:
@@ -120,5 +122,6 @@ def test_a_bug_shows_on_the_affected_version_only(name: str, tmp_path: Path) -> 
         return str(run["verdict"])
 
     verdicts = (replay(bug.affected) for _ in range(REPRODUCTION_TRIES))
-    assert next((verdict for verdict in verdicts if verdict != "VALID"), "VALID") == NO_PROOFS.get(name, "INVALID")
+    first = next((verdict for verdict in verdicts if verdict != "VALID"), "VALID")
+    assert first in (NO_PROOFS.get(name, "INVALID"), OTHER_FORMS.get(name))
     assert not bug.fixed or replay(bug.fixed) == "VALID"
