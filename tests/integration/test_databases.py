@@ -95,9 +95,10 @@ def test_a_shipped_system_serves_transactions(system: str, tmp_path: Path) -> No
     ("system", "check"),
     [
         ("etcd@workload=queue", "no_message_is_lost"),
-        pytest.param("etcd@consistency=eventual", "replicas_agree", marks=pytest.mark.long),
+        ("etcd@consistency=eventual", "replicas_agree"),
     ],
 )
+@pytest.mark.long
 def test_a_queue_and_an_eventual_store_survive_the_loss_of_the_leader(system: str, check: str, tmp_path: Path) -> None:
     require(system)
     run = run_scenario(SCENARIOS["kill_leader"], runs=tmp_path, world="live", system=system)

@@ -62,6 +62,7 @@ def test_no_process_outlives_a_killed_pytest(tmp_path: Path) -> None:
 
 
 @pytest.mark.usefixtures("toxiproxy")
+@pytest.mark.long
 def test_a_cluster_works_although_the_test_patches_the_clock_requests_proxies_and_folder(tmp_path: Path) -> None:
     (tmp_path / "test_it.py").write_text(PATCHES)
     done = run(tmp_path, ROOT, "-m", "pytest", "-p", "bench.pytest_plugin", "-W", "error")

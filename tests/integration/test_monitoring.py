@@ -124,6 +124,7 @@ def expected_panels(cluster: LiveCluster) -> dict[str, list[dict[str, float]]]:
     }
 
 
+@pytest.mark.long
 def test_panels_match_the_cluster_state(cluster: LiveCluster) -> None:
     former = cluster.wait_for_leader()
     cluster.wait_until(

@@ -130,6 +130,7 @@ applied_index = "index"
 
 @pytest.mark.usefixtures("toxiproxy")
 @pytest.mark.parametrize("why", ["evicted", "damaged"])
+@pytest.mark.long
 def test_a_node_that_the_recovery_leaves_behind_must_not_serve_wrong_data(why: str, tmp_path: Path) -> None:
     def play(cluster: Cluster) -> None:
         assert cluster.client("n1").put("a", "value").ok

@@ -328,6 +328,7 @@ def test_output_is_logged_while_the_disk_is_full(here: Path, toxiproxy: Path) ->
 
 
 @pytest.mark.parametrize(("pattern", "verdict"), [("call an operator", Verdict.VALID), ("other", Verdict.CRASH)])
+@pytest.mark.long
 def test_a_node_may_exit_after_asking_for_an_operator(
     pattern: str, verdict: Verdict, tmp_path: Path, toxiproxy: Path
 ) -> None:
@@ -345,6 +346,7 @@ def test_a_node_may_exit_after_asking_for_an_operator(
     assert (found.verdict, len(found.expected)) == (verdict, verdict is Verdict.VALID), explain(run.stored)
 
 
+@pytest.mark.long
 def test_a_node_with_huge_output_does_not_block_the_start(here: Path, toxiproxy: Path) -> None:
     system = command_system_name("{python} chatty.py {client}")
     with unopened(plan(1, system=system), here, toxiproxy) as found, found:
@@ -353,6 +355,7 @@ def test_a_node_with_huge_output_does_not_block_the_start(here: Path, toxiproxy:
 
 
 @pytest.mark.usefixtures("toxiproxy")
+@pytest.mark.long
 def test_a_case_is_unknown_if_a_node_never_reports_its_status(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("bench.live.startup.UP_DEADLINE_S", 6.0)
     shutil.copy(TOYS / "register.py", tmp_path)

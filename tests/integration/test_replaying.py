@@ -103,10 +103,11 @@ def test_each_try_reports_why_its_cluster_did_not_start(bench: Start, tmp_path: 
     ("mode", "options", "status", "cases"),
     [
         ("diverges", (), 1, 1),
-        pytest.param("panics", (), 3, 2, marks=pytest.mark.long),
-        pytest.param("diverges", ("--keep-going",), 1, 2, marks=pytest.mark.long),
+        ("panics", (), 3, 2),
+        ("diverges", ("--keep-going",), 1, 2),
     ],
 )
+@pytest.mark.long
 def test_live_search_stops_only_at_invalid_unless_it_keeps_going(
     mode: str, options: tuple[str, ...], status: int, cases: int, bench: Start, tmp_path: Path
 ) -> None:

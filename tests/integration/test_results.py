@@ -206,6 +206,7 @@ def test_a_node_that_crashes_during_a_case_is_restarted_at_once(tmp_path: Path) 
     assert exited.at_s <= restarted.at_s < recovery.since_s - 0.5
 
 
+@pytest.mark.long
 def test_an_expected_panic_is_no_crash_and_the_summary_counts_it(tmp_path: Path) -> None:
     entry = '{ log = "panic: index out of range" }'
     system = describe(tmp_path, "panics", f"expected = [{entry}]")
@@ -287,6 +288,7 @@ def test_a_stall_is_an_outage_although_the_time_limit_ends_the_longer_wait(
 
 
 @pytest.mark.parametrize(("mode", "rule"), [("wedged", "only after a restart"), ("refuses", "never")])
+@pytest.mark.long
 def test_a_node_that_no_wait_brings_back_is_an_outage(mode: str, rule: str, tmp_path: Path) -> None:
     run = run_toy(tmp_path, lambda cluster: switch(cluster, "n3", mode).touch(), keys=IMPATIENT)
     assert_outage(run, rule, "n3 neither served nor redirected")
@@ -310,6 +312,7 @@ def test_a_stuck_follower_is_found_although_only_the_leader_serves(is_stuck: boo
         assert "paused all but n1 and n3" in str([*run.stored.evidence().records(Remark)])
 
 
+@pytest.mark.long
 def test_a_restarted_follower_that_serves_but_no_longer_replicates_is_an_outage(tmp_path: Path) -> None:
     run = run_toy(tmp_path, lambda it: switch(it, it.restart("n3"), "deaf").touch(), keys=TERMS + IMPATIENT)
     assert_outage(run, "only after a restart", "no write succeeded that needed n3")

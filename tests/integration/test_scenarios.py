@@ -31,7 +31,6 @@ SAMPLE = (
     "snapshot_is_installed[wiped]",
     "paused_leader_reads",
     "power_loss",
-    "clock_jumps",
 )
 VARIANTS = {ALL[name].family: name for name in (*reversed(ALL), *SAMPLE)}
 """One scenario of each family: that of the sample, or else the first."""

@@ -107,6 +107,7 @@ def make_leader(cluster: Cluster, name: str) -> None:
     wait_until(leads, f"all nodes redirect to {name}")
 
 
+@pytest.mark.long
 def test_clients_are_not_redirected_to_a_clone_of_the_leader(shell: Shell) -> None:
     """The clone has the leader's ID, but not the address in the cluster configuration."""
     cluster = Cluster(shell, 3)

@@ -31,6 +31,7 @@ def test_the_earliest_safety_violation_comes_first(findings: list[Finding], firs
     assert first_violation(findings) == first
 
 
+@pytest.mark.long
 def test_headline_explanation_and_shrinking_take_the_divergence_and_not_its_timeout(tmp_path: Path) -> None:
     case = Case.from_json((Path(corpus.__file__).parent / "cases" / "no_prev_check.json").read_bytes())
     run = run_case(case, runs=tmp_path, world="simulated", visibility=Visibility.TRACES)
