@@ -1,7 +1,7 @@
 """The name of a read that a check has proved wrong. The key's other reads distinguish the anomalies.
 
 An old value is a *stale read* if a newer one is read later, and a *lost write* if the key ends with it. *Replicas
-differ* if a node keeps returning it while others have the new value.
+differ* if a node keeps returning it while others have a newer value. A run that is cut short may not tell which.
 """
 
 import math
@@ -22,7 +22,7 @@ def name_wrong_read(
 ) -> Finding | None:
     """Return the finding for the read, or None if its anomaly has no name.
 
-    `missed` is a write that it must reflect. From `ending_s` on, all faults were healed and clients only read.
+    `missed` is a write that it must reflect. From `ending_s` on, all faults were healed.
     """
     op, sources = read.operation, history.effects.get(read.value, [])
     returned = f"{op.node} returned {_shown(read.value)} for {history.key} at {op.completed_s:.4f}"
@@ -69,19 +69,22 @@ def _later_reads(history: KeyHistory, read: Read) -> list[Read]:
 
 def _missed_write(check: str, history: KeyHistory, missed: Effect, read: Read, ending_s: float) -> Finding:
     write, op, later = missed.write, read.operation, _later_reads(history, read)
-    last = {it.operation.node: it for it in later}
+    final = [it for it in later if it.operation.invoked_s >= ending_s]
+    last = {it.operation.node: it for it in final or later}
     is_written_again = any(it.write.invoked_s > op.completed_s for it in history.effects.get(read.value, ()))
     lacking = sorted(node for node, it in last.items() if it.value == read.value and not is_written_again)
-    having = [it.operation for it in last.values() if it.value == missed.value]
+    newer = {missed.value, *(value for it, value in history.writes if it.invoked_s > write.completed_s)} - {read.value}
+    having = [it.operation for it in last.values() if it.value in newer]
     what = f"{history.key} = {_shown(missed.value)}" if missed.value is not None else f"the deletion of {history.key}"
     loss = f"{what} was acknowledged by {write.node} at {write.completed_s:.4f}, but "
     earlier = (it for it in history.reads if write.completed_s < it.operation.completed_s < op.invoked_s)
     still_there = [it.operation for it in earlier if it.value == missed.value][-1:]
     found = f"read {_shown(read.value)} at {op.invoked_s:.4f}{' and later' * (len(later) > 1)}"
     if later[-1].operation.node in lacking and not having:
-        return violation(check, f"lost write: {loss}{listed(lacking)} {found}", write, *still_there, op)
+        doubt = "" if final or write.node in lacking else f" or {STALE}"
+        return violation(check, f"lost write{doubt}: {loss}{listed(lacking)} {found}", write, *still_there, op)
     # A converged node, or one that others have contradicted meanwhile, is not merely late.
-    due_s = min([ending_s, *(it.operation.completed_s + LAG_S for it in later if it.value == missed.value)])
+    due_s = min([ending_s, *(it.operation.completed_s + LAG_S for it in later if it.value in newer)])
     if having and op.node in lacking and (not read.is_fresh or last[op.node].operation.invoked_s > due_s):
         others = listed(sorted(it.node for it in having))
         reason = f"replicas differ: {loss}{listed(lacking)} read {_shown(read.value)} to the end, unlike {others}"
@@ -92,9 +95,8 @@ def _missed_write(check: str, history: KeyHistory, missed: Effect, read: Read, e
     reason += "its deletion" if missed.value is None else "one" if read.value is None else "a newer one"
     witnesses = sorted({it.operation.node for it in later if it.value == missed.value})
     kept = f"the write is not lost: {listed(witnesses)} returned it later" if witnesses else ""
-    return replace(
-        violation(check, reason, write, op), notes=(kept or "no later read shows whether the write is lost",)
-    )
+    note = kept or "no later read shows whether the write is lost"
+    return replace(violation(check, reason, write, op), notes=(note,))
 
 
 def _shown(value: str | None) -> str:

@@ -17,7 +17,7 @@ from functools import partial
 
 from bench.core.evidence import Evidence
 from bench.core.phrases import counted, listed
-from bench.core.timeline import RecoveryEnded
+from bench.core.timeline import FaultBegan, RecoveryEnded, RoundEnded
 from bench.core.verdict import Finding, Verdict, by_precedence
 from bench.workloads.key_value.anomalies import STALE, name_wrong_read
 from bench.workloads.key_value.histories import Effect, KeyHistory, Read, Replicas, key_histories
@@ -50,14 +50,15 @@ def acknowledged_writes_survive(evidence: Evidence) -> Finding:
     count = sum(len(history.acknowledged) for history in written)
     each = "each" if count == len(written) else f"of {counted(len(written), 'key')}, the last of each"
     nodes = listed(sorted(set.intersection(*each_readers)) or ["some node"])
-    reason = f"{counted(count, 'acknowledged write')}, {each} read back from {nodes}"
-    return Finding(CHECK, Verdict.VALID, reason)
+    return Finding(CHECK, Verdict.VALID, f"{counted(count, 'acknowledged write')}, {each} read back from {nodes}")
 
 
 def wrong_reads(check: str, evidence: Evidence) -> list[Finding]:
     """Return the anomaly of each key's first read that misses an acknowledged write, in the order of time."""
     replicas, found = Replicas(evidence), []
-    ending_s = max((it.since_s for it in evidence.records(RecoveryEnded)), default=math.inf)
+    fault_s = max((it.at_s for it in evidence.records(FaultBegan)), default=0.0)
+    healed_s = max((it.at_s for it in evidence.records(RoundEnded) if it.at_s > fault_s), default=math.inf)
+    ending_s = max((it.since_s for it in evidence.records(RecoveryEnded)), default=healed_s)
     for history in key_histories(evidence).values():
         for missed, read in itertools.islice(_losses(history, _fresh_s(history, replicas)), 1):
             found.append(name_wrong_read(check, history, read, missed, ending_s))

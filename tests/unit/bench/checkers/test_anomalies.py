@@ -35,6 +35,14 @@ HISTORIES = {
     "stale read: n2 returned no value": [OLD, fresh_read(2, None), NEW, fresh_read(31, "new")],
     "lost write: k = 'new'": [OLD, NEW, fresh_read(31, "old"), fresh_read(32, "old", node="n1")],
     "replicas differ": [OLD, NEW, fresh_read(31, "old"), fresh_read(32, "new", node="n1"), fresh_read(40, "old")],
+    "replicas differ: k = 'new'": [
+        OLD,
+        NEW,
+        fresh_read(31, "old"),
+        done(32, Put("k", "newer"), None),
+        fresh_read(33, "newer", node="n1"),
+        fresh_read(40, "old"),
+    ],
     "write took effect twice: n2": [
         at(1, Put("k", "old"), NOT_KNOWN),
         fresh_read(2, "old"),
@@ -59,6 +67,19 @@ def findings_of(history: list[Operation], *timeline: Record) -> list[Finding]:
 def test_the_headline_names_the_anomaly(headline: str) -> None:
     (finding,) = findings_of(HISTORIES[headline])
     assert finding.reason.startswith(headline)
+
+
+@pytest.mark.parametrize("healed", [RecoveryEnded(42, 40, None, "none"), RoundEnded(40, 0, Turn("last"))])
+def test_reads_after_the_last_fault_decide_whether_a_write_is_lost(healed: Record) -> None:
+    split_brain = fresh_read(31, "old"), fresh_read(32, "new", node="n1")
+    (finding,) = findings_of([OLD, NEW, *split_brain, fresh_read(41, "old")], healed)
+    assert finding.reason.startswith("lost write: ")
+
+
+def test_one_read_in_an_unfinished_round_proves_no_lost_write() -> None:
+    timeline = RoundEnded(28, 0, Turn("first")), *active(Pause("n3"), 29, 32)
+    (finding,) = findings_of([OLD, NEW, fresh_read(31, "old")], *timeline)
+    assert finding.reason.startswith("lost write or stale read: ")
 
 
 def test_a_later_deletion_does_not_turn_a_stale_read_into_a_lost_write() -> None:
