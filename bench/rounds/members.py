@@ -20,8 +20,7 @@ def request_until_done(steer: Steering, request: Request, *away: str) -> None:
 )
 def uncommitted_change(steer: Steering) -> None:
     """Ask a leader that is cut off to remove the other side, and its successor to remove the leader."""
-    cast = steer.cast()
-    steer.partition(cast.near)
+    steer.partition((cast := steer.cast()).near)
     for node in steer.others(*cast.near):
         steer.send(cast.leader, Leave(node))
     steer.wait_at_most(steer.election_s)
@@ -38,6 +37,7 @@ def removed_and_back(steer: Steering) -> None:
     """Remove a follower while its links hold their traffic, and mostly add it again in the same term."""
     node, steer.mode = steer.cast().followers[0], Mode.HOLD
     steer.partition([node])
+    steer.wait_for_writes(1, steer.others(node))  # The node may exit at the request, even if the quorum needs it.
     request_until_done(steer, Leave(node), node)
     steer.compact(steer.rng.choice((0.1, 1.3)))
     if steer.chance(0.75):

@@ -4,6 +4,7 @@ from unittest.mock import MagicMock
 
 import pytest
 
+from bench.core.errors import WaitTimeoutError
 from bench.rounds.members import removed_and_back
 
 
@@ -12,3 +13,11 @@ def test_joins_overlap_only_if_each_is_a_single_request(*, has_running_spares: b
     steer = MagicMock(supports=lambda _: has_running_spares)
     removed_and_back(steer)
     assert steer.send.called == has_running_spares
+
+
+def test_a_follower_that_the_quorum_needs_is_not_asked_to_leave() -> None:
+    steer = MagicMock(wait_until=lambda condition, _: condition())
+    steer.wait_for_writes.side_effect = WaitTimeoutError("the other follower is only a learner")
+    with pytest.raises(WaitTimeoutError):
+        removed_and_back(steer)
+    steer.cluster.client().call.assert_not_called()
