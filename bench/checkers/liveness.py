@@ -15,7 +15,7 @@ from dataclasses import replace
 from typing import Literal, NamedTuple
 
 from bench.checkers.availability import MAX_RETRY_DELAY_S, gaps_of
-from bench.checkers.circumstances import is_announced, recent_faults, with_suggestion
+from bench.checkers.circumstances import causes_since_s, is_announced, recent_faults, with_suggestion
 from bench.checkers.leaderships import Leadership, leaderships
 from bench.checkers.majorities import Majority, majorities
 from bench.core.case import Settings
@@ -109,6 +109,7 @@ def first_unexpected(outages: Iterable[Outage], evidence: Evidence, otherwise: F
         recent = [pair for pair in recent_faults(evidence, (), *interval) if pair[0].kind in FAULT_KINDS]
         # Rounds cut off or kill other nodes to test a victim, so a stalled node's own fault says more, even if over.
         own = [it for it in recent_faults(evidence, finding.nodes, *interval) if it[0].kind not in ("cut", "crash")]
+        own = [it for it in own if it[1].until_s >= causes_since_s(finding, evidence)]
         recent.sort(key=lambda it: (it not in own, it[1].until_s < interval[1], it[0].kind == "cut"))
         faults = [fault.kind for fault, _ in recent]
         entries = (it for it in evidence.expected or () if it.outage == "any" or lasted_s <= (it.outage or 0))
@@ -120,9 +121,8 @@ def first_unexpected(outages: Iterable[Outage], evidence: Evidence, otherwise: F
         limit_s: Literal["any"] | int = "any" if math.isinf(lasted_s) else 10 * math.ceil(1.2 * lasted_s / 10)
         finding = replace(finding, details=(*finding.details, *_responses(evidence, *interval)))
         was_healed = any(interval[1] <= period.until_s <= interval[0] + lasted_s for _, period in recent)
-        advice = (
-            "it ended only after a fault was healed; " * was_healed + "if the system is only slow, raise --patience"
-        )
+        advice = "it ended only after a fault was healed; " * was_healed
+        advice += "if the system is only slow, raise --patience"
         finding = replace(finding, notes=(advice,) * math.isfinite(lasted_s))
         unexpected.append(with_suggestion(finding, evidence, Expected(outage=limit_s, fault=next(iter(faults), ""))))
     first = next(iter(unexpected), otherwise)

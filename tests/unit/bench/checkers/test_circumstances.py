@@ -14,6 +14,7 @@ from bench.checkers import (
 from bench.checkers.circumstances import with_notes
 from bench.checkers.liveness import Outage, first_unexpected
 from bench.cluster import Cluster
+from bench.core.case import Turn
 from bench.core.errors import ViolationError, WaitTimeoutError
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.faults import (
@@ -34,6 +35,7 @@ from bench.core.timeline import (
     Overloaded,
     PortTaken,
     Record,
+    RoundEnded,
 )
 from bench.core.verdict import Check, Cited, Finding, Verdict
 from bench.runs.checking import check_all
@@ -91,6 +93,14 @@ def test_the_suggested_entry_names_a_fault_that_has_just_ended_rather_than_the_c
     outage = Outage(Finding("check", Verdict.OUTAGE, "no writes", 20.0, since_s=10.0, nodes=("n1", "n2")), 15.0)
     found = first_unexpected([outage], Evidence((), {}, timeline, expected=()), Finding("check", Verdict.VALID, ""))
     assert 'fault = "full_disk"' in found.notes[-1]
+
+
+def test_the_suggested_entry_names_the_active_cut_rather_than_a_fault_of_the_previous_round() -> None:
+    faults = *active(FullDisk("n1"), 7, 8), *active(Cut(links=links("n2->n3")), 9)
+    timeline = in_order(*faults, RoundEnded(30.0, 8.5, Turn("longer_log")))
+    outage = Outage(Finding("check", Verdict.OUTAGE, "no writes", 20.0, since_s=10.0, nodes=("n1", "n2")), 15.0)
+    found = first_unexpected([outage], Evidence((), {}, timeline, expected=()), Finding("check", Verdict.VALID, ""))
+    assert 'fault = "cut"' in found.notes[-1]
 
 
 def test_active_faults_of_one_kind_each_have_a_note() -> None:
