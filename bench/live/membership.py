@@ -25,20 +25,20 @@ class Membership:
         self.waiting = {*backend.nodes} - {*backend.plan.members} if self._joins_before_start else set()
         """The nodes that must not start until they are added."""
         self._unconfirmed = set(self.waiting)
-        self._wiped: set[str] = set()
-        self._evicted: set[str] = set()
+        self._wiped, self._evicted, self._listed = set[str](), set[str](), set[str]()
 
-    def is_outside(self, node: str) -> bool:
-        """Return whether the node may not be a member, in a system that lets such a node exit."""
-        backend = self._backend
+    def is_outside(self, node: str, *, trusts_leader: bool = False) -> bool:
+        """Return whether the node may not be a member. A trusted leader's status settles a leave of unknown outcome."""
+        backend, is_listed = self._backend, trusts_leader and node in self._listed
         history = () if backend.plan.system == BUILT_IN else list(backend.history.admin.values())
-        is_removed = any(name == node and backend.now_s < until_s for name, _, until_s in removals(history))
-        return is_removed or node in self._unconfirmed
+        periods = removals(op for op in history if op.ok or not is_listed)
+        return node in self._unconfirmed or any(it == node and backend.now_s < until_s for it, _, until_s in periods)
 
     def note(self, status: NodeStatus) -> None:
         """Record the members that a third-party leader has removed without a request, and their return."""
         backend = self._backend
         if status.role == "Leader" and backend.has_been_ready and backend.plan.system != BUILT_IN:
+            self._listed = set() if "addresses" in status.inferred else {*status.members}
             missing = (node for node in backend.with_clients(backend.plan.members) if node not in status.members)
             previous = self._evicted
             self._evicted = {node for node in missing if node in previous or not self.is_outside(node)}

@@ -77,7 +77,7 @@ class LiveProcesses(Processes):
         return str(self[node].plan.peer)
 
     def is_removed(self, node: str) -> bool:
-        return self._membership.is_outside(node)
+        return self._membership.is_outside(node, trusts_leader=True)
 
     def may_be_down(self, node: str) -> bool:
         lacks_data = self[node].lacks_data or self._has_lost_its_memory(node)

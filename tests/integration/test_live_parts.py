@@ -145,6 +145,25 @@ def test_a_request_to_remove_an_evicted_member_is_not_its_return() -> None:
     assert [(it.node, it.is_back) for it in select(backend.timeline, Evicted)] == [("n2", False)]
 
 
+@pytest.mark.parametrize(
+    ("outcome", "members", "inferred", "is_removed"),
+    [
+        (Outcome.UNKNOWN, ["n1", "n2"], (), False),
+        (Outcome.UNKNOWN, ["n1"], (), True),
+        (Outcome.UNKNOWN, ["n1", "n2"], ("addresses",), True),
+        (Outcome.OK, ["n1", "n2"], (), True),
+    ],
+)
+def test_the_members_that_the_leader_reports_settle_a_leave_with_an_unknown_outcome(
+    outcome: Outcome, members: list[str], inferred: tuple[str, ...], is_removed: bool
+) -> None:
+    membership = Membership(backend := MagicMock(now_s=2.0), joins_before_start=False)
+    backend.history.admin = {0: Operation(0, "n1", Leave("n2"), Response(outcome), 0.0, 1.0)}
+    membership.note(MagicMock(role="Leader", members=members, inferred=inferred))
+    assert LiveProcesses({}, MagicMock(), membership, backend, logging.NullHandler()).is_removed("n2") == is_removed
+    assert membership.is_outside("n2")  # The status may be outdated, so an exit is still no crash.
+
+
 def test_a_cluster_that_never_forms_gives_its_last_reason() -> None:
     with SimulatedCluster(plan(1)) as cluster:
         form_cluster(cluster.backend, iter(["no leader yet"]), str, Path("log"))
