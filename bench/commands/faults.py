@@ -90,7 +90,7 @@ def kill_command(node: str, during_fsync: bool, name: str) -> None:
 def stop_command(node: str, name: str) -> None:
     """Shut NODE down gracefully.
 
-    It gets SIGTERM or its description's `stop`, and is killed if it has not exited after 10 s, times --patience.
+    It gets SIGTERM or its description's `stop`, and is killed if it has not exited after 20 s, times --patience.
     """
     _inject(name, Shutdown(node))
 
