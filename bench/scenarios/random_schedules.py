@@ -78,8 +78,9 @@ class _Sampler:
 
     def span(self, at_s: float, min_s: float, max_s: float) -> dict[str, Any]:
         """Return `at_s` and a random `for_s` between `min_s` and `max_s`, clipped to the schedule."""
-        at_s = round(min(at_s, self.length_s), 3)
-        return {"at_s": at_s, "for_s": round(min(self.rng.uniform(min_s, max_s), self.length_s - at_s), 3)}
+        at_s = round(max(0.0, min(at_s, self.length_s)), 3)
+        for_s = max(0.0, min(self.rng.uniform(min_s, max_s), self.length_s - at_s))
+        return {"at_s": at_s, "for_s": round(for_s, 3)}
 
     def fit_start(self, at_s: float, duration_s: float) -> float:
         """Return `at_s`, moved earlier if a pattern of `duration_s` would overrun the schedule."""

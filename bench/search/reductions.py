@@ -181,7 +181,10 @@ def _less_waiting(case: Case) -> Iterator[Case]:
     for first, fault in enumerate(faults):
         idle_s = fault.at_s - (faults[first - 1].at_s if first else 0.0)
         for shift_s in (idle_s, round(idle_s / 2, 1)):
-            later = [msgspec.structs.replace(other, at_s=round(other.at_s - shift_s, 3)) for other in faults[first:]]
+            later = [
+                msgspec.structs.replace(other, at_s=round(max(0.0, other.at_s - shift_s), 3))
+                for other in faults[first:]
+            ]
             end_s = round(case.schedule.length_s - shift_s, 3)
             before = [_ending_by(other, end_s) for other in faults[:first]]
             yield from _with_faults(case, (*before, *later), length_s=end_s)
@@ -265,7 +268,7 @@ def _replace_fault(case: Case, fault: AnyAction, **changes: Any) -> Iterator[Cas
 
 
 def _ending_by(fault: AnyAction, end_s: float) -> AnyAction:
-    return msgspec.structs.replace(fault, for_s=round(min(fault.for_s, end_s - fault.at_s), 3))
+    return msgspec.structs.replace(fault, for_s=round(max(0.0, min(fault.for_s, end_s - fault.at_s)), 3))
 
 
 def _renamed(fault: AnyAction, names: Mapping[str, str | None]) -> AnyAction | None:
