@@ -24,5 +24,5 @@ Modules
 -------
 * The model, which the simulator shares: `links`, `cuts`, `nodes`, `active`, `keep_on_failure`.
 * The mechanisms, a package each: `network`, `processes`, `syscalls`, `disk`.
-* Support: `install`, `errors`, `unpatched`.
+* Support: `install`, `arguments`, `errors`, `unpatched`.
 """

@@ -6,9 +6,11 @@
 import itertools
 from collections.abc import Collection, Iterable, Sequence
 
+from faults.arguments import converts_arguments
 from faults.links import CLIENT, Link
 
 
+@converts_arguments
 def isolate(node: str, nodes: Iterable[str]) -> frozenset[Link]:
     """Return all links between `node` and its peers, but not its client link. Raises ValueError without peers."""
     others = [other for other in nodes if other != node]
@@ -17,6 +19,7 @@ def isolate(node: str, nodes: Iterable[str]) -> frozenset[Link]:
     return split([node], others)
 
 
+@converts_arguments
 def split(*groups: Collection[str]) -> frozenset[Link]:
     """Return all links between different groups. Other nodes are bridges. Raises ValueError if a node is in two."""
     names = list(itertools.chain.from_iterable(groups))
@@ -28,6 +31,7 @@ def split(*groups: Collection[str]) -> frozenset[Link]:
     )
 
 
+@converts_arguments
 def between(a: str, b: str) -> frozenset[Link]:
     """Return the links between two nodes, or the single link between the client and a node."""
     if a == b:
@@ -35,6 +39,7 @@ def between(a: str, b: str) -> frozenset[Link]:
     return frozenset({Link(a, b), Link(b, a)} if CLIENT not in (a, b) else {Link(CLIENT, b if a == CLIENT else a)})
 
 
+@converts_arguments
 def one_way(sources: Collection[str], targets: Collection[str]) -> frozenset[Link]:
     both = sorted(set(sources) & set(targets))
     if both:
@@ -42,6 +47,7 @@ def one_way(sources: Collection[str], targets: Collection[str]) -> frozenset[Lin
     return frozenset(Link(source, target) for source in sources for target in targets)
 
 
+@converts_arguments
 def majorities_ring(nodes: Sequence[str]) -> frozenset[Link]:
     """Return the links to cut so that each node sees a different majority, as in Jepsen.
 

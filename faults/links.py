@@ -8,6 +8,8 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import NamedTuple
 
+from faults.arguments import convert_fields, converts_arguments
+
 CLIENT = "client"
 """The source of every client link."""
 LOCALHOST = "127.0.0.1"
@@ -83,6 +85,7 @@ class LinkState:
     """Per-message probabilities. A TCP proxy sees no message boundaries, so live only datagrams are lost."""
 
     def __post_init__(self) -> None:
+        convert_fields(self)
         if self.latency_ms < 0 or self.jitter_ms < 0:
             raise ValueError("a delay cannot be negative")
         if self.rate_kib_s is not None and self.rate_kib_s < 1:
@@ -128,6 +131,7 @@ UP = LinkState()
 """A link without faults."""
 
 
+@converts_arguments
 def peer_links(nodes: Iterable[str]) -> tuple[Link, ...]:
     return tuple(itertools.starmap(Link, itertools.permutations(nodes, 2)))
 

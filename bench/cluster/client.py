@@ -24,15 +24,20 @@ from bench.core.operations import (
 )
 from bench.workloads import request_types
 from bench.workloads.key_value.client import KeyValueClient
+from faults.arguments import converts_method_arguments
 from faults.errors import UserError
 
 
+@converts_method_arguments
 class Client(KeyValueClient):
     """A synchronous client. Every request is recorded in the history."""
 
     def __init__(self, send: Callable[[Request], Operation]) -> None:
-        self.call = send
-        """Sends any request and returns the completed operation."""
+        self._send = send
+
+    def call(self, request: Request) -> Operation:
+        """Send any request, and return the completed operation."""
+        return self._send(request)
 
     def invoke(self, function: str, *arguments: Any, access: Access = Access.WRITE) -> Operation:
         """Call the client function of this name with JSON `arguments`. `access` states whether it writes or reads."""

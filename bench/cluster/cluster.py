@@ -4,6 +4,7 @@ A scenario touches no process, socket, thread or clock, so the same code runs on
 
 * A `node` argument is a name such as ``"n1"``, or ``"leader"`` or ``"follower"``, resolved at the time of the call.
   A name that matches nothing raises `NoSuchNodeError`.
+* Every argument is converted to its type, or refused with a UserError (`faults.arguments`).
 * Every wait has a condition and a deadline, which ``--patience`` multiplies. On timeout, `WaitTimeoutError` reports the
   condition and the last statuses.
 * Faults are the classes of `bench.core.faults`. They can overlap and end independently.
@@ -18,7 +19,9 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager
 from datetime import timedelta
 from functools import partial
-from typing import Any, Self, TypeVar
+from typing import Annotated, Any, Self, TypeVar
+
+import msgspec
 
 from bench.cluster.client import Client, Recorded, recording
 from bench.cluster.final_reads import has_converged
@@ -26,6 +29,7 @@ from bench.cluster.injector import Injector
 from bench.cluster.network import Network
 from bench.cluster.recovery import Recovery
 from bench.core.backend import UP_DEADLINE_S, Backend, Monitor, Workers
+from bench.core.capabilities import CAPABILITIES
 from bench.core.errors import DidNotStartError, NoSuchNodeError, WaitTimeoutError
 from bench.core.faults import (
     AnyFault,
@@ -33,6 +37,8 @@ from bench.core.faults import (
     Crash,
     DiskLoss,
     Fault,
+    JoinAtWrongAddress,
+    Move,
     NodeFault,
     Pause,
     PowerLoss,
@@ -41,13 +47,15 @@ from bench.core.faults import (
     Target,
     Trigger,
 )
+from bench.core.faults.base import ROLES, Seconds
 from bench.core.operations import Access, Invoke, Operation, Request
 from bench.core.phrases import describe_blockers
 from bench.core.status import NodeStatus, leader_among
 from bench.core.timeline import Remark
 from bench.core.workload import FULL_SPEED, OpGenerator, Rate
-from bench.workloads import default_workload, find_workload, make_generator, needs_of
-from faults.errors import UserError
+from bench.workloads import FUNCTIONS, default_workload, find_workload, make_generator, needs_of
+from faults.arguments import converts_method_arguments
+from faults.errors import UserError, require_known
 from faults.links import CLIENT, UP, Address, Link
 
 T = TypeVar("T")
@@ -56,8 +64,10 @@ MINORITY_UP_S = 10.0
 """The wait for a restarted node that cannot reach a majority. Some systems open their client port only with one."""
 MAX_REDIRECTS = 5
 TRIGGER_WAIT_S = 20.0
+CLOCK_UNITS = ("weeks", "days", "hours", "minutes", "seconds", "milliseconds", "microseconds")
 
 
+@converts_method_arguments
 class Cluster:
     """A live or simulated cluster.
 
@@ -109,11 +119,16 @@ class Cluster:
 
     def why_unsupported(self, need: str) -> str | None:
         """Return why the cluster lacks the capability `need`, such as ``"slow_disk"``, or None if it has it."""
-        return self.backend.why_unsupported(need)
+        return self.backend.why_unsupported(require_known("capability", need, (*CAPABILITIES, *FUNCTIONS)))
 
     def resolve(self, node: str) -> str:
         """Return the name of `node`, which may be a role."""
         return self.backend.resolve(node)
+
+    def others(self, *nodes: str) -> list[str]:
+        """Return all nodes except `nodes`, in the order of their names."""
+        excluded = set(map(self.resolve, nodes))
+        return [node for node in self.nodes if node not in excluded]
 
     def status(self, node: str) -> NodeStatus | None:
         """Return the status of `node`, or None if it does not respond. The request bypasses link faults."""
@@ -165,7 +180,8 @@ class Cluster:
 
         A fault with a `Trigger` begins at that event, and the end of the block waits up to 20 s for it.
         """
-        return self.injector.during(fault, wait_s=TRIGGER_WAIT_S)
+        _refuse_schedule(fault)
+        return self.injector.block(fault, wait_s=TRIGGER_WAIT_S)
 
     def crash_at(
         self, call: str, path: str = "*", *, node: str = "any", after: bool = True
@@ -181,19 +197,23 @@ class Cluster:
 
         It replaces a fault of the same class that an earlier `begin` has put there.
         """
+        _refuse_schedule(fault)
         return self.injector.begin(fault)
 
     def heal(self, node: str | None = None, only: type[Fault] = Fault) -> None:
-        """End the faults of `node`, or of all nodes and links, and wait until the nodes that were down respond.
+        """End the faults of `node` and its links, or else all faults. Wait until the nodes that were down respond.
 
         `only` selects one class of faults. Without `node`, a node that was removed from the cluster stays down.
         """
-        backend = self.backend
-        nodes = (
-            [self.resolve(node)] if node else [name for name in self.nodes if not backend.processes.is_removed(name)]
-        )
-        down = [name for name in nodes if self.injector.active(name) and not backend.processes.exists(name)]
-        self.injector.heal([*nodes, *(() if node else backend.links.faults.states)], lambda it: isinstance(it, only))
+        processes = self.backend.processes
+        links = list(self.network.state())
+        if node is None:
+            nodes = [name for name in self.nodes if not processes.is_removed(name)]
+        else:
+            nodes = [self.resolve(node)]
+            links = [link for link in links if nodes[0] in link]
+        down = [name for name in nodes if self.injector.active(name) and not processes.exists(name)]
+        self.injector.heal([*nodes, *links], lambda fault: isinstance(fault, only))
         self._await_restarted(down)
 
     def kill(self, node: str) -> str:
@@ -251,7 +271,12 @@ class Cluster:
 
     def clock_offset(self, node: str, **offset: float) -> AbstractContextManager[object]:
         """Move the wall clock of `node` until the block ends. `offset` has the arguments of a `timedelta`."""
-        return self.inject(ClockJump(node, round(timedelta(**offset).total_seconds())))
+        for unit in offset:
+            require_known("unit", unit, CLOCK_UNITS)
+        offset_s = round(timedelta(**offset).total_seconds())
+        if not offset_s:
+            raise UserError(f"cannot move the clock of {node}: it moves by whole seconds; give one, as in seconds=1")
+        return self.inject(ClockJump(node, offset_s))
 
     def copy_disk(self, node: str) -> None:
         """Copy the data of `node`, for ``restart(older=True)``. Raises ValueError unless the node is down."""
@@ -332,6 +357,7 @@ class Cluster:
 
         def send(request: Request) -> Operation:
             self.injector.keep_on_failure.run_deferred()
+            request = request.renamed(self.resolve)
             operation = self.backend.call(number, first, request)
             for _ in range(MAX_REDIRECTS if follow_redirects else 0):
                 if operation.response.redirect_to not in self.nodes:
@@ -361,7 +387,7 @@ class Cluster:
         self,
         workload: str | Sequence[OpGenerator] | None = None,
         *,
-        clients: int = 3,
+        clients: Annotated[int, msgspec.Meta(ge=1)] = 3,
         nodes: Collection[str] | None = None,
         retries: bool = True,
         rate: Rate = FULL_SPEED,
@@ -384,7 +410,9 @@ class Cluster:
             rngs = {number: random.Random(f"{self.plan.seed}/workload/{number}") for number in numbers}
             workload = [make_generator(found, number, rng, retries=retries) for number, rng in rngs.items()]
         assert not isinstance(workload, str)
-        workers = self.backend.workers(workload, list(nodes or self.nodes), rate)
+        # The workers resolve "leader" and "follower" for each request.
+        targets = [node if node in ROLES else self.resolve(node) for node in nodes or self.nodes]
+        workers = self.backend.workers(workload, targets, rate)
         workers.start()
         return workers
 
@@ -400,6 +428,11 @@ class Cluster:
             self.wait_until(lambda: workers.idle, "the workers' last responses", timeout_s)
 
     # Waiting
+
+    def wait(self, seconds: Seconds) -> None:
+        """Let the cluster run for `seconds`, which are virtual in the simulator. Prefer a wait for a state."""
+        self.injector.keep_on_failure.run_deferred()
+        self.backend.pass_time(self.now_s + seconds)
 
     def wait_until(self, condition: Callable[[], T | None], what: str, timeout_s: float = 20.0) -> T:
         """Return the first truthy value of `condition`. After `timeout_s`, raise a WaitTimeoutError with `what`.
@@ -425,6 +458,9 @@ class Cluster:
         self.backend.require("leader")
         if key:
             self.backend.aim_at(key)
+        if other_than is not None:
+            other_than = self.resolve(other_than)
+        among = [self.resolve(node) for node in among or ()]
 
         def elected() -> str | None:
             statuses = [status for status in self.statuses().values() if status]
@@ -465,3 +501,10 @@ class Cluster:
             self.wait_until(lambda: self.injector.hits(faulty), what, timeout_s)
         except WaitTimeoutError as error:
             raise UserError(f"{str(error).partition('. ')[0]}; write meanwhile, or cut both directions") from error
+
+
+def _refuse_schedule(fault: AnyFault) -> None:
+    """Raise UserError for times that only a schedule would follow. A change of address retries for `for_s`."""
+    if fault.at_s or (fault.for_s and not isinstance(fault, Move | JoinAtWrongAddress)):
+        advice = "leave them out and end the fault yourself, or pass it to play_faults"
+        raise UserError(f"invalid {type(fault).__name__}: at_s and for_s apply only in a schedule; {advice}")

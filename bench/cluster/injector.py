@@ -4,6 +4,7 @@ import contextlib
 import itertools
 import threading
 from collections.abc import Callable, Collection, Iterator, Sequence
+from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from functools import partial
 from typing import cast
@@ -46,6 +47,7 @@ class Injector:
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
         self._injections: list[Injection] = []
+        self._unentered: list[Fault] = []
         self._numbers = itertools.count()
         self._lock = threading.Lock()
         self.keep_on_failure = KeepOnFailure(lambda: backend.timeline.record(ScenarioFailed(backend.now_s)))
@@ -65,6 +67,27 @@ class Injector:
         """Count the hits so far of the active faults on these nodes or links."""
         each = (it.handle.hits([target for target in it.targets if target in targets]) for it in self.active())
         return sum(hits.amount for hits in each if hits)
+
+    def block(self, fault: AnyFault, wait_s: float = 0.0) -> AbstractContextManager[tuple[Target, ...]]:
+        """Return `during` for a user's ``with`` statement. Without that statement, `check_blocks` fails."""
+
+        @contextlib.contextmanager
+        def enter() -> Iterator[tuple[Target, ...]]:
+            self._unentered.remove(fault)
+            with self.during(fault, wait_s=wait_s) as targets:
+                yield targets
+
+        self._unentered.append(fault)
+        return enter()
+
+    def check_blocks(self) -> None:
+        """Raise UserError if a `block` has not been entered since the last call, so that its fault never began."""
+        if self._unentered:
+            phrase = self._unentered[0].phrase
+            self._unentered.clear()
+            raise UserError(
+                f"a fault never began ({phrase}): its call only returns a block; use it in a `with` statement"
+            )
 
     @contextlib.contextmanager
     def during(
@@ -117,12 +140,13 @@ class Injector:
             return node
 
         self.keep_on_failure.run_deferred()
-        _check_ranges(fault)
         backend.require(*fault.all_needs)
         if fault.on:
             return self._arm(fault, fault.on, resolve)
         number, targets = next(self._numbers), tuple(fault.find_targets(backend.nodes, resolve_and_remember))
         self._validate(targets)
+        if not targets and resolve == backend.resolve:  # In a schedule, two roles may mean one node by chance.
+            raise UserError(f"cannot arrange that {fault.phrase}: there are no such links; name other nodes")
         backend.timeline.record(FaultBegan(backend.now_s, number, cast("AnyFault", fault), targets, roles))
         try:
             if isinstance(fault, DamagedFile):
@@ -203,11 +227,3 @@ class Injector:
 def _has_hit(injection: Injection) -> bool:
     hits = injection.handle.hits(injection.targets)
     return bool(hits and hits.amount) or not injection.targets
-
-
-def _check_ranges(fault: Fault) -> None:
-    """Raise UserError for a field out of range. Only decoding checks that, so the stored run would be unreadable."""
-    try:
-        msgspec.convert(msgspec.to_builtins(fault), type(fault))
-    except msgspec.ValidationError as error:
-        raise UserError(f"invalid {type(fault).__name__}: {error}") from error

@@ -17,7 +17,7 @@ from bench.cluster.cluster import Cluster
 from bench.core.case import Case
 from bench.core.faults import Crash, DamagedFile
 from bench.core.faults.base import ROLES
-from bench.core.operations import Access, Join, Leave, Request, Transfer
+from bench.core.operations import Access
 from bench.core.phrases import describe_target
 from bench.core.schedule import Admin, AnyAction, Clients
 from bench.core.workload import Rate
@@ -103,7 +103,7 @@ class Nemesis:
                     node if node == "leader" else self._resolve(node, self._backend.with_clients(self._backend.nodes))
                 )
                 until_s = self._began_s + action.at_s + action.for_s
-                return self._backend.requesting(target, self._resolve_request(request), until_s)
+                return self._backend.requesting(target, request.renamed(self._resolve), until_s)
             case DamagedFile(on=None):
                 return self._damaged(action)
             case fault:
@@ -116,7 +116,7 @@ class Nemesis:
 
         It may have lost the end of its log, and could otherwise elect a leader that lacks acknowledged writes.
         """
-        targets = self._cluster.begin(msgspec.structs.replace(fault, node=self._resolve(fault.node)))
+        targets = self._cluster.injector.begin(msgspec.structs.replace(fault, node=self._resolve(fault.node)))
         since_s = self._backend.now_s
         yield
         later = (op for op in self._backend.history if op.invoked_s >= since_s)
@@ -149,16 +149,6 @@ class Nemesis:
         if leader is None:
             self._cluster.annotate(f"no known leader; using {node} as {describe_target(name)}")
         return node
-
-    def _resolve_request(self, request: Request) -> Request:
-        """Replace the roles in a request with node names."""
-        match request:
-            case Join(node=node) | Leave(node=node):
-                return msgspec.structs.replace(request, node=self._resolve(node))
-            case Transfer(to=to) if to:
-                return msgspec.structs.replace(request, to=self._resolve(to))
-            case _:
-                return request
 
     @contextmanager
     def _running_clients(self, clients: Clients) -> Iterator[None]:

@@ -7,9 +7,12 @@ from bench.cluster.injector import Injector
 from bench.core.backend import Backend
 from bench.core.faults import Bandwidth, Cut, Delay, Fault
 from faults import cuts
-from faults.links import Address, Link, LinkState, Mode
+from faults.arguments import converts_method_arguments
+from faults.errors import UserError
+from faults.links import CLIENT, Address, Link, LinkState, Mode
 
 
+@converts_method_arguments
 class Network:
     """`Cluster.network`: each method is short for `Cluster.inject` or `Cluster.begin` with a link fault.
 
@@ -22,7 +25,7 @@ class Network:
 
     def cutting(self, links: Collection[Link], mode: Mode = Mode.BLACKHOLE) -> AbstractContextManager[object]:
         """Cut the links until the block ends."""
-        return self._injector.during(Cut(links=tuple(sorted(links)), mode=mode))
+        return self._injector.block(Cut(links=tuple(sorted(links)), mode=mode))
 
     def isolated(self, node: str, mode: Mode = Mode.BLACKHOLE) -> AbstractContextManager[object]:
         """Cut a node off from all other nodes until the block ends. Clients still reach it."""
@@ -30,23 +33,33 @@ class Network:
 
     def partitioned(self, *groups: Collection[str], mode: Mode = Mode.BLACKHOLE) -> AbstractContextManager[object]:
         """Cut the groups of nodes off from one another until the block ends."""
-        return self.cutting(cuts.split(*groups), mode)
+        if sum(map(bool, groups)) < 2:
+            raise UserError("a partition needs two groups of nodes; write it as partitioned(['n1'], ['n2', 'n3'])")
+        resolved = [[self._backend.resolve(node) for node in group] for group in groups]
+        return self.cutting(cuts.split(*resolved), mode)
 
     def delayed(self, links: Collection[Link], latency_ms: int, jitter_ms: int = 0) -> AbstractContextManager[object]:
         """Add latency to the links until the block ends."""
-        return self._injector.during(Delay(links=tuple(sorted(links)), latency_ms=latency_ms, jitter_ms=jitter_ms))
+        return self._injector.block(Delay(links=tuple(sorted(links)), latency_ms=latency_ms, jitter_ms=jitter_ms))
 
     def limited(self, links: Collection[Link], rate_kib_s: int) -> AbstractContextManager[object]:
         """Limit the bandwidth of each link until the block ends."""
-        return self._injector.during(Bandwidth(links=tuple(sorted(links)), rate_kib_s=rate_kib_s))
+        return self._injector.block(Bandwidth(links=tuple(sorted(links)), rate_kib_s=rate_kib_s))
 
     def cut(self, links: Collection[Link], mode: Mode = Mode.BLACKHOLE) -> None:
         """Cut the links until `heal`, replacing an earlier `cut` of them."""
         self._injector.begin(Cut(links=tuple(sorted(links)), mode=mode))
 
+    def isolate(self, nodes: Collection[str], mode: Mode = Mode.BLACKHOLE) -> None:
+        """Cut a node, or a group of nodes, off from all other nodes until `heal`. Clients still reach them."""
+        self._injector.begin(Cut(sources=tuple(nodes), mode=mode))
+
     def heal(self, links: Collection[Link] | None = None, only: type[Fault] = Fault) -> None:
         """End the faults on `links` (default: all), even those of open blocks. `only` selects one class of them."""
-        self._injector.heal(self.state() if links is None else links, lambda fault: isinstance(fault, only))
+        if links is None:
+            links = self.state().keys()
+        resolved = [Link(*(end if end == CLIENT else self._backend.resolve(end) for end in link)) for link in links]
+        self._injector.heal(resolved, lambda fault: isinstance(fault, only))
 
     def address_map(self) -> dict[Address, Address]:
         """Return the client link for each node's own client address, for a library that discovers the nodes."""

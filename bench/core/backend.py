@@ -11,7 +11,7 @@ import math
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
-from typing import Protocol, TypeVar
+from typing import Protocol, TypeVar, runtime_checkable
 
 from bench.core.case import Plan
 from bench.core.errors import NoSuchNodeError, UnsupportedError, ViolationError
@@ -34,6 +34,7 @@ UP_DEADLINE_S = 60.0
 RETRY_RATE = Rate(0.2)
 
 
+@runtime_checkable
 class Workers(Protocol):
     """Background clients, one per operation generator."""
 

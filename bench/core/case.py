@@ -15,6 +15,7 @@ from bench.core.faults import Damage
 from bench.core.faults.base import Name
 from bench.core.operations import AdminRequest
 from bench.core.schedule import MAX_NODES, AnyAction, Schedule
+from faults.arguments import convert_fields
 from faults.disk.data_loss import DiskModel
 from faults.errors import UserError
 from faults.links import Mode
@@ -96,6 +97,7 @@ class Settings(msgspec.Struct, omit_defaults=True, frozen=True, kw_only=True, fo
     """Minimum startup time of a node; the maximum is twice that."""
 
     def __post_init__(self) -> None:
+        convert_fields(self)
         if not self.election_timeout_s >= self.heartbeat_timeout_s >= self.leader_lease_timeout_s:
             raise UserError("election_timeout_s >= heartbeat_timeout_s >= leader_lease_timeout_s must hold")
         if self.leader_lease_timeout_s <= self.heartbeat_timeout_s / 10:
@@ -103,6 +105,10 @@ class Settings(msgspec.Struct, omit_defaults=True, frozen=True, kw_only=True, fo
             raise UserError(
                 "leader_lease_timeout_s must be more than a tenth of heartbeat_timeout_s, or every lease expires"
             )
+
+    @property
+    def timings(self) -> Timings:
+        return Timings(self.heartbeat_timeout_s, self.election_timeout_s, self.leader_lease_timeout_s)
 
     def with_patience(self, patience: float | None) -> Settings:
         return msgspec.structs.replace(self, patience=patience or self.patience)

@@ -10,12 +10,13 @@ from __future__ import annotations
 import json
 import math
 import reprlib
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from enum import StrEnum
-from typing import Any, ClassVar, NamedTuple
+from typing import Any, ClassVar, NamedTuple, Self
 
 import msgspec
 
+from faults.arguments import convert_fields
 from faults.errors import UserError
 
 REFUSED = "precondition failed"
@@ -80,6 +81,15 @@ class Request(
         """Return the request as a short phrase."""
         return " ".join([self.function, *map(reprlib.repr, self.arguments)])
 
+    def renamed(self, rename: Callable[[str], str]) -> Self:
+        """Return the request with `rename` applied to the node that it concerns, if any."""
+        match self:
+            case Join(node=node) | Leave(node=node):
+                return msgspec.structs.replace(self, node=rename(node))
+            case Transfer(to=to) if to:
+                return msgspec.structs.replace(self, to=rename(to))
+        return self
+
     def validate(self) -> None:
         """Raise UserError for arguments that some systems would reject or misread."""
         try:
@@ -112,6 +122,9 @@ class Invoke(Request, frozen=True, gc=False):
     arguments: tuple[Any, ...] = ()
     access: Access = Access.WRITE
 
+    def __post_init__(self) -> None:
+        convert_fields(self)
+
     def __hash__(self) -> int:
         return hash((self.function, self.client_id, self.sequence))  # The arguments may contain lists.
 
@@ -120,6 +133,9 @@ class _Admin(Request, frozen=True, tag_field="ask", tag=str.lower, gc=False):
     """A request of an operator. It needs the capability that has its function's name."""
 
     access: ClassVar[Access] = Access.ADMIN
+
+    def __post_init__(self) -> None:
+        convert_fields(self)
 
     def describe(self) -> str:
         return f"{self.function} {' at '.join(filter(None, self.arguments))}".rstrip()

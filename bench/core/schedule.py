@@ -45,6 +45,7 @@ class Admin(Action, frozen=True, kw_only=True):
     NAMES: ClassVar[tuple[str, ...]] = ("node",)
 
     def __post_init__(self) -> None:
+        super().__post_init__()
         if isinstance(self.request, Join) and self.request.address:
             raise UserError(f"Admin sets an address for {self.request.node}; omit it or use JoinAtWrongAddress")
 

@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation
+from faults.arguments import convert_fields
 
 
 class Verdict(StrEnum):
@@ -132,6 +133,9 @@ class Finding:
     """The operations that show the violation; the HTML page gives each a lane."""
     cycle: tuple[Edge, ...] = field(default=(), compare=False)
     """The dependencies that contradict each other; the HTML page draws them."""
+
+    def __post_init__(self) -> None:
+        convert_fields(self)
 
     def citing(self, *operations: Operation) -> Finding:
         """Return a copy that cites these operations. Pass the wrong response last: `objects` comes from it."""

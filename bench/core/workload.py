@@ -9,7 +9,7 @@ import itertools
 import random
 from collections.abc import Callable, Generator, Iterable, Sequence
 from dataclasses import dataclass
-from typing import NamedTuple
+from typing import Annotated, NamedTuple
 
 import msgspec
 
@@ -17,6 +17,7 @@ from bench.core.evidence import Evidence
 from bench.core.history import merge_attempts
 from bench.core.operations import Access, Operation, Outcome, Request
 from bench.core.verdict import Check
+from faults.arguments import convert_fields, converts_arguments
 
 OpGenerator = Generator[Request, Operation, None]
 Reads = Callable[[Iterable[Operation]], Sequence[Request]]
@@ -56,11 +57,15 @@ class Workload:
     request_types: tuple[type[Request], ...] = ()
     """The classes of its requests, which a stored history is read back into. `Invoke` needs no entry."""
 
+    def __post_init__(self) -> None:
+        convert_fields(self)
+
     @property
     def all_checks(self) -> tuple[Check, ...]:
         return (*self.final_checks, *self.checks)
 
 
+@converts_arguments
 def retrying(generator: OpGenerator, client_id: str) -> OpGenerator:
     """Wrap a generator so that each request is retried until it succeeds or the state machine rejects it.
 
@@ -89,9 +94,9 @@ def until_done(request: Request, may_retry: Callable[[], bool]) -> OpGenerator:
 class Rate(NamedTuple):
     """A client's request rate. A client has at most one request in flight."""
 
-    pause_s: float = 0.005
+    pause_s: Annotated[float, msgspec.Meta(ge=0)] = 0.005
     """Mean pause after a response."""
-    rate_per_s: float | None = None
+    rate_per_s: Annotated[float, msgspec.Meta(gt=0)] | None = None
     """Mean requests per second, if responses are fast enough. Overrides `pause_s`."""
     retry_s: float = 0.0
     """The least pause of a live client after a failure, which often costs a new connection."""

@@ -26,9 +26,12 @@ from bench.runs.runner import Run
 from bench.scenarios import Scenario
 from bench.scenarios.registry import validate
 from bench.systems import BUILT_IN, find_system, forkserver, is_shipped, with_workload
+from faults.arguments import convert
 from faults.errors import UserError, require_known
 from faults.processes.syscall_probe import why_unavailable
 from faults.unpatched import existing_folder
+
+MARKER = "the cluster marker"
 
 
 @contextlib.contextmanager
@@ -75,7 +78,7 @@ class ClusterRun:
             play=self._repeat_error,
             nodes=nodes,
             spare=spare,
-            checks=tuple(checks or ()),
+            checks=convert(checks or (), Sequence[Check], "checks", MARKER),
             needs=(*_as_list(needs), *(["flaws"] if flaw else [])),
             settings=settings or Settings(),
         )
@@ -211,7 +214,7 @@ def replay_case(item: pytest.Item, system: str | Path) -> None:
 
 
 def _as_list(needs: Sequence[str]) -> Sequence[str]:
-    return [needs] if isinstance(needs, str) else needs
+    return list(convert(needs, Sequence[str], "needs", MARKER))
 
 
 @existing_folder()

@@ -11,6 +11,7 @@ from bench.core.case import Settings
 from bench.rounds.runner import play_alone
 from bench.rounds.steering import Steer
 from bench.scenarios.registry import SCENARIOS_ATTRIBUTE, Scenario, ScenarioBody, scenario, scenarios_of
+from faults.arguments import converts_arguments
 
 SETTINGS = Settings(snapshot_threshold=100, trailing_logs=20, snapshot_interval_s=0.3, client_timeout_s=2.0)
 """The settings of a round that `run` plays alone."""
@@ -30,6 +31,7 @@ class Round(Scenario):
     """First rounds find nodes that have never restarted, and the last one may harm the cluster for good."""
 
 
+@converts_arguments
 def fault_round(
     *,
     needs: Sequence[str] | Callable[..., Sequence[str]],

@@ -11,6 +11,7 @@ from typing import NamedTuple, TypeVar
 
 from bench.checkers.liveness import liveness_deadline_s
 from bench.cluster import Cluster
+from bench.core.capabilities import CAPABILITIES
 from bench.core.case import Turn
 from bench.core.errors import WaitTimeoutError
 from bench.core.faults import AnyFault, Crash, Cut, FailedFsync, FullDisk, Pause, PowerLoss, Stop
@@ -19,7 +20,10 @@ from bench.core.phrases import counted
 from bench.core.timeline import Logged, select
 from bench.core.workload import until_done
 from bench.rounds.load import Load
+from bench.workloads import FUNCTIONS
 from faults import cuts
+from faults.arguments import converts_method_arguments
+from faults.errors import require_known
 from faults.links import Mode
 
 T = TypeVar("T")
@@ -51,6 +55,7 @@ class Cast(NamedTuple):
         return self._replace(near=[self.shared[0], *self.near[1:]], shared=[self.leader, *self.shared[1:]])
 
 
+@converts_method_arguments
 class Steering:
     """A cluster under `load`. Faults last until they are healed, at the latest when the round ends."""
 
@@ -80,13 +85,15 @@ class Steering:
 
     def chance(self, probability: float, *needs: str) -> bool:
         """Return True with this probability, if the cluster has these capabilities."""
+        for need in needs:
+            require_known("capability", need, (*CAPABILITIES, *FUNCTIONS))
         return self.rng.random() < probability and all(map(self.supports, needs))
 
     # Nodes
 
     def leader(self, among: Sequence[str] = ()) -> str:
         """Wait until one of these nodes, or of all, leads, and return it. Without leaders, any node will do."""
-        nodes = self.cluster.backend.with_clients(among or self.cluster.nodes)
+        nodes = self.cluster.backend.with_clients(map(self.cluster.resolve, among or self.cluster.nodes))
         if not self.supports("leader"):
             return self.rng.choice(nodes)
 
@@ -107,7 +114,7 @@ class Steering:
         return Cast(leader, [leader, *others[count + minority :]], others[:count], others[count : count + minority])
 
     def others(self, *nodes: str) -> list[str]:
-        return [node for node in self.cluster.nodes if node not in nodes]
+        return self.cluster.others(*nodes)
 
     # Faults
 
@@ -119,6 +126,7 @@ class Steering:
     def partition(self, *groups: Collection[str]) -> None:
         """Cut each group off from all other nodes, and then heal every other cut. Without groups, heal them all."""
         network = self.cluster.network
+        groups = tuple([self.cluster.resolve(node) for node in group] for group in groups)
         wanted = {link for group in groups for link in cuts.split(group, self.others(*group))}
         present = {link for link, state in network.state().items() if state.cut}
         if wanted - present:
@@ -135,22 +143,27 @@ class Steering:
     def kill(self, *nodes: str) -> None:
         """Kill the nodes at one instant."""
         self.cluster.backend.require("crash")
+        nodes = tuple(map(self.cluster.resolve, nodes))
         self.cluster.backend.processes.halt(nodes, spare_helpers=True)
         self.begin(*map(Crash, nodes))
 
     def start(self, *nodes: str) -> None:
         """Start or resume the nodes on a working disk, without waiting. This disarms the traps that would stop them."""
+        nodes = tuple(map(self.cluster.resolve, nodes))
         self.cluster.injector.heal(nodes, lambda fault: isinstance(fault, Stop | Pause | FullDisk | FailedFsync))
 
     def restart(self, *nodes: str) -> None:
         """`crash` the nodes, and `start` them."""
+        nodes = tuple(map(self.cluster.resolve, nodes))
         self.crash(*nodes)
         self.start(*nodes)
 
     def send(self, node: str, request: Request) -> None:
         """Send an operator's request once, without waiting for its response."""
         self.cluster.backend.require(request.function)
-        self.cluster.backend.workers([until_done(request, lambda: False)], [node]).start(at_once=True)
+        self.cluster.backend.workers([until_done(request, lambda: False)], [self.cluster.resolve(node)]).start(
+            at_once=True
+        )
 
     # Waits
 
@@ -178,6 +191,7 @@ class Steering:
 
     def written(self, count: int, on: Collection[str] = ()) -> Callable[[], bool]:
         """Return the condition that these nodes, or any, have acknowledged `count` writes that are sent from now on."""
+        on = tuple(map(self.cluster.resolve, on))
         writes, first, since_s = self.load.writes, len(self.load.writes), self.cluster.now_s
         return lambda: sum(op.invoked_s >= since_s and (not on or op.node in on) for op in writes[first:]) >= count
 

@@ -350,6 +350,7 @@ def play(scenario: Scenario, cluster: Cluster) -> Finding:
         with time_limit(limit_s):
             scenario.play(cluster)
             cluster.backend.check_clients()
+            cluster.injector.check_blocks()
     except ViolationError as error:
         return _violation(cluster, error)
     except (AssertionError, WaitTimeoutError, NodeCrashedError) as error:

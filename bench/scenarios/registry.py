@@ -16,9 +16,10 @@ from bench.core import case
 from bench.core.capabilities import CAPABILITIES
 from bench.core.case import Plan, Settings
 from bench.core.schedule import MAX_NODES
-from bench.core.verdict import Check
+from bench.core.verdict import Check, Finding
 from bench.workloads import FUNCTIONS
 from bench.workloads.key_value import PLAIN
+from faults.arguments import convert, convert_fields, converts_arguments
 from faults.errors import UserError
 
 ScenarioBody = TypeVar("ScenarioBody", bound=Callable[..., None])
@@ -61,6 +62,9 @@ class Scenario:
     file: Path | None = None
     """The user's file, or None for a built-in scenario."""
 
+    def __post_init__(self) -> None:
+        convert_fields(self)
+
     def plan(
         self,
         nodes: int | None = None,
@@ -82,10 +86,11 @@ class Scenario:
         )
 
 
+@converts_arguments
 def scenario(
     *,
     nodes: int | Callable[..., int],
-    checks: Sequence[Check] | Callable[..., Sequence[Check]] = (),
+    checks: Callable[..., Sequence[Check] | Finding] | Sequence[Check] = (),
     minimum: int | None = None,
     spare: int = 0,
     needs: Sequence[str] | Callable[..., Sequence[str]] = (),
@@ -119,8 +124,8 @@ def scenario(
                 nodes=size,
                 minimum=size if minimum is None else minimum,
                 spare=spare,
-                checks=tuple(checks(**arguments) if callable(checks) else checks),
-                needs=tuple(needs(**arguments) if callable(needs) else needs),
+                checks=_checks_of(checks, arguments),
+                needs=convert(needs(**arguments) if callable(needs) else needs, Sequence[str], "needs", family),
                 settings=settings or Settings(),
                 limit_s=limit_s,
                 starts_nodes=starts_nodes,
@@ -131,6 +136,17 @@ def scenario(
         return function
 
     return mark
+
+
+def _checks_of(checks: Callable[..., Any] | Sequence[Check], arguments: Mapping[str, Any]) -> Any:
+    """Return the checks of one variant. A function that does not take the variant's `arguments` is itself a check."""
+    if not callable(checks):
+        return checks
+    try:
+        inspect.signature(checks).bind(**arguments)
+    except TypeError:
+        return [checks]
+    return checks(**arguments)
 
 
 def scenarios_of(function: object) -> tuple[Scenario, ...]:
@@ -144,8 +160,9 @@ def validate(scenario: Scenario) -> None:
         raise UserError(f"{scenario.name}: spare must be at least 0, not {scenario.spare}")
     if not scenario.limit_s > 0:
         raise UserError(f"{scenario.name}: limit_s must be more than 0, not {scenario.limit_s:g}")
-    if not all(map(callable, scenario.checks)):
-        raise UserError(f"{scenario.name}: each check must be a function; combine groups as in [*SAFETY, *CLIENTS]")
+    if scenario.settings.timings != Settings().timings:
+        problem = "the profile would replace the heartbeat, election and lease timeouts of its settings"
+        raise UserError(f"{scenario.name}: {problem}; leave them out, and choose a profile: {', '.join(case.PROFILES)}")
     known = (*CAPABILITIES, *FUNCTIONS)
     if unknown := [need for need in scenario.needs if need not in known]:
         raise UserError(f"{scenario.name}: unknown capability {', '.join(unknown)}; choose from {', '.join(known)}")
@@ -168,6 +185,7 @@ def by_name(scenarios: Iterable[Scenario]) -> dict[str, Scenario]:
     return named
 
 
+@converts_arguments
 def find(
     name: str, among: Mapping[str, Scenario], listing: str = f"{PROGRAM} list", kind: str = "scenario"
 ) -> list[Scenario]:

@@ -17,6 +17,7 @@ from bench.core.operations import Operation, Outcome, Request
 from bench.core.schedule import AnyAction, Schedule
 from bench.core.workload import OpGenerator
 from bench.workloads import default_workload, find_workload, needs_of
+from faults.arguments import converts_arguments
 
 DEFAULT_WRITES = 30
 """Default for `write_more`: enough that several writes are in flight when a fault starts."""
@@ -33,6 +34,7 @@ def _retry_on_leader(
     return cluster.wait_until(lambda: operation if (operation := next(attempts)).is_final else None, what)
 
 
+@converts_arguments
 def write(cluster: Cluster, key: str, among: Sequence[str] | None = None) -> str:
     """Write until a leader acknowledges, and return that leader.
 
@@ -66,6 +68,7 @@ def single_write(cluster: Cluster, name: str, text: str) -> Request:
     return write(name, text)
 
 
+@converts_arguments
 def put(cluster: Cluster, key: str, value: str, among: Sequence[str] | None = None) -> str:
     """Set `key` to `value`, retrying until a leader acknowledges, and return that leader."""
     cluster.backend.aim_at(key)
@@ -73,6 +76,7 @@ def put(cluster: Cluster, key: str, value: str, among: Sequence[str] | None = No
     return _retry_on_leader(cluster, lambda client: client.put(key, value), what, among).node
 
 
+@converts_arguments
 def retry_until_final(cluster: Cluster, write: Request) -> Operation:
     """Retry a write until its outcome is known. It needs a client ID and sequence number for safe retries."""
     return _retry_on_leader(cluster, lambda client: client.call(write), f"{write.describe()} has a final response")
@@ -95,6 +99,7 @@ def background_requests(cluster: Cluster, requests: Mapping[str, Request]) -> It
     cluster.wait_until(lambda: workers.idle, "all background requests complete")
 
 
+@converts_arguments
 def read_newest(cluster: Cluster, key: str, among: Sequence[str] | None = None) -> str | None:
     """Read linearizably, with retries, on a leader `among` these nodes. If the system reports no leader, try each."""
     cluster.backend.aim_at(key)
@@ -109,11 +114,13 @@ def read_newest(cluster: Cluster, key: str, among: Sequence[str] | None = None) 
     return value
 
 
+@converts_arguments
 def read_back(cluster: Cluster) -> None:
     """Take only the last step of `Cluster.recover`: read every acknowledged key. Call this after convergence."""
     FinalReads(cluster.backend).read_back()
 
 
+@converts_arguments
 @contextmanager
 def verified_writes(cluster: Cluster) -> Iterator[Workers]:
     """Write during the block, and then recover."""
@@ -128,16 +135,19 @@ def wait_until_deposed(cluster: Cluster, leader: str) -> None:
     cluster.wait_until(lambda: (current := cluster.leader()) is None or current.name != leader, what)
 
 
+@converts_arguments
 def write_more(cluster: Cluster, load: Workers, count: int = DEFAULT_WRITES) -> None:
     goal = load.acknowledged() + count
     cluster.wait_until(lambda: load.acknowledged() >= goal, f"{count} more writes")
 
 
+@converts_arguments
 def restart_and_catch_up(cluster: Cluster, node: str) -> None:
-    cluster.restart(node)
+    node = cluster.restart(node)
     cluster.wait_until(partial(cluster.caught_up, node), f"{node} has caught up")
 
 
+@converts_arguments
 def inject_until_exit(cluster: Cluster, fault: FullDisk | FailedFsync | NoMemory) -> str:
     """Begin a fault that lasts until its node's restart, wait for the node to exit, and return its name.
 
@@ -154,6 +164,7 @@ def inject_until_exit(cluster: Cluster, fault: FullDisk | FailedFsync | NoMemory
     return node
 
 
+@converts_arguments
 def write_then_restart(cluster: Cluster, load: Workers, node: str) -> None:
     """Keep writing while `node` is down, then restart it and wait for it to catch up."""
     cluster.wait_for_leader(other_than=node)
@@ -161,6 +172,7 @@ def write_then_restart(cluster: Cluster, load: Workers, node: str) -> None:
     restart_and_catch_up(cluster, node)
 
 
+@converts_arguments
 def repeat_on_new_key(cluster: Cluster, steps: Callable[[Client, str], Sequence[Operation]]) -> list[Operation]:
     """Call `steps` with a client of the leader and a new key, repeating until every outcome is known."""
     keys = (f"key-{number}" for number in itertools.count())
@@ -176,6 +188,7 @@ def repeat_on_new_key(cluster: Cluster, steps: Callable[[Client, str], Sequence[
 # Scheduled faults
 
 
+@converts_arguments
 def play_faults(
     cluster: Cluster,
     faults: Sequence[AnyAction],
@@ -210,23 +223,31 @@ def play_faults(
 # Members
 
 
+@converts_arguments
 def members(cluster: Cluster) -> tuple[str, ...]:
     """Return the members according to the leader."""
     return cluster.wait_until(lambda: cluster.status(cluster.wait_for_leader()), "a leader reports its status").members
 
 
+@converts_arguments
 def followers(cluster: Cluster, leader: str) -> list[str]:
+    """Return the members other than `leader`."""
+    leader = cluster.resolve(leader)
     return [node for node in members(cluster) if node != leader]
 
 
+@converts_arguments
 def add_member(cluster: Cluster, node: str) -> None:
     """Add the node, retrying until it is a voter."""
+    node = cluster.resolve(node)
     _retry_on_leader(cluster, lambda client: client.join(node), f"{node} has joined")
     cluster.wait_until(lambda: node in members(cluster), f"{node} is a member")  # Some systems promote it later.
 
 
+@converts_arguments
 def remove_member(cluster: Cluster, node: str) -> None:
     """Remove the node, retrying until it is no longer a member."""
+    node = cluster.resolve(node)
 
     def try_leave() -> bool:
         operation = cluster.client(cluster.wait_for_leader()).leave(node)
@@ -235,8 +256,10 @@ def remove_member(cluster: Cluster, node: str) -> None:
     cluster.wait_until(try_leave, f"{node} has left")
 
 
+@converts_arguments
 def transfer_leadership(cluster: Cluster, to: str) -> None:
     """Transfer leadership to `to`, retrying until it leads."""
+    to = cluster.resolve(to)
 
     def leads() -> bool:
         leader = cluster.wait_for_leader()

@@ -11,6 +11,7 @@ from bench.core.evidence import Evidence
 from bench.core.operations import Invoke, Request
 from bench.core.verdict import Check, Finding, Verdict
 from bench.core.workload import OpGenerator, Workload
+from faults.arguments import converts_arguments
 from faults.errors import UserError
 
 OWN = "own"
@@ -18,6 +19,7 @@ PROBE_KEY = re.compile(r"end|probe-\d+-\d+")
 """The keys that the recovery writes and reads. A user's model has no rule for those requests."""
 
 
+@converts_arguments
 def linearizable_as(model: Model | type) -> Check:
     """Return the check that the whole history is linearizable under a model, or a class with `init` and `step`."""
 

@@ -68,11 +68,6 @@ def test_imports_have_no_cycle_even_for_type_checking() -> None:
     assert [sorted(graph[number] for number in cycle) for cycle in cycles] == []
 
 
-def test_no_module_has_over_500_lines() -> None:
-    files = (file for package in PACKAGES for file in (ROOT / package).rglob("*.py"))
-    assert [file for file in files if len(file.read_text().splitlines()) > 500] == []
-
-
 def test_only_the_cluster_has_over_30_public_methods() -> None:
     def public_methods(kind: type) -> set[str]:
         members = (item for base in kind.__mro__ if base.__module__.startswith(PACKAGES) for item in vars(base).items())

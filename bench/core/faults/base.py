@@ -9,6 +9,7 @@ import msgspec
 
 from bench.core.faults.mechanisms import Hits, Mechanisms
 from bench.core.phrases import describe_target, listed
+from faults.arguments import convert_fields
 from faults.disk.file_calls import KINDS, FileCall
 from faults.errors import UserError
 from faults.links import Link
@@ -19,7 +20,9 @@ ROLES = {"leader": "Leader", "follower": "Follower"}
 ANY = "any"
 """In a fault with a `Trigger`, the node at which the event happens."""
 
-Name = Annotated[str, msgspec.Meta(pattern="^[A-Za-z0-9][A-Za-z0-9_-]{0,31}\\Z")]
+Name = Annotated[
+    str, msgspec.Meta(pattern="^[A-Za-z0-9][A-Za-z0-9_-]{0,31}\\Z", description="a name such as 'n1' or 'leader'")
+]
 """A node name, restricted because it is also used as a folder name."""
 Seconds = Annotated[float, msgspec.Meta(ge=0, le=86_400)]
 Milliseconds = Annotated[int, msgspec.Meta(ge=0, le=600_000)]
@@ -65,6 +68,7 @@ class Trigger(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defa
     """The node to watch. By default these are the nodes that the fault names, or else all."""
 
     def __post_init__(self) -> None:
+        convert_fields(self)
         if bool(self.call) == bool(self.log) or (self.log and (self.after or self.path != "*")):
             raise UserError("a trigger is either a file call with its path, or a log line; give one of them")
         if self.path.startswith("/"):
@@ -113,6 +117,9 @@ class Action(
     """The required capabilities (`bench.core.capabilities`)."""
     BLOCKS: ClassVar[bool] = False
     """Whether its start takes seconds, so that the rest of the schedule waits for it."""
+
+    def __post_init__(self) -> None:
+        convert_fields(self)
 
     @property
     def needs(self) -> tuple[str, ...]:

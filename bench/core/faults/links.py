@@ -53,6 +53,7 @@ class _OnLinks(LinkFault, frozen=True, kw_only=True):
     NAMES: ClassVar[tuple[str, ...]] = ("sources", "targets")
 
     def __post_init__(self) -> None:
+        super().__post_init__()
         if bool(self.links) == bool(self.sources or self.targets):
             raise UserError(f"{type(self).__name__} needs sources or targets, or else links")
         if set(self.sources) & set(self.targets):

@@ -157,6 +157,7 @@ class DiskLoss(Stop, frozen=True):
     """The only kind of files to lose: ``log`` or ``snapshots`` for the bundled node."""
 
     def __post_init__(self) -> None:
+        super().__post_init__()
         if self.older and self.without:
             raise UserError("older and without are mutually exclusive; choose one")
 

@@ -1,13 +1,16 @@
 """The key-value methods of `bench.cluster.Client`."""
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 
 from bench.core.operations import Operation, Request
 from bench.workloads.key_value.requests import Cas, Delete, DeleteAll, Freshness, Get, GetAll, Item, Put, SetAll
+from faults.arguments import converts_method_arguments
 
 
+@converts_method_arguments
 class KeyValueClient:
-    call: Callable[[Request], Operation]
+    def call(self, request: Request) -> Operation:
+        raise NotImplementedError
 
     def put(self, key: str, value: str) -> Operation:
         return self.call(Put(key, value))

@@ -18,6 +18,7 @@ from bench.workloads.key_value.requests import (
     Put,
     SetAll,
 )
+from faults.arguments import converts_arguments
 
 PADDING_BYTES = (0,) * 17 + (300, 1500, 6000)
 """Most values are far smaller than the message and link limits; a few exceed them."""
@@ -53,6 +54,7 @@ def plain(client: int, rng: Random) -> OpGenerator:
         yield Put(key, _unique_value(client, count, rng)) if rng.random() < 0.5 else Get(key, _strong_freshness(rng))
 
 
+@converts_arguments
 def distinct_writes(series: int, client: int) -> OpGenerator:
     """Write each key only once, so that every write can be verified afterwards."""
     for count in itertools.count():

@@ -9,6 +9,7 @@ import msgspec
 
 from bench.core.operations import Access, Operation, Outcome, Request, Response
 from bench.core.phrases import short
+from faults.arguments import convert_fields
 from faults.errors import UserError
 
 MISMATCH, NO_KEY = "cas mismatch", "key not found"
@@ -49,6 +50,9 @@ class Item(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 class _OnKeys(Request, frozen=True, tag_field="ask", tag=str.lower, gc=False):
     REFUSALS: ClassVar[tuple[str, ...]] = (MISMATCH, NO_KEY)
+
+    def __post_init__(self) -> None:
+        convert_fields(self)
 
     def validate(self) -> None:
         for key in self.objects:
@@ -112,14 +116,21 @@ class Delete(WriteRequest, frozen=True, gc=False):
         return (Item(self.key, None, self.expected_index),)
 
 
-class SetAll(WriteRequest, frozen=True, gc=False):
+class _Batch(WriteRequest, frozen=True, gc=False):
+    items: tuple[Item, ...]
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        for item in self.items:  # Not in `Item`, which also holds the numbers and lists of Jepsen's histories.
+            convert_fields(item)
+
+
+class SetAll(_Batch, frozen=True, gc=False):
     function: ClassVar[str] = "set_all"
-    items: tuple[Item, ...]
 
 
-class DeleteAll(WriteRequest, frozen=True, gc=False):
+class DeleteAll(_Batch, frozen=True, gc=False):
     function: ClassVar[str] = "delete_all"
-    items: tuple[Item, ...]
 
 
 class Get(_OnKeys, frozen=True, gc=False):

@@ -25,10 +25,6 @@ from faults.links import CLIENT, Link
 PUBLIC = {name: member for name, member in inspect.getmembers(Cluster) if not name.startswith("_")}
 
 
-def test_cluster_has_at_most_forty_public_members() -> None:
-    assert len(PUBLIC) <= 40, list(PUBLIC)
-
-
 @pytest.mark.parametrize("name", PUBLIC)
 def test_docstring_mentions_each_argument(name: str) -> None:
     function = PUBLIC[name].fget if isinstance(PUBLIC[name], property) else PUBLIC[name]

@@ -104,18 +104,29 @@ def test_longest_delay_includes_the_jitter() -> None:
 @pytest.mark.parametrize(
     ("fault", "message"),
     [
-        (faults.SlowDisk("n1", -1), "invalid SlowDisk: .* >= 0 .*latency_ms"),
-        (faults.ClockDrift("n1", -1), "invalid ClockDrift: .* >= 0.* .*rate"),
-        (faults.ClockDrift("n1", math.nan), "invalid ClockDrift: .*rate"),
-        (faults.ClockJump("n1", 10**10), "invalid ClockJump: .*offset_s"),
-        (faults.MessageFaults(loss=1.5), "invalid MessageFaults: .* <= 1.* .*loss"),
+        (faults.Pause("n1", for_s=5), "at_s and for_s apply only in a schedule"),
+        (faults.Cut(sources=("n1", "n2", "n3")), "there are no such links"),
         (faults.Cut(links=(Link("n1", "z"),)), "there is no node z"),
         (faults.Cut(links=(Link("n1", "n1"),)), "there is no link n1->n1"),
     ],
 )
 def test_invalid_fault_is_rejected_and_not_recorded(fault: AnyFault, message: str) -> None:
-    """The timeline of a stored run could not be read back with such a fault in it."""
     cluster = SimulatedCluster(plan(3, seed=1))
     with pytest.raises(ValueError, match=message):
         cluster.begin(fault)
     assert cluster.timeline == []
+
+
+@pytest.mark.parametrize(
+    ("kind", "amount", "message"),
+    [
+        (faults.SlowDisk, -1, "invalid latency_ms for SlowDisk: -1; .* >= 0"),
+        (faults.ClockDrift, -1, "invalid rate for ClockDrift: -1; .* >= 0"),
+        (faults.ClockDrift, math.nan, "invalid rate for ClockDrift: nan"),
+        (faults.ClockJump, 10**10, "invalid offset_s for ClockJump"),
+    ],
+)
+def test_an_amount_out_of_range_is_refused(kind: type, amount: float, message: str) -> None:
+    """The timeline of a stored run could not be read back with such a fault in it."""
+    with pytest.raises(ValueError, match=message):
+        kind("n1", amount)

@@ -1,0 +1,244 @@
+"""Conversion of the public API's arguments to their annotated types.
+
+Users' tests are rarely type-checked, and an argument of almost the right type fails silently: the word ``"hold"`` is
+not `Mode.HOLD`, and the name ``"n1"`` is a collection of two letters. So each argument is converted or refused:
+
+    annotation                       also accepts
+    an enum                          its word
+    a tuple or another collection    any iterable, or one item by itself
+    a named tuple, such as `Link`    a plain tuple or a list
+    int                              a whole float
+
+Any other value must have its type, within the limits of its `msgspec.Meta`, or a UserError says what is expected.
+`msgspec.convert` alone does not suffice: it takes neither a single item for a collection, nor functions.
+"""
+
+import dataclasses
+import inspect
+import reprlib
+import typing
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from enum import Enum
+from functools import cache, partial, wraps
+from types import NoneType, UnionType
+from typing import Annotated, Any, Literal, ParamSpec, TypeVar
+
+import msgspec
+
+from faults.errors import UserError
+
+P = ParamSpec("P")
+T = TypeVar("T")
+Converter = Callable[[Any], Any]
+
+COLLECTIONS = (tuple, Sequence, Collection, Iterable)
+TYPE_PHRASES: dict[object, str] = {
+    str: "a string",
+    int: "a whole number",
+    float: "a number",
+    bool: "True or False",
+    Callable: "a function",
+    Mapping: "a dict",
+    NoneType: "None",
+}
+
+
+class _MismatchError(Exception):
+    """A value does not fit its annotation. The message describes the values that do."""
+
+
+def convert(value: object, annotation: Any, name: str, owner: str) -> Any:
+    """Return the argument `name` of the function or class `owner` as its annotated type. Raises UserError."""
+    return _apply(_converter(annotation), value, name, owner)
+
+
+def converts_arguments(function: Callable[P, T]) -> Callable[P, T]:
+    """Make a function convert each annotated argument, or raise UserError before its body runs."""
+    signature = inspect.signature(function)
+    owner = function.__name__
+
+    @wraps(function)
+    def call(*args: P.args, **kwargs: P.kwargs) -> T:
+        try:
+            bound = signature.bind(*args, **kwargs)
+        except TypeError as error:
+            names = ", ".join(name for name in signature.parameters if name != "self")
+            raise UserError(f"cannot call {owner}: {error}; it takes {names or 'no arguments'}") from None
+        converters = _parameter_converters(function)
+        for name, value in bound.arguments.items():
+            bound.arguments[name] = _apply(converters[name], value, name, owner)
+        return function(*bound.args, **bound.kwargs)
+
+    return call
+
+
+def converts_method_arguments(kind: type[T]) -> type[T]:
+    """Apply `converts_arguments` to each public method that a class defines."""
+    for name, member in list(vars(kind).items()):
+        if inspect.isfunction(member) and not name.startswith("_"):
+            setattr(kind, name, converts_arguments(member))
+    return kind
+
+
+def convert_fields(instance: Any) -> None:
+    """Convert the fields of a new struct or dataclass, from its `__post_init__`. Raises UserError."""
+    kind: type = type(instance)
+    for name, converter in _field_converters(kind).items():
+        value = getattr(instance, name)
+        converted = _apply(converter, value, name, kind.__name__)
+        if converted is value:
+            continue
+        if isinstance(instance, msgspec.Struct):
+            msgspec.structs.force_setattr(instance, name, converted)
+        else:
+            object.__setattr__(instance, name, converted)
+
+
+def _apply(converter: Converter, value: object, name: str, owner: str) -> Any:
+    try:
+        return converter(value)
+    except _MismatchError as expected:
+        raise UserError(f"invalid {name} for {owner}: {reprlib.repr(value)}; expected {expected}") from None
+
+
+# From annotations to converters. Annotations are read at the first call, when all their names are defined.
+
+
+@cache
+def _parameter_converters(function: Callable[..., object]) -> dict[str, Converter]:
+    annotations = typing.get_type_hints(function, include_extras=True)
+    converters: dict[str, Converter] = {}
+    for name, parameter in inspect.signature(function).parameters.items():
+        converter = _converter(annotations.get(name, Any))
+        if parameter.kind is parameter.VAR_POSITIONAL:
+            converter = partial(_convert_each, converter)
+        elif parameter.kind is parameter.VAR_KEYWORD:
+            converter = partial(_to_dict, _unchanged, converter)
+        converters[name] = converter
+    return converters
+
+
+@cache
+def _field_converters(kind: Any) -> dict[str, Converter]:
+    annotations = typing.get_type_hints(kind, include_extras=True)
+    if issubclass(kind, msgspec.Struct):
+        names = kind.__struct_fields__
+    elif dataclasses.is_dataclass(kind):
+        names = [field.name for field in dataclasses.fields(kind)]
+    else:
+        names = kind._fields
+    return {name: _converter(annotations[name]) for name in names}
+
+
+def _converter(annotation: Any) -> Converter:
+    kind = typing.get_origin(annotation) or annotation
+    parts = typing.get_args(annotation)
+    if kind in (Any, object) or isinstance(kind, TypeVar):
+        return _unchanged
+    if kind is Annotated:
+        return partial(_within_limits, _converter(parts[0]), annotation)
+    if kind in (UnionType, typing.Union):
+        return partial(_to_first_match, [_converter(part) for part in parts], NoneType in parts)
+    if kind is Literal:
+        return partial(_to_choice, {word: word for word in parts})
+    if kind is type:
+        return partial(_require_subclass, parts[0] if parts else object)
+    if kind is Mapping:
+        return partial(_to_dict, *map(_converter, parts))
+    if kind in COLLECTIONS:
+        return partial(_to_tuple, _converter(parts[0]))
+    if kind in (int, float):
+        return partial(_to_number, kind)
+    if issubclass(kind, Enum):
+        return partial(_to_choice, {member.value: member for member in kind})
+    if issubclass(kind, tuple):
+        return partial(_to_named_tuple, kind)
+    return partial(_require_instance, kind)
+
+
+# Converters. Each takes the value last.
+
+
+def _unchanged(value: T) -> T:
+    return value
+
+
+def _require_instance(kind: type, value: T) -> T:
+    if not isinstance(value, kind):
+        raise _MismatchError(TYPE_PHRASES.get(kind, f"{kind.__name__}(...)"))
+    return value
+
+
+def _require_subclass(base: type, value: object) -> type:
+    if not (isinstance(value, type) and issubclass(value, base)):
+        raise _MismatchError(f"a subclass of {base.__name__}")
+    return value
+
+
+def _to_number(kind: type, value: object) -> object:
+    if type(value) is int or (kind is float and isinstance(value, float)):
+        return value
+    if isinstance(value, float) and value.is_integer():
+        return int(value)
+    raise _MismatchError(TYPE_PHRASES[kind])
+
+
+def _to_choice(choices: Mapping[str, T], value: object) -> T:
+    if not (isinstance(value, str) and value in choices):
+        raise _MismatchError(f"one of {', '.join(map(repr, choices))}")
+    return choices[value]
+
+
+def _within_limits(converter: Converter, annotation: Any, value: object) -> object:
+    converted = converter(value)
+    try:
+        msgspec.convert(converted, annotation)
+    except msgspec.ValidationError as error:
+        _, limits = typing.get_args(annotation)
+        raise _MismatchError(limits.description or str(error).removeprefix("Expected ")) from None
+    return converted
+
+
+def _to_first_match(converters: Sequence[Converter], is_optional: bool, value: object) -> object:
+    if value is None and is_optional:
+        return None
+    expected = []
+    for converter in converters:
+        try:
+            return converter(value)
+        except _MismatchError as error:
+            expected.append(str(error))
+    raise _MismatchError(" or ".join(expected))
+
+
+def _convert_each(converter: Converter, values: Iterable[object]) -> tuple[object, ...]:
+    return tuple(map(converter, values))
+
+
+def _to_tuple(convert_item: Converter, value: Any) -> tuple[object, ...]:
+    is_collection = isinstance(value, Iterable) and not isinstance(value, str | bytes)
+    if convert_item is _unchanged:
+        return tuple(value) if is_collection and not isinstance(value, Mapping) else (value,)
+    try:
+        return (convert_item(value),)  # First, because one item can be iterable too, as a `Link` is.
+    except _MismatchError as error:
+        if not is_collection:
+            raise _MismatchError(f"{error}, or a list of those") from None
+    # The order of a set changes from process to process, and a seed must repeat its run.
+    items = sorted(value, key=str) if isinstance(value, set | frozenset) else value
+    try:
+        return _convert_each(convert_item, items)
+    except _MismatchError as error:
+        raise _MismatchError(f"each item to be {error}") from None
+
+
+def _to_named_tuple(kind: Any, value: object) -> object:
+    converters = _field_converters(kind)
+    if not isinstance(value, tuple | list) or len(value) != len(converters):
+        raise _MismatchError(f"{kind.__name__}({', '.join(converters)})")
+    return kind(*(converter(field) for converter, field in zip(converters.values(), value, strict=True)))
+
+
+def _to_dict(convert_key: Converter, convert_value: Converter, value: Any) -> dict[object, object]:
+    _require_instance(Mapping, value)
+    return {convert_key(key): convert_value(item) for key, item in value.items()}
