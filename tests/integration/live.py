@@ -19,6 +19,7 @@ from bench.runs import store
 from bench.runs.manifest import Manifest, RunKind
 from bench.systems import find_system
 
+TOYS = Path(__file__).with_name("toys")
 MAX_LEADERS = 4
 
 

@@ -14,8 +14,9 @@ from bench.runs.runner import run_scenario
 from bench.scenarios import SCENARIOS, Scenario, verified_writes, write_more
 from bench.systems import find_system
 from faults.errors import UserError
+from tests.integration.live import TOYS
 
-REGISTER = Path(__file__).with_name("toys") / "register.py"
+REGISTER = TOYS / "register.py"
 ROLES = """
 client = "client.py"
 files.peers = "{role} {members:witness} {each server:{node}} {each:{role}}"

@@ -17,7 +17,7 @@ from bench.corpus import BUGS
 from bench.runs import case_file, store
 from bench.runs.manifest import ROOT
 from bench.runs.runner import Run, run_case
-from tests.integration.test_results import DIGESTS, describe
+from tests.integration.results.test_results import DIGESTS, describe
 from tests.unit.bench.rounds.test_life import FAILING, case_of, write_rounds
 
 

@@ -36,10 +36,11 @@ from bench.runs.runner import Run, run_scenario
 from bench.scenarios import Scenario
 from bench.scenarios.steps import background_requests
 from bench.workloads.key_value.requests import Put
+from tests.integration.live import TOYS
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
 
-STORE = Path(__file__).with_name("toys") / "store.py"
+STORE = TOYS / "store.py"
 
 
 def write(cluster: Cluster, *keys: str) -> None:

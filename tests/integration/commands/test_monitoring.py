@@ -26,10 +26,11 @@ from bench.monitoring.prometheus import Prometheus, find_prometheus
 from bench.scenarios.steps import add_member, followers, remove_member, transfer_leadership, write_more
 from faults.errors import UserError
 from faults.links import CLIENT, Address, Link
+from tests.docs import ROOT
 from tests.integration.live import unopened
 
 ALERTS = FILES / "konsul-alerts.yml"
-CASES = Path(__file__).parents[1] / "unit/testdata/konsul-alerts.test.yml"
+CASES = ROOT / "tests/unit/testdata/konsul-alerts.test.yml"
 FASTER = 20
 
 

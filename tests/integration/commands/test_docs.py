@@ -14,7 +14,7 @@ import pytest
 
 from bench.live.waiting import wait_until
 from tests.docs import PAGES, ROOT, commands, missing_lines, pages_with
-from tests.integration.test_commands import terminal_in, with_cluster
+from tests.integration.commands.test_commands import terminal_in, with_cluster
 
 
 @pytest.mark.parametrize("page", pages_with("live"))

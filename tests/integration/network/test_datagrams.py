@@ -14,9 +14,10 @@ from bench.runs.runner import run_scenario
 from bench.scenarios import Scenario
 from bench.systems import find_system
 from faults.errors import UserError
+from tests.integration.live import TOYS
 
 GOSSIP = f"""
-command = "{{python}} -S '{Path(__file__).with_name("toys") / "gossip.py"}' {{client}} {{peer}} {{peers...}} %s"
+command = "{{python}} -S '{TOYS / "gossip.py"}' {{client}} {{peer}} {{peers...}} %s"
 ports = {{ client = "clients", peer = "peers over udp" }}
 fixed_ports = {{ client = 8080, peer = 7946 }}
 put = {{ path = "/{{key}}", body = "{{value}}" }}

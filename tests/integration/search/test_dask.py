@@ -23,7 +23,8 @@ from bench.search.dask_cluster import dask_workers
 from bench.search.explore import Search
 from bench.search.pool import THIS_PROCESS
 from bench.search.worlds import Live, Simulated
-from tests.integration.live import find_by_env
+from tests.docs import ROOT
+from tests.integration.live import TOYS, find_by_env
 from tests.integration.shell import BASE
 from tests.unit.bench.rounds.test_life import write_rounds
 
@@ -79,7 +80,7 @@ def test_description_reaches_a_worker_by_content_and_the_failing_run_comes_back(
     toxiproxy: Path, tmp_path: Path, interceptor: None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("TOXIPROXY_SERVER", str(toxiproxy))
-    toys = shutil.copytree(Path(__file__).parent / "toys", tmp_path / "toys")
+    toys = shutil.copytree(TOYS, tmp_path / "toys")
     description = toys / "panics.toml"
     description.write_text((toys / "register.toml").read_text().replace("{python}", "sh panic.sh {python}"))
     (toys / "panic.sh").write_text('echo "panic: at every start"; exec "$@"')

@@ -12,8 +12,8 @@ import pytest
 
 from bench.core.case import Case, Turn
 from bench.runs import store
+from tests.docs import ROOT
 
-ROOT = Path(__file__).parents[2]
 WORKLOAD = """
 from bench.checkers.calls import as_calls, check_calls
 from bench.checkers.models import counter

@@ -17,7 +17,7 @@ from bench.core.verdict import Verdict
 from bench.live.backend import LiveCluster
 from bench.live.waiting import wait_until
 from bench.report.terminal import explain
-from tests.integration.test_controls import graceful_stop, run_store, write
+from tests.integration.disks.test_controls import graceful_stop, run_store, write
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
 

@@ -21,13 +21,14 @@ from bench.core.timeline import RecoveryEnded
 from bench.live.waiting import wait_until
 from bench.runs import case_file, store
 from bench.search.cases import case_of
-from tests.integration.test_results import DIGESTS, describe
+from tests.docs import ROOT
+from tests.integration.live import TOYS
+from tests.integration.results.test_results import DIGESTS, describe
 from tests.unit.bench.rounds.test_life import write_rounds
 
-ROOT = Path(__file__).parents[2]
 RELIABLE_CASE = ROOT / "bench" / "corpus" / "cases" / "forget_vote.json"
 """A single node that loses its vote when it is killed."""
-FORGETFUL = Path(__file__).parent / "toys" / "forgetful.toml"
+FORGETFUL = TOYS / "forgetful.toml"
 MAIN = """
 import runpy
 from bench.search import worlds

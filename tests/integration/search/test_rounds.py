@@ -10,11 +10,12 @@ from bench.core.verdict import Verdict
 from bench.report.terminal import explain
 from bench.rounds import ROUNDS
 from bench.runs.runner import Run, run_case
+from tests.integration.live import TOYS
 from tests.integration.toys.raft import BUGS
 from tests.marks import long_except
 from tests.unit.bench.rounds import test_controls as simulated
 
-TOY = Path(__file__).with_name("toys") / "raft.toml"
+TOY = TOYS / "raft.toml"
 SETTINGS = Settings(heartbeat_timeout_s=0.3, election_timeout_s=0.3, leader_lease_timeout_s=0.15, client_timeout_s=2)
 CLUSTERS, TURNS = 4, 3
 """Many rounds hit only with some probability, so a bug gets this many clusters, each with this many turns."""

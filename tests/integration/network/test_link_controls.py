@@ -18,10 +18,11 @@ from bench.runs.runner import Run, run_scenario
 from bench.scenarios import Scenario
 from bench.search.trial import run_trial
 from faults.links import Mode
+from tests.integration.live import TOYS
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
 
-FORWARDER = Path(__file__).with_name("toys") / "forwarder.py"
+FORWARDER = TOYS / "forwarder.py"
 Play = Callable[[Cluster], None]
 
 

@@ -16,7 +16,7 @@ from selenium.webdriver.support.select import Select
 from bench.control.client import find, send_command
 from bench.live.waiting import wait_until
 from tests.integration.browser import errors
-from tests.integration.test_commands import Terminal, terminal_in, with_cluster
+from tests.integration.commands.test_commands import Terminal, terminal_in, with_cluster
 
 pytestmark = pytest.mark.long
 

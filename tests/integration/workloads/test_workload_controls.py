@@ -15,6 +15,7 @@ from bench.runs.runner import Run, run_scenario
 from bench.scenarios import CLIENTS, Cluster, Scenario, write_more
 from bench.workloads.log.requests import Append
 from bench.workloads.queue import Enqueue, Take
+from tests.integration.live import TOYS
 from tests.marks import long_except
 
 pytestmark = pytest.mark.usefixtures("toxiproxy")
@@ -49,7 +50,7 @@ CONTROLS = {
 
 
 def play(workload: str, bug: str, folder: Path, steps: Callable[[Cluster], None] | None = None) -> Run:
-    shutil.copy(Path(__file__).with_name("toys") / "broker.py", folder)
+    shutil.copy(TOYS / "broker.py", folder)
     (folder / "system.toml").write_text(f"""
         command = "{{python}} -S broker.py {{client}} '{folder}/shared.db' {bug}"
         client = "broker.py"

@@ -20,8 +20,7 @@ from bench.live.waiting import wait_until
 from bench.runs import store
 from bench.runs.checking import recheck
 from bench.runs.store import RunState, StoredRun
-
-ROOT = Path(__file__).parents[2]
+from tests.docs import ROOT
 
 CONTENT = """
 import threading

@@ -26,9 +26,9 @@ from bench.live.ports import Ports
 from bench.live.waiting import wait_until
 from bench.runs.store import RunState, StoredRun, read
 from bench.workloads.key_value.requests import Put
+from tests.docs import ROOT
 from tests.integration.live import under_one_leader
 
-ROOT = Path(__file__).parents[2]
 FIRST_WRITE = Put("bench-first", "write")
 
 

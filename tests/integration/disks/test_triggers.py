@@ -13,7 +13,7 @@ from bench.core.timeline import Killed, Triggered, select
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
 from bench.runs.runner import Run, run_case
-from tests.integration.test_controls import STORE, run_store, write
+from tests.integration.disks.test_controls import STORE, run_store, write
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
 

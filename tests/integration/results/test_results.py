@@ -28,11 +28,12 @@ from bench.runs import store
 from bench.runs.runner import Run, run_case, run_scenario
 from bench.scenarios import SCENARIOS, Scenario, inject_until_exit, put
 from bench.user_code.timeouts import TimeLimitError
+from tests.docs import ROOT
+from tests.integration.live import TOYS
 from tests.unit.bench.rounds.test_life import write_rounds
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
 
-TOYS = Path(__file__).with_name("toys")
 NODES = ("n1", "n2", "n3")
 TERMS = 'status = { path = "/status", leader = "leader", term = "term" }\n'
 DIGESTS = TERMS.replace(" }", ', applied_index = "applied" }') + 'client = "client.py"\n'
@@ -420,7 +421,7 @@ def test_the_correct_register_passes_only_the_checks_that_examined_something(tmp
 
 TESTS = """
 import os, subprocess, pytest
-from tests.integration.test_results import switch, write_without_n3
+from tests.integration.results.test_results import switch, write_without_n3
 
 def test_digests(cluster):
     switch(cluster, "n3", "diverges").touch()
@@ -443,7 +444,7 @@ def test_each_result_fails_a_pytest_test_and_a_valid_case_passes(
     pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch, toxiproxy: Path
 ) -> None:
     monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
-    monkeypatch.setenv("PYTHONPATH", str(Path(__file__).parents[2]))
+    monkeypatch.setenv("PYTHONPATH", str(ROOT))
     monkeypatch.setenv("TOXIPROXY_SERVER", str(toxiproxy))
     for variable in "BENCH_RUNS", "GITHUB_STEP_SUMMARY":
         monkeypatch.delenv(variable, raising=False)

@@ -37,9 +37,7 @@ from bench.systems import command_system_name
 from bench.workloads.key_value.requests import Freshness, Get
 from faults.errors import UserError
 from faults.links import Mode
-from tests.integration.live import unopened
-
-TOYS = Path(__file__).parent / "toys"
+from tests.integration.live import TOYS, unopened
 
 
 def _cut_off(found: Cluster) -> None:
