@@ -31,6 +31,8 @@ MARKER = "cluster(nodes=3, system=, workload=, checks=, needs=, spare=, settings
 HELP = {
     "system": "the system under test, such as etcd or mydb.toml (default: the bundled node)",
     "workload": "one of the system's workloads, such as log",
+    "flaw": "seed this bug into the bundled node, or none; replaces the marker's",
+    "profile": "the nodes' timeouts, such as high-latency; replaces the marker's",
     "world": "live (the default), or simulated for the bundled node in virtual time",
     "seeds": "run each test once per seed, such as 0-99 or 0,5,7-9",
     "patience": "multiply every deadline for the cluster by this",
@@ -162,10 +164,13 @@ def _start(
 # Verdicts
 
 
-def _runs_of(item: pytest.Item) -> list[ClusterRun]:
+def _fixtures_of(item: pytest.Item) -> list[str]:
     # Unlike the item, its request also lists the fixtures from `getfixturevalue`.
-    fixtures = getattr(getattr(item, "_request", item), "fixturenames", ())
-    owners = item.listchain() if "shared_cluster" in fixtures else [item]
+    return getattr(getattr(item, "_request", item), "fixturenames", [])
+
+
+def _runs_of(item: pytest.Item) -> list[ClusterRun]:
+    owners = item.listchain() if "shared_cluster" in _fixtures_of(item) else [item]
     return [run for owner in owners for run in owner.stash.get(RUNS, [])]
 
 
@@ -191,6 +196,8 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
     """
     if IS_RUNNING in item.stash:  # The report is a subtest's.
         return
+    if "_raft_bench" in _fixtures_of(item):
+        item.keywords["cluster"] = True  # The report carries this to `_print_skip_reasons`, also under xdist.
     error = call.excinfo.value if call.excinfo else None
     for run in _runs_of(item) if call.when == "call" or (call.when == "setup" and error) else ():
         check = partial(run.after_test, item, error)
@@ -199,6 +206,7 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
 
 
 def pytest_terminal_summary(terminalreporter: Any) -> None:
+    _print_skip_reasons(terminalreporter)
     reports = (report for group in terminalreporter.stats.values() for report in group)
     checked = [report for report in reports if "cluster_verdict" in dict(getattr(report, "user_properties", ()))]
     is_xdist_worker = hasattr(terminalreporter.config, "workerinput")
@@ -207,6 +215,16 @@ def pytest_terminal_summary(terminalreporter: Any) -> None:
 
         with Path(file).open("a", encoding="utf-8") as summary:
             summary.write(summary_table(checked))
+
+
+def _print_skip_reasons(terminalreporter: Any) -> None:
+    """Say why each test with a cluster was skipped. Pytest does so only with -rs, and a skip looks like a pass."""
+    if terminalreporter.hasopt("s"):
+        return
+    for report in terminalreporter.stats.get("skipped", ()):
+        if "cluster" in getattr(report, "keywords", ()):
+            _, _, reason = report.longrepr
+            terminalreporter.line(f"SKIPPED {report.nodeid}: {reason.removeprefix('Skipped: ')}", yellow=True)
 
 
 # Case files

@@ -8,16 +8,21 @@ from typing import NamedTuple
 import pytest
 
 from bench.commands.options import runs_path
+from bench.core.case import PROFILES
+from bench.corpus import BUGS
 from bench.search.seeds import parse_seeds
 from bench.systems import BUILT_IN, absolute_name
 from faults.errors import UserError, require_known
 
-NAMES = ("system", "workload", "world", "seeds", "patience", "runs", "keep")
+NAMES = ("system", "workload", "flaw", "profile", "world", "seeds", "patience", "runs", "keep")
+NO_FLAW = "none"
 
 
 class Options(NamedTuple):
     system: str
     workload: str | None
+    flaw: str | None
+    profile: str | None
     world: str | None
     seeds: Sequence[int]
     patience: float | None
@@ -37,7 +42,7 @@ def read(config: pytest.Config) -> Options:
         return config.invocation_params.dir if config.getoption(f"cluster_{name}") else config.rootpath
 
     values = (config.getoption(f"cluster_{name}") or config.getini(f"cluster_{name}") for name in NAMES)
-    system, workload, world, seeds, patience, runs, keep = values
+    system, workload, flaw, profile, world, seeds, patience, runs, keep = values
     try:
         if keep and (world == "simulated" or config.getoption("numprocesses", None)):
             raise UserError("--cluster-keep needs real processes and a terminal; use --cluster-world live and -n0")
@@ -48,6 +53,8 @@ def read(config: pytest.Config) -> Options:
         return Options(
             system=system,
             workload=workload or None,
+            flaw=require_known("flaw", flaw, (*BUGS, NO_FLAW)) if flaw else None,
+            profile=require_known("profile", profile, PROFILES) if profile else None,
             world=require_known("world", world, ("live", "simulated")) if world else None,
             seeds=parse_seeds(seeds) if seeds else (),
             patience=float(patience) if patience else None,

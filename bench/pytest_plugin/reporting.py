@@ -22,7 +22,8 @@ MAX_ROWS = 200
 def replay_command(owner: pytest.Item | pytest.Module, seed: int) -> str:
     """Return the pytest command that repeats the test with this seed."""
     _, separator, name = owner.nodeid.partition("::")
-    values = {option: owner.config.getoption(f"cluster_{option}") for option in ("system", "world", "patience")}
+    options = ("system", "workload", "flaw", "profile", "world", "patience")
+    values = {option: owner.config.getoption(f"cluster_{option}") for option in options}
     values["seeds"] = str(seed) if owner.config.stash[OPTIONS].seeds else None
     arguments = (f"--cluster-{option}={value}" for option, value in values.items() if value)
     file = os.path.relpath(owner.path, owner.config.invocation_params.dir)

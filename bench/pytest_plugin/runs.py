@@ -19,13 +19,13 @@ from bench.core.errors import UnsupportedError
 from bench.core.verdict import Check, Finding, Verdict, first_violation
 from bench.corpus import BUGS
 from bench.pytest_plugin import reporting
-from bench.pytest_plugin.options import OPTIONS
+from bench.pytest_plugin.options import NO_FLAW, OPTIONS
 from bench.report.writer import try_write_report
 from bench.runs import case_file, checking, runner, store
 from bench.runs.runner import Run
 from bench.scenarios import Scenario
 from bench.scenarios.registry import validate
-from bench.systems import BUILT_IN, find_system, forkserver, is_shipped, with_workload
+from bench.systems import BUILT_IN, find_system, forkserver, is_same_system, is_shipped, with_workload
 from faults.arguments import convert
 from faults.errors import UserError, require_known
 from faults.processes.syscall_probe import why_unavailable
@@ -71,6 +71,11 @@ class ClusterRun:
         self._error: BaseException | None = None
         self._result: Run | None = None
         self._outcome = Finding(checking.OUTCOME, Verdict.UNKNOWN, "the test did not end")
+        profile = self._options.profile or profile
+        if self._options.flaw:
+            flaw = None if self._options.flaw == NO_FLAW else self._options.flaw
+        if owner.config.getoption("cluster_system") and is_same_system(str(system), self._options.system):
+            system = self._options.system  # Another version or option of the marker's system, such as a fixed one.
         scenario = Scenario(
             name=owner.name,
             family=owner.name,

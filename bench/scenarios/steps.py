@@ -29,9 +29,18 @@ EXIT_S = 3.0
 def _retry_on_leader(
     cluster: Cluster, send: Callable[[Client], Operation], what: str, among: Sequence[str] | None = None
 ) -> Operation:
-    """Call `send` with a client of the current leader until its operation is final, and return that operation."""
-    attempts = (send(cluster.client(cluster.wait_for_leader(among=among))) for _ in itertools.count())
-    return cluster.wait_until(lambda: operation if (operation := next(attempts)).is_final else None, what)
+    """Call `send` with a client of the current leader until its operation is final, and return that operation.
+
+    If the system reports no leader, the nodes take turns.
+    """
+    turns = itertools.cycle(cluster.backend.with_clients(among or cluster.nodes))
+
+    def attempt() -> Operation | None:
+        node = cluster.wait_for_leader(among=among) if cluster.backend.supports("leader") else next(turns)
+        operation = send(cluster.client(node))
+        return operation if operation.is_final else None
+
+    return cluster.wait_until(attempt, what)
 
 
 @converts_arguments
@@ -70,7 +79,10 @@ def single_write(cluster: Cluster, name: str, text: str) -> Request:
 
 @converts_arguments
 def put(cluster: Cluster, key: str, value: str, among: Sequence[str] | None = None) -> str:
-    """Set `key` to `value`, retrying until a leader acknowledges, and return that leader."""
+    """Set `key` to `value`, retrying until a leader `among` these nodes acknowledges, and return that node.
+
+    If the system reports no leader, try each node.
+    """
     cluster.backend.aim_at(key)
     what = f"a leader acknowledges {key} = {value}"
     return _retry_on_leader(cluster, lambda client: client.put(key, value), what, among).node
@@ -103,14 +115,8 @@ def background_requests(cluster: Cluster, requests: Mapping[str, Request]) -> It
 def read_newest(cluster: Cluster, key: str, among: Sequence[str] | None = None) -> str | None:
     """Read linearizably, with retries, on a leader `among` these nodes. If the system reports no leader, try each."""
     cluster.backend.aim_at(key)
-    turns = itertools.cycle(cluster.backend.with_clients(among or cluster.nodes))
-
-    def try_read() -> Operation | None:
-        node = cluster.wait_for_leader(among=among) if cluster.why_unsupported("leader") is None else next(turns)
-        read = cluster.client(node).get(key, consistent=True)
-        return read if read.ok else None
-
-    value: str | None = cluster.wait_until(try_read, f"a leader reads {key}").value
+    read = _retry_on_leader(cluster, lambda client: client.get(key, consistent=True), f"a leader reads {key}", among)
+    value: str | None = read.value
     return value
 
 

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import gc
 import multiprocessing
+import os
+import subprocess
+import sys
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -18,6 +21,7 @@ from bench.live.waiting import wait_until
 from bench.runs import store
 from bench.runs.manifest import Manifest, RunKind
 from bench.systems import find_system
+from tests.docs import ROOT
 
 TOYS = Path(__file__).with_name("toys")
 MAX_LEADERS = 4
@@ -70,3 +74,16 @@ def count_resources() -> tuple[int, int, int]:
     gc.collect()
     me = psutil.Process()
     return me.num_fds(), threading.active_count(), len(me.children(recursive=True))
+
+
+def run_pytest(folder: Path, *arguments: str) -> str:
+    """Run pytest in a user's folder, with the checkout in place of an installed bench, and return its output."""
+    environment = os.environ | {
+        "PYTHONPATH": str(ROOT),
+        "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1",
+        "BENCH_RUNS": str(folder / "runs"),
+        "GITHUB_STEP_SUMMARY": "",
+    }
+    command = [sys.executable, "-m", "pytest", "-q", "-p", "bench.pytest_plugin", *arguments]
+    done = subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True)
+    return done.stderr + done.stdout

@@ -13,8 +13,9 @@ from pathlib import Path
 import pytest
 
 from bench.live.waiting import wait_until
-from tests.docs import PAGES, ROOT, commands, missing_lines, pages_with
+from tests.docs import PAGES, ROOT, commands, missing_lines, pages_with, write_files
 from tests.integration.commands.test_commands import terminal_in, with_cluster
+from tests.integration.live import TOYS, run_pytest
 
 
 @pytest.mark.parametrize("page", pages_with("live"))
@@ -29,6 +30,21 @@ def test_examples_print_what_is_shown(page: str, tmp_path: Path, toxiproxy: Path
                 wait_until(partial(prints, arguments, shown), f"{arguments} prints {shown}")
             else:
                 assert missing_lines(shown, terminal.run(*arguments).stdout) == []
+
+
+@pytest.mark.usefixtures("toxiproxy", "interceptor")
+@pytest.mark.parametrize("page", [page for page, text in PAGES.items() if "<!-- file: test_" in text])
+def test_the_documented_tests_pass_on_the_readmes_database_and_none_is_skipped(page: str, tmp_path: Path) -> None:
+    write_files("README.md", tmp_path)
+    write_files(page, tmp_path)
+    store = (ROOT / "docs/tutorial/quorumdb.py").read_text()
+    (tmp_path / "quorumdb.py").write_text(store.replace("log.flush()", "log.flush(); os.fsync(self.log.fileno())"))
+    (tmp_path / "mydb").write_text(f"#!{sys.executable}\n{(TOYS / 'mydb.py').read_text()}")
+    (tmp_path / "mydb").chmod(0o755)
+
+    output = run_pytest(tmp_path, "--cluster-system", "mydb.toml")
+
+    assert re.match(r"\d+ passed in ", output.splitlines()[-1]), output
 
 
 @pytest.mark.long

@@ -55,9 +55,9 @@ def run(folder: Path, packages: str | Path, *arguments: str | Path) -> subproces
 @pytest.mark.usefixtures("toxiproxy")
 def test_no_process_outlives_a_killed_pytest(tmp_path: Path) -> None:
     write_files("README.md", tmp_path)
-    (tmp_path / "test_kill.py").write_text(KILLS_PYTEST)
+    (tmp_path / "test_then_kill.py").write_text(KILLS_PYTEST)
     done = run(tmp_path, ROOT, "-m", "pytest", "-v", "-p", "bench.pytest_plugin")
-    assert (done.returncode, "takes_over PASSED" in done.stdout) == (-9, True), done.stdout
+    assert (done.returncode, "a_partition PASSED" in done.stdout) == (-9, True), done.stdout
     wait_until(lambda: not find_by_env("BENCH_RUNS", str(tmp_path / "runs")), "all processes are gone")
 
 
@@ -95,7 +95,7 @@ def test_an_installed_copy_is_complete_and_works_in_any_folder(tmp_path: Path) -
     assert files(site) == files(ROOT)
     assert not (site / "tests").exists()
     write_files("README.md", tmp_path)
-    assert "1 passed" in run(tmp_path, site, "-m", "pytest", "test_failover.py").stdout
+    assert "1 passed" in run(tmp_path, site, "-m", "pytest", "test_partition.py").stdout
     for name in PACKAGES:
         (tmp_path / f"{name}.py").write_text("raise SystemExit('the user has a module of this name')")
     for path in (site, f"{tmp_path}:{site}"):

@@ -23,7 +23,6 @@ from bench.search.dask_cluster import dask_workers
 from bench.search.explore import Search
 from bench.search.pool import THIS_PROCESS
 from bench.search.worlds import Live, Simulated
-from tests.docs import ROOT
 from tests.integration.live import TOYS, find_by_env
 from tests.integration.shell import BASE
 from tests.unit.bench.rounds.test_life import write_rounds

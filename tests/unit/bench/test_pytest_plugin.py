@@ -36,7 +36,7 @@ def isolated(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def run(pytester: pytest.Pytester, tests: str, *options: str) -> pytest.RunResult:
     pytester.makepyfile(test_it=PREAMBLE + tests)
-    return pytester.runpytest(*PLUGIN, "-rsf", "--cluster-world=simulated", *options)
+    return pytester.runpytest(*PLUGIN, "--cluster-world=simulated", *options)
 
 
 def test_the_documented_tests_pass_with_each_seed_and_leave_no_runs(pytester: pytest.Pytester) -> None:
