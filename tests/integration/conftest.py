@@ -17,6 +17,11 @@ from tests.integration.browser import started, tab_of
 from tests.integration.shell import Shell
 
 
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    """Begin with the four scenarios of this folder. Pytest would sort them among its subfolders."""
+    items.sort(key=lambda item: item.path.parent != Path(__file__).parent)
+
+
 def pytest_collection_finish(session: pytest.Session) -> None:
     """Install Toxiproxy before the first test, because building it can take longer than a test's timeout."""
     is_needed = any(item.path.is_relative_to(Path(__file__).parent) for item in session.items)

@@ -1,0 +1,40 @@
+"""The endpoints and metrics that an operator of the bundled node looks at (docs/node.md)."""
+
+from collections.abc import Iterable
+from typing import Any
+
+import requests
+from prometheus_client.parser import text_string_to_metric_families
+
+from bench.scenarios import Cluster
+
+IS_LEADER = "konsul_raft_is_leader"
+LEADER_CHANGES = "konsul_raft_leader_changes_total"
+FREQUENT_CHANGES = 3
+"""The alert KonsulFrequentLeaderChanges fires above this count."""
+
+
+def get_json(cluster: Cluster, node: str, path: str) -> Any:
+    """Return the body of a GET request to the node, as `curl | jq` shows it."""
+    return _get(cluster, node, path).json()
+
+
+def reported_leaders(cluster: Cluster, nodes: Iterable[str]) -> set[str | None]:
+    """Return the leaders that these nodes name at /cluster/leader. None stands for "no leader"."""
+    return {get_json(cluster, node, "/cluster/leader").get("leader_id") for node in nodes}
+
+
+def metric(cluster: Cluster, node: str, name: str) -> float:
+    """Return the value of one of the node's metrics."""
+    families = text_string_to_metric_families(_get(cluster, node, "/metrics").text)
+    (value,) = (sample.value for family in families for sample in family.samples if sample.name == name)
+    return value
+
+
+def metric_sum(cluster: Cluster, name: str) -> float:
+    """Return the sum of a metric over the running nodes, as `sum(name)` does in Prometheus."""
+    return sum(metric(cluster, node, name) for node in cluster.nodes if cluster.is_running(node))
+
+
+def _get(cluster: Cluster, node: str, path: str) -> requests.Response:
+    return requests.get(f"http://{cluster.client_address(node)}{path}", timeout=10)

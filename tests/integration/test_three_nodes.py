@@ -1,0 +1,42 @@
+"""Three nodes form a cluster with one leader. To see a failure, add --cluster-flaw count_own_vote_twice."""
+
+import pytest
+
+from bench.scenarios import Cluster, add_member, put, read_newest
+from tests.integration.konsul import IS_LEADER, get_json, metric_sum, reported_leaders
+
+pytestmark = pytest.mark.cluster(nodes=3, profile="default")
+
+
+@pytest.mark.cluster(nodes=1, spare=2)
+def test_the_bootstrap_node_leads_and_two_nodes_join_it(cluster: Cluster) -> None:
+    assert cluster.wait_for_leader() == "n1"
+
+    add_member(cluster, "n2")  # POST /cluster/join
+    add_member(cluster, "n3")
+    cluster.wait_until_converged()
+
+    for node in cluster.nodes:
+        peers = get_json(cluster, node, "/cluster/status")["peers"]
+        assert {peer["id"]: peer["state"] for peer in peers} == {"n1": "Voter", "n2": "Voter", "n3": "Voter"}
+
+
+def test_all_nodes_report_the_same_single_leader(cluster: Cluster) -> None:
+    cluster.wait_until_converged()
+    leader = cluster.wait_for_leader()
+
+    assert reported_leaders(cluster, cluster.nodes) == {leader}
+    assert metric_sum(cluster, IS_LEADER) == 1
+    assert get_json(cluster, leader, "/cluster/leader")["is_self"]
+    assert get_json(cluster, leader, "/cluster/status")["state"] == "Leader"
+    for follower in cluster.others(leader):
+        assert get_json(cluster, follower, "/cluster/status")["state"] == "Follower"
+
+
+def test_a_write_reaches_every_node(cluster: Cluster) -> None:
+    put(cluster, "greeting", "hello")
+    assert read_newest(cluster, "greeting") == "hello"
+
+    cluster.wait_until_converged()
+    for node in cluster.nodes:
+        assert cluster.client(node).get("greeting").value == "hello"
