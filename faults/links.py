@@ -49,6 +49,8 @@ class Route:
     listen: Address
     upstream: Address
     port_name: str = ""
+    via: Address | None = None
+    """A relay to `upstream`, which the proxy dials in its place."""
 
     @property
     def name(self) -> str:

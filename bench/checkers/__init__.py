@@ -14,6 +14,7 @@ incomplete is UNKNOWN.
 * `crashes`, `logs`: CRASH, if a node exits by itself, hangs at a stop, or logs a panic.
 * `circumstances`: the other events around a finding, for its notes and for the description's `expected`.
 * `availability`, `fault_coverage`: UNKNOWN, if too few operations succeeded, the faults missed or the bench failed.
+* `unrecorded`: UNKNOWN in place of a violation that the writes of another client could explain.
 * `clocks`: the bound on drift that leases need.
 
 The checks of what clients read and write belong to their workload: see `bench.workloads`.

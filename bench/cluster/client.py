@@ -24,6 +24,7 @@ from bench.core.operations import (
 )
 from bench.workloads import request_types
 from bench.workloads.key_value.client import KeyValueClient
+from bench.workloads.key_value.requests import DeleteAll, Freshness, Get, Item
 from faults.arguments import converts_method_arguments
 from faults.errors import UserError
 
@@ -82,9 +83,10 @@ class Recorded:
 @contextmanager
 def recording(backend: Backend, client: int, node: str, request: Invoke) -> Iterator[Recorded]:
     """Do what `Cluster.record` says. Raises UserError for a result that the workload's function may not return."""
-    readings = (as_declared(replace(request, access=access), request_types()) for access in (request.access, *Access))
-    declared, recorded = next((it for it in readings if not isinstance(it, Invoke)), request), Recorded()
+    declared = _as_workload_request(request, has_keys=backend.supports("put"))
+    recorded = Recorded()
     number = backend.history.invoked(client, node, declared, backend.now_s)
+    backend.history.open_blocks.add(number)
     response = Response(Outcome.UNKNOWN, "the result is invalid")
     try:
         try:
@@ -93,9 +95,29 @@ def recording(backend: Backend, client: int, node: str, request: Invoke) -> Iter
             response = Response(Outcome.UNKNOWN, f"{type(error).__name__}: {error}"[:160].rstrip(": "))
             raise
         try:
-            response = declared.response_to(recorded.result, ()) if recorded.failure is None else response
+            if isinstance(declared, DeleteAll) and request.function == "delete":
+                response = Response(Outcome.OK)
+            elif recorded.failure is None:
+                response = declared.response_to(recorded.result, ())
         except ValueError as error:
             raise UserError(f"cannot record {recorded.result!r:.40} for {request.function}; set {error}") from None
     finally:
+        backend.history.open_blocks.remove(number)
         response = response if recorded.failure is None else Response(Outcome.FAILED, recorded.failure)
         backend.history.completed(number, response, backend.now_s)
+
+
+def _as_workload_request(request: Invoke, *, has_keys: bool) -> Request:
+    """Return the request of a built-in workload that has this function and these arguments, if there is one."""
+    match request.function, request.arguments, request.access:
+        case "get", (str(key),), Access.FRESH_READ if has_keys:
+            return Get(key, Freshness.LINEARIZABLE)
+        case "get", (str(key),), Access.STALE_READ if has_keys:
+            return Get(key, Freshness.STALE)
+        case "delete", (str(key),), _ if has_keys:
+            return DeleteAll((Item(key),))  # A `Delete` would also claim that the key existed.
+    for access in (request.access, *Access):
+        declared = as_declared(replace(request, access=access), request_types())
+        if not isinstance(declared, Invoke):
+            return declared
+    return request

@@ -379,9 +379,14 @@ class Cluster:
             client = self._recorders[thread] = next(self.backend.client_numbers)
         return recording(self.backend, client, self.resolve(node), Invoke(function, arguments, access))
 
-    def client_address(self, node: str) -> Address:
-        """Return the host and port of the client link of `node`, for your own client. See also `record`."""
-        return self.backend.links.client_route(self.resolve(node))[1]
+    def client_address(self, node: str, *, recorded: bool = False) -> Address:
+        """Return the host and port of the client link of `node`, for your own client.
+
+        Whatever that client sends outside `record` may be a write, so a violation that it could explain is UNKNOWN.
+        With `recorded`, you vouch that every write is inside `record`, and handshakes or heartbeats raise no doubt.
+        """
+        _, address = self.backend.links.client_route(self.resolve(node), recorded=recorded)
+        return address
 
     def start_clients(
         self,

@@ -61,9 +61,9 @@ class Network:
         resolved = [Link(*(end if end == CLIENT else self._backend.resolve(end) for end in link)) for link in links]
         self._injector.heal(resolved, lambda fault: isinstance(fault, only))
 
-    def address_map(self) -> dict[Address, Address]:
-        """Return the client link for each node's own client address, for a library that discovers the nodes."""
-        return dict(map(self._backend.links.client_route, self._backend.nodes))
+    def address_map(self, *, recorded: bool = False) -> dict[Address, Address]:
+        """Return `Cluster.client_address` for each node's own client address, for a library that discovers nodes."""
+        return dict(self._backend.links.client_route(node, recorded=recorded) for node in self._backend.nodes)
 
     def state(self) -> Mapping[Link, LinkState]:
         """Return the combined effect of the active faults on each link."""

@@ -66,7 +66,7 @@ class Commands:
         for node in cluster.nodes:
             status, process = statuses[node], cluster.backend.processes[node]
             faults = [it.fault for it in cluster.injector.active(node) if not isinstance(it.fault, Pause)]
-            address = str(process.plan.proxy)
+            address = str(process.plan.external)
             rows.append(
                 {
                     "node": node,

@@ -56,6 +56,8 @@ class History:
         self._finished: list[Operation] = []
         self.admin: dict[int, Operation] = {}
         """The operators' requests by number, which saves a search through a long history."""
+        self.open_blocks: set[int] = set()
+        """The requests that the user's own client is sending now, inside `Cluster.record`."""
 
     def invoked(self, client: int, node: str, request: Request, at_s: float) -> int:
         """Record a request before it is sent, and return its number. Raises UserError for invalid arguments."""

@@ -305,6 +305,20 @@ class Logged(NodeRecord, frozen=True):
         return f"logged: {self.line}"
 
 
+class UnrecordedRequest(NodeRecord, frozen=True):
+    """The arrival of another client's request, which the history lacks and which may be a write."""
+
+    number: int
+
+
+class UnrecordedResponse(Record, frozen=True):
+    """A part of the response to the `UnrecordedRequest` with this number."""
+
+    number: int
+    is_conclusive: bool = True
+    """False if the request may yet take effect, or if the response sends its client to an unwatched address."""
+
+
 class Stall(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The state of a healed cluster that has missed a deadline of its recovery."""
 

@@ -16,7 +16,7 @@ import msgspec
 from bench.core.evidence import Evidence
 from bench.core.history import merge_attempts
 from bench.core.operations import Access, Operation, Outcome, Request
-from bench.core.verdict import Check
+from bench.core.verdict import Check, Finding
 from faults.arguments import convert_fields, converts_arguments
 
 OpGenerator = Generator[Request, Operation, None]
@@ -54,6 +54,8 @@ class Workload:
     """Returns the fresh read of such a name, whose result is the text."""
     probes: tuple[Request, ...] = ()
     """Requests that a healthy cluster must serve, in this order."""
+    despite_other_clients: Callable[[Check, Evidence], Finding | None] = lambda *_: None
+    """Runs one of the checks so that it reports only a violation that no unrecorded write can explain."""
     request_types: tuple[type[Request], ...] = ()
     """The classes of its requests, which a stored history is read back into. `Invoke` needs no entry."""
 

@@ -11,7 +11,7 @@ Read from the top. `backend` connects the parts, and none imports it.
 * `links`: Toxiproxy and datagrams, with `message_counts` and `bypasses`. `disks`: the data folders.
 * `membership`: joins. `triggers`: faults at a file call or a log line.
 * `processes`: the starts, stops and exits of all nodes.
-* `connections`, `workers`: clients. `waiting`, `startup`: waits.
+* `connections`, `workers`: the bench's clients. `external_clients`: all others. `waiting`, `startup`: waits.
 * `statuses`, `log`, `watchdog`: the observers of statuses, output and the bench itself.
 * `backend`: `LiveBackend` and `LiveCluster`.
 

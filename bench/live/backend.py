@@ -38,6 +38,7 @@ from bench.core.workload import OpGenerator, Rate
 from bench.live.capabilities import why_unsupported_here
 from bench.live.connections import Connections
 from bench.live.disks import LiveDisks
+from bench.live.external_clients import ExternalClients
 from bench.live.files import RunFiles
 from bench.live.layout import API_BASE, lay_out
 from bench.live.links import LiveLinks
@@ -89,7 +90,8 @@ class LiveBackend(Backend):
         """Empty until the cluster is opened, which assigns the ports."""
         self._log = merged_log_handler(recording.log, recording.zero_s)
         self._membership = Membership(self, joins_before_start=system.joins_before_start)
-        self.links = LiveLinks(nodes, system, self.timeline, plan.seed)
+        self._external = ExternalClients(self.history, self.timeline, get_only_reads=system.get_only_reads)
+        self.links = LiveLinks(nodes, system, self.timeline, plan.seed, self._external)
         self.processes = LiveProcesses(nodes, self.links, self._membership, self, self._log)
         self.disks: LiveDisks = LiveDisks(
             nodes, system, plan, self.history, self.timeline, self._intercept_writes, self._membership.on_wipe
@@ -108,6 +110,7 @@ class LiveBackend(Backend):
         with direct_loopback(), closing(self._log), closing(Ports()) as ports, contextlib.ExitStack() as exits:
             files.log.touch()
             plans, routes = lay_out(self.nodes, system, ports, files)
+            routes = [*exits.enter_context(self._external.relayed(plans)), *routes]
             for name in self.nodes:
                 plan, faults = replace(plans[name], disk_can_fill="full_disk" in self.needs), self.processes.faults
                 self._nodes[name] = LiveNode(plan, self.plan, system, self.timeline, faults, self._phase_of)

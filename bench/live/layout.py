@@ -7,7 +7,13 @@ from bench.live.ports import Ports
 from bench.systems.protocol import NodePlan, System
 from faults.links import CLIENT, Address, Link, Route, peer_links
 
-CLIENT_BASE, RAFT_BASE, HTTP_BASE, LINK_BASE, API_BASE = 8500, 7001, 18500, 17000, 28474
+# The first port to try for each purpose.
+RAFT_BASE = 7001
+EXTERNAL_BASE = 8500
+CLIENT_BASE = 15500
+LINK_BASE = 17000
+HTTP_BASE = 18500
+API_BASE = 28474
 
 
 def lay_out(
@@ -21,6 +27,7 @@ def lay_out(
         bases = dict.fromkeys(peer_ports[node], RAFT_BASE) | {client_port[node]: HTTP_BASE}
         own[node] = {name: ports.first_free(base) for name, base in bases.items()}
     helper_ports = {name: ports.first_free(RAFT_BASE) for name in system.helper_ports}
+    external = {node: ports.first_free(EXTERNAL_BASE) for node in nodes}
     public = {node: ports.first_free(CLIENT_BASE) for node in nodes}
     for number, node in enumerate(nodes if system.fixed_ports else (), 1):
         # No other cluster on this machine has the reserved port, so none has these hosts.
@@ -39,6 +46,7 @@ def lay_out(
             node,
             listen=own[node][client_port[node]],
             proxy=public[node],
+            external=external[node],
             peer=own[node][peer_ports[node][0]],
             folder=files.node_folder(node),
             trace=files.trace_file(node),

@@ -11,6 +11,7 @@ from functools import partial
 from bench.core.faults.mechanisms import CountTraffic, Links
 from bench.core.timeline import BenchFailed, Bypassed, Timeline
 from bench.live.bypasses import Bypasses
+from bench.live.external_clients import ExternalClients
 from bench.live.message_counts import MessageCounts
 from bench.live.node import LiveNode
 from bench.systems.protocol import System
@@ -26,7 +27,10 @@ STAY_BEHIND = "make the nodes advertise {public}, or give the client's library c
 class LiveLinks(Links):
     """The links between `nodes`, which work only while they are `opened`. `seed` decides which datagrams are lost."""
 
-    def __init__(self, nodes: Mapping[str, LiveNode], system: System, timeline: Timeline, seed: int) -> None:
+    def __init__(
+        self, nodes: Mapping[str, LiveNode], system: System, timeline: Timeline, seed: int, external: ExternalClients
+    ) -> None:
+        self._external = external
         self._nodes, self._system, self._timeline, self.unit = nodes, system, timeline, system.traffic_unit
         self._rng, self._dropped_bytes = random.Random(f"{seed}/datagrams"), Counter[Link]()
         self._have_hit: set[LinkState] = set()
@@ -60,8 +64,9 @@ class LiveLinks(Links):
         if self._server.ran_out_of_files():
             yield "Toxiproxy ran out of file descriptors, and links are dead; raise the limit with ulimit -n"
 
-    def client_route(self, node: str) -> tuple[Address, Address]:
-        return self._nodes[node].plan.listen, self._nodes[node].plan.proxy
+    def client_route(self, node: str, *, recorded: bool = False) -> tuple[Address, Address]:
+        plan = self._nodes[node].plan
+        return plan.listen, plan.proxy if recorded else plan.external
 
     def traffic(self, links: Collection[Link]) -> Mapping[Link, int]:
         if any(link.source == CLIENT for link in links):  # A fault counts its traffic when it begins and ends.
@@ -144,5 +149,5 @@ class LiveLinks(Links):
         """Record the clients that have bypassed a faulty link, and watch the links that are faulty now."""
         links = {node.plan.listen: Link(CLIENT, name) for name, node in self._nodes.items()}
         faulty = [address for address, link in links.items() if self.faults.states[link] != UP]
-        for address in sorted(self._system.watch_direct_clients(faulty)):
+        for address in sorted(self._system.watch_direct_clients(faulty, self._external.inodes())):
             self._timeline.record(Bypassed(self._timeline.clock(), links[address], f"TCP {address}; {STAY_BEHIND}"))

@@ -7,6 +7,7 @@ only in a file that the user passes, so a stored run can never cause code to be 
 import inspect
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
+from functools import partial
 
 from bench import checkers
 from bench.checkers import (
@@ -23,6 +24,7 @@ from bench.checkers import (
 from bench.checkers.availability import too_few_successes
 from bench.checkers.circumstances import with_consequences, with_notes
 from bench.checkers.crashes import crashes
+from bench.checkers.unrecorded import unless_explained
 from bench.core.errors import ViolationError
 from bench.core.evidence import Evidence
 from bench.core.timeline import NotFollowed
@@ -33,6 +35,7 @@ from bench.user_code.timeouts import TimeLimitError, time_limit
 from bench.user_code.tracebacks import line_of, user_traceback
 from bench.workloads import WORKLOADS, Provider, default_workload, supported_workloads
 from bench.workloads.key_value import CLIENTS, CONSISTENCY, PLAIN
+from bench.workloads.own import OWN_CHECK
 
 WORKLOAD_CHECKS = {check.__name__: check for workload in WORKLOADS.values() for check in workload.all_checks}
 BUILT_IN_CHECKS: dict[str, Check] = WORKLOAD_CHECKS | {
@@ -93,12 +96,25 @@ def check_all(checks: Iterable[Check], evidence: Evidence, run: RunCheck | None 
     checks = tuple(checks)
     findings = (
         *(replace(finding, detected_by=Visibility.BLACK_BOX) for finding in crashes(evidence)),
-        *(replace((run or run_check)(check, evidence), detected_by=CHECK_VISIBILITY.get(check)) for check in checks),
+        *(_finding_of_check(check, evidence, run or run_check) for check in checks),
         *too_few_successes(evidence),
         *_other_workloads(evidence, checks),
         *(Finding(it.interface, Verdict.SKIPPED, it.effect) for it in evidence.records(NotFollowed)),
     )
     return tuple(with_notes(finding, evidence) for finding in with_consequences(findings, evidence))
+
+
+def _finding_of_check(check: Check, evidence: Evidence, run: RunCheck) -> Finding:
+    """Run the check. If it reads the history, allow for the writes of clients that the history lacks."""
+    finding = run(check, evidence)
+    if finding.verdict.is_violation:
+        workload = next((workload for workload in WORKLOADS.values() if check in workload.all_checks), None)
+        if workload is not None:
+            find_proof = partial(workload.despite_other_clients, partial(run, check), evidence)
+            finding = unless_explained(finding, evidence, find_proof)
+        elif name_of(check).startswith(USER_PREFIX) and (finding.operations or finding.check == OWN_CHECK):
+            finding = unless_explained(finding, evidence, lambda: None)
+    return replace(finding, detected_by=CHECK_VISIBILITY.get(check))
 
 
 def name_of(check: Check) -> str:
@@ -128,7 +144,7 @@ def _other_workloads(evidence: Evidence, checks: Collection[Check]) -> Iterator[
     for workload in WORKLOADS.values():
         if unchecked.intersection(workload.request_types):
             unchecked.difference_update(workload.request_types)
-            yield from (run_check(check, evidence) for check in workload.checks)
+            yield from (_finding_of_check(check, evidence, run_check) for check in workload.checks)
             reason = f"clients also ran the workload {workload.name}, which was not checked for lost writes"
             yield Finding("workload_is_checked", Verdict.UNKNOWN, f"{reason}; pick it with --workload {workload.name}")
 

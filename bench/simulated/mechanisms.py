@@ -33,7 +33,7 @@ class SimulatedLinks(Links):
     def traffic(self, links: Collection[Link]) -> Mapping[Link, int]:
         return {link: self._network.links[link].attempted for link in links if link.source != CLIENT}
 
-    def client_route(self, node: str) -> tuple[Address, Address]:
+    def client_route(self, node: str, *, recorded: bool = False) -> tuple[Address, Address]:
         raise UnsupportedError("simulated nodes have no ports")
 
 

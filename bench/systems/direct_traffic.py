@@ -29,11 +29,14 @@ class DirectTraffic:
         self._excess = Counter[Connection]()
         """Its bytes between actions minus those during them."""
 
-    def watch(self, addresses: Collection[Address]) -> set[Address]:
-        """Watch these addresses from now on, and return those of the previous ones to which a client has sent."""
+    def watch(self, addresses: Collection[Address], relays: Collection[int]) -> set[Address]:
+        """Watch these addresses from now on, and return those of the previous ones to which a client has sent.
+
+        The sockets with the inodes `relays` are no clients.
+        """
         with self._lock:
             self._look()
-            used = {address for address, _ in (+self._excess).keys() - self._of_actions}
+            used = {address for address, inode in (+self._excess).keys() - self._of_actions if inode not in relays}
             self._watched = addresses
             self._sent = dict(connections(os.getpid(), addresses) if addresses else ())
             self._excess.clear()

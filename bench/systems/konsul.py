@@ -25,6 +25,7 @@ class KonsulSystem(System):
     name = "konsul"
     both_ways = False
     speaks_http = True
+    get_only_reads = True
 
     def __init__(self) -> None:
         self._session = ThreadLocalSession()
@@ -49,7 +50,7 @@ class KonsulSystem(System):
 
     def connect(self, node: NodePlan, peers: Mapping[str, NodePlan], timeout_s: float) -> HttpConnection:
         addresses = {peer: plan.peer for peer, plan in peers.items()}
-        nodes_by_address = {str(plan.proxy): peer for peer, plan in peers.items()}
+        nodes_by_address = {str(plan.external): peer for peer, plan in peers.items()}
 
         def parse(request: Request, response: HttpResponse) -> Response:
             redirect = redirect_target(response.headers.get("location", ""), nodes_by_address)
@@ -59,7 +60,7 @@ class KonsulSystem(System):
 
     def examples(self, node: NodePlan) -> Sequence[str]:
         # -L follows redirects after a leader change, and -X keeps the method.
-        url = f"http://{node.proxy}"
+        url = f"http://{node.external}"
         return (
             f'curl -L -X PUT {url}/kv/greeting -d \'{{"value": "hello"}}\'',
             f"curl -L {url}/kv/greeting",
@@ -118,7 +119,7 @@ def environment(node: NodePlan, cluster: Plan, initial_members: Sequence[NodePla
         "KONSUL_HOST": node.listen.host,
         "KONSUL_PORT": str(node.listen.port),
         "KONSUL_METRICS_PORT": "off",
-        "KONSUL_HTTP_ADVERTISE_ADDR": str(node.proxy),
+        "KONSUL_HTTP_ADVERTISE_ADDR": str(node.external),
         "KONSUL_RAFT_ENABLED": "true",
         "KONSUL_RAFT_NODE_ID": node.name,
         "KONSUL_RAFT_BIND_ADDR": str(node.peer),

@@ -39,7 +39,9 @@ class NodePlan:
     listen: Address
     """The node's own client port. Only the bench connects here, bypassing the links."""
     proxy: Address
-    """The address of the client link, which users and workloads connect to."""
+    """The address of the client link for the bench's own clients."""
+    external: Address
+    """The address of the client link for all other clients, which users see (`bench.live.external_clients`)."""
     peer: Address
     folder: Path
     trace: Path
@@ -144,6 +146,8 @@ class System(abc.ABC):
     """The exits, log lines and outages that are by design. None if the system has no description."""
     speaks_http = False
     """Whether clients use HTTP, so that their address is shown as a URL."""
+    get_only_reads = False
+    """Whether clients use HTTP, and a GET request changes nothing."""
     both_ways = True
     """Whether a node may also send on connections that its peer opened."""
     joins_before_start = False
@@ -234,8 +238,11 @@ class System(abc.ABC):
     def connect(self, node: NodePlan, peers: Mapping[str, NodePlan], timeout_s: float) -> Connection:
         """Connect to the node's client link. `peers` contains all nodes, for join requests."""
 
-    def watch_direct_clients(self, addresses: Collection[Address]) -> Collection[Address]:
-        """Watch these `NodePlan.listen` from now on, and return the previous ones that a client has used directly."""
+    def watch_direct_clients(self, addresses: Collection[Address], relays: Collection[int]) -> Collection[Address]:
+        """Watch these `NodePlan.listen` from now on, and return the previous ones that a client has used directly.
+
+        `relays` has the inodes of the sockets that are a part of the client links.
+        """
         return ()
 
     @abc.abstractmethod

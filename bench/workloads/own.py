@@ -15,6 +15,7 @@ from faults.arguments import converts_arguments
 from faults.errors import UserError
 
 OWN = "own"
+OWN_CHECK = "check"
 PROBE_KEY = re.compile(r"end|probe-\d+-\d+")
 """The keys that the recovery writes and reads. A user's model has no rule for those requests."""
 
@@ -77,7 +78,7 @@ def _as_check(function: Callable[..., object]) -> Check:
     def check(evidence: Evidence) -> Finding:
         """The user's function returns a violation as text, or nothing; an assertion may fail instead."""
         if not any(operation.ok for operation in evidence.history):
-            return Finding("check", Verdict.UNKNOWN, "no operation succeeded, so nothing was checked")
+            return Finding(OWN_CHECK, Verdict.UNKNOWN, "no operation succeeded, so nothing was checked")
         try:
             result = function(evidence.history)
         except AssertionError as error:
@@ -86,8 +87,8 @@ def _as_check(function: Callable[..., object]) -> Check:
             return result
         if result is not None and not isinstance(result, str):
             return Finding(
-                "check", Verdict.UNKNOWN, f"check returned {result!r:.40}; return a violation as text, or None"
+                OWN_CHECK, Verdict.UNKNOWN, f"check returned {result!r:.40}; return a violation as text, or None"
             )
-        return Finding("check", Verdict.INVALID if result else Verdict.VALID, result or "the history passed")
+        return Finding(OWN_CHECK, Verdict.INVALID if result else Verdict.VALID, result or "the history passed")
 
     return check

@@ -208,7 +208,7 @@ class ToxiproxyNetwork:
         ]
         renewed = {*stale, *(discarded ^ self._discarded)}
         if renewed:
-            redirected = {route: replace(route, upstream=self._server.discard_address) for route in discarded}
+            redirected = {route: replace(route, via=self._server.discard_address) for route in discarded}
             self._server.renew([redirected.get(route, route) for route in renewed])
             self._applied |= dict.fromkeys(renewed, REFUSED)
         self._discarded, self._ended = discarded, frozenset()

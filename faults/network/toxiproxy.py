@@ -147,7 +147,12 @@ class ToxiproxyServer:
     def _populate(self, routes: Iterable[Route], *, enabled: bool = True) -> None:
         # Always set `listen`, or Toxiproxy binds to every interface.
         proxies = [
-            {"name": route.name, "listen": str(route.listen), "upstream": str(route.upstream), "enabled": enabled}
+            {
+                "name": route.name,
+                "listen": str(route.listen),
+                "upstream": str(route.via or route.upstream),
+                "enabled": enabled,
+            }
             for route in routes
         ]
         self.call(lambda: APIConsumer.post("/populate", json=proxies))

@@ -192,8 +192,8 @@ class Links(abc.ABC):
         raise NotImplementedError
 
     @abc.abstractmethod
-    def client_route(self, node: str) -> tuple[Address, Address]:
-        """Return the node's own client port, and the address of the link to it. Raises UnsupportedError."""
+    def client_route(self, node: str, *, recorded: bool = False) -> tuple[Address, Address]:
+        """Return the node's own client port, and its `Cluster.client_address`. Raises UnsupportedError."""
 
 
 class Mechanisms(NamedTuple):

@@ -72,6 +72,7 @@ class DescribedSystem(System):
         self.patience, self.disk, self.log_patterns = description.patience, description.disk, description.log
         self.expected, self.fixed_ports = description.expected, description.fixed_ports
         self.nodes, self.speaks_http = len(self.roles) or description.nodes, description.put is not None
+        self.get_only_reads = description.put is not None and description.put.method.upper() != "GET"
         self.checksummed_files = description.checksummed_files
         self.joins_before_start = description.join_arguments is not None
         self._description = description
@@ -312,17 +313,17 @@ class DescribedSystem(System):
             return error.response
         return Response(Outcome.OK, result=target if isinstance(request, Transfer) else None)
 
-    def watch_direct_clients(self, addresses: Collection[Address]) -> Collection[Address]:
+    def watch_direct_clients(self, addresses: Collection[Address], relays: Collection[int]) -> Collection[Address]:
         for name, node in list(self._nodes.items()):
             if self._peers[name].listen in addresses:
                 node.close_idle_connections()  # Their heartbeats would look like a client.
-        return self._traffic.watch(addresses)
+        return self._traffic.watch(addresses, relays)
 
     def examples(self, node: NodePlan) -> Sequence[str]:
         description, requests = self._description, (Put("greeting", "hello"), Get("greeting"))
         templates = templates_of(description)
-        commands = [curl_command(description, node.proxy, it) for it in requests if it.function in templates]
-        return commands or [f"clients reach {node.name} at {node.proxy}"]
+        commands = [curl_command(description, node.external, it) for it in requests if it.function in templates]
+        return commands or [f"clients reach {node.name} at {node.external}"]
 
     # Node status
 

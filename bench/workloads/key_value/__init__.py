@@ -4,6 +4,7 @@
 * `durability`: acknowledged writes survive. `anomalies`: the name of a wrong read.
 * `sessions`: stale reads return written values and never go back, and batch reads are atomic.
 * `linearizability`: the history is linearizable. Uses `model` and `log_order`.
+* `unrecorded`: what the history proves if other clients have written too.
 * `histories`: the history by key. `history_formats`: the files of Jepsen and Porcupine.
 """
 
@@ -25,6 +26,7 @@ from bench.workloads.key_value.requests import (
     Put,
     acknowledged_keys,
 )
+from bench.workloads.key_value.unrecorded import check_certain_part
 
 KEYS_PER_READ = 500
 CONSISTENCY = (
@@ -62,6 +64,7 @@ _workload = partial(
         Get("end", Freshness.LINEARIZABLE),
         Get("end", Freshness.LEASE),
     ),
+    despite_other_clients=check_certain_part,
     request_types=REQUEST_TYPES,
 )
 PLAIN = ("put", "get", "strong_consistency")

@@ -1,15 +1,19 @@
 """The name of a read that a check has proved wrong. The key's other reads distinguish the anomalies.
 
 An old value is a *stale read* if a newer one is read later, and a *lost write* if the key ends with it. *Replicas
-differ* if a node keeps returning it while others have a newer value. A run that is cut short may not tell which.
+differ* if a node keeps returning it while others have a newer value. If no later read shows which, it is a stale
+read if a fault kept its node behind, and the node that acknowledged the write had no cause to lose it.
 """
 
 import math
 from dataclasses import replace
 
 from bench.checkers.calls import violation
+from bench.core.evidence import Evidence
 from bench.core.operations import Operation
+from bench.core.periods import fault_periods
 from bench.core.phrases import listed, short
+from bench.core.timeline import Status, Stopped, UnrecordedRequest
 from bench.core.verdict import Finding
 from bench.workloads.key_value.histories import Effect, KeyHistory, Read
 
@@ -18,7 +22,12 @@ LAG_S = 1.0
 
 
 def name_wrong_read(
-    check: str, history: KeyHistory, read: Read, missed: Effect | None = None, ending_s: float = math.inf
+    check: str,
+    evidence: Evidence,
+    history: KeyHistory,
+    read: Read,
+    missed: Effect | None = None,
+    ending_s: float = math.inf,
 ) -> Finding | None:
     """Return the finding for the read, or None if its anomaly has no name.
 
@@ -30,7 +39,8 @@ def name_wrong_read(
         for write in (write for write, value in history.writes if value == read.value):
             reason = f"failed write took effect: {returned}, which {write.node} had refused ({write.reason})"
             return violation(check, reason, write, op)
-        return violation(check, f"corrupt read: {returned}, which no client wrote", op)
+        if not (missed and any(request.at_s < op.completed_s for request in evidence.records(UnrecordedRequest))):
+            return violation(check, f"corrupt read: {returned}, which no client wrote", op)
     earlier = [it for it in history.reads if it.operation.completed_s < op.invoked_s]
     seen = next((it.operation for it in earlier if it.value == read.value), None)
     newer = missed or _overwrite(history, seen.completed_s if seen else math.inf, read)
@@ -38,7 +48,7 @@ def name_wrong_read(
         reason = f"write took effect twice: {returned} again, after {newer.write.node} had acknowledged its overwrite"
         return violation(check, reason, sources[0].write, seen, newer.write, op)
     if newer:
-        return _missed_write(check, history, newer, read, ending_s)
+        return _missed_write(check, evidence, history, newer, read, ending_s)
     for last in (it for it in earlier[-1:] if it.value != read.value and (seen or read.value is None)):
         reason = f"non-monotonic read: {returned}, after {last.operation.node} had returned {_shown(last.value)}"
         return violation(check, reason, last.operation, op)
@@ -67,7 +77,9 @@ def _later_reads(history: KeyHistory, read: Read) -> list[Read]:
     return [it for it in later if it.is_fresh or not read.is_fresh]
 
 
-def _missed_write(check: str, history: KeyHistory, missed: Effect, read: Read, ending_s: float) -> Finding:
+def _missed_write(
+    check: str, evidence: Evidence, history: KeyHistory, missed: Effect, read: Read, ending_s: float
+) -> Finding:
     write, op, later = missed.write, read.operation, _later_reads(history, read)
     final = [it for it in later if it.operation.invoked_s >= ending_s]
     last = {it.operation.node: it for it in final or later}
@@ -81,8 +93,10 @@ def _missed_write(check: str, history: KeyHistory, missed: Effect, read: Read, e
     still_there = [it.operation for it in earlier if it.value == missed.value][-1:]
     found = f"read {_shown(read.value)} at {op.invoked_s:.4f}{' and later' * (len(later) > 1)}"
     if later[-1].operation.node in lacking and not having:
-        doubt = "" if final or write.node in lacking else f" or {STALE}"
-        return violation(check, f"lost write{doubt}: {loss}{listed(lacking)} {found}", write, *still_there, op)
+        is_lost = bool(final) or write.node in lacking
+        if is_lost or not _was_kept_behind(op, write, evidence) or _may_have_lost(write, op.completed_s, evidence):
+            name = "lost write" if is_lost else f"lost write or {STALE}"
+            return violation(check, f"{name}: {loss}{listed(lacking)} {found}", write, *still_there, op)
     # A converged node, or one that others have contradicted meanwhile, is not merely late.
     due_s = min([ending_s, *(it.operation.completed_s + LAG_S for it in later if it.value in newer)])
     if having and op.node in lacking and (not read.is_fresh or last[op.node].operation.invoked_s > due_s):
@@ -97,6 +111,29 @@ def _missed_write(check: str, history: KeyHistory, missed: Effect, read: Read, e
     kept = f"the write is not lost: {listed(witnesses)} returned it later" if witnesses else ""
     note = kept or "no later read shows whether the write is lost"
     return replace(violation(check, reason, write, op), notes=(note,))
+
+
+def _was_kept_behind(read: Operation, write: Operation, evidence: Evidence) -> bool:
+    """Return whether a fault disturbed the node of the read, or one of its links, between the write and the read."""
+    periods = (period for period in fault_periods(evidence.timeline) if read.node in period.nodes)
+    return any(period.since_s < read.completed_s and write.invoked_s < period.until_s for period in periods)
+
+
+def _may_have_lost(write: Operation, until_s: float, evidence: Evidence) -> bool:
+    """Return whether the node that acknowledged the write has stopped since, or has led and been replaced."""
+    stops = evidence.records(Stopped)
+    if any(stop.node == write.node and write.invoked_s < stop.at_s < until_s for stop in stops):
+        return True
+    roles: dict[str, str] = {}
+    newest_leader = write.node
+    has_led = False
+    for status in evidence.records(Status):
+        if status.at_s < until_s and status.role == "Leader" != roles.get(status.node):
+            newest_leader = status.node
+        roles[status.node] = status.role
+        if status.at_s < write.completed_s:
+            has_led = roles.get(write.node) == "Leader"
+    return has_led and newest_leader != write.node
 
 
 def _shown(value: str | None) -> str:

@@ -61,7 +61,7 @@ def wrong_reads(check: str, evidence: Evidence) -> list[Finding]:
     ending_s = max((it.since_s for it in evidence.records(RecoveryEnded)), default=healed_s)
     for history in key_histories(evidence).values():
         for missed, read in itertools.islice(_losses(history, _fresh_s(history, replicas)), 1):
-            found.append(name_wrong_read(check, history, read, missed, ending_s))
+            found.append(name_wrong_read(check, evidence, history, read, missed, ending_s))
     return by_precedence(filter(None, found))
 
 

@@ -35,7 +35,7 @@ def linearizable(evidence: Evidence) -> Finding:
         return missed[0]
     for history in map(key_histories(evidence).__getitem__, () if missed else finding.objects):
         for read in (it for it in history.reads if it.operation.completed_s == finding.at_s):
-            if named := name_wrong_read(CHECK, history, read):
+            if named := name_wrong_read(CHECK, evidence, history, read):
                 return replace(finding, reason=named.reason)
     return replace(finding, is_secondary=True)
 

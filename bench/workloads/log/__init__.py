@@ -11,7 +11,9 @@ import itertools
 from collections.abc import Iterable
 from random import Random
 
+from bench.core.evidence import Evidence
 from bench.core.operations import Operation
+from bench.core.verdict import Check, Finding
 from bench.core.workload import OpGenerator, Workload
 from bench.workloads.log.final_pass import acknowledged_entries_survive, drain
 from bench.workloads.log.positions import entries_keep_their_positions, entries_were_appended
@@ -33,6 +35,12 @@ def _read_newest(history: Iterable[Operation]) -> list[Read]:
     return [Read(max((position_of(op) or 0 for op in history), default=0))]
 
 
+def _despite_other_clients(check: Check, evidence: Evidence) -> Finding | None:
+    """Other clients can append any entry, even a copy. That neither removes nor moves one."""
+    finding = check(evidence)
+    return None if finding.rule in ("unsent", "failed", "duplicated") else finding
+
+
 LOG = Workload(
     name="log",
     generator=_generator,
@@ -42,5 +50,6 @@ LOG = Workload(
     write=lambda name, text: Append(f"{name}={text}"),
     checks=(entries_were_appended, entries_keep_their_positions),
     final_checks=(acknowledged_entries_survive,),
+    despite_other_clients=_despite_other_clients,
     request_types=(Append, Read),
 )

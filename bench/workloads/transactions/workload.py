@@ -14,7 +14,7 @@ from bench.checkers.calls import violation
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Outcome, Request, Response
 from bench.core.phrases import counted
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import Check, Finding, Verdict
 from bench.core.workload import FinalSteps, OpGenerator, Workload
 from bench.workloads.transactions.checker import LEVELS, Append, Atom, Read, Steps, Transaction, check_transactions
 
@@ -169,6 +169,12 @@ def committed_appends_survive(evidence: Evidence) -> Finding:
     return Finding(check, Verdict.VALID, f"the final reads show all of {counted(len(appends), 'committed append')}")
 
 
+def _despite_other_clients(check: Check, evidence: Evidence) -> Finding | None:
+    """Further appends break no cycle, but other clients can also shorten a list, which looks like a missed append."""
+    finding = check(evidence)
+    return finding if finding.cycle and all(edge.kind != "rw" for edge in finding.cycle) else None
+
+
 TRANSACTIONS = Workload(
     name="transactions",
     generator=generator,
@@ -178,5 +184,6 @@ TRANSACTIONS = Workload(
     write=_write,
     checks=(transactions_are_isolated,),
     final_checks=(committed_appends_survive,),
+    despite_other_clients=_despite_other_clients,
     request_types=(Transact, FinalRead),
 )

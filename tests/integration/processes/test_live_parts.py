@@ -47,7 +47,7 @@ class OneNode:
         self.system, self.timeline, self.fail = find_system(str(folder)), Timeline(time.monotonic), own / "fail"
         self.faults = ActiveFaults(["n1"], HEALTHY, lambda _: None)
         at = {name: ports.first_free(20_000) for name in ("client", "peer", "gossip")}
-        layout = NodePlan("n1", at["client"], at["client"], at["peer"], own, own / "trace", 0.0, {}, at)
+        layout = NodePlan("n1", at["client"], at["client"], at["client"], at["peer"], own, own / "trace", 0.0, {}, at)
         self.node = LiveNode(layout, plan(1), self.system, self.timeline, self.faults, lambda _: "member")
         self.nodes = {"n1": self.node}
 

@@ -11,12 +11,14 @@ from bench.core.faults import Cut, Pause, SlowDisk
 from bench.core.operations import Operation, Outcome, Response
 from bench.core.timeline import (
     Exited,
+    Killed,
     Record,
     RecoveryEnded,
     RoundEnded,
     ScenarioEnded,
     Stall,
     Started,
+    Status,
     UnsyncedDataLost,
 )
 from bench.core.verdict import Finding, distinct_violations
@@ -76,10 +78,19 @@ def test_reads_after_the_last_fault_decide_whether_a_write_is_lost(healed: Recor
     assert finding.reason.startswith("lost write: ")
 
 
-def test_one_read_in_an_unfinished_round_proves_no_lost_write() -> None:
-    timeline = RoundEnded(28, 0, Turn("first")), *active(Pause("n3"), 29, 32)
+@pytest.mark.parametrize(
+    ("events", "name"),
+    [
+        ([], "stale read: "),
+        ([Status(1, "n2", 1, "Leader", 1), Status(29, "n1", 29, "Leader", 2)], "stale read: "),
+        ([Status(1, "n1", 1, "Leader", 1), Status(30.5, "n2", 30.5, "Leader", 2)], "lost write or stale read: "),
+        ([Killed(30.5, "n1")], "lost write or stale read: "),
+    ],
+)
+def test_one_read_in_an_unfinished_round_proves_no_lost_write(events: list[Record], name: str) -> None:
+    timeline = RoundEnded(28, 0, Turn("first")), *active(Pause("n2"), 29, 30.9), *events
     (finding,) = findings_of([OLD, NEW, fresh_read(31, "old")], *timeline)
-    assert finding.reason.startswith("lost write or stale read: ")
+    assert finding.reason.startswith(name)
 
 
 def test_a_later_deletion_does_not_turn_a_stale_read_into_a_lost_write() -> None:

@@ -73,6 +73,7 @@ def node_plan(folder: Path, name: str = "n1", port: int = 7001) -> NodePlan:
         name,
         listen=Address("127.0.0.1", port + 100),
         proxy=Address("127.0.0.1", port + 200),
+        external=Address("127.0.0.1", port + 200),
         peer=Address("127.0.0.1", port),
         folder=folder,
         trace=folder / "trace",
@@ -143,7 +144,7 @@ def test_addresses_and_paths_follow_plan(tmp_path: Path) -> None:
     node = node_plan(tmp_path)
     config = read_config(environment(node, plan(1), ()))
     assert config.raft is not None
-    assert (f"{config.host}:{config.http_port}", str(config.http_advertise)) == (str(node.listen), str(node.proxy))
+    assert (f"{config.host}:{config.http_port}", str(config.http_advertise)) == (str(node.listen), str(node.external))
     assert {str(config.raft.bind), str(config.raft.advertise)} == {str(node.peer)}
     assert (config.raft.data_dir, config.raft.trace_file) == (node.data, node.trace)
     assert config.raft.trace_zero_s == node.zero_s

@@ -1,0 +1,85 @@
+"""The traffic of clients other than the bench's, such as `curl` or a test's own library.
+
+Each client link has a second proxy for them, at the address that users see. A relay behind that proxy notes in the
+timeline when their requests reach the node, and when it responds. It stores none of their bytes.
+`bench.checkers.unrecorded` decides what that means for a finding.
+"""
+
+import contextlib
+import itertools
+import re
+from collections.abc import Iterator, Mapping
+from functools import partial
+
+from bench.core.history import History
+from bench.core.timeline import Timeline, UnrecordedRequest, UnrecordedResponse
+from bench.systems.protocol import NodePlan
+from faults.links import CLIENT, Link, Route
+from faults.network.relay import Relay
+
+HTTP_READ = re.compile(rb"(GET|HEAD) \S+ HTTP/1\.[01]\r\n([^\r\n]+\r\n)*\r\n")
+HTTP_SERVER_ERROR = re.compile(rb"HTTP/1\.[01] 5")
+
+
+class ExternalClients:
+    """The relays in front of the nodes. With `get_only_reads`, an HTTP GET is known to change nothing."""
+
+    def __init__(self, history: History, timeline: Timeline, *, get_only_reads: bool) -> None:
+        self.timeline = timeline
+        self.numbers = itertools.count()
+        self._history = history
+        self._get_only_reads = get_only_reads
+        self._relays: list[Relay] = []
+
+    @contextlib.contextmanager
+    def relayed(self, plans: Mapping[str, NodePlan]) -> Iterator[list[Route]]:
+        """Run a relay for each node until the block ends, and yield the routes that lead through them."""
+        ports = (address.port for plan in plans.values() for address in (plan.listen, plan.proxy))
+        self._unwatched_port = re.compile(rf"\b({'|'.join(map(str, ports))})\b".encode())
+        with contextlib.ExitStack() as relays:
+            routes = []
+            for node, plan in plans.items():
+                relay = Relay(plan.listen, partial(_Connection, self, node))
+                relays.callback(relay.close)
+                self._relays.append(relay)
+                routes.append(Route(Link(CLIENT, node), plan.external, plan.listen, "external", via=relay.address))
+            yield routes
+
+    def inodes(self) -> set[int]:
+        """Return the sockets from the relays to the nodes."""
+        return set[int]().union(*(relay.inodes for relay in self._relays))
+
+    def may_be_unrecorded_write(self, request: bytes) -> bool:
+        is_read = self._get_only_reads and HTTP_READ.fullmatch(request)
+        return not is_read and not self._history.open_blocks
+
+    def is_conclusive(self, response: bytes) -> bool:
+        """Return False if the request may still take effect, or if its client may continue where no relay sees it."""
+        return not HTTP_SERVER_ERROR.match(response) and not self._unwatched_port.search(response)
+
+
+class _Connection:
+    """The observer of one connection. All bytes between two responses count as one request."""
+
+    def __init__(self, clients: ExternalClients, node: str) -> None:
+        self._clients = clients
+        self._timeline = clients.timeline
+        self._node = node
+        self._request: int | None = None
+        """The number of the last request, if it may have been an unrecorded write."""
+        self._has_response = False
+
+    def on_request(self, chunk: bytes) -> None:
+        if self._has_response:
+            self._request = None
+            self._has_response = False
+        if self._request is None and self._clients.may_be_unrecorded_write(chunk):
+            self._request = next(self._clients.numbers)
+            self._timeline.record(UnrecordedRequest(self._timeline.clock(), self._node, self._request))
+
+    def on_response(self, chunk: bytes) -> None:
+        request = self._request
+        self._has_response = True
+        if request is not None:
+            is_conclusive = self._clients.is_conclusive(chunk)
+            self._timeline.record(UnrecordedResponse(self._timeline.clock(), request, is_conclusive))

@@ -1,0 +1,76 @@
+"""The part of a key-value history that proves something although other clients have written too.
+
+A read or a conditional write observes a key. An unrecorded write can explain that observation only if it may have come
+after the key's last acknowledged write. Even then, a log index can show that the value is not a newer one. Without the
+observations that it can explain, a correct system's history passes every check.
+"""
+
+import bisect
+import dataclasses
+import math
+
+from msgspec.structs import replace
+
+from bench.checkers.unrecorded import UnrecordedWrites
+from bench.core.evidence import Evidence
+from bench.core.operations import Operation, Outcome
+from bench.core.verdict import Check, Finding
+from bench.workloads.key_value.histories import Replicas, fresh_reads, key_histories
+from bench.workloads.key_value.requests import Delete, DeleteAll, Get, GetAll, Item, SetAll, WriteRequest
+
+
+def check_certain_part(check: Check, evidence: Evidence) -> Finding:
+    """Run the check without the observations that an unrecorded write can explain."""
+    observations = _Observations(evidence)
+    parts = map(observations.certain_part, evidence.history)
+    return check(dataclasses.replace(evidence, history=tuple(filter(None, parts))))
+
+
+class _Observations:
+    def __init__(self, evidence: Evidence) -> None:
+        self._unrecorded = UnrecordedWrites(evidence)
+        self._replicas = Replicas(evidence)
+        self._is_fresh = fresh_reads(evidence)
+        self._acknowledged = {
+            key: sorted((effect.write for effect in history.acknowledged), key=lambda write: write.completed_s)
+            for key, history in key_histories(evidence).items()
+        }
+        self._indexes = {(key, write.modify_index) for key, writes in self._acknowledged.items() for write in writes}
+
+    def certain_part(self, op: Operation) -> Operation | None:
+        """Return the operation without its doubtful observations, or None if nothing remains of it."""
+        match op.request:
+            case Get(key=key) if op.ok:
+                return op if self._is_certain(op, key) else None
+            case GetAll(keys=keys) if op.ok:
+                return replace(op, request=GetAll(tuple(key for key in keys if self._is_certain(op, key))))
+            case WriteRequest() as write if _is_conditional(write):
+                if all(self._is_certain(op, key) for key in write.objects):
+                    return op
+                items = tuple(Item(item.key, item.value) for item in write.items)
+                unconditional = DeleteAll(items) if isinstance(write, Delete | DeleteAll) else SetAll(items)
+                return None if op.outcome is Outcome.FAILED else replace(op, request=unconditional)
+        return op
+
+    def _is_certain(self, op: Operation, key: str) -> bool:
+        last = self._last_due_write(op, key)
+        if isinstance(op.request, Get) and op.value is not None and op.modify_index:
+            is_older = last is not None and op.modify_index < (last.modify_index or 0)
+            if is_older or (key, op.modify_index) in self._indexes:
+                return True
+        since_s = last.invoked_s if last else -math.inf
+        until_s = math.inf if op.outcome is Outcome.UNKNOWN else op.completed_s
+        return not self._unrecorded.overlap(since_s, until_s)
+
+    def _last_due_write(self, op: Operation, key: str) -> Operation | None:
+        """Return the last acknowledged write of the key that the operation must reflect."""
+        is_fresh = isinstance(op.request, WriteRequest) or self._is_fresh(op)
+        fresh_s = op.invoked_s if is_fresh else self._replicas.converged_since(op)
+        writes = self._acknowledged[key]
+        count = bisect.bisect_left(writes, fresh_s, key=lambda write: write.completed_s)
+        return writes[count - 1] if count else None
+
+
+def _is_conditional(write: WriteRequest) -> bool:
+    """A deletion counts too, because the store refuses it for an absent key."""
+    return isinstance(write, Delete) or any(item.expected_index is not None for item in write.items)

@@ -1,0 +1,71 @@
+"""The requests of an application's own client are never held against the system."""
+
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+import requests
+
+from bench.report.terminal import explain
+from bench.runs.runner import run_scenario
+from bench.scenarios import Access, Cluster, Scenario, Verdict, put, read_newest
+
+pytestmark = pytest.mark.usefixtures("toxiproxy")
+
+
+def url(cluster: Cluster, *, recorded: bool = False) -> str:
+    return f"http://{cluster.client_address('n1', recorded=recorded)}/kv/order"
+
+
+def writes(cluster: Cluster) -> None:
+    requests.put(url(cluster), json={"value": "paid"}, timeout=10)
+    assert read_newest(cluster, "order") == "paid"
+
+
+def deletes(cluster: Cluster) -> None:
+    requests.delete(url(cluster), timeout=10)
+
+
+def writes_its_own_key(cluster: Cluster) -> None:
+    requests.put(f"{url(cluster)}-2", json={"value": "paid"}, timeout=10)
+
+
+def records_its_requests(cluster: Cluster) -> None:
+    with cluster.record("put", "order", "paid", node="n1"):
+        requests.put(url(cluster), json={"value": "paid"}, timeout=10)
+    with cluster.record("get", "order", node="n1", access=Access.FRESH_READ) as read:
+        read.result = requests.get(url(cluster), timeout=10).json()["value"]
+    with cluster.record("delete", "order", node="n1"):
+        requests.delete(url(cluster), timeout=10)
+
+
+def records_a_write_that_is_lost_and_then_reads(cluster: Cluster) -> None:
+    with cluster.record("put", "order", "paid", node="n1"):
+        requests.put(url(cluster), data="a request that the node rejects", timeout=10)
+    requests.get(url(cluster), timeout=10)
+
+
+def vouches_for_a_write_that_it_does_not_record(cluster: Cluster) -> None:
+    requests.put(url(cluster, recorded=True), json={"value": "paid"}, timeout=10)
+
+
+@pytest.mark.parametrize(
+    ("application", "verdict"),
+    [
+        (writes, Verdict.UNKNOWN),
+        (deletes, Verdict.UNKNOWN),
+        (writes_its_own_key, Verdict.VALID),
+        (records_its_requests, Verdict.VALID),
+        (records_a_write_that_is_lost_and_then_reads, Verdict.INVALID),
+        (vouches_for_a_write_that_it_does_not_record, Verdict.INVALID),
+    ],
+)
+def test_the_verdict(application: Callable[[Cluster], None], verdict: Verdict, tmp_path: Path) -> None:
+    def play(cluster: Cluster) -> None:
+        put(cluster, "order", "new")
+        application(cluster)
+
+    scenario = Scenario(name="application", family="application", description="", play=play, nodes=1)
+    run = run_scenario(scenario, runs=tmp_path, world="live")
+    assert run.verdict is verdict, explain(run.stored)
+    assert verdict is not Verdict.UNKNOWN or "cluster.record" in run.decisive.reason

@@ -1,0 +1,101 @@
+"""A violation is UNKNOWN if another client's writes could explain it, and stays if they could not."""
+
+from dataclasses import replace
+
+import pytest
+
+from bench.core.case import plan
+from bench.core.evidence import Evidence
+from bench.core.operations import Operation, Outcome, Response
+from bench.core.timeline import Record, UnrecordedRequest, UnrecordedResponse
+from bench.core.verdict import Finding, Verdict, by_precedence
+from bench.core.workload import Rate
+from bench.runs.checking import check_all
+from bench.simulated.backend import SimulatedCluster
+from bench.workloads.key_value import CLIENTS
+from bench.workloads.key_value.requests import Cas, Delete, Freshness, Get, Put
+from bench.workloads.log import LOG
+from bench.workloads.log.requests import Append, Read
+from tests.unit.bench.checkers.test_durability import MISMATCH, at, done, fresh_read, stale_read
+
+OLD = done(10, Put("k", "old"), 4)
+NEW = done(20, Put("k", "new"), 6)
+
+
+def other_client(at_s: float, *, is_conclusive: bool = True) -> list[Record]:
+    return [UnrecordedRequest(at_s, "n1", 0), UnrecordedResponse(at_s + 0.1, 0, is_conclusive)]
+
+
+def read_with_index(at_s: float, value: str, index: int) -> Operation:
+    response = Response(Outcome.OK, result=value, modify_index=index)
+    return at(at_s, Get("k", Freshness.LINEARIZABLE), response, node="n2")
+
+
+def worst_finding(history: list[Operation], timeline: list[Record]) -> Finding:
+    findings = check_all(CLIENTS[::-1], Evidence(tuple(history), {}, tuple(timeline)))
+    return by_precedence(findings)[0]
+
+
+@pytest.mark.parametrize(
+    ("last", "timeline"),
+    [
+        pytest.param(fresh_read(30, "theirs"), other_client(25), id="their value"),
+        pytest.param(stale_read(30, "theirs"), other_client(5), id="their old value, in a stale read"),
+        pytest.param(fresh_read(30, None), other_client(25), id="their deletion"),
+        pytest.param(read_with_index(30, "old", 7), other_client(25), id="the old value, written again"),
+        pytest.param(fresh_read(30, None), other_client(5)[:1], id="a request without a response"),
+        pytest.param(fresh_read(30, None), other_client(5, is_conclusive=False), id="a request that timed out"),
+        pytest.param(at(30, Cas("k", "newer", 6), MISMATCH), other_client(25), id="a refused compare-and-set"),
+        pytest.param(done(30, Delete("theirs"), 9), other_client(5), id="the deletion of their key"),
+    ],
+)
+def test_a_violation_that_they_could_explain_is_unknown(last: Operation, timeline: list[Record]) -> None:
+    assert worst_finding([OLD, NEW, last], []).verdict is Verdict.INVALID
+    finding = worst_finding([OLD, NEW, last], timeline)
+    assert finding.verdict is Verdict.UNKNOWN
+    assert "cluster.record" in finding.reason
+
+
+@pytest.mark.parametrize(
+    ("reads", "other_s"),
+    [
+        pytest.param([fresh_read(30, "old")], 35, id="they came after the read"),
+        pytest.param([fresh_read(30, None)], 15, id="they came before the write"),
+        pytest.param([fresh_read(30, "theirs")], 15, id="their value was overwritten"),
+        pytest.param([read_with_index(30, "old", 4)], 25, id="the index is the old write's"),
+        pytest.param([fresh_read(16, "theirs"), fresh_read(30, "old")], 15, id="after a violation that they explain"),
+    ],
+)
+def test_a_violation_that_they_cannot_explain_stays(reads: list[Operation], other_s: float) -> None:
+    finding = worst_finding([OLD, NEW, *reads], other_client(other_s))
+    assert finding.verdict is Verdict.INVALID
+    assert "stale read: " in finding.reason
+
+
+@pytest.mark.parametrize(("position", "verdict"), [(1, Verdict.INVALID), (2, Verdict.UNKNOWN)])
+def test_they_can_add_an_entry_to_a_log_but_not_replace_one(position: int, verdict: Verdict) -> None:
+    append = at(10, Append("ours"), Append("ours").response_to(1, ()))
+    read = at(20, Read(position), Read(position).response_to([(position, "theirs")], ()))
+    findings = check_all(LOG.checks, Evidence((append, read), {}, tuple(other_client(15))))
+    assert by_precedence(findings)[0].verdict is verdict
+
+
+@pytest.mark.parametrize("workload", ["mixed", "register", "batches", "append"])
+@pytest.mark.parametrize("seed", range(3))
+def test_a_correct_cluster_is_not_invalid_if_one_of_its_clients_goes_unrecorded(workload: str, seed: int) -> None:
+    with SimulatedCluster(plan(3, seed=seed)) as cluster:
+        with cluster.run_clients(workload, rate=Rate(0.05)):
+            cluster.wait(1)
+            with cluster.network.isolated("leader"):
+                cluster.wait(3)
+        cluster.recover()
+    evidence = cluster.backend.evidence()
+    timeline = list(evidence.timeline)
+    for number, op in enumerate(op for op in evidence.history if op.client == 0):
+        timeline.append(UnrecordedRequest(op.invoked_s, op.node, number))
+        timeline.append(UnrecordedResponse(op.completed_s, number, op.outcome is not Outcome.UNKNOWN))
+    history = tuple(op for op in evidence.history if op.client != 0)
+
+    findings = check_all(CLIENTS, replace(evidence, history=history, timeline=tuple(timeline)))
+
+    assert by_precedence(findings)[0].verdict is Verdict.UNKNOWN
