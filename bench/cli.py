@@ -15,6 +15,7 @@ import click
 
 from bench import PROGRAM, __version__
 from bench.commands.errors import reporting_errors
+from faults.errors import UserError
 
 GROUPS = {
     "Cluster": {
@@ -26,7 +27,7 @@ GROUPS = {
         "doctor": ("doctor", "Check what this machine can run."),
     },
     "Faults": {
-        "kill": ("faults", "Kill a node."),
+        "kill": ("faults", "Kill nodes."),
         "stop": ("faults", "Shut a node down gracefully."),
         "power-off": ("faults", "Kill nodes and discard their unsynced data."),
         "restart": ("faults", "Start a node again."),
@@ -38,7 +39,7 @@ GROUPS = {
         "isolate": ("faults", "Cut a node off from all others."),
         "split": ("faults", "Partition the cluster into groups."),
         "cut": ("faults", "Cut the link between two nodes."),
-        "delay": ("faults", "Add latency to a link."),
+        "delay": ("faults", "Add latency to links."),
         "limit": ("faults", "Limit a link's bandwidth."),
         "drop": ("faults", "Drop a share of a link's datagrams."),
         "heal": ("faults", "Remove faults from links."),
@@ -63,8 +64,8 @@ GROUPS = {
     },
     "Runs": {
         "runs": ("runs", "List or prune stored runs."),
-        "show": ("runs", "Show a run, in the terminal or a browser."),
-        "check": ("check", "Check a stored run or a Jepsen history."),
+        "show": ("runs", "Show a run, in the terminal, in a browser or as a test."),
+        "check": ("check", "Check a running cluster, a stored run or a Jepsen history."),
     },
 }
 """For each command, its module in `bench.commands` and its line in the help."""
@@ -78,6 +79,8 @@ class _LazyGroup(click.Group):
         return list(COMMANDS)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
+        if cmd_name == "start" and not ctx.resilient_parsing:
+            raise UserError("there is no command start; `restart NODE` starts a node, and `up 3` starts a cluster")
         if cmd_name not in COMMANDS:
             return None
         module = importlib.import_module(f"bench.commands.{COMMANDS[cmd_name]}")

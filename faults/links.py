@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from enum import StrEnum
 from typing import NamedTuple
@@ -39,6 +39,10 @@ class Link(NamedTuple):
 
     def __str__(self) -> str:
         return f"{self.source}->{self.target}"
+
+    def renamed(self, rename: Callable[[str], str]) -> Link:
+        """Return the link with `rename` applied to each end that is a node."""
+        return Link(*(end if end == CLIENT else rename(end) for end in self))
 
 
 @dataclass(frozen=True)

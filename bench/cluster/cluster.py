@@ -50,7 +50,7 @@ from bench.core.faults import (
 from bench.core.faults.base import ROLES, Seconds
 from bench.core.operations import Access, Invoke, Operation, Request
 from bench.core.phrases import describe_blockers
-from bench.core.status import NodeStatus, leader_among
+from bench.core.status import NodeStatus, elected_leader
 from bench.core.timeline import Remark
 from bench.core.workload import FULL_SPEED, OpGenerator, Rate
 from bench.workloads import FUNCTIONS, default_workload, find_workload, make_generator, needs_of
@@ -151,9 +151,12 @@ class Cluster:
         return self.role(node) == "Leader"
 
     def caught_up(self, node: str) -> bool:
-        """Return whether `node` has applied the log up to the leader's commit index."""
-        leader, status = self.leader(), self.status(node)
-        return bool(leader and status and (status.applied_index >= leader.commit_index or not status.has_log))
+        """Return whether `node` follows the leader, and has applied the log up to its commit index."""
+        leader = self.leader()
+        status = self.status(node)
+        if leader is None or status is None:
+            return False
+        return not status.has_log or (status.leader == leader.name and status.applied_index >= leader.commit_index)
 
     def is_running(self, node: str) -> bool:
         """Return whether `node` is neither down nor paused."""
@@ -468,15 +471,8 @@ class Cluster:
         among = [self.resolve(node) for node in among or ()]
 
         def elected() -> str | None:
-            statuses = [status for status in self.statuses().values() if status]
-            leader = leader_among(statuses)
-            if leader is None or leader.name == other_than or leader.name not in (among or self.nodes):
-                return None
-            # A follower with an empty log has no configuration. If the bootstrap node were killed before a majority
-            # had one, the remaining nodes could never elect a leader.
-            followers = [status for status in statuses if status.leader == leader.name and status.members]
-            same_term = [status for status in followers if leader.term in (0, status.term) or not status.term]
-            return leader.name if len(same_term) * 2 > len(leader.members) else None
+            leader = elected_leader(self.statuses().values())
+            return leader if leader != other_than and leader in (among or self.nodes) else None
 
         try:
             which = f", among {', '.join(among)}" if among else f", other than {other_than}" * bool(other_than)

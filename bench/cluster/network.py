@@ -9,7 +9,7 @@ from bench.core.faults import Bandwidth, Cut, Delay, Fault
 from faults import cuts
 from faults.arguments import converts_method_arguments
 from faults.errors import UserError
-from faults.links import CLIENT, Address, Link, LinkState, Mode
+from faults.links import Address, Link, LinkState, Mode
 
 
 @converts_method_arguments
@@ -58,7 +58,7 @@ class Network:
         """End the faults on `links` (default: all), even those of open blocks. `only` selects one class of them."""
         if links is None:
             links = self.state().keys()
-        resolved = [Link(*(end if end == CLIENT else self._backend.resolve(end) for end in link)) for link in links]
+        resolved = [link.renamed(self._backend.resolve) for link in links]
         self._injector.heal(resolved, lambda fault: isinstance(fault, only))
 
     def address_map(self, *, recorded: bool = False) -> dict[Address, Address]:

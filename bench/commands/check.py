@@ -16,14 +16,15 @@ from bench.checkers.calls import describe_call
 from bench.checkers.linearizability import Budget, LinearizabilityResult, check_linearizable
 from bench.checkers.models import ILLEGAL, READS, Call, Model, as_model
 from bench.checkers.sets_and_counters import check_in_one_pass
-from bench.commands.options import Milliseconds, refuse, runs_path, system_option
+from bench.commands.options import DEFAULT_NAME, Milliseconds, refuse, runs_path, system_option
 from bench.commands.output import VERDICT_COLOURS, console, print_lines
+from bench.control import registry
 from bench.core.encodings import decode
-from bench.core.verdict import Check, Verdict
+from bench.core.verdict import Check, Verdict, distinct_violations
 from bench.report import terminal
-from bench.runs import store
+from bench.runs import by_hand, store
 from bench.runs.checking import recheck
-from bench.runs.manifest import code_digest
+from bench.runs.manifest import RunKind, code_digest
 from bench.runs.store import RunState, StoredRun
 from bench.systems import find_system
 from bench.user_code.timeouts import TimeLimitError, time_limit
@@ -39,8 +40,13 @@ LIST_APPEND = "list-append"
 MODEL_NAMES = ", ".join([*MODELS, LIST_APPEND])
 
 
+def _default_run() -> str:
+    running = registry.look_up(DEFAULT_NAME)
+    return running.folder if running else "last"
+
+
 @click.command("check", epilog=f"Example: {PROGRAM} check history.edn --model register")
-@click.argument("run", metavar="RUN|FILE")
+@click.argument("run", metavar="[RUN|FILE]", default=_default_run)
 @click.option("--scenarios", type=click.Path(path_type=Path), metavar="FILE", help="The file with your own checks.")
 @system_option
 @click.option("--model", help=f"The model for a FILE: {MODEL_NAMES} or FILE.py::NAME. The default is kv.")
@@ -56,10 +62,12 @@ def check_command(
     limit_ms: int,
     to: str | None,
 ) -> None:
-    """Check a stored run, or a history for linearizability or isolation.
+    """Check a run, or a history for linearizability or isolation.
 
-    RUN is an ID from `runs`, a run's folder, or `last`. FILE is Jepsen's EDN or JSON, or the history.jsonl of a run.
-    Except for list-append, it may also be Jepsen's log or Porcupine's key-value text.
+    RUN is an ID from `runs`, a run's folder, or `last`. The default is the running cluster, or else `last`.
+
+    FILE is Jepsen's EDN or JSON, or the history.jsonl of a run. Except for list-append, it may also be
+    Jepsen's log or Porcupine's key-value text.
     """
     is_file = os.path.exists(run) and not Path(run).is_dir()  # noqa: PTH110  Path.exists raises for a long name.
     if (model == LIST_APPEND) != (isolation is not None):
@@ -85,7 +93,8 @@ def check_command(
 
 
 def _check_run(run: StoredRun, scenarios: Path | None, system: str | None) -> Verdict:
-    if run.state is RunState.RUNNING:
+    state = run.state
+    if state is RunState.RUNNING and run.manifest.kind is not RunKind.UP:
         raise UserError(f"{run.id} is {terminal.outcome(run)}; check it when it has ended")
     own_checks = _checks_of(scenarios, run.manifest.name) if scenarios else ()
     own_checks += default_workload(find_system(system)).all_checks if system else ()
@@ -93,13 +102,19 @@ def _check_run(run: StoredRun, scenarios: Path | None, system: str | None) -> Ve
     with out.status("checking"):
         result = recheck(run, own_checks)
     changed = [it for it in result.stored.all if it not in result.findings.all] if result.stored else []
+    distinct = distinct_violations(result.findings.all)
+    shown = [finding for finding in result.findings.all if not finding.is_secondary or finding in distinct]
     originally = (f"originally {it.verdict} {it.check}: {it.reason}" for it in changed)
-    print_lines(out, "\n".join(f"  {line}" for line in (*terminal.findings(result.findings.all), *originally)))
+    print_lines(out, "\n".join(f"  {line}" for line in (*terminal.findings(shown), *originally)))
     if run.manifest.machine.code != code_digest():
         print_lines(out, "the run was recorded by another version of the bench")
     comparison = ", same as the stored findings" if result.agrees else f", originally: {terminal.outcome(run)}"
-    if run.state is RunState.ENDED and run.manifest.verdict is None:  # `up` runs no checks.
+    if state is RunState.RUNNING:
+        comparison = " so far; the cluster is still running"
+    elif state is RunState.ENDED and run.manifest.verdict is None:
         comparison = ", checked only now"
+        if run.manifest.kind is RunKind.UP:
+            by_hand.store_result(run, result.findings)
     print_lines(out, comparison, beside=f"[{VERDICT_COLOURS[result.verdict]}]{result.verdict}[/]")
     return result.verdict
 

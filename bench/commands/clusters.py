@@ -7,10 +7,11 @@ import click
 
 from bench import PROGRAM
 from bench.commands.options import cluster_command, name_suffix, refuse
+from bench.commands.output import console, print_lines
 from bench.control import registry
 from bench.control.client import send_command
 from bench.live.waiting import wait_until
-from bench.report.terminal import storage_summary
+from bench.report.terminal import result_by_hand, storage_summary
 from bench.runs import store
 from bench.runs.manifest import RunKind
 from bench.runs.store import RunState
@@ -29,9 +30,10 @@ def clusters_command() -> None:
 @cluster_command("down --name other")
 @click.option("--all", "stop_all", is_flag=True, help="Stop all running clusters, if there are any.")
 def down_command(stop_all: bool, name: str) -> None:
-    """Stop the cluster.
+    """Stop the cluster, and print the result of its checks.
 
-    Returns when all of its processes have exited. Exit status: 0 if it stopped; 2 if it did not, or does not exist.
+    Returns when all of its processes have exited. Exit status: 0 if it stopped, whatever the result, which `check`
+    has as its status; 2 if it did not stop, or does not exist.
     """
     if not stop_all:
         _stop(name, name_suffix(name))
@@ -63,6 +65,9 @@ def _stop(name: str, options: str) -> None:
             return run.state is not RunState.RUNNING
         return not registry.is_taken(name) or registry.look_up(name) not in (entry, None)
 
-    wait_until(has_stopped, f"{name} has stopped (it is safe to kill -9 its process)", DOWN_DEADLINE_S)
+    with console().status("stopping and checking"):
+        wait_until(has_stopped, f"{name} has stopped (it is safe to kill -9 its process)", DOWN_DEADLINE_S)
     click.echo(f"{name} is down; ended: {', '.join([*response['nodes'], 'Toxiproxy'])}")
+    if run.manifest.kind is RunKind.UP:
+        print_lines(console(), "\n".join(result_by_hand(store.read(run.folder))))
     click.echo(storage_summary(run))

@@ -1,6 +1,6 @@
 """Commands that inject and heal faults of processes, links and disks."""
 
-from collections.abc import Callable, Collection
+from collections.abc import Sequence
 from typing import Any
 
 import click
@@ -28,14 +28,16 @@ from bench.core.faults import (
     SlowDisk,
     Trigger,
 )
+from bench.core.faults.base import ANY
 from bench.core.phrases import counted, listed
 from bench.systems import absolute_name
 from faults import cuts
 from faults.disk.file_calls import KINDS
 from faults.errors import UserError
-from faults.links import Link, Mode
+from faults.links import CLIENT, Link, Mode
 
 HEALABLE = {"cut": Cut, "delay": Delay, "limit": Bandwidth, "drop": PacketLoss}
+ALL = "all"
 
 
 def _set_trigger(context: click.Context, option: click.Parameter, value: str | None) -> None:
@@ -74,25 +76,27 @@ def _inject(cluster: str, fault: AnyFault) -> dict[str, Any]:
 
 
 def _heal_node(cluster: str, node: str, kind: type[Fault]) -> str:
-    return str(send_command(cluster, "heal", a=node, only=kind.__name__)["node"])
+    return str(send_command(cluster, "heal", node=node, only=kind.__name__)["node"])
 
 
 @cluster_command("kill leader --during-fsync", *TRIGGERS)
-@click.argument("node")
+@click.argument("nodes", nargs=-1, required=True)
 @click.option("--during-fsync", is_flag=True, help="Kill the node during its next fsync.")
-def kill_command(node: str, during_fsync: bool, name: str) -> None:
-    """Kill NODE (a name, leader or follower) with SIGKILL."""
-    _inject(name, Crash(node, during_fsync))
+def kill_command(nodes: tuple[str, ...], during_fsync: bool, name: str) -> None:
+    """Kill NODES (names, leader, follower or all) with SIGKILL."""
+    for node in _nodes_that_are_up(name, nodes):
+        _inject(name, Crash(node, during_fsync))
 
 
 @cluster_command("stop leader", *TRIGGERS)
-@click.argument("node")
-def stop_command(node: str, name: str) -> None:
-    """Shut NODE down gracefully.
+@click.argument("nodes", nargs=-1, required=True)
+def stop_command(nodes: tuple[str, ...], name: str) -> None:
+    """Shut NODES down gracefully.
 
-    It gets SIGTERM or its description's `stop`, and is killed if it has not exited after 20 s, times --patience.
+    Each gets SIGTERM or its description's `stop`, and is killed if it has not exited after 20 s, times --patience.
     """
-    _inject(name, Shutdown(node))
+    for node in _nodes_that_are_up(name, nodes):
+        _inject(name, Shutdown(node))
 
 
 @cluster_command("power-off n1 n2 n3", *TRIGGERS)
@@ -103,33 +107,37 @@ def power_off_command(nodes: tuple[str, ...], name: str) -> None:
     The nodes are killed, and each of their files returns to its content at its last sync. `restart` starts a node
     again.
     """
-    for loss in _inject(name, PowerLoss(tuple(node for group in nodes for node in group.split(","))))["losses"]:
+    for loss in _inject(name, PowerLoss(tuple(_nodes_that_are_up(name, nodes))))["losses"]:
         click.echo(loss)
 
 
 @cluster_command("pause leader", *TRIGGERS)
-@click.argument("node")
-def pause_command(node: str, name: str) -> None:
-    """Freeze NODE with SIGSTOP."""
-    _inject(name, Pause(node))
+@click.argument("nodes", nargs=-1, required=True)
+def pause_command(nodes: tuple[str, ...], name: str) -> None:
+    """Freeze NODES with SIGSTOP."""
+    for node in _nodes_that_are_up(name, nodes):
+        _inject(name, Pause(node))
 
 
 @cluster_command("resume")
-@click.argument("node", required=False)
-def resume_command(node: str | None, name: str) -> None:
-    """Resume NODE, or all paused nodes, with SIGCONT."""
-    for resumed in send_command(name, "resume", node=node)["nodes"]:
-        click.echo(f"{resumed} is resumed")
+@click.argument("nodes", nargs=-1)
+def resume_command(nodes: tuple[str, ...], name: str) -> None:
+    """Resume NODES, or all paused nodes, with SIGCONT."""
+    for node in [None] if nodes in ((), (ALL,)) else _resolved(name, nodes):
+        for resumed in send_command(name, "resume", node=node)["nodes"]:
+            click.echo(f"{resumed} is resumed")
 
 
 @cluster_command("restart n1 --wipe")
-@click.argument("node")
+@click.argument("nodes", nargs=-1, required=True)
 @click.option("--wipe", is_flag=True, help="Start on an empty data folder, as after the loss of the disk.")
 @click.option("--older", is_flag=True, help="Start on the data of the last `disk copy`, as from a backup.")
 @click.option("--without", metavar="KIND", default="", help="Start without these files: log, or snapshots.")
 @click.option("--system", help="Stop gracefully, and start this version, such as etcd@3.6.14.")
-def restart_command(node: str, wipe: bool, older: bool, without: str, system: str | None, name: str) -> None:
-    """Restart NODE with its existing data.
+def restart_command(
+    nodes: tuple[str, ...], wipe: bool, older: bool, without: str, system: str | None, name: str
+) -> None:
+    """Start NODES again, one after the other, with their existing data.
 
     A running node is killed first.
 
@@ -141,11 +149,12 @@ def restart_command(node: str, wipe: bool, older: bool, without: str, system: st
         from bench.commands.prerequisites import fetch_programs  # Slow to import.
 
         fetch_programs(system := absolute_name(system))
-    response = send_command(name, "restart", system=system, node=node, wipe=wipe, older=older, without=without)
-    for event in response["triggered"]:
-        click.echo(f"a fault began when {event}")
-    why_down = "is down again" if response["triggered"] else "did not start; see its log"
-    click.echo(f"{response['node']} {'is restarted' if response['is_running'] else why_down}")
+    for node in _resolved(name, nodes):
+        response = send_command(name, "restart", system=system, node=node, wipe=wipe, older=older, without=without)
+        for event in response["triggered"]:
+            click.echo(f"a fault began when {event}")
+        why_down = "is down again" if response["triggered"] else "did not start; see its log"
+        click.echo(f"{response['node']} {'is restarted' if response['is_running'] else why_down}")
 
 
 @cluster_command("disk leader slow 100ms", *TRIGGERS)
@@ -215,10 +224,10 @@ def clock_command(node: str, offset: int, name: str) -> None:
 
 
 @cluster_command("isolate leader --mode hold", mode_option, *TRIGGERS)
-@click.argument("node")
-def isolate_command(node: str, mode: str, name: str) -> None:
-    """Cut NODE off from all other nodes; clients still reach it."""
-    _inject(name, Cut(sources=(node,), mode=Mode(mode)))
+@click.argument("nodes", nargs=-1, required=True)
+def isolate_command(nodes: tuple[str, ...], mode: str, name: str) -> None:
+    """Cut NODES, as one group, off from all other nodes; clients still reach them."""
+    _inject(name, Cut(**_sides(name, [",".join(nodes)]), mode=Mode(mode)))
 
 
 @cluster_command("split n1,n2 n3", mode_option, *TRIGGERS)
@@ -227,82 +236,83 @@ def split_command(groups: tuple[str, ...], mode: str, name: str) -> None:
     """Cut GROUPS of nodes (n1,n2 n3) off from one another."""
     if len(groups) < 2:
         raise click.UsageError("a split has at least two groups, such as: n1,n2 n3")
-    named = [group.split(",") for group in groups]
-    for group, names in zip(groups, named, strict=True):
-        if not all(names):
-            raise click.UsageError(f"{group!r} has an empty node name; write a group as n1,n2")
-    _inject(name, Cut(links=_links(cuts.split, *named), mode=Mode(mode)))
+    try:
+        links = cuts.split(*map(_names, groups))
+    except ValueError as error:
+        raise UserError(str(error)) from error
+    _inject(name, Cut(links=tuple(sorted(links)), mode=Mode(mode)))
+
+
+sides_argument = click.argument("sides", nargs=-1, required=True, metavar="A [B]")
 
 
 @cluster_command("cut n1 n2 --one-way --mode refuse", mode_option, *TRIGGERS)
-@click.argument("a")
-@click.argument("b")
-@click.option("--one-way", is_flag=True, help="Cut only the link from A to B.")
-def cut_command(a: str, b: str, one_way: bool, mode: str, name: str) -> None:
-    """Cut the links between A and B.
+@sides_argument
+@click.option("--one-way", is_flag=True, help="Cut only the links from A to B.")
+def cut_command(sides: tuple[str, ...], one_way: bool, mode: str, name: str) -> None:
+    """Cut the links between A and B, or between A and all other nodes.
 
-    A or B may be `client`, which means all client connections. A new cut replaces an earlier one on the same link.
-    Cuts and delays are independent, and can be healed separately.
+    A side is a node, a group such as n1,n2, `all`, or `client`, which means all client connections. A new cut replaces
+    an earlier one on the same link. Cuts and delays are independent, and can be healed separately.
     """
-    _inject(name, Cut(links=(Link(a, b),) if one_way else _links(cuts.between, a, b), mode=Mode(mode)))
+    _inject(name, Cut(**_sides(name, sides, both_ways=not one_way), mode=Mode(mode)))
 
 
 # Unknown options are ignored, so that -5ms is refused as a negative duration and not as an unknown option.
-@cluster_command("delay n1 n2 200ms --jitter 20ms", *TRIGGERS, context_settings={"ignore_unknown_options": True})
-@click.argument("a")
-@click.argument("b")
+@cluster_command("delay leader 200ms --jitter 20ms", *TRIGGERS, context_settings={"ignore_unknown_options": True})
+@sides_argument
 @click.argument("latency", type=Milliseconds())
 @click.option("--jitter", type=Milliseconds(), default=0, help="Random variation; at most the latency.")
-def delay_command(a: str, b: str, latency: int, jitter: int, name: str) -> None:
-    """Add latency to the links between A and B.
+def delay_command(sides: tuple[str, ...], latency: int, jitter: int, name: str) -> None:
+    """Add LATENCY to each direction between A and B, or between A and all other nodes.
 
-    This replaces an earlier delay between them.
+    A side is a node, a group such as n1,n2, `all` or `client`. This replaces an earlier delay on those links.
     """
     if jitter > latency:
         raise click.UsageError(f"a jitter of {jitter} ms is more than the latency of {latency} ms")
-    _inject(name, Delay(links=_links(cuts.between, a, b), latency_ms=latency, jitter_ms=jitter))
+    _inject(name, Delay(**_sides(name, sides), latency_ms=latency, jitter_ms=jitter))
 
 
 @cluster_command("limit n1 n2 16", *TRIGGERS)
-@click.argument("a")
-@click.argument("b")
+@sides_argument
 @click.argument("rate", type=click.IntRange(1, 1_048_576), metavar="KIB_PER_SECOND")
-def limit_command(a: str, b: str, rate: int, name: str) -> None:
-    """Limit the bandwidth between A and B.
+def limit_command(sides: tuple[str, ...], rate: int, name: str) -> None:
+    """Limit the bandwidth between A and B, or between A and all other nodes.
 
-    This replaces an earlier limit between them.
+    The sides are as for `cut`. This replaces an earlier limit on those links.
     """
-    _inject(name, Bandwidth(links=_links(cuts.between, a, b), rate_kib_s=rate))
+    _inject(name, Bandwidth(**_sides(name, sides), rate_kib_s=rate))
 
 
 @cluster_command("drop n1 n2 30", *TRIGGERS)
-@click.argument("a")
-@click.argument("b")
+@sides_argument
 @click.argument("percent", type=click.IntRange(1, 100))
-def drop_command(a: str, b: str, percent: int, name: str) -> None:
-    """Drop PERCENT of the datagrams between A and B.
+def drop_command(sides: tuple[str, ...], percent: int, name: str) -> None:
+    """Drop PERCENT of the datagrams between A and B, or between A and all other nodes.
 
-    The description must mark a port as "peers over udp". This replaces an earlier loss between them.
+    The description must mark a port as "peers over udp". This replaces an earlier loss on those links.
     """
-    _inject(name, PacketLoss(links=_links(cuts.between, a, b), loss=percent / 100))
+    _inject(name, PacketLoss(**_sides(name, sides), loss=percent / 100))
 
 
 NOTHING_TO_HEAL = "nothing to heal there; to heal a node, use restart, resume or disk NODE slow 0s"
 
 
-@cluster_command("heal n1 n2 --only delay")
-@click.argument("a", required=False)
-@click.argument("b", required=False)
+@cluster_command("heal n1 --only delay")
+@click.argument("sides", nargs=-1, metavar="[A [B]]")
 @click.option("--only", type=click.Choice(list(HEALABLE)), help="Heal only this kind of fault.")
-def heal_command(a: str | None, b: str | None, only: str | None, name: str) -> None:
-    """Heal all link faults, or those between A and B.
+def heal_command(sides: tuple[str, ...], only: str | None, name: str) -> None:
+    """Heal all links, or all links of A, or those between A and B.
 
-    Both directions are healed. A or B may be `client`, as for `cut`. Without them, this also cancels the faults that
-    wait for an event.
+    Both directions are healed. The sides are as for `cut`. Without them, this also cancels the faults that wait for an
+    event.
     """
-    if a is not None and b is None:
-        raise UserError(f"cannot heal {a}: a link has two ends; name both, or neither to heal all links")
-    response = send_command(name, "heal", a=a, b=b, only=only and HEALABLE[only].__name__)
+    links: tuple[Link, ...] = ()
+    if len(sides) > 1:
+        links = _links_between(name, sides)
+    elif sides and sides[0] != ALL:
+        links = _links_between(name, [sides[0], f"{ALL},{CLIENT}"])
+    response = send_command(name, "heal", links=links, only=only and HEALABLE[only].__name__)
     healed = [f"{link}{' (bypassed)' * (link in response['bypassed'])}" for link in response["links"]]
     lines = [f"healed: {', '.join(healed)}"] * bool(healed) + [f"cancelled: {it}" for it in response["cancelled"]]
     click.echo("\n".join(lines) or NOTHING_TO_HEAL)
@@ -312,9 +322,58 @@ def heal_command(a: str | None, b: str | None, only: str | None, name: str) -> N
         click.echo(f"still on {link}: {state}")
 
 
-def _links(shape: Callable[..., Collection[Link]], *sides: object) -> tuple[Link, ...]:
-    """Return the links of a function of `faults.cuts`. Raises UserError."""
-    try:
-        return tuple(sorted(shape(*sides)))
-    except ValueError as error:
-        raise UserError(str(error)) from error
+# From the words of a command to nodes and links
+
+
+def _names(group: str) -> list[str]:
+    names = group.split(",")
+    if not all(names):
+        raise click.UsageError(f"{group!r} has an empty node name; write a group as n1,n2")
+    return names
+
+
+def _resolved(cluster: str, groups: Sequence[str]) -> list[str]:
+    """Return the nodes that the words mean now, before a fault changes who leads. Raises UserError."""
+    nodes: list[str] = []
+    for name in (name for group in groups for name in _names(group)):
+        if name == ALL:
+            nodes += send_command(cluster, "nodes")["all"]
+        elif name in (ANY, CLIENT):
+            nodes.append(name)
+        else:
+            nodes.append(send_command(cluster, "resolve", node=name)["node"])
+    return list(dict.fromkeys(nodes))
+
+
+def _nodes_that_are_up(cluster: str, groups: Sequence[str]) -> list[str]:
+    """Return the nodes for a fault that stops them. Raises UserError if one is down, before any has the fault."""
+    names = [name for group in groups for name in _names(group)]
+    if len(names) == 1 and ALL not in names:
+        return names  # The bench resolves a role itself, and notes it in the timeline.
+    down = [] if "trigger" in click.get_current_context().meta else send_command(cluster, "nodes")["down"]
+    nodes = [node for node in _resolved(cluster, names) if node not in down]
+    for node in down:
+        if node in names or not nodes:
+            raise UserError(f"{node} is down; start it with: restart {node}")
+    return nodes
+
+
+def _sides(cluster: str, sides: Sequence[str], *, both_ways: bool = True) -> dict[str, Any]:
+    """Return the fields of a fault on the links between two sides, or between one side and all other nodes."""
+    if len(sides) > 1:
+        return {"links": _links_between(cluster, sides, both_ways=both_ways)}
+    if {ALL, CLIENT}.isdisjoint(_names(sides[0])):
+        return {"sources": _names(sides[0]), "both_ways": both_ways}
+    return {"links": _links_between(cluster, [sides[0], ALL], both_ways=both_ways)}
+
+
+def _links_between(cluster: str, sides: Sequence[str], *, both_ways: bool = True) -> tuple[Link, ...]:
+    if len(sides) > 2:
+        raise click.UsageError(f"a link has two sides, not {' '.join(sides)!r}; write a group as n1,n2")
+    near, far = (_resolved(cluster, [side]) for side in sides)
+    links = {Link(source, target) for source in near for target in far if source != target}
+    if not links:
+        raise UserError(f"there is no link from {near[0]} to itself; name two different nodes")
+    if both_ways:
+        links = {each for link in links for each in cuts.between(*link)}
+    return tuple(sorted(links))

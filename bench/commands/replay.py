@@ -72,7 +72,7 @@ def replay_command(
     """Run a case again, check it, and explain a violation.
 
     CASE is a file; RUN is an ID from `runs`, a run's folder, or `last`. A simulated run is deterministic. A live run
-    skips and lists the faults that it does not support. A case of your own system, or with options, needs --system.
+    skips and lists the faults that it does not support. A case of your own system needs --system.
 
     BUG is a third-party bug from `bugs`. It runs live on the affected version, and then on the fixed one, if any.
     """
@@ -85,7 +85,8 @@ def replay_command(
             return _try_scenario(bug.file, world, version or bug.affected, tries, patience=patience, disk=disk)
         case, name, stored_visibility = find_case(str(bug.file) if bug else source, version, round_file)
         case = case.with_patience(patience).with_disk(disk).repeated(repeat or case.repeat)
-        prepared = prepare_world(world, case.system, name, visibility or stored_visibility, jobs, round_file)
+        chosen = world or ("live" if case.steps else None)
+        prepared = prepare_world(chosen, case.system, name, visibility or stored_visibility, jobs, round_file)
         return _try_case(out, prepared, case, tries)
 
     versions = [system] if system or not bug else [it for it in (bug.affected, bug.fixed) if it]
@@ -176,6 +177,8 @@ def print_trial(out: Console, trial: Trial) -> None:
     if run.digest is None:
         why = "" if run.verdict is Verdict.VALID else f": {trial.finding.reason}"
         played = counted(len(run.coverage.rounds), "round") if trial.case.rounds else "schedule"
+        if trial.case.steps:
+            played = counted(len(trial.case.steps), "step")
         print_lines(out, f"{run.verdict:8}{run.seconds:5.1f} s  {run.folder.name}  {played}{why}")
     if run.folder.exists():
         write_report(run.folder)

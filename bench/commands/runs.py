@@ -17,7 +17,7 @@ from bench.commands.output import VERDICT_COLOURS, console, print_lines
 from bench.core.phrases import counted
 from bench.report import drawing, page, terminal, writer
 from bench.report.export import export
-from bench.runs import store
+from bench.runs import by_hand, store
 from bench.runs.store import RunState, StoredRun
 from faults.errors import printable
 
@@ -64,12 +64,19 @@ def runs_command(as_json: bool, keep: int | None) -> None:
 @click.option("--open", "in_browser", is_flag=True, help="Open the run's report in a browser.")
 @click.option("--svg", type=click.Path(path_type=Path, dir_okay=False), help="Write the report's picture to this file.")
 @click.option("--export", "folder", type=click.Path(path_type=Path, file_okay=False), help="Write a bug report there.")
-def show_command(name: str, in_browser: bool, svg: Path | None, folder: Path | None) -> None:
+@click.option("--as-test", is_flag=True, help="Print the commands and clicks of a run of `up` as a pytest file.")
+def show_command(name: str, in_browser: bool, svg: Path | None, folder: Path | None, as_test: bool) -> None:
     """Show a run's findings, its timeline and the end of its log.
 
     RUN is an ID from `runs`, a run's folder, or `last`.
     """
     out, run = console(), store.find(runs_path(), name)
+    if as_test:
+        refuse("conflicts with --as-test; use one of them", "--open", "--svg", "--export")
+        with console(stderr=True).status("reading"):
+            source = by_hand.as_test(run)
+        click.echo(source, nl=False)
+        return
     if folder is not None:
         refuse("conflicts with --export; use one of them", "--open", "--svg")
         print_lines(

@@ -55,6 +55,8 @@ def shrink_command(
     CASE is a file; RUN is an ID from `runs`, a run's folder, or `last`.
     """
     case, name, stored_visibility = find_case(source, system, round_file)
+    if case.steps:
+        raise UserError(f"cannot shrink {source}: it was made by hand; delete lines from the test of `show --as-test`")
     out = console()
     prepared = prepare_world(world, case.system, name, visibility or stored_visibility, jobs, round_file)
     *_, last = follow(out, prepared.reproduce(case.with_patience(patience).with_disk(disk)))

@@ -19,10 +19,10 @@ import psutil
 from rich.console import Console
 
 from bench import PROGRAM
-from bench.checkers import SAFETY, no_bench_failure
 from bench.commands.options import (
     cluster_command,
     disk_option,
+    flaw_option,
     name_suffix,
     patience_option,
     profile_option,
@@ -34,22 +34,25 @@ from bench.commands.output import cluster_table, console, print_last, print_line
 from bench.commands.prerequisites import fetch_programs
 from bench.control import registry
 from bench.control.client import send_command
+from bench.control.command_log import record_last_state
 from bench.core.case import Plan, Settings, plan
 from bench.core.errors import WaitTimeoutError
 from bench.core.operations import Outcome
 from bench.core.timeline import Bypassed, select
+from bench.core.verdict import Visibility
 from bench.live.backend import LiveCluster
 from bench.live.capabilities import why_no_prometheus
 from bench.monitoring.files import MAX_SPEEDUP
-from bench.report.terminal import storage_summary
-from bench.runs import store
-from bench.runs.checking import NODE_CHECKS, name_of
+from bench.report.terminal import result_by_hand, storage_summary
+from bench.runs import by_hand, store
+from bench.runs.checking import checks_for_scenario, name_of, recheck
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.scenario_files import check_unsupported
 from bench.systems import BUILT_IN, command_system_name, find_system
+from bench.systems.protocol import System
 from bench.workloads import default_workload
 from faults.disk.data_loss import DiskModel
-from faults.errors import UserError
+from faults.errors import UserError, printable
 from faults.processes.managed import redirect_output
 
 if TYPE_CHECKING:
@@ -61,6 +64,8 @@ FIRST_WRITE_KEY = "bench-first"
 REPLICATION_DEADLINE_S = 5.0
 REFRESH_S = 0.3
 DETACH_DEADLINE_S = 600
+MAX_AUTO_CHECK_BYTES = 16 * 1024 * 1024
+"""The most evidence that is checked on exit; checking it takes a few seconds."""
 MAX_AUTO_REPORT_BYTES = 64 * 1024 * 1024
 """The largest run whose report is written on exit; writing it takes up to two seconds."""
 
@@ -71,6 +76,8 @@ class UpOptions(NamedTuple):
     name: str
     detached: bool
     full_disk: bool
+    profile: str
+    patience: float | None
     alerts_faster: int | None
     """The divisor for the delays of Prometheus alerts, or None to run without Prometheus."""
 
@@ -89,12 +96,14 @@ class UpOptions(NamedTuple):
 @click.option("--detached", is_flag=True, hidden=True, help="Internal: the background process of --detach.")
 @click.option("--full-disk", is_flag=True, help="Intercept writes, so that `disk NODE full` needs no restart. Slower.")
 @system_option
+@flaw_option
 @patience_option
 @disk_option
 @click.option("--command", help="Instead of --system: the command of one node, such as './mydb {node} {peer} {peers}'.")
 def up_command(
     nodes: int,
     system: str | None,
+    flaw: str | None,
     patience: float | None,
     disk: DiskModel | None,
     command: str | None,
@@ -109,7 +118,8 @@ def up_command(
 ) -> None:
     """Start a cluster of NODES (1 to 9) and show it until Ctrl-C.
 
-    Ctrl-C and SIGTERM are the normal end of a running cluster, so the exit status is then 0.
+    Ctrl-C and SIGTERM are the normal end of a running cluster, so the exit status is then 0. The run is checked,
+    and `show last --as-test` writes your commands as a test.
     """
     if command is not None:
         if system is not None:
@@ -126,16 +136,19 @@ def up_command(
         prometheus = False
     if spare and (reason := find_system(system or BUILT_IN).why_unsupported("join")) is not None:
         raise click.UsageError(f"--spare is for nodes that may join: {reason}")
+    if flaw and (reason := find_system(system or BUILT_IN).why_unsupported("flaws")) is not None:
+        raise click.UsageError(f"--flaw is for the bundled node: {reason}")
     settings = Settings().with_patience(patience or find_system(system or BUILT_IN).patience).with_disk(disk)
-    cluster_plan = plan(nodes, spare=spare, profile=profile, settings=settings, system=system or BUILT_IN)
+    cluster_plan = plan(nodes, spare=spare, profile=profile, settings=settings, system=system or BUILT_IN, flaw=flaw)
     if detach:
         _detach(name, cluster_plan.system)
         return
     with registry.reserved(name):
-        _run(cluster_plan, profile, runs, UpOptions(name, detached, full_disk, alerts_faster if prometheus else None))
+        speedup = alerts_faster if prometheus else None
+        _run(cluster_plan, runs, UpOptions(name, detached, full_disk, profile, patience, speedup))
 
 
-def _run(cluster_plan: Plan, profile: str, runs: Path, options: UpOptions) -> None:
+def _run(cluster_plan: Plan, runs: Path, options: UpOptions) -> None:
     from bench.control.serving import SIGNALS, Shutdown  # Slow to import, and --detach does not need it.
 
     shutdown = Shutdown()
@@ -148,29 +161,41 @@ def _run(cluster_plan: Plan, profile: str, runs: Path, options: UpOptions) -> No
         if signal.getsignal(number) is not signal.SIG_IGN:  # As under nohup.
             signal.signal(number, shutdown.on_signal)
     check_unsupported(system := find_system(cluster_plan.system))
-    trace_checks = () if system.why_unsupported("traces") else SAFETY
-    manifest = Manifest(
-        kind=RunKind.UP,
-        name=f"up-{options.name}",
-        world="live",
-        plan=cluster_plan,
-        profile=profile,
-        leases=system.why_unsupported("lease") is None,
-        guarantees=dict(system.guarantees),
-        expected=system.expected,
-        version=system.find_version(),
-        # Only a later `check` command runs these, so that shutdown stays fast.
-        checks=tuple(map(name_of, (*trace_checks, *default_workload(system).checks, *NODE_CHECKS, no_bench_failure))),
-    )
-    with store.Recording(runs, manifest) as recording:
+    with store.Recording(runs, _manifest(cluster_plan, system, options)) as recording:
         cluster = LiveCluster(cluster_plan, recording, system=system, server=toxiproxy)
         cluster.backend.needs = ["full_disk"] if options.full_disk else []
         with contextlib.ExitStack() as exits:
             with out.status(f"starting {len(cluster_plan.nodes)} nodes and Toxiproxy"):
                 exits.enter_context(cluster)
             print_last(_serve(cluster, options, shutdown, out, fetch_s))
+            record_last_state(cluster)
+            cluster.injector.end_scenario()
         recording.finish(store.Findings())
-    run = store.read(recording.folder)
+    _conclude(store.read(recording.folder), system)
+
+
+def _manifest(cluster_plan: Plan, system: System, options: UpOptions) -> Manifest:
+    visibility = Visibility.BLACK_BOX if system.why_unsupported("traces") else Visibility.WHITE_BOX
+    return Manifest(
+        kind=RunKind.UP,
+        name=f"up-{options.name}",
+        world="live",
+        plan=cluster_plan,
+        profile=options.profile,
+        patience=options.patience,
+        leases=system.why_unsupported("lease") is None,
+        guarantees=dict(system.guarantees),
+        expected=system.expected,
+        version=system.find_version(),
+        checks=tuple(map(name_of, checks_for_scenario((), visibility, default_workload(system)))),
+    )
+
+
+def _conclude(run: store.StoredRun, system: System) -> None:
+    """Check the run and write its report, as far as that is quick, and print the result."""
+    if run.evidence_bytes <= MAX_AUTO_CHECK_BYTES:
+        run = by_hand.store_result(run, recheck(run, default_workload(system).all_checks).findings)
+    print_last("\n".join(map(printable, result_by_hand(run))))
     if run.size_bytes <= MAX_AUTO_REPORT_BYTES:
         write_report(run.folder)
     else:
@@ -252,7 +277,7 @@ def _print_instructions(cluster: LiveCluster, name: str, leader: str, seconds: f
     for example in cluster.backend.system.examples(cluster.backend.processes[leader].plan):
         out.print(f"  {example}", soft_wrap=True)
     target = "leader" if cluster.why_unsupported("leader") is None else leader
-    print_lines(out, "from another terminal (also: split, cut, delay, limit, heal, member, status --open, down)")
+    print_lines(out, "from another terminal (also: split, cut, delay, limit, heal, member, status --open, check, down)")
     print_lines(out, f"  {PROGRAM} kill {target}{name_suffix(name)}")
     out.print(f"logs and data: {cluster.backend.recording.folder}", soft_wrap=True)
 

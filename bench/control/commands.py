@@ -1,30 +1,43 @@
 """The commands of the control API, used by the command line and the dashboard."""
 
 import inspect
-from collections.abc import Callable, Iterable
-from typing import Annotated, Any, Literal, get_args
+from collections.abc import Callable, Iterable, Sequence
+from typing import Annotated, Any, Literal
 
 import msgspec
 
 from bench.control.background import BackgroundWorkload
+from bench.control.command_log import recording_commands
 from bench.control.event_feed import EventFeed
-from bench.core.faults import AnyFault, DamagedFile, FailedFsync, Fault, NodeFault, Pause, Stop
-from bench.core.operations import AdminRequest, Join, Leave, Operation, Outcome, TakeSnapshot, Transfer
+from bench.core import phrases, steps
+from bench.core.faults import (
+    FAULTS,
+    AnyFault,
+    DamagedFile,
+    FailedFsync,
+    Fault,
+    NodeFault,
+    Pause,
+    PowerLoss,
+    Shutdown,
+    Stop,
+    Target,
+)
+from bench.core.faults.links import OnLinks
+from bench.core.operations import AdminRequest, Invoke, Join, Leave, Operation, Outcome, TakeSnapshot, Transfer
 from bench.core.phrases import describe_blockers
 from bench.core.status import NodeStatus, leader_among, members_of
 from bench.core.timeline import FileDamaged, Triggered, UnsyncedDataLost, select
 from bench.live.backend import LiveCluster
 from bench.report.link_matrix import groups_of, link_label
 from bench.workloads.key_value.requests import Delete, Freshness, Get, Put, not_served
-from faults import cuts
 from faults.errors import require_known
-from faults.links import CLIENT, UP
+from faults.links import UP, Link
 
 NAMES = (
-    *("status", "resolve", "get", "put", "delete", "workload", "member", "down"),
+    *("status", "resolve", "nodes", "get", "put", "delete", "workload", "member", "down"),
     *("inject", "heal", "restart", "resume", "copy-disk"),
 )
-FAULTS = {kind.__name__: kind for kind in get_args(AnyFault)}
 STATUS_EVENTS = 50
 Command = tuple[Any, Callable[[Any], dict[str, Any]]]
 """The type of a command's arguments, and the function that performs it."""
@@ -113,14 +126,22 @@ class Commands:
         clients: Annotated[int, msgspec.Meta(ge=1, le=64)] = 3,
         rate_per_s: Annotated[float, msgspec.Meta(gt=0, le=10_000)] = 10.0,
     ) -> dict[str, Any]:
-        if workload is None:
-            self._workload.stop()
-        else:
-            self._workload.start(workload, clients, rate_per_s)
+        stop = [steps.StopClients()] if self._workload.state()["workload"] else []
+        with recording_commands(self._cluster) as commands:
+            if workload is None:
+                self._workload.stop()
+                commands += stop
+            else:
+                self._workload.start(workload, clients, rate_per_s)
+                commands += [*stop, steps.StartClients(workload, clients, rate_per_s)]
         return self._workload.state()
 
     def resolve(self, node: str) -> dict[str, Any]:
         return {"node": self._cluster.resolve(node)}
+
+    def nodes(self) -> dict[str, Any]:
+        down = [node for node in self._cluster.nodes if not self._backend.processes.exists(node)]
+        return {"all": self._cluster.nodes, "down": down}
 
     def inject(self, fault: AnyFault) -> dict[str, Any]:
         """Begin a fault, and return its nodes or links. After a power loss, `losses` has each node's lost data."""
@@ -129,7 +150,11 @@ class Commands:
             for node in map(cluster.resolve, fault.named()):
                 if not self._backend.processes.exists(node):
                     raise ValueError(f"{node} is down; start it with: restart {node}")
-        targets = cluster.begin(fault)
+        with recording_commands(cluster) as commands:
+            if fault.on:
+                fault = fault.renamed(cluster.resolve)
+            targets = cluster.begin(fault)
+            commands.append(steps.Inject(_on_targets(fault, targets)))
         losses = [f"{it.node} {it.phrase}" for it in select(cluster.timeline[first_record:], UnsyncedDataLost)]
         damaged = "".join(f"{it.node} {it.phrase}" for it in select(cluster.timeline[first_record:], FileDamaged))
         return {"targets": list(map(str, targets)), "losses": losses, "damaged": damaged}
@@ -140,25 +165,38 @@ class Commands:
         nodes = paused if node is None else [self._cluster.resolve(node)]
         if not nodes or nodes[0] not in paused:
             raise ValueError(f"cannot resume: {f'{nodes[0]} is not' if nodes else 'no node is'} paused")
-        return {"nodes": list(map(self._cluster.resume, nodes))}
+        with recording_commands(self._cluster) as commands:
+            commands += [steps.Heal(self._cluster.resume(name), only=Pause.__name__) for name in nodes]
+        return {"nodes": nodes}
 
     def restart(
         self, node: str, wipe: bool = False, older: bool = False, without: str = "", system: str | None = None
     ) -> dict[str, Any]:
-        if system is not None:
-            if wipe or older or without:
-                raise ValueError("cannot change the version and the disk at once; restart twice")
-            node = self._cluster.resolve(node)
-            self._cluster.set_version(node, system)
-            if self._cluster.is_running(node):
-                self._cluster.shut_down(node)
-        first_record = len(self._cluster.timeline)
-        node = self._cluster.restart(node, wipe=wipe, older=older, without=without)
+        cluster = self._cluster
+        if system is not None and (wipe or older or without):
+            raise ValueError("cannot change the version and the disk at once; restart twice")
+        node = cluster.resolve(node)
+        with recording_commands(cluster) as commands:
+            if system is not None:
+                cluster.set_version(node, system)
+                commands.append(steps.SetVersion(node, system))
+                if cluster.is_running(node):
+                    commands.append(steps.Inject(Shutdown(cluster.shut_down(node))))
+            first_record = len(cluster.timeline)
+            starts = self._backend.processes.starts[node]
+            try:
+                cluster.restart(node, wipe=wipe, older=older, without=without)
+            finally:
+                if self._backend.processes.starts[node] > starts:  # A start that fails may be the bug.
+                    commands.append(steps.Restart(node, wipe, older, without))
         events = [f"{it.node} {it.phrase}" for it in select(self._cluster.timeline[first_record:], Triggered)]
         return {"node": node, "is_running": self._backend.processes.exists(node), "triggered": events}
 
     def copy_disk(self, node: str) -> dict[str, Any]:
-        self._cluster.copy_disk(node := self._cluster.resolve(node))
+        node = self._cluster.resolve(node)
+        with recording_commands(self._cluster) as commands:
+            self._cluster.copy_disk(node)
+            commands.append(steps.CopyDisk(node))
         return {"node": node}
 
     def get(self, key: str, node: str | None = None, freshness: Freshness = Freshness.STALE) -> dict[str, Any]:
@@ -180,7 +218,9 @@ class Commands:
         requests: dict[str, AdminRequest] = {"join": Join(node), "leave": Leave(node), "transfer": Transfer(node)}
         target, request = (node, TakeSnapshot()) if action == "snapshot" else ("leader", requests[action])
         self._backend.require(request.function)
-        operation = self._cluster.client(target).call(request)
+        with recording_commands(self._cluster) as commands:
+            operation = self._cluster.client(target).call(request)
+            commands.append(steps.Administer(operation.node, request))
         if operation.outcome is not Outcome.OK:
             problem = "refused" if operation.outcome is Outcome.FAILED else "did not confirm the change"
             raise ValueError(f"{operation.node} {problem}: {operation.response.message or operation.reason}")
@@ -189,7 +229,10 @@ class Commands:
     def _call(self, node: str | None, request: Get | Put | Delete) -> Operation:
         """Send a request, following redirects. Raises ValueError unless it succeeds."""
         self._backend.aim_at(request.key)
-        operation = self._cluster.client(self._first_node(node), follow_redirects=True).call(request)
+        with recording_commands(self._cluster) as commands:
+            operation = self._cluster.client(self._first_node(node), follow_redirects=True).call(request)
+            stored = Invoke(request.function, request.arguments, request.access)
+            commands.append(steps.Send(operation.node, stored, operation.ok, _seen(operation)))
         if operation.outcome is not Outcome.OK:
             raise ValueError(not_served(operation, describe_blockers(self._backend.blockers())))
         return operation
@@ -207,22 +250,27 @@ class Commands:
             )
         return node
 
-    def heal(self, a: str | None = None, b: str | None = None, only: str | None = None) -> dict[str, Any]:
-        """End the faults on all links, on those between `a` and `b`, or on the node `a`. `only` names a fault class."""
+    def heal(self, node: str | None = None, links: tuple[Link, ...] = (), only: str | None = None) -> dict[str, Any]:
+        """End the faults of `node`, or on `links`, or else on all links. `only` names a fault class."""
         cluster, backend = self._cluster, self._backend
         kind = FAULTS[require_known("fault", only, FAULTS)] if only else Fault
-        if a is not None and b is None:
-            cluster.heal(a := cluster.resolve(a), kind)
-            return {"node": a}
-        ends = [name if name == CLIENT else cluster.resolve(name) for name in (a, b) if name is not None]
+        if node is not None:
+            node = cluster.resolve(node)
+            with recording_commands(cluster) as commands:
+                cluster.heal(node, kind)
+                commands.append(steps.Heal(node, only=only))
+            return {"node": node}
         before = cluster.network.state()
-        links = cuts.between(*ends) if ends[1:] else before.keys()
-        affected = cluster.injector.hits(links)
-        waiting = [] if ends else [fault for fault in cluster.injector.waiting() if isinstance(fault, kind)]
-        cluster.injector.heal(cluster.nodes, waiting.__contains__)
-        cluster.network.heal(links, kind)
-        after = cluster.network.state()
-        healed = sorted(link for link in after if after[link] != before[link])
+        affected = cluster.injector.hits(links or before.keys())
+        waiting = [] if links else [fault for fault in cluster.injector.waiting() if isinstance(fault, kind)]
+        with recording_commands(cluster) as commands:
+            cluster.injector.heal(cluster.nodes, waiting.__contains__)
+            cluster.network.heal(links or None, kind)
+            after = cluster.network.state()
+            healed = sorted(link for link in after if after[link] != before[link])
+            if healed:
+                is_all = set(after.values()) == {UP}
+                commands.append(steps.Heal() if is_all else steps.Heal(links=tuple(healed), only=only))
         return {
             "links": list(map(str, healed)),
             "still_faulty": {str(link): str(after[link]) for link in healed if after[link] != UP},
@@ -237,6 +285,26 @@ class Commands:
         stopping = [node for node in self._cluster.nodes if self._backend.processes.exists(node)]
         self._on_down(by)
         return {"nodes": stopping, "folder": str(self._backend.recording.folder)}
+
+
+def _on_targets(fault: AnyFault, targets: Sequence[Target]) -> AnyFault:
+    """Return the fault with the nodes or links on which it has begun, in place of roles such as "leader"."""
+    if fault.on:
+        return fault
+    if isinstance(fault, OnLinks):
+        return msgspec.structs.replace(fault, sources=(), targets=(), both_ways=True, links=targets)
+    if isinstance(fault, PowerLoss):
+        return PowerLoss(tuple(map(str, targets)))
+    return fault.renamed(lambda _: str(targets[0]))
+
+
+def _seen(operation: Operation) -> str:
+    """Describe the outcome of a request for a comment in a test."""
+    if not operation.ok:
+        return "refused" if operation.outcome is Outcome.FAILED else "not confirmed"
+    if not isinstance(operation.request, Get):
+        return "acknowledged"
+    return "no value" if operation.value is None else f'"{phrases.short(operation.value)}"'
 
 
 def _reported_members(statuses: Iterable[NodeStatus | None]) -> dict[str, str]:

@@ -13,10 +13,17 @@ from bench.control.api import LoopbackServer, control_app
 from bench.control.commands import Commands
 from bench.control.dashboard.pages import cluster_blueprint, shared
 from bench.control.dashboard.recent import RecentActivity
+from bench.core.verdict import Finding, first_violation
 from bench.live.backend import LiveCluster
+from bench.runs import store
+from bench.runs.checking import recheck
+from bench.workloads import default_workload
 
 STATUS_TTL_S, PICTURE_TTL_S = 0.4, 1.0
 """Cache lifetimes for the dashboard. A fault that begins or ends invalidates the status early."""
+CHECK_TTL_S = 1.0
+CHECK_CPU_BUDGET = 0.1
+"""The share of a core for checks while a page is open. Each reads the whole run, so they become rarer as it grows."""
 SIGNALS = {signal.SIGINT: "Ctrl-C", signal.SIGTERM: "SIGTERM", signal.SIGHUP: "SIGHUP"}
 """The signals that stop the cluster gracefully."""
 
@@ -50,7 +57,8 @@ def serving(name: str, cluster: LiveCluster, shutdown: Shutdown) -> Iterator[Com
     commands = Commands(cluster, lambda by: shutdown.put(f"taken down by: {by}"))
     status = shared(partial(commands.status, scan_bypasses=False), STATUS_TTL_S, lambda: len(cluster.injector.active()))
     recent = RecentActivity(cluster, {node: cluster.backend.processes[node].plan.trace for node in cluster.nodes})
-    views = cluster_blueprint(status, shared(recent.picture, PICTURE_TTL_S), commands.feed.after)
+    violation = shared(partial(_violation_so_far, cluster), CHECK_TTL_S, cpu_budget=CHECK_CPU_BUDGET)
+    views = cluster_blueprint(status, shared(recent.picture, PICTURE_TTL_S), commands.feed.after, violation)
     server = LoopbackServer(control_app(token, commands.table, views))
     cluster.backend.processes.on_crash = "ignore"
     server.start()
@@ -61,3 +69,8 @@ def serving(name: str, cluster: LiveCluster, shutdown: Shutdown) -> Iterator[Com
     finally:
         registry.unregister(name)
         server.stop()
+
+
+def _violation_so_far(cluster: LiveCluster) -> Finding | None:
+    run = store.read(cluster.backend.recording.folder)
+    return first_violation(recheck(run, default_workload(cluster.backend).all_checks).findings.all)

@@ -1,7 +1,8 @@
 """Cases: all the inputs of a run, in one editable JSON file.
 
-A case is one cluster's life: a `Plan`, a workload, and either rounds (`bench.rounds`) or a fault schedule
-(`bench.cluster.nemesis`). A simulated run is reproducible to the byte; a live run only as far as the machine allows.
+A case is one cluster's life: a `Plan`, a workload, and either rounds (`bench.rounds`), a fault schedule
+(`bench.cluster.nemesis`) or the steps of a run by hand (`bench.by_hand`). A simulated run is reproducible to the byte;
+a live run only as far as the machine allows.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from bench.core.faults import Damage
 from bench.core.faults.base import Name
 from bench.core.operations import AdminRequest
 from bench.core.schedule import MAX_NODES, AnyAction, Schedule
+from bench.core.steps import Inject, Step
 from faults.arguments import convert_fields
 from faults.disk.data_loss import DiskModel
 from faults.errors import UserError
@@ -25,6 +27,7 @@ VERSION = 1
 VALID_VALUES = {
     "fault": [kind.__name__ for kind in get_args(AnyAction)],
     "ask": [kind.__name__.lower() for kind in get_args(AdminRequest)],
+    "step": [kind.__name__ for kind in get_args(Step)],
     "mode": list(Mode),
     "damage": list(Damage),
 }
@@ -181,7 +184,7 @@ NO_SCHEDULE = Schedule(nodes=("none",), members=("none",), length_s=0, faults=()
 
 
 class Case(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """All the inputs of a run. Raises UserError for an unsupported version, or unless it has rounds or a schedule."""
+    """All the inputs of a run. Raises UserError for another version, or unless it has rounds, steps or a schedule."""
 
     schedule: Schedule = NO_SCHEDULE
     settings: Settings = Settings()
@@ -195,8 +198,11 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     system: str = "konsul"
     flaw: str | None = None
     rounds: tuple[Turn, ...] = ()
+    steps: tuple[Step, ...] = ()
     nodes: Annotated[int, msgspec.Meta(ge=1, le=MAX_NODES)] = 3
-    """The size of the cluster for rounds. A schedule names its own nodes."""
+    """The size of the cluster for rounds and steps. A schedule names its own nodes."""
+    spare: Annotated[int, msgspec.Meta(ge=0, le=MAX_NODES)] = 0
+    """The number of further nodes that steps can add to the cluster."""
     load: LoadSize = LoadSize()
     left_out: tuple[str, ...] = ()
     """The kinds of faults that no round may inject."""
@@ -207,12 +213,12 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     def __post_init__(self) -> None:
         if self.version != VERSION:
             raise UserError(f"unsupported case version {self.version}; this program reads version {VERSION}")
-        if bool(self.rounds) == (self.schedule != NO_SCHEDULE):
-            raise UserError("a case has either `rounds` or a `schedule`; give one of them")
+        if [bool(self.rounds), bool(self.steps), self.schedule != NO_SCHEDULE].count(True) != 1:
+            raise UserError("a case has either `rounds` or a `schedule` or `steps`; give one of them")
 
     @property
     def plan(self) -> Plan:
-        names = plan(self.nodes) if self.rounds else self.schedule
+        names = plan(self.nodes, spare=self.spare) if self.rounds or self.steps else self.schedule
         return Plan(
             nodes=names.nodes,
             members=names.members,
@@ -225,7 +231,8 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     @property
     def needs(self) -> tuple[str, ...]:
         """The cluster capabilities that the faults require, without duplicates."""
-        return tuple(dict.fromkeys(need for fault in self.schedule.faults for need in fault.all_needs))
+        faults = (*self.schedule.faults, *(step.fault for step in self.steps if isinstance(step, Inject)))
+        return tuple(dict.fromkeys(need for fault in faults for need in fault.all_needs))
 
     def on(self, system: str | None) -> Case:
         return self if system is None else msgspec.structs.replace(self, system=system)
@@ -234,6 +241,8 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
         return msgspec.structs.replace(self, settings=self.settings.with_patience(patience))
 
     def repeated(self, times: int) -> Case:
+        if self.steps and times > 1:
+            raise UserError("cannot repeat steps in one run: they begin with a new cluster; use --tries")
         if self.rounds:
             return msgspec.structs.replace(self, repeat=times)
         return msgspec.structs.replace(self, schedule=self.schedule.repeated(times))
@@ -247,12 +256,14 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
         return msgspec.structs.replace(self, schedule=msgspec.structs.replace(self.schedule, faults=kept))
 
     def to_json(self) -> bytes:
-        """Return JSON with one round or fault per line, and only the settings that differ from their defaults."""
+        """Return JSON with one round, step or fault per line, and only the settings that differ from their defaults."""
         encode, name, body = msgspec.json.encode, b"schedule", self.schedule.to_json().rstrip()
         fields = ["seed", "workload", "rate_per_s", "retries", "system", "flaw", "version"]
-        if self.rounds:
-            name, body = b"rounds", b"[\n%s\n]" % b",\n".join(b"  " + encode(turn) for turn in self.rounds)
-            fields = ["system", "flaw", "seed", "nodes", "workload", "load", "left_out", "repeat", "version"]
+        if self.rounds or self.steps:
+            name = b"rounds" if self.rounds else b"steps"
+            body = b"[\n%s\n]" % b",\n".join(b"  " + encode(entry) for entry in self.rounds or self.steps)
+            own_fields = ["load", "left_out", "repeat"] if self.rounds else ["spare"]
+            fields = ["system", "flaw", "seed", "nodes", "workload", *own_fields, "version"]
             fields = [field for field in fields if getattr(self, field)]
         head = encode({field: getattr(self, field) for field in fields})[:-1]
         return b'%s,\n"settings": %s,\n"%s": %s}\n' % (head, encode(self.settings), name, body)

@@ -3,13 +3,15 @@
 import itertools
 import math
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property
-from typing import Any
+from typing import Any, Self
+
+import msgspec
 
 from bench.core.case import Settings
 from bench.core.expected import Expected
-from bench.core.operations import Operation
+from bench.core.operations import NO_RESPONSE, Operation
 from bench.core.timeline import R, Ready, Record, ScenarioEnded, select
 
 TraceRecord = Mapping[str, Any]
@@ -37,6 +39,21 @@ class Evidence:
     def records(self, kind: type[R]) -> Iterator[R]:
         """Yield the timeline's records of one class of `bench.core.timeline`."""
         return select(self.timeline, kind)
+
+    def until(self, at_s: float) -> Self:
+        """Return the evidence as it was at this time, with the requests that were then in flight as such."""
+        history = []
+        for op in self.history:
+            if op.completed_s <= at_s:
+                history.append(op)
+            elif op.invoked_s <= at_s:
+                history.append(msgspec.structs.replace(op, response=NO_RESPONSE, completed_s=math.inf))
+        traces = {
+            node: tuple(itertools.takewhile(lambda record: record["at_s"] <= at_s, trace))
+            for node, trace in self.traces.items()
+        }
+        timeline = [record for record in self.timeline if record.at_s <= at_s]
+        return replace(self, history=tuple(history), traces=traces, timeline=(*timeline, ScenarioEnded(at_s)))
 
     @cached_property
     def restart_s(self) -> float:

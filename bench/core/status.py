@@ -75,6 +75,19 @@ def leader_among(statuses: Iterable[NodeStatus | None]) -> NodeStatus | None:
     return max(leaders, key=lambda leader: (leader.term, sum(status.leader == leader.name for status in responding)))
 
 
+def elected_leader(statuses: Iterable[NodeStatus | None]) -> str | None:
+    """Return the leader's name if a majority follows it in its term."""
+    responding = [status for status in statuses if status is not None]
+    leader = leader_among(responding)
+    if leader is None:
+        return None
+    # A follower with an empty log has no configuration. If the bootstrap node were killed before a majority had one,
+    # the remaining nodes could never elect a leader.
+    followers = [status for status in responding if status.leader == leader.name and status.members]
+    same_term = [status for status in followers if leader.term in (0, status.term) or not status.term]
+    return leader.name if len(same_term) * 2 > len(leader.members) else None
+
+
 def have_converged(statuses: Mapping[str, NodeStatus | None]) -> bool:
     """Return whether there is a leader, and all members in `statuses` follow it and have applied its whole log.
 

@@ -14,6 +14,7 @@ from bench.core import phrases
 from bench.core.case import Turn
 from bench.core.faults import AnyFault, Target, Trigger
 from bench.core.faults.mechanisms import Hits
+from bench.core.steps import Command
 from faults.disk.data_loss import DataLoss, DiskModel
 from faults.links import Link
 
@@ -341,6 +342,22 @@ class RecoveryEnded(Record, frozen=True):
 
 
 # The bench itself
+
+
+class Commanded(Record, frozen=True):
+    """A person's command or click that began at `since_s`, with the state of the cluster at that moment.
+
+    The last one of a run has no commands. Without a single leader, the state is empty.
+    """
+
+    since_s: float
+    commands: tuple[Command, ...] = ()
+    leader: str | None = None
+    """The leader that a majority follows."""
+    claimants: tuple[str, ...] = ()
+    """The nodes that report themselves leader."""
+    followers: tuple[str, ...] = ()
+    has_converged: bool = False
 
 
 class Bypassed(Record, frozen=True):

@@ -39,7 +39,11 @@ HELP = {
     "runs": "store all runs in this folder (default: ./runs, and only those that are not VALID)",
 }
 KEEP_HELP = "leave the cluster of a failed test running for inspection, until Ctrl-C"
-CASE_KEYS = ((b'"schedule"', b'"members"', b'"length_s"'), (b'"rounds"', b'"name"'))
+CASE_KEYS = (
+    (b'"schedule"', b'"members"', b'"length_s"'),
+    (b'"rounds"', b'"name"'),
+    (b'"steps"', b'"step"', b'"settings"'),
+)
 """A case of the bench has one of these sets of keys. A damaged file that has one fails as a test."""
 
 

@@ -208,7 +208,9 @@ def replay_case(item: pytest.Item, system: str | Path) -> None:
         kind, configured = case_file.read(item.path).system.partition("@")[0], str(system)
         replaces = kind == configured.partition("@")[0] or (not is_shipped(kind) and configured != BUILT_IN)
         case = case_file.load(item.path, configured if replaces else None).with_patience(options.patience)
-        world = options.world or ("simulated" if case.system == BUILT_IN else "live")
+        if options.flaw:
+            case = msgspec.structs.replace(case, flaw=None if options.flaw == NO_FLAW else options.flaw)
+        world = options.world or ("simulated" if case.system == BUILT_IN and not case.steps else "live")
         case = case.on(_fetch(item.config, case.system, world))
         name, own = item.path.name.removesuffix(".case.json"), next(item.path.parent.glob("rounds.py"), None)
         run = runner.run_case(case, runs=options.runs, world=world, name=name, round_file=own if case.rounds else None)

@@ -18,6 +18,7 @@ from bench.report.redaction import redact, redact_source
 from bench.report.run_view import RunView, view_of
 from bench.rounds import ROUNDS
 from bench.runs import case_file, store
+from bench.runs.manifest import RunKind
 from bench.runs.store import StoredRun
 from bench.scenarios import SCENARIOS
 from bench.systems import SHIPPED, description_path
@@ -34,6 +35,9 @@ def export(run: StoredRun, folder: Path) -> list[str]:
     """Write the folder, and return a line for each file. Raises UserError and OSError."""
     if folder.exists() and any(folder.iterdir()):
         raise UserError(f"cannot export to {folder}: it is not empty; name a new folder")
+    if run.manifest.kind is RunKind.UP and run.manifest.verdict is None:
+        advice = "`down` stores one" if run.state is store.RunState.RUNNING else f"see: {PROGRAM} replay {run.id}"
+        raise UserError(f"cannot export {run.id}: it has no result yet; {advice}")
     run, case = _smallest(run)
     view, manifest, name = view_of(run), run.manifest, run.manifest.plan.system
     if (finding := first_violation(view.findings)) is None:
@@ -46,7 +50,8 @@ def export(run: StoredRun, folder: Path) -> list[str]:
 
     system, builds = _portable_name(name)
     plan, own_copy = structs.replace(manifest.plan, system=system), str(OWN / own.name) if own else None
-    sent = StoredRun(run.folder, structs.replace(manifest, plan=plan, file=own_copy))
+    kind = RunKind.CASE if case else manifest.kind
+    sent = StoredRun(run.folder, structs.replace(manifest, kind=kind, plan=plan, file=own_copy))
     view = replace(view, run=sent, case=case.on(system) if case else None)
     command = "python -m bench" + terminal.repeat_command(replace(sent, folder=Path())).removeprefix(PROGRAM)
     texts = {
@@ -115,6 +120,7 @@ def _issue(view: RunView, finding: Finding, system: schema.Description | None, o
         bench=__version__,
         manifest=manifest,
         case=view.case,
+        steps=terminal.faults(view.case).splitlines()[1:] if view.case and view.case.steps else [],
         finding=finding,
         check=page.describe_check(finding.check),
         description=system,

@@ -61,6 +61,7 @@ def _replay(case: Case | None, manifest: Manifest, operations: int) -> Replay:
     if (
         case is None
         or case.rounds
+        or case.steps
         or manifest.world == "live"
         or manifest.machine.code != code_digest()
         or operations > MAX_REPLAY_OPERATIONS

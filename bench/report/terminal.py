@@ -8,6 +8,7 @@ from pathlib import Path
 from rich.filesize import decimal
 
 from bench import PROGRAM
+from bench.by_hand.as_test import write_steps
 from bench.core.case import Case
 from bench.core.evidence import Evidence
 from bench.core.periods import active_faults
@@ -101,6 +102,8 @@ def header(manifest: Manifest) -> list[str]:
 def faults(case: Case, failed: RoundEnded | None = None) -> str:
     """List the case's faults or rounds. A long list of rounds gives way to the one that has `failed`."""
     schedule, nodes = case.schedule, listed(case.plan.nodes)
+    if case.steps:
+        return _section(f"the steps, on {nodes}", write_steps(case.steps, len(case.plan.nodes)))
     if case.rounds:
         repeated = f", up to {case.repeat} times" * (case.repeat > 1)
         turns = case.rounds
@@ -183,6 +186,8 @@ def repeat_command(run: StoredRun) -> str:
             options += ["--disk", disk] if (disk := manifest.plan.settings.disk) else []
             options += ["--flaw", manifest.plan.flaw] if manifest.plan.flaw is not None else []
             return shlex.join([*PROGRAM.split(), "run", name, *options])
+        case RunKind.UP if (run.folder / CASE).exists():
+            return replay_command_for(run.folder / CASE, manifest)
         case RunKind.CASE:
             return replay_command_for(run.folder / CASE, manifest)
     return ""
@@ -223,6 +228,24 @@ def _shortened(lines: list[str], run: StoredRun) -> list[str]:
 
 def explanation(causes: Explanation) -> str:
     return "\n".join(["events leading to the violation, in seconds from the start", *causes.lines()])
+
+
+def result_by_hand(run: StoredRun) -> list[str]:
+    """Return the result of a cluster that has stopped, what was not checked, and how to keep its steps."""
+    stored = run.findings()
+    if stored is None or not stored.all:
+        return [
+            "not checked yet, because that would take a while; to check it and store the result:",
+            f"  {PROGRAM} check {run.id}",
+        ]
+    if combined(stored.all) is Verdict.VALID:
+        lines = ["VALID   no check found a violation in what has happened"]
+    else:
+        lines = findings(notable(stored.all), system=system_of(run.manifest))
+    lines += findings(stored.online)
+    if (run.folder / CASE).exists():
+        lines += ["to keep these steps as a test:", f"  {PROGRAM} show {run.id} --as-test > test_by_hand.py"]
+    return lines
 
 
 def storage_summary(run: StoredRun) -> str:

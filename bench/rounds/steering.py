@@ -18,8 +18,8 @@ from bench.core.faults import AnyFault, Crash, Cut, FailedFsync, FullDisk, Pause
 from bench.core.operations import Request
 from bench.core.phrases import counted
 from bench.core.timeline import Logged, select
-from bench.core.workload import until_done
 from bench.rounds.load import Load
+from bench.scenarios.steps import send_in_background
 from bench.workloads import FUNCTIONS
 from faults import cuts
 from faults.arguments import converts_method_arguments
@@ -161,9 +161,7 @@ class Steering:
     def send(self, node: str, request: Request) -> None:
         """Send an operator's request once, without waiting for its response."""
         self.cluster.backend.require(request.function)
-        self.cluster.backend.workers([until_done(request, lambda: False)], [self.cluster.resolve(node)]).start(
-            at_once=True
-        )
+        send_in_background(self.cluster, node, request)
 
     # Waits
 

@@ -3,10 +3,12 @@
 from pathlib import Path
 
 from bench.core.case import Case
+from bench.core.steps import SetVersion
 from bench.core.verdict import Visibility
 from bench.corpus import BUGS
-from bench.runs import store
-from bench.systems import find_system, is_path, is_shipped
+from bench.runs import by_hand, store
+from bench.runs.manifest import RunKind
+from bench.systems import find_system, is_path, is_shipped, versions_of
 from bench.workloads import WORKLOADS
 from bench.workloads.own import OWN
 from faults.errors import UserError, require_known
@@ -15,9 +17,17 @@ from faults.errors import UserError, require_known
 def load(file: Path, system: str | None = None) -> Case:
     """Return the case, to run on the user's `system` or else on the shipped one that it names.
 
-    Raises OSError, and UserError if the case is invalid or would run a path, a command or an option of its own.
+    Raises OSError, and UserError if the case is invalid or would run a path or a command of its own.
     """
-    case = read(file)
+    return _trusted(read(file), file, system)
+
+
+def _trusted(case: Case, file: Path, system: str | None) -> Case:
+    named = versions_of(system) if system else []
+    for step in case.steps:
+        if isinstance(step, SetVersion) and not (is_shipped(step.system) or step.system in named):
+            advice = "if you trust it, add it to --system after a comma"
+            raise UserError(f"{file}: refusing the version {step.system!r}: it can run any code; {advice}")
     if system is not None or is_shipped(case.system):
         return case.on(system)
     if case.system.isalnum() and not is_path(case.system):  # Probably a misspelling.
@@ -26,8 +36,8 @@ def load(file: Path, system: str | None = None) -> Case:
         except UserError as error:
             raise UserError(f"{file}: {error}") from error
     raise UserError(
-        f"{file}: refusing the system {case.system!r}: a case may name only a shipped system and a release, because "
-        "a path, a command or an option can run any code; if you trust it, pass it with --system "
+        f"{file}: refusing the system {case.system!r}: a case may name only a shipped system, a release and options of "
+        "one word, because anything else can run any code; if you trust it, pass it with --system "
         "(in pytest: --cluster-system)"
     )
 
@@ -49,7 +59,10 @@ def find(source: str, system: str | None, runs: Path) -> tuple[Case, str, Visibi
     if source.endswith(".json") or Path(source).is_file():
         file = Path(source)
     else:
-        file = store.find(runs, source).folder / store.CASE
+        run = store.find(runs, source)
+        file = run.folder / store.CASE
+        if not file.exists() and run.manifest.kind is RunKind.UP:
+            return _trusted(by_hand.case_of(run), run.folder, system), run.manifest.name, run.manifest.visibility
         if not file.exists():
             raise UserError(f"{source} has no case file; `show {source}` prints the command that repeats it")
     if not (file.parent / store.HISTORY).exists():

@@ -5,6 +5,7 @@ only in a file that the user passes, so a stored run can never cause code to be 
 """
 
 import inspect
+import math
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
@@ -24,13 +25,16 @@ from bench.checkers import (
 from bench.checkers.availability import too_few_successes
 from bench.checkers.circumstances import with_consequences, with_notes
 from bench.checkers.crashes import crashes
+from bench.checkers.fault_coverage import bypass_reason
 from bench.checkers.unrecorded import unless_explained
 from bench.core.errors import ViolationError
 from bench.core.evidence import Evidence
+from bench.core.periods import fault_periods
 from bench.core.timeline import NotFollowed
 from bench.core.verdict import Check, Finding, Verdict, Visibility, combined
 from bench.core.workload import Workload
-from bench.runs.store import Findings, StoredRun
+from bench.runs.manifest import RunKind
+from bench.runs.store import Findings, RunState, StoredRun
 from bench.user_code.timeouts import TimeLimitError, time_limit
 from bench.user_code.tracebacks import line_of, user_traceback
 from bench.workloads import WORKLOADS, Provider, default_workload, supported_workloads
@@ -59,6 +63,12 @@ OUTCOME = "outcome"
 CRASHED = "crashed"
 """The `rule` of the finding for a check that has a bug."""
 DID_NOT_END = Finding(OUTCOME, Verdict.UNKNOWN, "the run did not end")
+NO_ENDING = Finding(
+    "ending",
+    Verdict.SKIPPED,
+    "none was played, so a lost write that no read has met and a node that does not recover go unseen; "
+    "`replay` and the test from `show --as-test` play one",
+)
 
 RunCheck = Callable[[Check, Evidence], Finding]
 
@@ -193,7 +203,25 @@ def recheck(run: StoredRun, own: Iterable[Check] = ()) -> Recheck:
         return Recheck(stored, stored)
     unused = list(own)
     checks = [_take(name, unused) for name in run.manifest.checks]
-    return Recheck(Findings(online=online, offline=check_all(checks, run.evidence())), stored)
+    if run.manifest.kind is not RunKind.UP:
+        return Recheck(Findings(online=online, offline=check_all(checks, run.evidence())), stored)
+    state = run.state
+    run_one = partial(_run_without_ending, is_running=state is RunState.RUNNING)
+    online = (DID_NOT_END,) if state is RunState.ABORTED else (NO_ENDING,)
+    return Recheck(Findings(online=online, offline=check_all(checks, run.evidence(), run_one)), stored)
+
+
+def _run_without_ending(check: Check, evidence: Evidence, *, is_running: bool) -> Finding:
+    """Run a check on a run by hand. One that cannot decide for lack of an ending counts as not tested."""
+    finding = run_check(check, evidence)
+    if finding.verdict is not Verdict.UNKNOWN or finding.rule == CRASHED:
+        return finding
+    if any(check in workload.final_checks for workload in WORKLOADS.values()):
+        return Finding(finding.check, Verdict.SKIPPED, "not every acknowledged write was read back")
+    has_active_fault = any(math.isinf(period.until_s) for period in fault_periods(evidence.timeline))
+    if check is faults_hit and is_running and has_active_fault and not bypass_reason(evidence):
+        return Finding(finding.check, Verdict.SKIPPED, "the hits of a fault are counted when it ends, or at `down`")
+    return finding
 
 
 def _take(name: str, unused: list[Check]) -> Check:

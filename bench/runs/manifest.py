@@ -73,6 +73,8 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     """The cluster size, if overridden."""
     limit_s: float | None = None
     """The time limit, if overridden."""
+    patience: float | None = None
+    """The patience of `up`, if overridden."""
     checks: tuple[str, ...] = ()
     """The names of the offline checks (`bench.runs.checking`)."""
     visibility: Visibility = Visibility.WHITE_BOX

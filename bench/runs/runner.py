@@ -12,11 +12,13 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import msgspec
 
+from bench.by_hand.player import play_steps
 from bench.checkers import SAFETY, no_bench_failure, some_fault_hit
 from bench.checkers.circumstances import with_notes
 from bench.checkers.fault_coverage import coverage_of
@@ -29,6 +31,7 @@ from bench.core.errors import DidNotStartError, NodeCrashedError, UnsupportedErr
 from bench.core.faults import Fault
 from bench.core.operations import Outcome
 from bench.core.schedule import Admin
+from bench.core.steps import Wait
 from bench.core.timeline import PortTaken, ScenarioFailed, select
 from bench.core.verdict import Check, Finding, Fingerprint, Verdict, Visibility, cite, combined, first_violation
 from bench.core.workload import Workload
@@ -134,7 +137,9 @@ def prepare(
 ) -> tuple[Scenario, Manifest, list[Finding]]:
     """Adapt the scenario to the system. Return it with its manifest, and a finding for each check that is skipped."""
     check_unsupported(adapter := find_system(system))
-    scenario = replace(scenario, settings=scenario.settings.with_patience(patience or adapter.patience).with_disk(disk))
+    if patience is None and scenario.settings.patience == 1:
+        patience = adapter.patience
+    scenario = replace(scenario, settings=scenario.settings.with_patience(patience).with_disk(disk))
     scenario = replace(scenario, checks=checking.applicable(scenario.checks, adapter))
     why_no_traces = adapter.why_unsupported("traces")
     visibility = Visibility.BLACK_BOX if why_no_traces else Visibility.WHITE_BOX
@@ -213,6 +218,8 @@ def run_case(
         case, skipped = _without_unmet_needs(case, cluster, world)
         recording.store_case(case)
         scenario = _as_scenario(case, workload, name, checks)
+        if case.steps:
+            scenario = _with_steps(scenario, case)
         if case.rounds:
             scenario = _with_rounds(scenario, case, known, budget)
             # Intercepting every write is slow and needs a restart, so only a case that asks for it fills a disk.
@@ -233,6 +240,18 @@ def _without_unmet_needs(case: Case, cluster: Cluster, world: str) -> tuple[Case
         advice = "add --world live" if world != "live" else "see the SKIPPED findings"
         skipped.append(Finding(some_fault_hit.__name__, Verdict.UNKNOWN, f"every fault was left out; {advice}"))
     return case, skipped
+
+
+def _with_steps(scenario: Scenario, case: Case) -> Scenario:
+    waits_s = sum(step.seconds for step in case.steps if isinstance(step, Wait))
+    return replace(
+        scenario,
+        description="all steps were played",
+        play=partial(play_steps, all_steps=case.steps),
+        needs=case.needs,
+        starts_nodes=True,
+        limit_s=scenario.limit_s + waits_s,
+    )
 
 
 def _with_rounds(scenario: Scenario, case: Case, known: Mapping[str, Round], budget: Budget | None) -> Scenario:

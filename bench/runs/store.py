@@ -154,7 +154,7 @@ class Recording:
 
     def evidence(self) -> Evidence:
         """Read the evidence back from disk, exactly as `check` will later. Raises UserError."""
-        return StoredRun(self.folder, self.manifest).evidence()
+        return StoredRun(self.folder, self.manifest).read_evidence()
 
     def finish(self, findings: Findings, digest: str | None = None) -> None:
         """Store the findings and mark the run as finished."""
@@ -265,7 +265,20 @@ class StoredRun:
         """Return the findings, or None if the run did not finish."""
         return _load(self.folder / VERDICT, msgspec.json.Decoder(Findings).decode) if self.manifest.ended else None
 
+    @property
+    def evidence_bytes(self) -> int:
+        """The size of the files that the checks of a finished run read."""
+        return sum((self.folder / name).stat().st_size for name in self.manifest.checksums)
+
     def evidence(self) -> Evidence:
+        """Return the evidence. That of a running cluster ends now, so that no file has an effect without its cause."""
+        if self.manifest.zero_s is None or self.state is not RunState.RUNNING:
+            return self.read_evidence()
+        now_s = time.monotonic() - self.manifest.zero_s
+        return self.read_evidence().until(now_s)
+
+    def read_evidence(self) -> Evidence:
+        """Return the whole content of the files, each as it is when its turn comes."""
         plan = self.manifest.plan
         traces = {
             node: self._parse_lines(name, _trace)
@@ -344,6 +357,13 @@ def _manifest(content: bytes) -> Manifest:
 def read(folder: Path) -> StoredRun:
     """Return the run in this folder. Raises UserError."""
     return StoredRun(folder, _load(folder / MANIFEST, _manifest))
+
+
+def with_findings(run: StoredRun, findings: Findings) -> StoredRun:
+    """Store the findings of a run that has ended without any, and return the updated run. Raises OSError."""
+    _write_json(run.folder / VERDICT, findings)
+    _write_json(run.folder / MANIFEST, msgspec.structs.replace(run.manifest, verdict=combined(findings.all)))
+    return read(run.folder)
 
 
 class Listing(NamedTuple):

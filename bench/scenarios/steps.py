@@ -15,7 +15,7 @@ from bench.core.errors import WaitTimeoutError
 from bench.core.faults import FailedFsync, FullDisk, NoMemory
 from bench.core.operations import Operation, Outcome, Request
 from bench.core.schedule import AnyAction, Schedule
-from bench.core.workload import OpGenerator
+from bench.core.workload import OpGenerator, until_done
 from bench.workloads import default_workload, find_workload, needs_of
 from faults.arguments import converts_arguments
 
@@ -135,8 +135,26 @@ def verified_writes(cluster: Cluster) -> Iterator[Workers]:
     cluster.recover()
 
 
+@converts_arguments
+def send_in_background(cluster: Cluster, node: str, request: Request) -> None:
+    """Send `request` to `node` once, without waiting for its response. The history gets its outcome."""
+    cluster.backend.workers([until_done(request, lambda: False)], [cluster.resolve(node)]).start(at_once=True)
+
+
+@converts_arguments
+def wait_for_election(cluster: Cluster, leader: str, at_most_s: float) -> str:
+    """Give another node `at_most_s` seconds to replace `leader`, and return the leader then, which may be the same."""
+    try:
+        return cluster.wait_for_leader(other_than=leader, timeout_s=at_most_s)
+    except WaitTimeoutError:
+        cluster.annotate(f"no other node replaced the leader {leader} within {at_most_s:g} s")
+        return cluster.wait_for_leader()
+
+
+@converts_arguments
 def wait_until_deposed(cluster: Cluster, leader: str) -> None:
     """Wait until `leader` steps down or is replaced. Without a lease it may keep reporting itself leader."""
+    leader = cluster.resolve(leader)
     what = f"{leader} steps down or is replaced"
     cluster.wait_until(lambda: (current := cluster.leader()) is None or current.name != leader, what)
 

@@ -36,14 +36,14 @@ SHIPPED = {file.parent.name: file.parent for file in sorted(Path(__file__).paren
 NAMES = (BUILT_IN, *SHIPPED)
 RELEASE = r"[0-9]+(\.[0-9]+){1,3}(-?(alpha|beta|rc|RC)\.?[0-9]+)?"
 """A published version. It excludes Go's pseudo-versions, which can name a commit of anybody's fork."""
+PLAIN_OPTION = "[a-z_]+=[a-z0-9]+(-[a-z0-9]+)*"
+"""An option whose value is one word, which adds nothing to the command line or the file that it goes into."""
 
 
 def is_shipped(name: str) -> bool:
-    """Return whether the name has only a shipped system, its releases and a workload: no path, command or option."""
+    """Return whether the name has only a shipped system, its releases and plain options: no path or command."""
     kinds = "|".join(NAMES)
-    return all(
-        re.fullmatch(f"({kinds})(@{RELEASE})?(@{PICKS_WORKLOAD}[a-z]+)?", version) for version in versions_of(name)
-    )
+    return all(re.fullmatch(f"({kinds})(@{RELEASE})?(@{PLAIN_OPTION})*", version) for version in versions_of(name))
 
 
 def is_path(name: str) -> bool:

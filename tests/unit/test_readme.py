@@ -44,8 +44,8 @@ def test_documented_options_exist() -> None:
 @pytest.mark.parametrize("page", PAGES)
 def test_links_and_paths_exist(page: str) -> None:
     links = [(ROOT / page).parent / link for link in re.findall(r"\]\((?!http)([^)#]+)", PAGES[page])]
-    paths = [ROOT / path for path in re.findall(r"[` ]((?:bench|faults|node|tests)/[\w/.]*)", PAGES[page])]
-    assert [path for path in links + paths if not path.exists()] == []
+    paths = [ROOT / path for path in re.findall(r"[` ]((?:bench|faults|node|tests)/[\w/.*]*)", PAGES[page])]
+    assert [path for path in links + paths if not (path.exists() or any(path.parent.glob(path.name)))] == []
 
 
 @pytest.mark.parametrize("page", PAGES)

@@ -3,8 +3,9 @@
     GET /          the page, without cluster data; its scripts and styles are in /static and /report
     GET /poll      the status, with the events after the number `after`
     GET /picture   the timeline of the last minute, as SVG
+    GET /violation the first violation so far, or null
 
-/poll and /picture require the control API's token.
+All but the page require the control API's token.
 """
 
 import threading
@@ -17,6 +18,7 @@ import msgspec
 from flask import Blueprint, Response, render_template, request, send_from_directory
 
 from bench import report
+from bench.core.verdict import Finding
 from bench.workloads import WORKLOADS
 
 T = TypeVar("T")
@@ -40,7 +42,9 @@ EventsAfter = Callable[[int], Sequence[tuple[int, float, str, str]]]
 """A function that returns the events after a given number, as (number, time, source, message)."""
 
 
-def shared(compute: Callable[[], T], ttl_s: float, version: Callable[[], int] = int) -> Callable[[], T]:
+def shared(
+    compute: Callable[[], T], ttl_s: float, version: Callable[[], int] = int, cpu_budget: float = CPU_BUDGET
+) -> Callable[[], T]:
     """Cache `compute` for all open pages: until `version` changes, or for `ttl_s`, or longer if it is expensive."""
     lock, cached, due_s = threading.Lock(), dict[int, T](), 0.0
 
@@ -49,7 +53,7 @@ def shared(compute: Callable[[], T], ttl_s: float, version: Callable[[], int] = 
         with lock:
             if (current := version()) not in cached or time.monotonic() >= due_s:
                 began_s, cached = time.thread_time(), {current: compute()}
-                due_s = time.monotonic() + max(ttl_s, (time.thread_time() - began_s) / CPU_BUDGET)
+                due_s = time.monotonic() + max(ttl_s, (time.thread_time() - began_s) / cpu_budget)
             return cached[current]
 
     return get
@@ -76,13 +80,22 @@ def _add_security_headers(response: Response) -> Response:
     return response
 
 
-def cluster_blueprint(status: Callable[[], Status], picture: Callable[[], str], events_after: EventsAfter) -> Blueprint:
+def cluster_blueprint(
+    status: Callable[[], Status],
+    picture: Callable[[], str],
+    events_after: EventsAfter,
+    violation: Callable[[], Finding | None],
+) -> Blueprint:
     blueprint = Blueprint("cluster", __name__)
 
     @blueprint.get("/poll")
     def poll() -> Response:
         body = {**status(), "events": events_after(request.args.get("after", 0, int))}
         return Response(msgspec.json.encode(body), content_type="application/json")
+
+    @blueprint.get("/violation")
+    def check() -> Response:
+        return Response(msgspec.json.encode(violation()), content_type="application/json")
 
     @blueprint.get("/picture")
     def draw() -> Response:

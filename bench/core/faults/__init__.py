@@ -9,6 +9,8 @@ capability it needs, how it begins and ends, and how it is put into words.
 * `links`: faults of the network.
 """
 
+from typing import get_args
+
 from bench.core.faults.base import Fault, Target, Trigger
 from bench.core.faults.links import Bandwidth, Cut, Delay, LinkFault, MessageFaults, PacketLoss
 from bench.core.faults.nodes import (
@@ -52,6 +54,7 @@ AnyFault = (
     | PacketLoss
     | MessageFaults
 )
+FAULTS: dict[str, type[Fault]] = {kind.__name__: kind for kind in get_args(AnyFault)}
 
 __all__ = [
     "AnyFault",

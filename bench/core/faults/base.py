@@ -3,7 +3,7 @@
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from fnmatch import fnmatchcase
-from typing import Annotated, Any, ClassVar, NamedTuple
+from typing import Annotated, Any, ClassVar, NamedTuple, Self
 
 import msgspec
 
@@ -178,6 +178,22 @@ class Fault(Action, frozen=True, kw_only=True):
     def delay_s(self) -> float:
         """The time by which messages or fsyncs that the fault delays can outlast it."""
         return 0.0
+
+    def renamed(self, rename: Callable[[str], str]) -> Self:
+        """Return the fault with `rename` applied to each node or role that it or its trigger names, except `ANY`."""
+
+        def new_name(name: str) -> str:
+            return name if name == ANY else rename(name)
+
+        changes: dict[str, object] = {}
+        for field in self.NAMES:
+            value = getattr(self, field)
+            changes[field] = tuple(map(new_name, value)) if isinstance(value, tuple) else new_name(value)
+        if self.on and self.on.node:
+            changes["on"] = msgspec.structs.replace(self.on, node=new_name(self.on.node))
+        if links := getattr(self, "links", ()):
+            changes["links"] = tuple(link.renamed(new_name) for link in links)
+        return msgspec.structs.replace(self, **changes)
 
     def find_targets(self, nodes: Sequence[str], resolve: Callable[[str], str]) -> Sequence[Target]:
         """Return the nodes or links to disturb in a cluster of `nodes`. `resolve` turns a role into a node."""

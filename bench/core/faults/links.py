@@ -39,7 +39,7 @@ class LinkFault(Fault, frozen=True):
         return Handle(end, lambda links: Hits(sent(links), cluster.links.unit) if sent else None)
 
 
-class _OnLinks(LinkFault, frozen=True, kw_only=True):
+class OnLinks(LinkFault, frozen=True, kw_only=True):
     """A fault on the links from `sources` to `targets`, and back if `both_ways`. An empty side means all other nodes.
 
     Any other set of links, including client links, goes into `links` instead. Raises UserError without any link.
@@ -81,7 +81,7 @@ class _OnLinks(LinkFault, frozen=True, kw_only=True):
         return sorted(links | {Link(target, source) for source, target in links} if self.both_ways else links)
 
 
-class Cut(_OnLinks, frozen=True, kw_only=True):
+class Cut(OnLinks, frozen=True, kw_only=True):
     """Links that carry nothing. `mode` says what becomes of their traffic."""
 
     mode: Mode = Mode.BLACKHOLE
@@ -97,7 +97,7 @@ class Cut(_OnLinks, frozen=True, kw_only=True):
         return LinkState(cut=self.mode)
 
 
-class Delay(_OnLinks, frozen=True, kw_only=True):
+class Delay(OnLinks, frozen=True, kw_only=True):
     """Extra latency, which varies by up to `jitter_ms` but never reorders messages."""
 
     latency_ms: Milliseconds
@@ -118,7 +118,7 @@ class Delay(_OnLinks, frozen=True, kw_only=True):
         return (self.latency_ms + self.jitter_ms) / 1000
 
 
-class Bandwidth(_OnLinks, frozen=True, kw_only=True):
+class Bandwidth(OnLinks, frozen=True, kw_only=True):
     """A bandwidth limit."""
 
     rate_kib_s: Annotated[int, msgspec.Meta(ge=1, le=1_048_576)]
@@ -134,7 +134,7 @@ class Bandwidth(_OnLinks, frozen=True, kw_only=True):
         return LinkState(rate_kib_s=self.rate_kib_s)
 
 
-class PacketLoss(_OnLinks, frozen=True, kw_only=True):
+class PacketLoss(OnLinks, frozen=True, kw_only=True):
     """Random loss of the datagrams to UDP ports. TCP is unaffected, as it would retransmit."""
 
     loss: Annotated[float, msgspec.Meta(gt=0, le=1)]

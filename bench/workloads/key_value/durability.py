@@ -16,8 +16,9 @@ from dataclasses import replace
 from functools import partial
 
 from bench.core.evidence import Evidence
+from bench.core.periods import fault_periods
 from bench.core.phrases import counted, listed
-from bench.core.timeline import FaultBegan, RecoveryEnded, RoundEnded
+from bench.core.timeline import Commanded, FaultBegan, RecoveryEnded, RoundEnded
 from bench.core.verdict import Finding, Verdict, by_precedence
 from bench.workloads.key_value.anomalies import STALE, name_wrong_read
 from bench.workloads.key_value.histories import Effect, KeyHistory, Read, Replicas, key_histories
@@ -58,11 +59,19 @@ def wrong_reads(check: str, evidence: Evidence) -> list[Finding]:
     replicas, found = Replicas(evidence), []
     fault_s = max((it.at_s for it in evidence.records(FaultBegan)), default=0.0)
     healed_s = max((it.at_s for it in evidence.records(RoundEnded) if it.at_s > fault_s), default=math.inf)
+    healed_s = min(healed_s, _healed_by_hand_s(evidence))
     ending_s = max((it.since_s for it in evidence.records(RecoveryEnded)), default=healed_s)
     for history in key_histories(evidence).values():
         for missed, read in itertools.islice(_losses(history, _fresh_s(history, replicas)), 1):
             found.append(name_wrong_read(check, evidence, history, read, missed, ending_s))
     return by_precedence(filter(None, found))
+
+
+def _healed_by_hand_s(evidence: Evidence) -> float:
+    """Return when a person's command first found the cluster converged after all faults had ended, or infinity."""
+    ended_s = max((period.until_s for period in fault_periods(evidence.timeline)), default=math.inf)
+    later = (command for command in evidence.records(Commanded) if command.since_s > ended_s)
+    return min((command.since_s for command in later if command.has_converged), default=math.inf)
 
 
 def _fresh_s(history: KeyHistory, replicas: Replicas) -> list[float]:

@@ -338,7 +338,8 @@ def test_down_leaves_only_the_stored_run(up: Terminal) -> None:
     up.run("kill", "n2")
     down = up.run("down")
     assert down.returncode == 0
-    ended, stored = down.stdout.splitlines()
+    ended, result, *_, stored = down.stdout.splitlines()
+    assert result.startswith(str(up.stored_run().manifest.verdict))
     assert ended == "default is down; ended: n1, n3, Toxiproxy"
     assert stored.startswith(f"its run is kept in {up.stored_run().folder} (")
     assert up.stored_run().state is RunState.ENDED
@@ -410,8 +411,9 @@ def test_signal_stops_cluster_and_stores_run(terminal: Terminal, number: str, me
         wait_until(terminal.control_file().exists, "the cluster is there")
         processes = process_tree(psutil.Process(bench.pid))
         os.killpg(bench.pid, signal.Signals[f"SIG{number}"])
-        *_, why, stored = bench.communicate(timeout=60)[0].splitlines()
-    assert (bench.returncode, why) == (0, message)
+        *lines, stored = bench.communicate(timeout=60)[0].splitlines()
+    assert bench.returncode == 0
+    assert lines[lines.index(message) + 1].startswith(str(terminal.stored_run().manifest.verdict))
     assert [type(record) for record in terminal.stored_run().evidence().timeline][-3:] == [Killed] * 3
     assert stored.startswith(f"its run is kept in {terminal.stored_run().folder} (")
     assert terminal.stored_run().state is RunState.ENDED
@@ -422,9 +424,9 @@ def test_signal_stops_cluster_and_stores_run(terminal: Terminal, number: str, me
 @pytest.mark.long
 def test_up_reports_the_process_that_stopped_it(terminal: Terminal) -> None:
     with terminal.start("up", "1") as bench, terminal.start("down", after=terminal.control_file()) as down:
-        *_, why, stored = bench.communicate(timeout=60)[0].splitlines()
+        *lines, stored = bench.communicate(timeout=60)[0].splitlines()
         assert down.communicate(timeout=60)[0].splitlines()[-1] == stored
-    assert why == f"taken down by: python -m bench down (pid {down.pid})"
+    assert f"taken down by: python -m bench down (pid {down.pid})" in lines
 
 
 def test_failed_detach_reports_error_and_leaves_no_run(terminal: Terminal) -> None:
@@ -492,7 +494,7 @@ def test_only_one_concurrent_up_gets_a_name(terminal: Terminal) -> None:
         (["split", "n1,n2", "n2,n3"], "n2 cannot be on two sides"),
         (["split", "n1"], "at least two groups"),
         (["kill", "n7"], "there is no node n7"),
-        (["heal", "n1"], "cannot heal n1: a link has two ends"),
+        (["heal", "n1", "n2", "n3"], "a link has two sides"),
         (["heal", "n1", "n9"], "there is no node n9"),
         (["heal", "n1", "n1"], "there is no link from n1 to itself"),
         (["heal", "n1", "n2", "--only", "cuts"], "'cuts'"),

@@ -66,7 +66,7 @@ def eventually(page: Chrome, condition: Callable[[], bool]) -> None:
 def test_report_opens_with_violation_in_view(report: Chrome) -> None:
     assert in_view(report, "h1 a")
     assert in_view(report, ".chart .pin")
-    assert 'it could have returned "24.1"' in find(report, ".chart .words").text
+    assert "stale read: n5 returned no value of p3" in find(report, ".chart .words").text
     assert errors(report) == []
 
 

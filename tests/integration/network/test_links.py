@@ -123,7 +123,7 @@ def test_bypass_of_a_cut_is_reported_and_makes_the_verdict_unknown(bypassing: Li
             bypassing.wait_until(lambda: applied(bypassing, "bo") > before, "bo applies the write despite the cut")
             assert commands.status()["links"]["cy->bo"] == "cut (blackhole), bypassed"
             assert commands.status()["links"]["ada->bo"] == "cut (blackhole)"
-            assert commands.heal("cy", "bo")["bypassed"] == ["cy->bo"]
+            assert commands.heal(links=(Link("cy", "bo"),))["bypassed"] == ["cy->bo"]
 
     under_one_leader(leadership, steps)
     bo = bypassing.backend.processes["bo"].plan.peer

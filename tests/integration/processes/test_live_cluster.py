@@ -186,7 +186,7 @@ def test_unsupported_faults_are_rejected_with_a_reason(tmp_path: Path, toxiproxy
             cluster.begin(ClockDrift("n1", 2))
         for need in ("clock_drift", "message_faults", "moves"):
             assert cluster.why_unsupported(need)
-        for need in ("full_disk", "memory_limit", "snapshot_files", "flaws", "join", "set_all", "identity"):
+        for need in ("full_disk", "memory_limit", "snapshot_files", "flaws", "join", "set_all"):
             assert cluster.why_unsupported(need) is None
 
 

@@ -14,9 +14,11 @@ from bench.core.backend import Watch
 from bench.core.case import plan
 from bench.core.errors import NodeCrashedError, WaitTimeoutError
 from bench.core.faults import Trigger
+from bench.core.history import History
 from bench.core.operations import Join, Leave, Operation, Outcome, Request, Response
 from bench.core.timeline import Evicted, Exited, FileDamaged, Killed, Started, Timeline, Triggered, select
 from bench.live.disks import LiveDisks
+from bench.live.external_clients import ExternalClients
 from bench.live.links import LiveLinks
 from bench.live.membership import Membership
 from bench.live.node import LiveNode
@@ -108,7 +110,8 @@ def test_disks_damage_restore_and_wipe_a_folder(one: OneNode) -> None:
 
 
 def test_links_drop_and_count_datagrams_only_during_a_cut(one: OneNode) -> None:
-    links, link = LiveLinks(one.nodes, one.system, one.timeline, seed=0), Link("n2", "n1")
+    external = ExternalClients(History(), one.timeline, get_only_reads=False)
+    links, link = LiveLinks(one.nodes, one.system, one.timeline, seed=0, external=external), Link("n2", "n1")
     links.faults = ActiveFaults([link], UP, lambda _: None)
     (drops,) = links.datagram_filters("n2").values()
     with links.faults.applied([link], LinkState(cut=Mode.BLACKHOLE)):

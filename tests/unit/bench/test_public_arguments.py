@@ -185,7 +185,7 @@ def takes_a_node(case: str) -> bool:
     return first in ("self", "cluster") and parameter in NODE_PARAMETERS
 
 
-@pytest.mark.parametrize("case", list(filter(takes_a_node, ON_A_CLUSTER)))
+@pytest.mark.parametrize("case", [case for case in ON_A_CLUSTER if takes_a_node(case)])
 def test_a_misspelt_node_is_refused(case: str) -> None:
     assert effect(case, "leeder").startswith(("(NoSuchNodeError('there is no node leeder", "(UnsupportedError"))
 

@@ -40,7 +40,8 @@ REFUSED = [
     "nats@2.15.3\n",
     "nats@latest",
     "nats@2.0.0-20260101000000-0123456789ab",
-    "nats@2.15.3@sync=always",
+    'nats@2.15.3@sync=always", include: "x',
+    "pysyncobj@compact=--help",
     "pysyncobj@0.3.17 --index-url=http://127.0.0.1:9",
     "patroni@synchronous=true, archive_command: touch executed",
 ]
@@ -87,7 +88,9 @@ def test_a_case_cannot_name_a_path_a_command_or_an_option(command: str, system: 
     assert "pass it with --system" in line
 
 
-@pytest.mark.parametrize("system", ["redis", "konsul-go", "nats@2.15.3", "etcd@3.6.0-rc.1", "etcd@3.5.17,etcd@3.6.14"])
+@pytest.mark.parametrize(
+    "system", ["redis", "konsul-go", "nats@2.15.3@sync=always", "etcd@3.6.0-rc.1", "etcd@3.5.17,etcd@3.6.14"]
+)
 def test_a_case_may_name_a_shipped_system_and_its_releases(system: str) -> None:
     assert case_file.load(write_case(system)).system == system
 

@@ -4,7 +4,7 @@
 import { draw } from "/report/chart.js";
 
 let token = location.hash.slice(1);
-const POLL_MS = 250, PICTURE_MS = 1000, MAX_TRIES = 5, MAX_LOG_ENTRIES = 300;
+const POLL_MS = 250, PICTURE_MS = 1000, CHECK_MS = 1000, MAX_TRIES = 5, MAX_LOG_ENTRIES = 300;
 const $ = (selector, inside = document) => inside.querySelector(selector);
 const create = (name, properties) => Object.assign(document.createElement(name), properties);
 const showMessage = (text) => { $("#message").textContent = text; };
@@ -68,6 +68,7 @@ function build() {
   for (const name of names()) {
     $("#nodes tbody").append($("#node").content.cloneNode(true));
     $("#source").append(new Option(name));
+    $("#request select").append(new Option(name));
     $("#dots").append(shape("g", { "data-node": name }, shape("circle", { r: NODE_RADIUS }),
       shape("text", { y: -2 }, name), shape("text", { y: 13, class: "index" })));
   }
@@ -115,6 +116,20 @@ function showAlerts({ prometheus, alerts }) {
   if (running) link.href = prometheus;
   else link.removeAttribute("href");
   $("#alerts").replaceChildren(...alerts.map(({ alert, words }) => create("li", { textContent: `${alert}: ${words}` })));
+}
+
+function showViolation(violation) {
+  $("#violation").hidden = !violation;
+  if (!violation) return;
+  const texts = {
+    strong: `${violation.verdict} ${violation.reason}`,
+    pre: [...violation.details, ...violation.notes].join("\n"),
+    code: `python -m bench show ${cluster.folder.split("/").pop()} --as-test`,
+  };
+  for (const [tag, text] of Object.entries(texts)) {
+    const element = $(`#violation ${tag}`);
+    if (element.textContent !== text) element.textContent = text; // Setting it again would clear the user's selection.
+  }
 }
 
 function showNode(row, index) {
@@ -231,13 +246,14 @@ function filterLog() {
 const OTHER_FAULTS = { delay: { fault: "Delay", latency_ms: 200 }, limit: { fault: "Bandwidth", rate_kib_s: 16 } };
 const NODE_FAULTS = { kill: "Crash", pause: "Pause" };
 const inject = (fault) => command("inject", { fault });
+const between = (a, b) => (a === "client" ? [[a, b]] : [[a, b], [b, a]]);
 
 function clickLink({ target }) {
   const { from: a, to: b } = target.closest("[data-from]")?.dataset ?? {}, fault = $("#fault").value;
   if (!a) return;
-  const isOneWay = a === "client" || ($("#one-way").checked && !(fault in OTHER_FAULTS));
-  if (linkFaults(a, b)) command("heal", { a, b });
-  else inject({ ...(OTHER_FAULTS[fault] ?? { fault: "Cut", mode: fault }), links: isOneWay ? [[a, b]] : [[a, b], [b, a]] });
+  const isOneWay = $("#one-way").checked && !(fault in OTHER_FAULTS);
+  if (linkFaults(a, b)) command("heal", { links: between(a, b) });
+  else inject({ ...(OTHER_FAULTS[fault] ?? { fault: "Cut", mode: fault }), links: isOneWay ? [[a, b]] : between(a, b) });
 }
 
 /** Partition the cluster into these groups, and heal the cuts within each group. */
@@ -245,8 +261,8 @@ async function partition(sides) {
   const fault = $("#fault").value, mode = fault in OTHER_FAULTS ? "blackhole" : fault;
   const links = sides.flatMap((near) => sides.filter((far) => far !== near).flat().flatMap((b) => near.map((a) => [a, b])));
   if (links.length && !(await inject({ fault: "Cut", links, mode }))) return;
-  const within = sides.flatMap((group) => group.flatMap((a, index) => group.slice(index + 1).map((b) => ({ a, b }))));
-  for (const { a, b } of within) if (linkFaults(a, b) || linkFaults(b, a)) await command("heal", { a, b, only: "Cut" });
+  const within = sides.flatMap((group) => group.flatMap((a, index) => group.slice(index + 1).flatMap((b) => between(a, b))));
+  if (within.some(([a, b]) => linkFaults(a, b))) await command("heal", { links: within, only: "Cut" });
 }
 
 function drag(event) {
@@ -277,10 +293,20 @@ function drop({ node, x, y }) {
   partition(left.filter((group) => group.length));
 }
 
+async function sendRequest({ key, value, node }, action) {
+  const output = $("#request output");
+  output.textContent = "waiting for the response";
+  const details = action === "put" ? { value } : { freshness: "linearizable" };
+  const response = await command(action, { key, node: node || null, ...details });
+  if (!response) output.textContent = "";
+  else if (action === "put") output.textContent = `${response.node} acknowledged ${value}`;
+  else output.textContent = `${response.node} returned ${response.value}`;
+}
+
 function onSubmit(selector, act) {
   $(selector).addEventListener("submit", (event) => {
     event.preventDefault();
-    act(Object.fromEntries(new FormData(event.target)));
+    act(Object.fromEntries(new FormData(event.target)), event.submitter?.value);
   });
 }
 
@@ -299,6 +325,7 @@ $("#nodes").addEventListener("click", ({ target }) => {
   else command(action, { node });
 });
 onSubmit("#split", ({ groups }) => partition(groups.trim().split(/\s+/).map((group) => group.split(","))));
+onSubmit("#request", sendRequest);
 onSubmit("#workload", ({ workload, clients, rate_per_s }) =>
   command("workload", { workload, clients: Number(clients), rate_per_s: Number(rate_per_s) }));
 
@@ -334,12 +361,21 @@ async function paint() {
   }
 }
 
+async function check() {
+  for (; !ended; await pause(CHECK_MS)) {
+    await untilVisible();
+    const response = await request("/violation").catch(() => null); // `watch` reports the end of the cluster.
+    if (response && cluster) showViolation(await response.json());
+  }
+}
+
 /** Exchange the single-use key in the URL fragment for the token, so that reloading works. */
 async function logIn() {
   ({ token } = await (await request("/token", { method: "POST" })).json());
   history.replaceState(null, "", `#${token}`);
   watch();
   paint();
+  check();
 }
 
 logIn().catch(() => showMessage("This page needs the full URL printed by: python -m bench status --open"));

@@ -23,7 +23,7 @@ from bench.scenarios import Scenario
 from bench.scenarios.steps import followers, put, remove_member, write
 from bench.workloads.key_value import CLIENTS
 from node.raft import Raft
-from tests.integration import test_controls as live_controls
+from tests.integration.disks import test_controls as live_controls
 
 
 def test_every_fault_of_nodes_has_a_control() -> None:

@@ -137,7 +137,7 @@ def test_show_prints_findings_timeline_and_log(runs: Path) -> None:
 
 def test_show_works_on_unfinished_run(runs: Path) -> None:
     with start_up_run(runs) as recording:
-        recording.add_to_timeline(Killed(1.0, "n2"))
+        recording.add_to_timeline(Killed(0.0, "n2"))
         shown = bench("show", "last").output
     assert "still running, in process " in shown
     assert "n2        was killed" in shown
@@ -189,12 +189,11 @@ def test_check_shows_original_finding_when_it_differs(runs: Path, monkeypatch: p
     assert lines[-1] == "INVALID, originally: VALID"
 
 
-def test_check_refuses_run_in_progress(runs: Path) -> None:
+def test_check_of_a_cluster_that_is_up_stores_nothing(runs: Path) -> None:
     with start_up_run(runs) as recording:
         result = bench("check", "last")
-    assert result.exit_code == 2
-    assert f"{recording.folder.name} is still running" in result.output
-    assert not any(verdict in result.output for verdict in Verdict)
+        assert not (recording.folder / "verdict.json").exists()
+    assert result.output.endswith("UNKNOWN so far; the cluster is still running\n")
 
 
 def test_check_uses_partial_evidence_of_aborted_run(runs: Path) -> None:

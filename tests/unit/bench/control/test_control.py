@@ -196,7 +196,7 @@ def test_heal_affects_only_the_named_faults(only: str | None, left: dict[str, st
     commands, cluster = simulated_commands()
     send(commands, "inject", fault=Cut(sources=("n1",)))
     send(commands, "inject", fault=Delay(sources=("n1",), latency_ms=20))
-    assert send(commands, "heal", a="n1", b="n2", only=only)["still_faulty"] == left
+    assert send(commands, "heal", links=[("n1", "n2"), ("n2", "n1")], only=only)["still_faulty"] == left
     assert str(cluster.network.state()[Link("n1", "n3")]) == "cut (blackhole), 20ms"
 
 

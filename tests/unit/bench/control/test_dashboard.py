@@ -73,7 +73,7 @@ def test_expensive_value_is_cached_beyond_its_ttl() -> None:
 @pytest.fixture
 def client(calls: Calls) -> FlaskClient:
     events = [(1, 0.5, "n1", "<script>"), (2, 1.0, "bench", "kills n1")]
-    blueprint = cluster_blueprint(calls, lambda: "<svg/>", lambda after: events[after:])
+    blueprint = cluster_blueprint(calls, lambda: "<svg/>", lambda after: events[after:], lambda: None)
     return control_app("secret", {}, blueprint).test_client()
 
 

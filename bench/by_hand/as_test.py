@@ -1,0 +1,303 @@
+"""Steps as the source of a pytest file. No I/O.
+
+A run may come from somebody else, so every text of it reaches the source as a literal or as a printable comment.
+"""
+
+import ast
+import re
+import textwrap
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+
+import msgspec
+
+from bench import scenarios
+from bench.by_hand.parts import renamed
+from bench.core import steps
+from bench.core.faults import AnyFault, Crash, Cut, NodeFault, Pause, PowerLoss, Shutdown
+from bench.core.faults.links import OnLinks
+from bench.core.history import as_declared
+from bench.core.operations import Request
+from bench.core.steps import Step
+from bench.workloads import request_types
+from bench.workloads.key_value.requests import Delete, Freshness, Get, Put
+from faults.errors import printable
+from faults.links import Link
+
+WIDTH = 120
+INDENT = "    "
+VERBS = {Crash: "kill", Shutdown: "shut_down", Pause: "pause", PowerLoss: "power_off"}
+
+
+def write_test(
+    all_steps: Sequence[Step],
+    *,
+    name: str,
+    about: Sequence[str],
+    marker: Mapping[str, object],
+    nodes: int,
+    asserts: bool,
+) -> str:
+    """Return a file with the test `name`, whose docstring has the paragraphs `about`.
+
+    `marker` has the arguments for its cluster of `nodes`. With `asserts`, a fresh read must return the last write.
+    """
+    body = "\n".join([_docstring(about), *write_steps(all_steps, nodes, asserts=asserts)])
+    identifier = re.sub("[^a-z0-9]+", "_", name.lower()).strip("_")
+    test = (
+        f"@{_call('pytest.mark.cluster', **marker)}\ndef test_{identifier}(cluster):\n{textwrap.indent(body, INDENT)}\n"
+    )
+    imported = sorted(_names_in(test, ast.Load).intersection(scenarios.__all__) - _names_in(test, ast.Store))
+    imports = f"\nfrom bench.scenarios import {', '.join(imported)}\n" if imported else ""
+    return f"import pytest\n{imports}\n\n{test}"
+
+
+def write_steps(all_steps: Sequence[Step], nodes: int, *, asserts: bool = False) -> list[str]:
+    """Return the statements of the test's body."""
+    writer = _Writer(nodes, asserts=asserts)
+    for step in all_steps:
+        writer.add(step)
+    return writer.lines()
+
+
+class _Code(str):
+    """An expression, which is written without quotes."""
+
+
+CLUSTER = _Code("cluster")
+
+
+@dataclass
+class _Statement:
+    code: str
+    variable: str = ""
+    """The name for its value, which is assigned only if a later statement uses it."""
+    comment: str = ""
+
+
+@dataclass
+class _Write:
+    value: str | None
+    step: steps.Send
+    statement: _Statement
+
+    @property
+    def is_certain(self) -> bool:
+        return self.step.how == "until a leader serves it"
+
+
+class _Writer:
+    """The body of a test on a cluster of this many `nodes`."""
+
+    def __init__(self, nodes: int, *, asserts: bool) -> None:
+        self._nodes = nodes
+        self._asserts = asserts
+        self._statements: list[_Statement] = []
+        self._parts: set[str] = set()
+        self._writes: dict[str, list[_Write]] = defaultdict(list)
+        self._named_writes = 0
+
+    def add(self, step: Step) -> None:
+        step = renamed(step, lambda node: _Code(node) if node in self._parts else node)
+        match step:
+            case steps.Send():
+                self._add_request(step)
+            case steps.AwaitLeader() | steps.PickFollower():
+                self._parts.add(step.part)
+                self._add(self._code_of(step), step.part)
+            case steps.StartClients():
+                self._asserts = False  # They may write any key.
+                self._add(self._code_of(step), "load")
+            case steps.Wait(shortened_from_s=pause_s) if pause_s:
+                self._add(self._code_of(step), comment=f"by hand: {pause_s:g} s")
+            case _:
+                self._add(self._code_of(step))
+
+    def lines(self) -> list[str]:
+        used = _names_in("\n".join(statement.code for statement in self._statements), ast.Load)
+        lines = []
+        for statement in self._statements:
+            line = statement.code
+            if statement.variable in used:
+                line = f"{statement.variable} = {line}"
+            elif line.startswith("cluster.others("):
+                continue
+            if statement.comment:
+                line += f"  # {printable(statement.comment)}"
+            lines.append(line)
+        return lines
+
+    def _add(self, code: str, variable: str = "", comment: str = "") -> _Statement:
+        self._statements.append(_Statement(code, variable, comment))
+        return self._statements[-1]
+
+    def _code_of(self, step: Step) -> str:
+        match step:
+            case steps.Inject(fault):
+                return self._injection(fault)
+            case steps.Heal(node, _, "Pause") if node:
+                return _call("cluster.resume", node)
+            case steps.Heal(node, _, only) if node:
+                return _call("cluster.heal", node, only=only and _Code(only))
+            case steps.Heal(_, links, only):
+                return _call("cluster.network.heal", links=self._links(links), only=only and _Code(only))
+            case steps.Restart(node, wipe, older, without):
+                return _call("cluster.restart", node, wipe=wipe or None, older=older or None, without=without or None)
+            case steps.SetVersion(node, system):
+                return _call("cluster.set_version", node, system)
+            case steps.CopyDisk(node):
+                return _call("cluster.copy_disk", node)
+            case steps.Administer(node, request):
+                return _call(f"{_call('cluster.client', node)}.{request.function}", *filter(None, request.arguments))
+            case steps.StartClients(workload, clients, rate_per_s):
+                rate = _call("Rate", rate_per_s=rate_per_s)
+                return _call("cluster.start_clients", workload, clients=clients, rate=rate)
+            case steps.StopClients():
+                return "load.stop()"
+            case steps.AwaitLeader(_, other_than, None):
+                return _call("cluster.wait_for_leader", other_than=other_than)
+            case steps.AwaitLeader(_, other_than, for_s):
+                return _call("wait_for_election", CLUSTER, other_than, at_most_s=for_s)
+            case steps.PickFollower(_, taken):
+                return f"{_call('cluster.others', *taken)}[0]"
+            case steps.AwaitStepDown(node):
+                return _call("wait_until_deposed", CLUSTER, node)
+            case steps.AwaitCatchUp(node):
+                condition = _Code(f"lambda: {_call('cluster.caught_up', node)}")
+                return _call("cluster.wait_until", condition, f"{node} has caught up")
+            case steps.AwaitConvergence():
+                return "cluster.wait_until_converged()"
+            case steps.Wait(seconds):
+                return _call("cluster.wait", seconds)
+        raise AssertionError(f"no code for {step}")
+
+    # Faults
+
+    def _injection(self, fault: AnyFault) -> str:
+        fields = _changed_fields(fault)
+        if isinstance(fault, OnLinks) and fault.links:
+            fields["links"] = self._links(fault.links)
+        if isinstance(fault, Cut) and fields.keys() <= {"links", "mode"}:
+            return _call("cluster.network.cut", fields.pop("links"), **fields)
+        if isinstance(fault, Cut) and fields.keys() <= {"sources", "mode"}:
+            side = fault.sources if len(fault.sources) > 1 else fault.sources[0]
+            return _call("cluster.network.isolate", side, mode=fields.get("mode"))
+        if type(fault) in VERBS and len(fields) == 1:
+            return _call(f"cluster.{VERBS[type(fault)]}", *fields.values())
+        nodes = [fields.pop(name) for name in fault.NAMES if isinstance(fault, NodeFault)]
+        return _call("cluster.begin", _call(type(fault).__name__, *nodes, **fields))
+
+    def _links(self, links: Sequence[Link]) -> _Code | None:
+        if not links:
+            return None
+        if set(links) != {Link(link.target, link.source) for link in links}:
+            return _Code(_literal([_call("Link", *link) for link in links]))
+        if len(links) == self._nodes * (self._nodes - 1):
+            return _Code("peer_links(cluster.nodes)")
+        return _Code(" | ".join(_call("cuts.between", *link) for link in links if link.source > link.target))
+
+    # Requests
+
+    def _add_request(self, step: steps.Send) -> None:
+        request = as_declared(step.request, request_types())
+        code = _request(step, request)
+        comment = f"by hand: {step.seen}"
+        if isinstance(request, Put | Delete):
+            write = _Write(request.items[0].value, step, self._add(code))
+            self._writes[request.key].append(write)
+            if not write.is_certain:
+                write.statement.comment = comment
+        elif due := self._due_write(step, request):
+            self._add_assertion(step, code, due, comment)
+        else:
+            self._add(code, comment=comment)
+
+    def _due_write(self, step: steps.Send, read: Request) -> _Write | None:
+        """Return the write whose value any correct system returns for this read, if both succeed."""
+        is_fresh = isinstance(read, Get) and read.freshness is not Freshness.STALE
+        if not (self._asserts and is_fresh and self._writes[read.objects[0]]):
+            return None
+        *earlier, last = self._writes[read.objects[0]]
+        # A write without a response can take effect at any later time.
+        may_return = any(not write.is_certain and write.value != last.value for write in earlier)
+        return None if may_return or "in the background" in (step.how, last.step.how) else last
+
+    def _add_assertion(self, step: steps.Send, read: str, due: _Write, comment: str) -> None:
+        conditions = []
+        if not due.is_certain:
+            if not due.statement.variable:
+                self._named_writes += 1
+                due.statement.variable = "write" if self._named_writes == 1 else f"write_{self._named_writes}"
+            conditions.append(f"{due.statement.variable}.ok")
+        if step.how == "once":
+            self._add(read, "read", comment)
+            conditions.append("read.ok")
+            value = "read.value"
+        else:
+            self._add(read, "value", comment)
+            value = "value"
+        assertion = f"assert {value} {'is' if due.value is None else '=='} {_literal(due.value)}"
+        self._add(f"if {' and '.join(conditions)}:\n{INDENT}{assertion}" if conditions else assertion)
+
+
+def _request(step: steps.Send, request: Request) -> str:
+    client = _call("cluster.client", step.node)
+    match request, step.how:
+        case Put(key, value), "until a leader serves it":
+            return _call("put", CLUSTER, key, value)
+        case Get(key), "until a leader serves it":
+            return _call("read_newest", CLUSTER, key)
+        case _, "in the background":
+            return _call("send_in_background", CLUSTER, step.node, request)
+        case Put(key, value), _:
+            return _call(f"{client}.put", key, value)
+        case Delete(key, None), _:
+            return _call(f"{client}.delete", key)
+        case Get(key, Freshness.STALE), _:
+            return _call(f"{client}.get", key)
+        case Get(key, Freshness.LINEARIZABLE), _:
+            return _call(f"{client}.get", key, consistent=True)
+    return _call(f"{client}.call", request)
+
+
+# Python's syntax
+
+
+def _call(function: str, /, *arguments: object, **keywords: object) -> _Code:
+    """Return a call, without the keywords that are None."""
+    named = (f"{name}={_literal(value)}" for name, value in keywords.items() if value is not None)
+    return _Code(f"{function}({', '.join([*map(_literal, arguments), *named])})")
+
+
+def _literal(value: object) -> str:
+    match value:
+        case _Code():
+            return value
+        case str():
+            quoted = repr(str(value))
+            return quoted if '"' in value else f'"{quoted[1:-1]}"'
+        case float() if value.is_integer():
+            return str(int(value))
+        case tuple() | list():
+            return f"[{', '.join(map(_literal, value))}]"
+        case msgspec.Struct():
+            return _call(type(value).__name__, **_changed_fields(value))
+    return repr(value)
+
+
+def _changed_fields(struct: msgspec.Struct) -> dict[str, object]:
+    fields = msgspec.structs.fields(struct)
+    return {field.name: getattr(struct, field.name) for field in fields if getattr(struct, field.name) != field.default}
+
+
+def _docstring(paragraphs: Sequence[str]) -> str:
+    safe = (printable(paragraph).replace("\\", "/").replace('"', "'") for paragraph in paragraphs)
+    width = WIDTH - len(f'{INDENT}"""')
+    text = "\n\n".join(textwrap.fill(paragraph, width) for paragraph in safe)
+    return f'"""{text}\n"""'
+
+
+def _names_in(source: str, use: type[ast.Load | ast.Store]) -> set[str]:
+    """Return the names that the source reads, or those that it assigns."""
+    return {node.id for node in ast.walk(ast.parse(source)) if isinstance(node, ast.Name) and isinstance(node.ctx, use)}

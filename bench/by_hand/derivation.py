@@ -1,0 +1,244 @@
+"""The steps of a run, from the commands in its timeline. No I/O."""
+
+import itertools
+import math
+from collections.abc import Collection, Sequence
+
+from msgspec.structs import replace
+
+from bench.by_hand.parts import Parts, renamed
+from bench.core import steps
+from bench.core.case import Plan
+from bench.core.evidence import Evidence
+from bench.core.faults import Cut, Pause, Target
+from bench.core.faults.links import OnLinks
+from bench.core.operations import Access
+from bench.core.periods import Period, disturbances
+from bench.core.steps import Command, Step
+from bench.core.timeline import Commanded, FaultArmed, FaultEnded, Started, Status, Stopped
+from faults import cuts
+from faults.links import CLIENT, Link
+
+TYPING_S = 0.5
+"""A shorter pause is only the time that a command takes to start."""
+REPLICATION_S = 1.0
+"""The wait after a write, if the nodes do not report how far they have applied the log."""
+MAX_WAIT_S = 30.0
+"""A longer pause is more likely a break than a part of the bug. The test says that it was shortened."""
+MIN_ELECTION_S = 5.0
+"""The least wait for an election that need not come. The next one may be slower than the one that was seen."""
+
+
+def derive_steps(evidence: Evidence, plan: Plan, shown_s: float = math.inf) -> tuple[Step, ...]:
+    """Return the steps that repeat the run's commands, or none if it had none.
+
+    `shown_s` is the time of its violation. The pause after the last command is left out if it began later.
+    """
+    records = sorted(evidence.records(Commanded), key=lambda record: record.since_s)
+    records = [record for record in records if not _never_fired(record, evidence)]
+    if not any(record.commands for record in records):
+        return ()
+    if records[-1].commands:  # The cluster still runs, or its bench was killed.
+        records.append(Commanded(evidence.end_s, evidence.end_s, claimants=plan.nodes))
+    if shown_s <= records[-2].at_s:
+        records.pop()
+    derivation = _Derivation(evidence, plan, records[0].since_s)
+    for record, following in itertools.zip_longest(records, records[1:]):
+        derivation.add(record, following.since_s if following else math.inf)
+    return derivation.finish()
+
+
+def _never_fired(record: Commanded, evidence: Evidence) -> bool:
+    """Return whether the command armed a fault that was cancelled before its trigger."""
+    armed = {fault.number for fault in evidence.records(FaultArmed) if record.since_s <= fault.at_s <= record.at_s}
+    ends = (end for end in evidence.records(FaultEnded) if end.number in armed and end.targets)
+    return any(end.hits and end.hits.missed for end in ends)
+
+
+def _fixed_nodes(evidence: Evidence, plan: Plan) -> list[str]:
+    """Return the spares and the nodes of another role than the leader's. Without a single leader, return all nodes."""
+    leader = next((record.leader for record in evidence.records(Commanded) if record.leader), None)
+    if leader is None:
+        return list(plan.nodes)
+    roles = {start.node: start.role for start in evidence.records(Started)}
+    return [node for node in plan.nodes if node not in plan.members or roles.get(node) != roles.get(leader)]
+
+
+class _Faults:
+    """The faults that are active at one moment."""
+
+    def __init__(self, periods: Sequence[Period], at_s: float, members: Sequence[str]) -> None:
+        self._members = members
+        active = [period for period in periods if period.since_s < at_s <= period.until_s]
+        self._active = active
+        self.targets = {period.target for period in active}
+        self.nodes = {node for period in active for node in period.nodes}
+        self.cut = {period.target for period in active if isinstance(period.fault, Cut)}
+        self._halted = {period.target for period in active if isinstance(period.fault, Pause | None)}
+
+    def of(self, node: str) -> set[Target]:
+        """Return the faulty ones among the node and its links."""
+        return {period.target for period in self._active if node in period.nodes}
+
+    def may_lead(self, node: str) -> bool:
+        """Return whether the node runs, and has a link in some direction with each node of a majority."""
+        running = (peer for peer in self._members if peer not in self._halted)
+        reached = [peer for peer in running if not {Link(node, peer), Link(peer, node)} <= self.cut]
+        return node not in self._halted and self._is_majority(reached)
+
+    def spare(self, node: str) -> bool:
+        """Return whether the node, its clients and its links with a majority are free of faults."""
+        healthy = [peer for peer in self._members if not {peer, Link(node, peer), Link(peer, node)} & self.targets]
+        return not {node, Link(CLIENT, node)} & self.targets and self._is_majority(healthy)
+
+    def _is_majority(self, nodes: Collection[str]) -> bool:
+        return 2 * len(nodes) > len(self._members)
+
+
+class _Derivation:
+    """The steps so far, and the state of the cluster that they bring about."""
+
+    def __init__(self, evidence: Evidence, plan: Plan, since_s: float) -> None:
+        self._plan = plan
+        self._periods = disturbances(evidence)
+        self._stops = list(evidence.records(Stopped))
+        self._reports_progress = any(status.applied_index for status in evidence.records(Status))
+        self._steps: list[Step] = []
+        self._parts = Parts(_fixed_nodes(evidence, plan), self._steps.append)
+        self._previous = Commanded(since_s, since_s)
+        self._leader: str | None = None
+        """The last node that got a leader's part."""
+        self._is_vacant = False
+        """Whether that node has stopped or stepped down since."""
+        self._singled_out: set[str] = set()
+        """The nodes that differ from the others, because they have led or have had a fault of their own."""
+        self._has_clients = False
+        self._is_replicating = True
+        """Whether a write may not have reached every node. A new cluster replicates its configuration."""
+        self._is_recovering = False
+        """Whether a fault has ended, and the cluster has not been seen to converge since."""
+
+    def add(self, record: Commanded, next_s: float) -> None:
+        """Add the waits before a command, and then the command. The next one began at `next_s`."""
+        faults = _Faults(self._periods, record.since_s, self._plan.members)
+        pause_s = max(0.0, record.since_s - self._previous.at_s)
+        count = len(self._steps)
+        self._await_leadership(record, faults, pause_s)
+        self._await_followers(record, faults)
+        # Background clients change the state all the time, and they need time in each new one.
+        if len(self._steps) == count or self._has_clients:
+            self._wait(record, faults, pause_s)
+        for command in record.commands:
+            self._note(command)
+            if isinstance(command, steps.Send) and next_s < record.at_s:
+                command = replace(command, how="in the background")
+                record = replace(record, at_s=record.since_s)
+            self._steps.append(renamed(self._generalized(command, record, faults), self._parts.of))
+        self._previous = record
+
+    def finish(self) -> tuple[Step, ...]:
+        return tuple(map(self._parts.with_plain_parts, self._steps))
+
+    # Pauses
+
+    def _await_leadership(self, record: Commanded, faults: _Faults, pause_s: float) -> None:
+        old = self._leader
+        if any(stop.node == old and self._previous.since_s <= stop.at_s < record.since_s for stop in self._stops):
+            self._is_vacant = True
+        if record.leader and (record.leader != old or self._is_vacant):
+            self._await_election(record.leader, faults, pause_s)
+        elif old and old not in record.claimants and not self._is_vacant and old not in faults.targets:
+            self._is_vacant = True
+            if not faults.may_lead(old):
+                self._steps.append(steps.AwaitStepDown(self._parts.of(old)))
+
+    def _await_election(self, leader: str, faults: _Faults, pause_s: float) -> None:
+        deposed = self._leader if self._leader != leader and self._leader in faults.nodes else None
+        for_s = None
+        if deposed and faults.may_lead(deposed):  # A fixed system may keep a leader that is only slow.
+            for_s = min(max(round(2 * pause_s), MIN_ELECTION_S), MAX_WAIT_S)
+        rivals = {node for node in self._plan.members if node != leader and faults.may_lead(node)}
+        if len(rivals) > 1:  # A single rival can be found again: it is the node that is left.
+            rivals -= self._singled_out
+        self._parts.elect(leader, deposed, for_s, rivals)
+        self._leader = leader
+        self._is_vacant = False
+        self._singled_out.add(leader)
+
+    def _await_followers(self, record: Commanded, faults: _Faults) -> None:
+        # Behind a cut or under load, the nodes agree only by chance.
+        if record.has_converged and not faults.cut and not self._has_clients:
+            if self._is_recovering or (self._awaits_replication(record) and self._reports_progress):
+                self._steps.append(steps.AwaitConvergence())
+                self._is_recovering = False
+                self._is_replicating = False
+        elif self._is_recovering and record.leader and faults.spare(record.leader):
+            for node in record.followers:
+                if node not in self._previous.followers and faults.spare(node):
+                    self._steps.append(steps.AwaitCatchUp(self._parts.of(node)))
+
+    def _awaits_replication(self, record: Commanded) -> bool:
+        return self._is_replicating and not all(map(_is_write, record.commands))
+
+    def _wait(self, record: Commanded, faults: _Faults, pause_s: float) -> None:
+        is_quiet = not (faults.targets or self._has_clients or self._is_recovering)
+        if is_quiet and (pause_s < MAX_WAIT_S or not record.commands):
+            if not self._awaits_replication(record):
+                return
+            pause_s = min(pause_s, REPLICATION_S)
+            self._is_replicating = False
+        elif pause_s < TYPING_S and not self._times_a_command(record):
+            return
+        if pause_s > MAX_WAIT_S:
+            self._steps.append(steps.Wait(MAX_WAIT_S, round(pause_s)))
+        elif round(pause_s, 1):
+            self._steps.append(steps.Wait(round(pause_s, 1)))
+
+    def _times_a_command(self, record: Commanded) -> bool:
+        """Return whether even a short pause matters: it is all the time that a fault or a pending request gets."""
+        last = self._steps[-1] if self._steps else None
+        if isinstance(last, steps.Send):
+            return last.how == "in the background"
+        return isinstance(last, steps.Inject) and any(isinstance(command, steps.Heal) for command in record.commands)
+
+    # Commands
+
+    def _note(self, command: Command) -> None:
+        if isinstance(command, steps.StartClients | steps.StopClients):
+            self._has_clients = isinstance(command, steps.StartClients)
+        has_written = isinstance(command, steps.Send) and command.was_served and _is_write(command)
+        if has_written or isinstance(command, steps.StopClients | steps.Administer):
+            self._is_replicating = True
+        if isinstance(command, steps.Heal | steps.Restart):
+            self._is_recovering = True
+
+    def _generalized(self, command: Command, record: Commanded, faults: _Faults) -> Command:
+        """Return the command in the form that depends least on this run's nodes and timing."""
+        match command:
+            case steps.Inject(fault=fault):
+                if isinstance(fault, OnLinks) and (side := _isolated_side(fault.links, self._plan.nodes)):
+                    fault = replace(fault, links=(), sources=side, both_ways=True)
+                if not (isinstance(fault, OnLinks) and fault.links):
+                    self._singled_out.update(fault.named())
+                return steps.Inject(fault)
+            case steps.Heal(links=links, only=only) if len(links) > 2:
+                for node in self._plan.nodes:
+                    if set(links) == faults.of(node):
+                        return steps.Heal(node, only=only)
+            case steps.Restart(node=node):
+                self._singled_out.add(node)
+            case steps.Send(node=node, request=request, how="once", was_served=True) if node == record.leader:
+                if faults.spare(node) and (request.function == "put" or "linearizable" in request.arguments[1:]):
+                    return replace(command, how="until a leader serves it")
+        return command
+
+
+def _is_write(command: Command) -> bool:
+    return isinstance(command, steps.Send) and command.request.access is Access.WRITE
+
+
+def _isolated_side(links: Collection[Link], nodes: Sequence[str]) -> tuple[str, ...]:
+    """Return the smaller side if these are exactly the links between two sides of the cluster, or else nothing."""
+    far = tuple(node for node in nodes if Link(nodes[0], node) in links)
+    near = tuple(node for node in nodes if node not in far)
+    return min(near, far, key=len) if set(links) == cuts.split(near, far) else ()

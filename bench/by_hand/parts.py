@@ -1,0 +1,73 @@
+"""The parts of nodes, such as "the old leader", which replace their names because another node will win next time."""
+
+from collections.abc import Callable, Collection
+
+from msgspec.structs import replace
+
+from bench.core import steps
+from bench.core.steps import AwaitLeader, PickFollower, Step
+
+
+class Parts:
+    """The part of each node at one point of a run. The `fixed` nodes have no equal, and keep their names.
+
+    A follower gets its part when a step first mentions it. Until then it is as good as any other. `add_step` receives
+    the steps that assign parts, which are numbered until `with_plain_parts`.
+    """
+
+    def __init__(self, fixed: Collection[str], add_step: Callable[[Step], None]) -> None:
+        self._fixed = fixed
+        self._add_step = add_step
+        self._parts: dict[str, str] = {}
+        self._leaders = 0
+        self._followers = 0
+
+    def of(self, node: str) -> str:
+        """Return the node's part, after assigning one if necessary."""
+        if node not in self._parts and node not in self._fixed:
+            self._followers += 1
+            part = f"follower_{self._followers}"
+            self._add_step(PickFollower(part, (*self._parts.values(), *self._fixed)))
+            self._parts[node] = part
+        return self._parts.get(node, node)
+
+    def elect(self, leader: str, other_than: str | None, for_s: float | None, rivals: Collection[str]) -> None:
+        """Give a new leader its part. Its `rivals` lose theirs, because one of them may win in its place."""
+        self._leaders += 1
+        part = f"leader_{self._leaders}"
+        self._add_step(AwaitLeader(part, other_than and self.of(other_than), for_s))
+        for node in (leader, *rivals):
+            self._parts.pop(node, None)
+        self._parts[leader] = part
+
+    def with_plain_parts(self, step: Step) -> Step:
+        """Return the step without the numbers that the whole run has not needed."""
+        plain = {}
+        if self._leaders == 1:
+            plain["leader_1"] = "leader"
+        if self._leaders == 2:
+            plain |= {"leader_1": "old_leader", "leader_2": "new_leader"}
+        if self._followers == 1:
+            plain["follower_1"] = "follower"
+        if isinstance(step, AwaitLeader | PickFollower):
+            step = replace(step, part=plain.get(step.part, step.part))
+        return renamed(step, lambda part: plain.get(part, part))
+
+
+def renamed(step: Step, rename: Callable[[str], str]) -> Step:
+    """Return the step with `rename` applied to each node that it refers to."""
+    match step:
+        case steps.Inject():
+            return replace(step, fault=step.fault.renamed(rename))
+        case steps.Heal():
+            links = tuple(link.renamed(rename) for link in step.links)
+            return replace(step, node=step.node and rename(step.node), links=links)
+        case steps.Administer():
+            return replace(step, node=rename(step.node), request=step.request.renamed(rename))
+        case AwaitLeader():
+            return replace(step, other_than=step.other_than and rename(step.other_than))
+        case PickFollower():
+            return replace(step, other_than=tuple(map(rename, step.other_than)))
+        case steps.StartClients() | steps.StopClients() | steps.AwaitConvergence() | steps.Wait():
+            return step
+    return replace(step, node=rename(step.node))

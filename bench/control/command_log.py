@@ -1,0 +1,44 @@
+"""The record of the commands that a person gives, from which `bench.by_hand` derives a test."""
+
+import contextlib
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from bench.cluster import Cluster
+from bench.core.status import elected_leader, have_converged
+from bench.core.steps import Command
+from bench.core.timeline import Commanded
+
+
+@contextlib.contextmanager
+def recording_commands(cluster: Cluster) -> Iterator[list[Command]]:
+    """Record the commands that the block adds to the list, even if it raises, with the state that preceded them."""
+    before = _state(cluster)
+    commands: list[Command] = []
+    try:
+        yield commands
+    finally:
+        if commands:
+            cluster.timeline.record(replace(before, at_s=cluster.now_s, commands=tuple(commands)))
+
+
+def record_last_state(cluster: Cluster) -> None:
+    """Record the state that has come about since the last command."""
+    cluster.timeline.record(_state(cluster))
+
+
+def _state(cluster: Cluster) -> Commanded:
+    has_one_leader = cluster.backend.supports("leader") and cluster.backend.supports("one_leader")
+    statuses = {node: cluster.status(node) for node in cluster.nodes if has_one_leader and cluster.is_running(node)}
+    responding = [status for status in statuses.values() if status]
+    leader = elected_leader(responding)
+    followers = (status.name for status in responding if leader and status.leader == leader != status.name)
+    return Commanded(
+        at_s=cluster.now_s,
+        since_s=cluster.now_s,
+        leader=leader,
+        claimants=tuple(status.name for status in responding if status.role == "Leader"),
+        followers=tuple(followers),
+        has_converged=leader is not None and have_converged(statuses),
+    )

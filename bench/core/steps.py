@@ -1,0 +1,131 @@
+"""The steps of a run that a person made by hand, as data. `bench.by_hand` derives, plays and prints them.
+
+The timeline has each command with the names of its nodes. A case has the commands with waits between them, and calls
+most nodes by their parts, such as ``old_leader``. `AwaitLeader` and `PickFollower` assign those parts.
+"""
+
+from typing import Annotated, Literal
+
+import msgspec
+
+from bench.core.faults import FAULTS, AnyFault
+from bench.core.faults.base import Name, Seconds
+from bench.core.operations import AdminRequest, Invoke
+from faults.errors import require_known
+from faults.links import Link
+
+Part = Annotated[str, msgspec.Meta(pattern="^(old_|new_)?(leader|follower)(_[0-9]+)?\\Z")]
+"""The name of a node's part, which is also a variable in a generated test."""
+
+
+class _Step(msgspec.Struct, frozen=True, tag_field="step", tag=True, forbid_unknown_fields=True, omit_defaults=True):
+    pass
+
+
+# Commands
+
+
+class Inject(_Step, frozen=True):
+    """The start of a fault."""
+
+    fault: AnyFault
+
+
+class Heal(_Step, frozen=True):
+    """The end of the faults of `node`, or on `links`, or else on all links. `only` names a class of faults."""
+
+    node: Name | None = None
+    links: tuple[Link, ...] = ()
+    only: str | None = None
+
+    def __post_init__(self) -> None:
+        if self.only is not None:
+            require_known("fault", self.only, FAULTS)
+
+
+class Restart(_Step, frozen=True):
+    node: Name
+    wipe: bool = False
+    older: bool = False
+    without: str = ""
+
+
+class SetVersion(_Step, frozen=True):
+    node: Name
+    system: str
+
+
+class CopyDisk(_Step, frozen=True):
+    node: Name
+
+
+class Send(_Step, frozen=True):
+    """A client's request."""
+
+    node: Name
+    request: Invoke
+    was_served: bool = False
+    seen: str = ""
+    """The outcome in the original run, for readers."""
+    how: Literal["once", "until a leader serves it", "in the background"] = "once"
+
+
+class Administer(_Step, frozen=True):
+    """An operator's request."""
+
+    node: Name
+    request: AdminRequest
+
+
+class StartClients(_Step, frozen=True):
+    workload: str
+    clients: int
+    rate_per_s: float
+
+
+class StopClients(_Step, frozen=True):
+    pass
+
+
+Command = Inject | Heal | Restart | SetVersion | CopyDisk | Send | Administer | StartClients | StopClients
+
+
+# Waits and parts
+
+
+class AwaitLeader(_Step, frozen=True):
+    """A wait for a leader, who gets this part."""
+
+    part: Part
+    other_than: Name | None = None
+    for_s: Seconds | None = None
+    """If set, `other_than` may also keep its office, and gets the part after this time."""
+
+
+class PickFollower(_Step, frozen=True):
+    """The choice of any node for this part, except those that already have one."""
+
+    part: Part
+    other_than: tuple[Name, ...]
+
+
+class AwaitStepDown(_Step, frozen=True):
+    node: Name
+
+
+class AwaitCatchUp(_Step, frozen=True):
+    node: Name
+
+
+class AwaitConvergence(_Step, frozen=True):
+    pass
+
+
+class Wait(_Step, frozen=True):
+    """A plain wait, for a pause in which no state changed."""
+
+    seconds: Seconds
+    shortened_from_s: float | None = None
+
+
+Step = Command | AwaitLeader | PickFollower | AwaitStepDown | AwaitCatchUp | AwaitConvergence | Wait

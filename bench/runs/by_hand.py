@@ -1,0 +1,113 @@
+"""The run of a cluster that `up` started: its result, its case and its test (docs/by-hand.md)."""
+
+import math
+from pathlib import Path
+
+from bench.by_hand.as_test import write_test
+from bench.by_hand.derivation import derive_steps
+from bench.core.case import PROFILES, Case, Settings
+from bench.core.timeline import UnrecordedRequest
+from bench.core.verdict import Finding, Verdict, first_violation
+from bench.runs import checking, store
+from bench.runs.manifest import Manifest, RunKind
+from bench.runs.store import StoredRun
+from bench.systems import BUILT_IN
+from bench.workloads import WORKLOADS
+from bench.workloads.key_value.linearizability import linearizable
+from bench.workloads.own import OWN
+from faults.errors import UserError
+
+CHECKED = "When the test ends, the cluster is healed and its whole history is checked."
+INCOMPLETE = (
+    "Another client, such as curl, also sent requests. The bench did not record them, so they are missing here."
+)
+
+
+def store_result(run: StoredRun, findings: store.Findings) -> StoredRun:
+    """Store the findings and the case of a run that has ended, and return the updated run."""
+    if case := _derive_case(run, findings):
+        store.write_atomically(run.folder / store.CASE, case.to_json())
+    return store.with_findings(run, findings)
+
+
+def case_of(run: StoredRun) -> Case:
+    """Return the steps of a run by hand, or of its replay, even if it has not ended. Raises UserError."""
+    case = run.case()
+    if case is None and run.manifest.kind is RunKind.UP:
+        case = _derive_case(run, checking.recheck(run).findings)
+        if case is None:
+            raise UserError(f"{run.id} has no steps: no command changed or read its cluster; try `isolate` and `put`")
+    if case is None or not case.steps:
+        advice = f"copy its {store.CASE} into your tests as NAME.case.json" if case else "choose a run of `up`"
+        raise UserError(f"{run.id} has no steps: it was not made by hand; {advice}")
+    return case
+
+
+def _derive_case(run: StoredRun, findings: store.Findings) -> Case | None:
+    manifest = run.manifest
+    plan = manifest.plan
+    violation = first_violation(findings.all)
+    shown_s = violation.at_s if violation and violation.at_s else math.inf
+    steps = derive_steps(run.evidence(), plan, shown_s)
+    if not steps:
+        return None
+    workloads = (
+        name
+        for name, workload in WORKLOADS.items()
+        if set(map(checking.name_of, workload.checks)) <= {*manifest.checks}
+    )
+    return Case(
+        steps=steps,
+        nodes=len(plan.members),
+        spare=len(plan.nodes) - len(plan.members),
+        system=plan.system,
+        flaw=plan.flaw,
+        settings=plan.settings,
+        workload=next(workloads, OWN),
+    )
+
+
+def as_test(run: StoredRun) -> str:
+    """Return the source of a pytest file that repeats the run's steps. Raises UserError."""
+    case = case_of(run)
+    manifest = run.manifest
+    findings = run.findings() if manifest.verdict else checking.recheck(run).findings
+    violation = first_violation(findings.all if findings else ())
+    about = [f"Recorded by hand on {manifest.system_title}, on {manifest.began:%Y-%m-%d}."]
+    if violation:
+        about.append(f"That run's result was {violation.verdict}: {violation.reason}.")
+    if any(run.evidence().records(UnrecordedRequest)):
+        about.append(INCOMPLETE)
+    return write_test(
+        case.steps,
+        name=_test_name(violation),
+        about=[*about, CHECKED],
+        marker=_marker(case, manifest),
+        nodes=len(case.plan.nodes),
+        asserts=checking.name_of(linearizable) in manifest.checks,
+    )
+
+
+def _test_name(violation: Finding | None) -> str:
+    if violation is None:
+        return "recorded steps"
+    if violation.verdict is not Verdict.INVALID:
+        return f"no {violation.verdict}"
+    anomaly, _, _ = violation.reason.partition(":")
+    if anomaly.endswith((" read", " write")):
+        return f"no {anomaly}"
+    return "history is linearizable" if violation.check == linearizable.__name__ else violation.rule or violation.check
+
+
+def _marker(case: Case, manifest: Manifest) -> dict[str, object]:
+    """Return the arguments of the `cluster` marker. None stands for the default."""
+    settings = Settings().with_patience(manifest.patience).with_disk(case.settings.disk)
+    return {
+        "nodes": case.nodes,
+        "spare": case.spare or None,
+        "system": None if case.system == BUILT_IN else case.system.replace(f"{Path.cwd()}/", "./"),
+        "flaw": case.flaw,
+        "profile": next((name for name, timings in PROFILES.items() if timings == case.settings.timings), None),
+        "needs": ["full_disk"] if "full_disk" in case.needs else None,
+        "settings": None if settings == Settings() else settings,
+    }

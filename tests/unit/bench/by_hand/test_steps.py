@@ -1,0 +1,196 @@
+"""From commands to steps, and from steps to a replay and a test, on simulated clusters."""
+
+import ast
+import inspect
+import runpy
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from bench.by_hand.as_test import write_steps, write_test
+from bench.by_hand.derivation import derive_steps
+from bench.by_hand.player import play_steps
+from bench.control.command_log import recording_commands
+from bench.core import steps
+from bench.core.case import Case, plan
+from bench.core.operations import Request
+from bench.core.periods import fault_periods
+from bench.runs import case_file
+from bench.scenarios import Cluster, Crash, Cut, Delay, Freshness, Get, Invoke, Pause, Put, TakeSnapshot, cuts
+from bench.simulated.backend import SimulatedCluster
+from faults.errors import UserError
+
+
+class Person:
+    """Gives commands with the names of nodes, and records them as the control API does."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self.cluster = cluster
+        self.pause = cluster.wait
+        self.leader = cluster.wait_for_leader()
+        self.followers = cluster.others(self.leader)
+        self.pause(1)
+        cluster.backend.poll_statuses()
+
+    def do(self, command: steps.Command) -> None:
+        with recording_commands(self.cluster) as commands:
+            play_steps(self.cluster, [command])
+            commands.append(command)
+        self.pause(0.2)
+
+    def send(self, node: str, request: Request) -> None:
+        with recording_commands(self.cluster) as commands:
+            op = self.cluster.client(node).call(request)
+            stored = Invoke(request.function, request.arguments, request.access)
+            commands.append(steps.Send(op.node, stored, op.ok, op.outcome))
+        self.pause(0.2)
+
+    def cut(self, near: list[str], far: list[str]) -> None:
+        self.do(steps.Inject(Cut(links=tuple(sorted(cuts.split(near, far))))))
+
+
+def failover(person: Person) -> None:
+    """
+    old_leader = cluster.wait_for_leader()
+    put(cluster, "x", "1")
+    cluster.wait_until_converged()
+    cluster.network.isolate(old_leader)
+    new_leader = cluster.wait_for_leader(other_than=old_leader)
+    put(cluster, "x", "2")
+    read = cluster.client(old_leader).get("x", consistent=True)  # by hand: failed
+    if read.ok:
+        assert read.value == "2"
+    cluster.network.heal()
+    cluster.wait_until_converged()
+    follower = cluster.others(old_leader, new_leader)[0]
+    cluster.kill(follower)
+    """
+    person.send("leader", Put("x", "1"))
+    person.cut([person.leader], person.followers)
+    person.pause(100)
+    person.send("leader", Put("x", "2"))
+    person.send(person.leader, Get("x", Freshness.LINEARIZABLE))
+    person.do(steps.Heal())
+    person.pause(10)
+    person.do(steps.Inject(Crash(person.cluster.others(person.leader, "leader")[0])))
+
+
+def link_by_link(person: Person) -> None:
+    """
+    old_leader = cluster.wait_for_leader()
+    cluster.wait_until_converged()
+    follower_1 = cluster.others(old_leader)[0]
+    cluster.network.cut(cuts.between(old_leader, follower_1))
+    cluster.wait(2.2)
+    follower_2 = cluster.others(old_leader, follower_1)[0]
+    cluster.network.cut(cuts.between(old_leader, follower_2))
+    new_leader = cluster.wait_for_leader(other_than=old_leader)
+    follower_3 = cluster.others(old_leader, new_leader)[0]
+    cluster.pause(follower_3)
+    wait_until_deposed(cluster, new_leader)
+    cluster.resume(follower_3)
+    """
+    person.cut([person.leader], person.followers[1:])
+    person.pause(2)
+    person.cut([person.leader], person.followers[:1])
+    person.pause(10)
+    (follower,) = person.cluster.others(person.leader, "leader")
+    person.do(steps.Inject(Pause(follower)))
+    person.pause(10)
+    person.do(steps.Heal(follower, only="Pause"))
+
+
+def slow_leader(person: Person) -> None:
+    """
+    old_leader = cluster.wait_for_leader()
+    cluster.wait_until_converged()
+    cluster.begin(Delay(sources=[old_leader], latency_ms=3000))
+    wait_for_election(cluster, old_leader, at_most_s=20)
+    write = cluster.client(old_leader).put("x", "1")  # by hand: failed
+    value = read_newest(cluster, "x")  # by hand: ok
+    if write.ok:
+        assert value == "1"
+    """
+    person.do(steps.Inject(Delay(links=tuple(cuts.isolate(person.leader, person.followers)), latency_ms=3000)))
+    person.pause(10)
+    person.send(person.leader, Put("x", "1"))
+    person.send("leader", Get("x", Freshness.LINEARIZABLE))
+
+
+def restart_under_load(person: Person) -> None:
+    """
+    leader = cluster.wait_for_leader()
+    cluster.wait_until_converged()
+    cluster.start_clients("plain", clients=1, rate=Rate(rate_per_s=2))
+    follower = cluster.others(leader)[0]
+    cluster.kill(follower)
+    cluster.wait(30)  # by hand: 40 s
+    cluster.restart(follower)
+    cluster.wait_until(lambda: cluster.caught_up(follower), "follower has caught up")
+    cluster.wait(3.2)
+    cluster.client(follower).snapshot()
+    """
+    person.do(steps.StartClients("plain", 1, 2))
+    person.do(steps.Inject(Crash(person.followers[1])))
+    person.pause(40)
+    person.do(steps.Restart(person.followers[1]))
+    person.pause(3)
+    person.do(steps.Administer(person.followers[1], TakeSnapshot()))
+
+
+Script = Callable[[Person], None]
+each_script = pytest.mark.parametrize("script", [failover, link_by_link, slow_leader, restart_under_load])
+
+
+def steps_of(script: Script, seed: int = 0) -> tuple[steps.Step, ...]:
+    with SimulatedCluster(plan(3, seed=seed)) as cluster:
+        script(Person(cluster))
+        return derive_steps(cluster.backend.evidence(), cluster.plan, shown_s=0)
+
+
+@each_script
+@pytest.mark.parametrize("seed", range(3))
+def test_the_body_is_the_scripts_docstring_whichever_node_wins(script: Script, seed: int) -> None:
+    assert "\n".join(write_steps(steps_of(script, seed), 3, asserts=True)) == inspect.getdoc(script)
+
+
+@each_script
+def test_the_test_and_the_replay_of_the_stored_case_do_the_same(script: Script, tmp_path: Path) -> None:
+    case = Case.from_json(Case(steps=steps_of(script)).to_json())
+    file = tmp_path / "generated.py"
+    file.write_text(write_test(case.steps, name="it", about=["It."], marker={}, nodes=3, asserts=True))
+
+    with SimulatedCluster(plan(3, seed=7)) as tested, SimulatedCluster(plan(3, seed=7)) as replayed:
+        runpy.run_path(str(file))["test_it"](tested)
+        play_steps(replayed, case.steps)
+
+    assert list(tested.history) == list(replayed.history)
+    assert fault_times(tested) == fault_times(replayed) != []
+
+
+def fault_times(cluster: Cluster) -> list[object]:
+    return [(period.target, period.state, period.since_s, period.until_s) for period in fault_periods(cluster.timeline)]
+
+
+@pytest.mark.parametrize("text", ['"""\nimport os\n"""', "'\\", '\\"); import os; ("', "\rimport os"])
+def test_no_text_of_a_run_becomes_code(text: str) -> None:
+    send = steps.Send("n1", Invoke("put", (text, text)), seen=text)
+    source = write_test([send], name=text, about=[text], marker={"system": text}, nodes=3, asserts=True)
+    nodes = list(ast.walk(ast.parse(source)))
+    assert [node.name for node in nodes if isinstance(node, ast.alias)] == ["pytest"]
+    assert [node.value for node in nodes if isinstance(node, ast.Constant)].count(text) == 3
+
+
+@pytest.mark.parametrize(
+    "step",
+    [
+        '{"step": "SetVersion", "node": "n1", "system": "etcd@./program"}',
+        '{"step": "AwaitLeader", "part": "import os; leader"}',
+        '{"step": "Heal", "only": "exit()"}',
+    ],
+)
+def test_a_case_cannot_bring_code_in_a_step(step: str, tmp_path: Path) -> None:
+    (tmp_path / "case.json").write_text(f'{{"system": "etcd", "steps": [{step}]}}')
+    with pytest.raises(UserError):
+        case_file.load(tmp_path / "case.json")
