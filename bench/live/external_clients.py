@@ -18,7 +18,8 @@ from faults.links import CLIENT, Link, Route
 from faults.network.relay import Relay
 
 HTTP_READ = re.compile(rb"(GET|HEAD) \S+ HTTP/1\.[01]\r\n([^\r\n]+\r\n)*\r\n")
-HTTP_SERVER_ERROR = re.compile(rb"HTTP/1\.[01] 5")
+FINAL_RESPONSE = re.compile(rb"HTTP/1\.[01] (?!202|408)[234]|(\+\w+|[:$*%]-?\d+)\r\n")
+"""The beginning of an HTTP/1 or RESP response that ends its request. In any other protocol, it may report a timeout."""
 
 
 class ExternalClients:
@@ -53,9 +54,9 @@ class ExternalClients:
         is_read = self._get_only_reads and HTTP_READ.fullmatch(request)
         return not is_read and not self._history.open_blocks
 
-    def is_conclusive(self, response: bytes) -> bool:
+    def is_conclusive(self, first_chunk: bytes, chunk: bytes) -> bool:
         """Return False if the request may still take effect, or if its client may continue where no relay sees it."""
-        return not HTTP_SERVER_ERROR.match(response) and not self._unwatched_port.search(response)
+        return bool(FINAL_RESPONSE.match(first_chunk)) and not self._unwatched_port.search(chunk)
 
 
 class _Connection:
@@ -67,19 +68,20 @@ class _Connection:
         self._node = node
         self._request: int | None = None
         """The number of the last request, if it may have been an unrecorded write."""
-        self._has_response = False
+        self._response = b""
+        """The first chunk of the response to the last request."""
 
     def on_request(self, chunk: bytes) -> None:
-        if self._has_response:
+        if self._response:
             self._request = None
-            self._has_response = False
+            self._response = b""
         if self._request is None and self._clients.may_be_unrecorded_write(chunk):
             self._request = next(self._clients.numbers)
             self._timeline.record(UnrecordedRequest(self._timeline.clock(), self._node, self._request))
 
     def on_response(self, chunk: bytes) -> None:
         request = self._request
-        self._has_response = True
+        self._response = self._response or chunk
         if request is not None:
-            is_conclusive = self._clients.is_conclusive(chunk)
+            is_conclusive = self._clients.is_conclusive(self._response, chunk)
             self._timeline.record(UnrecordedResponse(self._timeline.clock(), request, is_conclusive))
