@@ -219,11 +219,13 @@ def _to_tuple(convert_item: Converter, value: Any) -> tuple[object, ...]:
     is_collection = isinstance(value, Iterable) and not isinstance(value, str | bytes)
     if convert_item is _unchanged:
         return tuple(value) if is_collection and not isinstance(value, Mapping) else (value,)
-    try:
-        return (convert_item(value),)  # First, because one item can be iterable too, as a `Link` is.
-    except _MismatchError as error:
-        if not is_collection:
-            raise _MismatchError(f"{error}, or a list of those") from None
+    # One item can be a tuple itself, as a `Link` is. A list of two nodes must not pass for one direction of a link.
+    if not isinstance(value, list):
+        try:
+            return (convert_item(value),)
+        except _MismatchError as error:
+            if not is_collection:
+                raise _MismatchError(f"{error}, or a list of those") from None
     # The order of a set changes from process to process, and a seed must repeat its run.
     items = sorted(value, key=str) if isinstance(value, set | frozenset) else value
     try:

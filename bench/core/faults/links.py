@@ -42,7 +42,8 @@ class LinkFault(Fault, frozen=True):
 class OnLinks(LinkFault, frozen=True, kw_only=True):
     """A fault on the links from `sources` to `targets`, and back if `both_ways`. An empty side means all other nodes.
 
-    Any other set of links, including client links, goes into `links` instead. Raises UserError without any link.
+    Any other set of links, including client links, goes into `links` instead, which names each direction by itself.
+    Raises UserError without any link.
     """
 
     sources: tuple[Name, ...] = ()
