@@ -14,6 +14,7 @@ import msgspec
 
 from bench import scenarios
 from bench.by_hand.parts import renamed
+from bench.by_hand.player import RETRIED
 from bench.core import steps
 from bench.core.faults import AnyFault, Crash, Cut, NodeFault, Pause, PowerLoss, Shutdown
 from bench.core.faults.links import OnLinks
@@ -148,6 +149,8 @@ class _Writer:
                 return _call("cluster.set_version", node, system)
             case steps.CopyDisk(node):
                 return _call("cluster.copy_disk", node)
+            case steps.Administer(_, request, True) if request.function in RETRIED:
+                return _call(RETRIED[request.function].__name__, CLUSTER, request.arguments[0])
             case steps.Administer(node, request):
                 return _call(f"{_call('cluster.client', node)}.{request.function}", *filter(None, request.arguments))
             case steps.StartClients(workload, clients, rate_per_s):
@@ -221,6 +224,8 @@ class _Writer:
         *earlier, last = self._writes[read.objects[0]]
         # A write without a response can take effect at any later time.
         may_return = any(not write.is_certain and write.value != last.value for write in earlier)
+        if not last.step.was_served:  # The checks of the history cover that read.
+            return None
         return None if may_return or "in the background" in (step.how, last.step.how) else last
 
     def _add_assertion(self, step: steps.Send, read: str, due: _Write, comment: str) -> None:

@@ -112,6 +112,8 @@ class _Derivation:
         """Whether that node has stopped or stepped down since."""
         self._singled_out: set[str] = set()
         """The nodes that differ from the others, because they have led or have had a fault of their own."""
+        self._rivals: set[str] = set()
+        """Those of them that could have won the last election. Next time, such a part may name the leader."""
         self._has_clients = False
         self._is_replicating = True
         """Whether a write may not have reached every node. A new cluster replicates its configuration."""
@@ -158,9 +160,10 @@ class _Derivation:
         if deposed and faults.may_lead(deposed):  # A fixed system may keep a leader that is only slow.
             for_s = min(max(round(2 * pause_s), MIN_ELECTION_S), MAX_WAIT_S)
         rivals = {node for node in self._plan.members if node != leader and faults.may_lead(node)}
+        self._rivals = set()
         if len(rivals) > 1:  # A single rival can be found again: it is the node that is left.
-            rivals -= self._singled_out
-        self._parts.elect(leader, deposed, for_s, rivals)
+            self._rivals = rivals & self._singled_out
+        self._parts.elect(leader, deposed, for_s, rivals - self._rivals)
         self._leader = leader
         self._is_vacant = False
         self._singled_out.add(leader)
@@ -220,6 +223,9 @@ class _Derivation:
                     fault = replace(fault, links=(), sources=side, both_ways=True)
                 if not (isinstance(fault, OnLinks) and fault.links):
                     self._singled_out.update(fault.named())
+                if self._leader in fault.named():  # No fault can be between a node and itself.
+                    self._parts.release(self._rivals.intersection(fault.named()))
+                    self._rivals.difference_update(fault.named())
                 return steps.Inject(fault)
             case steps.Heal(links=links, only=only) if len(links) > 2:
                 for node in self._plan.nodes:

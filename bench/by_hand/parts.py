@@ -36,9 +36,13 @@ class Parts:
         self._leaders += 1
         part = f"leader_{self._leaders}"
         self._add_step(AwaitLeader(part, other_than and self.of(other_than), for_s))
-        for node in (leader, *rivals):
-            self._parts.pop(node, None)
+        self.release([leader, *rivals])
         self._parts[leader] = part
+
+    def release(self, nodes: Collection[str]) -> None:
+        """Take the parts of these nodes away. Each gets a follower's when a step mentions it again."""
+        for node in nodes:
+            self._parts.pop(node, None)
 
     def with_plain_parts(self, step: Step) -> Step:
         """Return the step without the numbers that the whole run has not needed."""

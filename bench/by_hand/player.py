@@ -1,6 +1,6 @@
 """The player of a case's steps. It makes the same calls as the test that `as_test` writes."""
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
 from bench.by_hand.parts import renamed
 from bench.cluster import Cluster
@@ -10,9 +10,25 @@ from bench.core.faults import FAULTS, Fault
 from bench.core.history import as_declared
 from bench.core.steps import Step
 from bench.core.workload import Rate
-from bench.scenarios import put, read_newest, send_in_background, wait_for_election, wait_until_deposed
+from bench.scenarios import (
+    add_member,
+    put,
+    read_newest,
+    remove_member,
+    send_in_background,
+    transfer_leadership,
+    wait_for_election,
+    wait_until_deposed,
+)
 from bench.workloads import request_types
 from bench.workloads.key_value.requests import Get, Put
+
+RETRIED: dict[str, Callable[[Cluster, str], None]] = {
+    "join": add_member,
+    "leave": remove_member,
+    "transfer": transfer_leadership,
+}
+"""The helpers that repeat an operator's request until it has taken effect."""
 
 
 def play_steps(cluster: Cluster, all_steps: Iterable[Step]) -> None:
@@ -52,6 +68,8 @@ def _play(cluster: Cluster, step: Step) -> None:
             cluster.copy_disk(node)
         case steps.Send():
             _send(cluster, step)
+        case steps.Administer(_, request, True) if request.function in RETRIED:
+            RETRIED[request.function](cluster, request.arguments[0])
         case steps.Administer(node, request):
             cluster.client(node).call(request)
         case steps.AwaitStepDown(node):

@@ -233,7 +233,7 @@ def isolate_command(nodes: tuple[str, ...], mode: str, name: str) -> None:
 @cluster_command("split n1,n2 n3", mode_option, *TRIGGERS)
 @click.argument("groups", nargs=-1, required=True)
 def split_command(groups: tuple[str, ...], mode: str, name: str) -> None:
-    """Cut GROUPS of nodes (n1,n2 n3) off from one another."""
+    """Cut GROUPS of nodes (n1,n2 n3) off from one another. A node in no group still reaches all."""
     if len(groups) < 2:
         raise click.UsageError("a split has at least two groups, such as: n1,n2 n3")
     try:

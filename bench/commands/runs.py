@@ -73,6 +73,9 @@ def show_command(name: str, in_browser: bool, svg: Path | None, folder: Path | N
     out, run = console(), store.find(runs_path(), name)
     if as_test:
         refuse("conflicts with --as-test; use one of them", "--open", "--svg", "--export")
+        if name == "last":  # The test of an earlier attempt may have left a newer run.
+            runs = store.runs_in(runs_path()).runs
+            run = next((other for other in runs if other.manifest.kind is store.RunKind.UP), run)
         with console(stderr=True).status("reading"):
             source = by_hand.as_test(run)
         click.echo(source, nl=False)

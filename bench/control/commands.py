@@ -220,7 +220,7 @@ class Commands:
         self._backend.require(request.function)
         with recording_commands(self._cluster) as commands:
             operation = self._cluster.client(target).call(request)
-            commands.append(steps.Administer(operation.node, request))
+            commands.append(steps.Administer(operation.node, request, operation.ok))
         if operation.outcome is not Outcome.OK:
             problem = "refused" if operation.outcome is Outcome.FAILED else "did not confirm the change"
             raise ValueError(f"{operation.node} {problem}: {operation.response.message or operation.reason}")

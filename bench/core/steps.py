@@ -71,10 +71,11 @@ class Send(_Step, frozen=True):
 
 
 class Administer(_Step, frozen=True):
-    """An operator's request."""
+    """An operator's request. A join, leave or transfer that `was_served` is retried until it succeeds again."""
 
     node: Name
     request: AdminRequest
+    was_served: bool = False
 
 
 class StartClients(_Step, frozen=True):

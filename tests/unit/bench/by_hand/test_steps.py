@@ -14,7 +14,7 @@ from bench.by_hand.player import play_steps
 from bench.control.command_log import recording_commands
 from bench.core import steps
 from bench.core.case import Case, plan
-from bench.core.operations import Request
+from bench.core.operations import Request, Transfer
 from bench.core.periods import fault_periods
 from bench.runs import case_file
 from bench.scenarios import Cluster, Crash, Cut, Delay, Freshness, Get, Invoke, Pause, Put, TakeSnapshot, cuts
@@ -107,10 +107,8 @@ def slow_leader(person: Person) -> None:
     cluster.wait_until_converged()
     cluster.begin(Delay(sources=[old_leader], latency_ms=3000))
     wait_for_election(cluster, old_leader, at_most_s=20)
-    write = cluster.client(old_leader).put("x", "1")  # by hand: failed
-    value = read_newest(cluster, "x")  # by hand: ok
-    if write.ok:
-        assert value == "1"
+    cluster.client(old_leader).put("x", "1")  # by hand: failed
+    read_newest(cluster, "x")  # by hand: ok
     """
     person.do(steps.Inject(Delay(links=tuple(cuts.isolate(person.leader, person.followers)), latency_ms=3000)))
     person.pause(10)
@@ -139,8 +137,26 @@ def restart_under_load(person: Person) -> None:
     person.do(steps.Administer(person.followers[1], TakeSnapshot()))
 
 
+def former_leader(person: Person) -> None:
+    """
+    old_leader = cluster.wait_for_leader()
+    cluster.wait_until_converged()
+    follower_1 = cluster.others(old_leader)[0]
+    transfer_leadership(cluster, follower_1)
+    new_leader = cluster.wait_for_leader()
+    cluster.wait_until_converged()
+    follower_2 = cluster.others(new_leader)[0]
+    cluster.network.cut(cuts.between(new_leader, follower_2))
+    """
+    person.do(steps.Administer(person.leader, Transfer(person.followers[0]), was_served=True))
+    person.pause(3)
+    person.cut([person.leader], person.followers[:1])
+
+
 Script = Callable[[Person], None]
-each_script = pytest.mark.parametrize("script", [failover, link_by_link, slow_leader, restart_under_load])
+each_script = pytest.mark.parametrize(
+    "script", [failover, link_by_link, slow_leader, restart_under_load, former_leader]
+)
 
 
 def steps_of(script: Script, seed: int = 0) -> tuple[steps.Step, ...]:
