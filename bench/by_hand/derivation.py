@@ -223,7 +223,7 @@ class _Derivation:
                     fault = replace(fault, links=(), sources=side, both_ways=True)
                 if not (isinstance(fault, OnLinks) and fault.links):
                     self._singled_out.update(fault.named())
-                if self._leader in fault.named():  # No fault can be between a node and itself.
+                if self._leader in set(fault.named()):  # No fault can be between a node and itself.
                     self._parts.release(self._rivals.intersection(fault.named()))
                     self._rivals.difference_update(fault.named())
                 return steps.Inject(fault)

@@ -18,6 +18,7 @@ from bench.core.phrases import counted
 from bench.report import drawing, page, terminal, writer
 from bench.report.export import export
 from bench.runs import by_hand, store
+from bench.runs.manifest import RunKind
 from bench.runs.store import RunState, StoredRun
 from faults.errors import printable
 
@@ -75,7 +76,7 @@ def show_command(name: str, in_browser: bool, svg: Path | None, folder: Path | N
         refuse("conflicts with --as-test; use one of them", "--open", "--svg", "--export")
         if name == "last":  # The test of an earlier attempt may have left a newer run.
             runs = store.runs_in(runs_path()).runs
-            run = next((other for other in runs if other.manifest.kind is store.RunKind.UP), run)
+            run = next((other for other in runs if other.manifest.kind is RunKind.UP), run)
         with console(stderr=True).status("reading"):
             source = by_hand.as_test(run)
         click.echo(source, nl=False)
