@@ -15,7 +15,8 @@ from bench.core.expected import FAULT_KINDS, Expected
 from bench.core.faults import DamagedFile, DiskLoss, FailedFsync, FullDisk, NoMemory
 from bench.core.periods import fault_periods
 from bench.core.phrases import counted
-from bench.core.timeline import Exit, Logged, ShutDown, Started, Stopped
+from bench.core.roster import Roster
+from bench.core.timeline import Exit, Logged, PortTaken, ShutDown, Started, Stopped
 from bench.core.verdict import Finding, Verdict, passed
 
 CHECK = "no_node_crashes"
@@ -79,12 +80,14 @@ def _by_default(event: Logged | Exit, end: Stopped, panics: list[Logged], eviden
     output = "\n".join([exited.printed, *(panic.line for panic in panics)])
     if exited.exit_code in BUG_STATUSES or BUG_LINES.search(output) or _status(exited) == "hang":
         return ""
-    if exited.phase == "port taken" or (
-        exited.phase == "first start" and not panics and exited.exit_code not in SIGNALS
-    ):
+    if _lost_its_port(exited, evidence) or (exited.at_first_start and not panics and exited.exit_code not in SIGNALS):
         return "a start that failed"  # That makes the run UNKNOWN: the description or the machine needs a change.
-    if exited.phase == "removed" and not panics:
-        return "an exit of a node that was removed"
+    roster = Roster.of(evidence)
+    if isinstance(end, Exit) and not panics and not evidence.traces:  # The bundled node keeps running.
+        if roster.was_removed(exited.node, exited.at_s):
+            return "an exit of a node that was removed"
+        if exited.exit_code == 0 and roster.was_asked_to_leave(exited.node, exited.at_s):
+            return "a clean exit of a node that was asked to leave"
     own = [it for it in fault_periods(evidence.timeline) if it.target == exited.node and it.since_s <= event.at_s]
     own = [it for it in own if it.hits is None or it.hits.amount]
     for period in (it for it in own if isinstance(it.fault, FullDisk | FailedFsync | NoMemory)):
@@ -97,6 +100,17 @@ def _by_default(event: Logged | Exit, end: Stopped, panics: list[Logged], eviden
         if (isinstance(loss, DamagedFile) or loss.without) and all(op.node != exited.node for op in served):
             return "an exit of a node with damaged or missing files"
     return ""
+
+
+def _lost_its_port(exited: Exit, evidence: Evidence) -> bool:
+    """Return whether another program had a port of the node when this process started."""
+    taken = False
+    for record in evidence.timeline:
+        if record is exited:
+            break
+        if isinstance(record, PortTaken | Stopped) and record.node == exited.node:
+            taken = isinstance(record, PortTaken)
+    return taken
 
 
 def _declared(event: Exit | Logged, evidence: Evidence) -> str:

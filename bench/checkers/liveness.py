@@ -155,7 +155,8 @@ def settling_s(settings: Settings) -> float:
 
 def healed_s(evidence: Evidence) -> float:
     """Return the time at which the last fault ended or the last node started."""
-    return max((record.at_s for record in evidence.timeline if isinstance(record, FaultEnded | Started)), default=0.0)
+    ends_s = (end.at_s for end in evidence.records(FaultEnded) if end.targets)
+    return max([0.0, *ends_s, *(start.at_s for start in evidence.records(Started))])
 
 
 def _leased_intervals(leadership: Leadership, evidence: Evidence) -> Iterator[Leadership]:

@@ -3,7 +3,8 @@
 * `cluster`: `Cluster`, which scenarios, pytest and the control API use. `network` and `client` are parts of it.
 * `injector`: the start and end of every fault, and their records.
 * `nemesis`: the runner of a case's schedule.
-* `recovery`: the ending of every run: heal, wait, wait longer, restart all nodes. `final_reads`: its reads.
+* `recovery`: the ending of every run: heal, wait, wait longer, restart all nodes.
+* `obligations`: the table of what the ending must show, and its check. `final_requests` works off its open rows.
 """
 
 from bench.cluster.client import Client

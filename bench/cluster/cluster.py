@@ -24,7 +24,7 @@ from typing import Annotated, Any, Self, TypeVar
 import msgspec
 
 from bench.cluster.client import Client, Recorded, recording
-from bench.cluster.final_reads import has_converged
+from bench.cluster.final_requests import has_converged
 from bench.cluster.injector import Injector
 from bench.cluster.network import Network
 from bench.cluster.recovery import Recovery
@@ -51,7 +51,7 @@ from bench.core.faults.base import ROLES, Seconds
 from bench.core.operations import Access, Invoke, Operation, Request
 from bench.core.phrases import describe_blockers
 from bench.core.status import NodeStatus, elected_leader
-from bench.core.timeline import Remark
+from bench.core.timeline import FileDamaged, Remark, select
 from bench.core.workload import FULL_SPEED, OpGenerator, Rate
 from bench.workloads import FUNCTIONS, default_workload, find_workload, make_generator, needs_of
 from faults.arguments import converts_method_arguments
@@ -211,7 +211,7 @@ class Cluster:
         processes = self.backend.processes
         links = list(self.network.state())
         if node is None:
-            nodes = [name for name in self.nodes if not processes.is_removed(name)]
+            nodes = self.injector.nodes_to_heal()
         else:
             nodes = [self.resolve(node)]
             links = [link for link in links if nodes[0] in link]
@@ -317,7 +317,8 @@ class Cluster:
     def _await_restarted(self, nodes: Sequence[str]) -> None:
         """Wait until the nodes respond. A node that cannot reach a majority may stay silent."""
         started = [node for node in nodes if self.backend.processes.faults.states[node].may_start]
-        for node in sorted(self.backend.disks.damaged.intersection(started)):
+        with_damaged_file = {damage.node for damage in select(self.timeline, FileDamaged)}
+        for node in sorted(with_damaged_file.intersection(started)):
             started.remove(node)
             try:
                 self.wait_until(partial(self.backend.processes.responds, node), f"{node} responds", MINORITY_UP_S)
@@ -348,7 +349,7 @@ class Cluster:
     def _reaches_majority(self, node: str) -> bool:
         """Return whether the node reaches a majority of each role."""
         backend, members, cut = self.backend, self.plan.members, self.backend.blockers().cut
-        running = filter(self.is_running, set(members) - backend.disks.damaged)
+        running = filter(self.is_running, set(members) - backend.roster().damaged)
         reached = [peer for peer in running if Link(node, peer) not in cut and Link(peer, node) not in cut]
         return all(2 * len(backend.alike(it, reached)) > len(backend.alike(it, members)) for it in members)
 

@@ -17,6 +17,7 @@ from bench.core.faults import AnyFault, DamagedFile, Fault, LinkFault, Stop, Tar
 from bench.core.faults.base import ANY, ROLES, Handle
 from bench.core.faults.mechanisms import Hits, Mechanisms
 from bench.core.phrases import counted, listed
+from bench.core.roster import Standing
 from bench.core.timeline import FaultArmed, FaultBegan, FaultEnded, ScenarioEnded, ScenarioFailed
 from faults.disk.file_calls import FileCall
 from faults.errors import UserError
@@ -122,6 +123,14 @@ class Injector:
             if selects(injection.fault):
                 self._end(injection, targets)
 
+    def nodes_to_heal(self) -> list[str]:
+        """Return all nodes, except removed ones of a third-party system, which need not be able to start again."""
+        backend = self._backend
+        if backend.supports("traces"):
+            return list(backend.nodes)
+        roster = backend.roster()
+        return [node for node in backend.nodes if roster.get(node) is not Standing.REMOVED]
+
     def end_scenario(self) -> None:
         """Record the end of the scenario, and the hits of the faults that are still active."""
         backend = self._backend
@@ -211,7 +220,7 @@ class Injector:
 
     def _require_minority(self, node: str) -> None:
         backend = self._backend
-        damaged = backend.alike(node, sorted(backend.disks.damaged | {node}))
+        damaged = backend.alike(node, sorted(backend.roster().damaged | {node}))
         if 2 * len(damaged) >= len(members := backend.alike(node, backend.roles or backend.members())):
             problem = f"{listed(damaged)} would be no minority of {counted(len(members), 'member')}"
             raise UserError(f"cannot damage a file of {node}: {problem}; damage fewer nodes, or use more")

@@ -1,18 +1,16 @@
-"""The ending of every run: heal; wait; wait longer; restart all nodes; read on every node.
+"""The ending of every run: heal, and work off the obligations. If that stalls, wait longer, and restart all nodes.
 
 The recovery only steers. It records which step helped, and `bench.checkers.liveness` turns that into a finding.
 """
 
 import itertools
 import random
-from collections.abc import Callable, Sequence
 
 from bench.checkers.majorities import majorities
-from bench.cluster.final_reads import POLL_S, FinalReads, StallError, recovery_timeout_s
+from bench.cluster.final_requests import POLL_S, FinalRequests, StallError, new_ending, recovery_timeout_s
 from bench.cluster.injector import Injector
 from bench.core.backend import Backend
 from bench.core.faults import Crash, DamagedFile
-from bench.core.operations import Request
 from bench.core.timeline import FaultBegan, RecoveryEnded, Remark, Remedy, Stall, Started, Stopped, select
 from bench.core.verdict import Verdict
 from bench.core.workload import OpGenerator, Rate, Workload
@@ -45,31 +43,34 @@ class Recovery:
         if any(majority.until_s >= evidence.end_s for majority in majorities(evidence)):
             self._await_write()
 
-    def run(self, more_reads: Callable[[], Sequence[Request]] = tuple) -> None:
-        """Run the whole recovery, and record its result. Raises ViolationError for an invariant of the simulator."""
+    def run(self, *, precedes_restart: bool = False, escalates: bool = True) -> bool:
+        """Run the whole recovery, record its result, and return whether the cluster is back in service.
+
+        With `precedes_restart`, the caller restarts all nodes next. Without `escalates`, the first stall ends it.
+        Raises ViolationError for an invariant of the simulator.
+        """
         backend = self._backend
         for workers in backend.all_workers:
             workers.stop()
         with self._processes.supervised():
             self._heal()
-            since_s, stall = backend.now_s, self._attempt()
+            self._began = new_ending(backend, self._workload, precedes_restart=precedes_restart)
+            backend.timeline.record(self._began)
+            stall = self._attempt()
             try:
-                remedy = self._escalate() if stall else None
+                remedy = self._escalate(escalates and backend.plan.settings.escalates) if stall else None
             except TimeLimitError:
-                if not backend.disks.damaged:  # A damaged node may stay out.
-                    backend.timeline.record(RecoveryEnded(backend.now_s, since_s, stall, "no time"))
+                if not backend.roster().damaged:  # A damaged node may stay out. The time limit makes the run UNKNOWN.
+                    backend.timeline.record(RecoveryEnded(backend.now_s, self._began.at_s, stall, "no time"))
                 raise
-            if reads := more_reads():
-                FinalReads(backend, self._workload).read_everywhere(reads)
-            backend.timeline.record(RecoveryEnded(backend.now_s, since_s, stall, remedy))
+            ended_s = backend.now_s if self._served_s is None else self._served_s
+            backend.timeline.record(RecoveryEnded(ended_s, self._began.at_s, stall, remedy))
+        return self._served_s is not None
 
     def _heal(self) -> None:
         backend, injector = self._backend, self._injector
-        nodes = [node for node in backend.nodes if not self._processes.is_removed(node)]
+        nodes = injector.nodes_to_heal()
         injector.heal([*nodes, *backend.links.faults.states], lambda fault: not isinstance(fault, DamagedFile))
-        for node in self._processes.reap():
-            if not self._processes.may_be_down(node):
-                self._processes.start(node)
         # A damaged node may have lost entries, so it must not vote before the others have committed without it.
         if any(isinstance(it.fault, DamagedFile) for it in injector.active()) and self._await_write():
             injector.heal(nodes, lambda _: True)
@@ -77,44 +78,49 @@ class Recovery:
     def _attempt(self, factor: int = 1) -> Stall | None:
         backend = self._backend
         delays_s = sum(began.fault.delay_s for began in select(backend.timeline, FaultBegan))
+        timeout_s = factor * recovery_timeout_s(backend) + delays_s
+        requests = FinalRequests(backend, self._workload, self._began, timeout_s)
+        self._served_s: float | None = None
         try:
-            FinalReads(backend, self._workload, factor * recovery_timeout_s(backend) + delays_s).run()
+            self._served_s = requests.run()
         except StallError as error:
+            requests.read_what_is_served()  # Each remedy can erase the evidence of a wrong value.
             return error.stall
         return None
 
-    def _escalate(self) -> Remedy:
+    def _escalate(self, may_wait: bool) -> Remedy:
         """Try each remedy for a stall, and return the one that helps."""
-        backend, reads = self._backend, FinalReads(self._backend, self._workload)
-        if damaged := sorted(filter(self._processes.is_running, backend.disks.damaged)):
+        backend = self._backend
+        if damaged := sorted(filter(self._processes.is_running, backend.roster().damaged)):
             self._await_write()  # A damaged node may stay out, but the history must show if it blocks the others.
-            reads.read_what_is_served()
             for node in damaged:
                 self._injector.begin(Crash(node))
             if not self._attempt():
                 return "without damaged nodes"
-        if not backend.plan.settings.escalates:
+        if not may_wait:
             return "no restart"
-        backend.timeline.record(Remark(since_s := backend.now_s, "waited longer, because the cluster had stalled"))
-        if not self._attempt(LONGER):
+        since_s = backend.now_s
+        backend.timeline.record(Remark(since_s, "waited longer, because the cluster had stalled"))
+        stall = self._attempt(LONGER)
+        if not stall:
             return "longer wait"
-        checks = self._workload.final_checks if self._workload.drain else ()
-        if any(check(backend.evidence()).verdict is Verdict.INVALID for check in checks):
+        evidence = backend.evidence()
+        served = [op for op in evidence.history if op.ok and op.invoked_s >= since_s]
+        # The reads of single keys accept any value. Other reads wait for the acknowledged data, even if it is lost.
+        checks = () if self._workload.read else self._workload.final_checks
+        if any(check(evidence).verdict is Verdict.INVALID for check in checks):
             return "data is lost"
-        serving = {op.node for op in backend.history if op.ok and op.invoked_s >= since_s}
-        reads.read_what_is_served()  # A restart can erase the evidence.
-        if {op.node for op in backend.history if op.ok and op.invoked_s >= since_s} - serving and not self._attempt():
-            return "longer wait"  # A node has returned during those reads.
+        returned = {op.node for op in served} - {op.node for op in served if op.invoked_s < stall.at_s}
+        if returned and not self._attempt():
+            return "longer wait"  # A node has returned during the last reads.
         if not backend.supports("restart"):
             return "no restart"
         backend.timeline.record(Remark(backend.now_s, "restarted all nodes, because waiting had not helped"))
-        nodes = [it for it in backend.nodes if self._processes.exists(it) or not self._processes.may_be_down(it)]
+        members = backend.roster().members
+        nodes = [node for node in backend.nodes if self._processes.exists(node) or node in members]
         self._processes.halt(nodes)
         self._processes.restart(nodes)
-        if not self._attempt():
-            return "restart"
-        reads.read_what_is_served()
-        return "none"
+        return "none" if self._attempt() else "restart"
 
     def _await_write(self) -> bool:
         """Keep a client on each node until one write is acknowledged, and return False at the deadline."""

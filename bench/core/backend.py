@@ -21,6 +21,7 @@ from bench.core.faults.mechanisms import Disks, Links, Processes
 from bench.core.history import History, HistoryRecord
 from bench.core.operations import Operation, Request
 from bench.core.phrases import Blockers, no_node_has_role
+from bench.core.roster import Roster
 from bench.core.status import UNKNOWN_ROLE, NodeStatus, leader_among, members_of
 from bench.core.timeline import Record, Timeline
 from bench.core.workload import FULL_SPEED, OpGenerator, Rate, Workload, until_done
@@ -168,7 +169,7 @@ class Backend(abc.ABC):
 
     def _is_configured(self, node: str) -> bool:
         if not self.processes.responds(node) or (status := self.status(node)) is None:
-            return self.processes.is_removed(node)
+            return node in self.plan.spares and not self.processes.exists(node)  # It cannot run before it joins.
         return bool(status.members) or status.role == UNKNOWN_ROLE or node not in self.plan.members
 
     def await_started(self) -> float:
@@ -199,6 +200,10 @@ class Backend(abc.ABC):
     def members(self) -> Collection[str]:
         """Return the members that the nodes report, or else the initial ones."""
         return members_of(self.statuses().values()) or self.plan.members
+
+    def roster(self) -> Roster:
+        """Return the roster according to the evidence so far."""
+        return Roster(tuple(self.timeline), list(self.history.admin.values()), self.plan.spares)
 
     def with_clients(self, nodes: Iterable[str]) -> list[str]:
         """Return those of the nodes to which clients connect."""

@@ -138,6 +138,10 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     flaw: str | None = None
     """The name of a bug to seed in the nodes."""
 
+    @property
+    def spares(self) -> tuple[str, ...]:
+        return tuple(node for node in self.nodes if node not in self.members)
+
 
 def plan(
     nodes: int,

@@ -29,6 +29,10 @@ class ViolationError(Exception):
         return f"{self.finding.check}: {self.finding.reason}"
 
 
+class NoDigestError(Exception):
+    """The query for a node's digest failed."""
+
+
 class NoSuchNodeError(UserError):
     """The name matches no node, no node currently has the role, or the node is down."""
 

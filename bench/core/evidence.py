@@ -35,6 +35,8 @@ class Evidence:
     """What the system claims, such as ``{"isolation": "serializable"}``."""
     expected: tuple[Expected, ...] | None = None
     """The events that are by design. None for the bundled node, which has no description."""
+    spares: tuple[str, ...] = ()
+    """The nodes that were no members at the start."""
 
     def records(self, kind: type[R]) -> Iterator[R]:
         """Yield the timeline's records of one class of `bench.core.timeline`."""

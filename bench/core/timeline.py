@@ -73,6 +73,22 @@ class Triggered(NodeRecord, frozen=True):
         return f"{'had just made' if self.trigger.after else 'was about to make'} the call `{self.what}`"
 
 
+class RoundsPlanned(Record, frozen=True):
+    """The start of a run of rounds, of which at least `count` are due."""
+
+    count: int
+
+
+class RoundsStopped(Record, frozen=True):
+    """The decision to play no further round, although the case has more."""
+
+    why: str
+
+    @property
+    def phrase(self) -> str:
+        return f"stopped the rounds: {self.why}"
+
+
 class RoundEnded(Record, frozen=True):
     """The end of a round that began at `since_s`, once its faults are healed."""
 
@@ -190,8 +206,14 @@ class Killed(Stopped, frozen=True):
         return "was killed during an fsync" if self.during_fsync else "was killed"
 
 
-Phase = Literal["member", "first start", "removed", "port taken"]
-"""The situation of a node as its process ends."""
+class HeldBack(NodeRecord, frozen=True):
+    """The bench's decision not to start a node, which holds until the node's next `Started`."""
+
+    why: str
+
+    @property
+    def phrase(self) -> str:
+        return f"was left down, because {self.why}"
 
 
 class Exit(Stopped, frozen=True):
@@ -201,7 +223,8 @@ class Exit(Stopped, frozen=True):
     """Negative for a signal. None for a simulated node."""
     printed: str = ""
     """The end of its output."""
-    phase: Phase = "member"
+    at_first_start: bool = False
+    """Whether the cluster had not been ready yet."""
 
 
 class ShutDown(Exit, frozen=True):
@@ -281,6 +304,12 @@ class StateDigest(NodeRecord, frozen=True):
         return f"reported the digest {self.digest} at index {self.index}"
 
 
+class DigestFailed(NodeRecord, frozen=True):
+    """The first error of the function `digest` on a node."""
+
+    reason: str
+
+
 class Converged(Record, frozen=True):
     """Proof that these nodes have applied every write that was acknowledged before `since_s`."""
 
@@ -318,6 +347,33 @@ class UnrecordedResponse(Record, frozen=True):
     number: int
     is_conclusive: bool = True
     """False if the request may yet take effect, or if the response sends its client to an unwatched address."""
+
+
+class EndingBegan(Record, frozen=True):
+    """The start of an ending, once all faults are healed. Its clients have the numbers from `first_client` on."""
+
+    workload: str
+    first_client: int
+    lacks: tuple[str, ...] = ()
+    """The missing capabilities that bear on the obligations."""
+    precedes_restart: bool = False
+    """Whether a restart of all nodes, and another ending, are to follow."""
+
+    @property
+    def name(self) -> str:
+        """The name under which it writes, such as a key."""
+        return f"end-{self.first_client}"
+
+
+class BareMajority(Record, frozen=True):
+    """The end of a pause, from `since_s` on, of all voters but these. A write meanwhile has needed each of them."""
+
+    since_s: float
+    nodes: tuple[str, ...]
+
+    @property
+    def phrase(self) -> str:
+        return f"had paused all but {phrases.listed(self.nodes)} for one write"
 
 
 class Stall(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

@@ -7,7 +7,7 @@ An `OpGenerator` yields a client's next request and is sent the completed operat
 
 import itertools
 import random
-from collections.abc import Callable, Generator, Iterable, Sequence
+from collections.abc import Callable, Collection, Generator, Sequence
 from dataclasses import dataclass
 from typing import Annotated, NamedTuple
 
@@ -20,10 +20,8 @@ from bench.core.verdict import Check, Finding
 from faults.arguments import convert_fields, converts_arguments
 
 OpGenerator = Generator[Request, Operation, None]
-Reads = Callable[[Iterable[Operation]], Sequence[Request]]
-"""A function from the history so far to the reads that show what has become of its writes."""
-FinalSteps = Generator[tuple[str, Request], Operation, None]
-"""A generator that yields a node and a request for it, and is sent the completed operation, whatever its outcome."""
+Unread = Callable[[Evidence, Collection[str], float], Sequence[Request]]
+"""A pure function of the evidence, some nodes and a time: see `Workload.unread`."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -35,25 +33,20 @@ class Workload:
     """Returns the requests of one client, given its unique number and its own random generator."""
     needs: tuple[str, ...]
     """The client functions that the requests call."""
-    final_reads: Reads
-    """Fresh reads, sent once all faults are healed and retried until they succeed."""
+    unread: Unread
+    """Returns the reads that the nodes must still serve, so that between them they have shown every acknowledged
+    object since that time. The ending sends these until there are none, and the table of obligations lists the rest."""
     checks: tuple[Check, ...]
     final_checks: tuple[Check, ...] = ()
     """Further checks, which cannot decide without the final reads."""
-    replica_reads: Reads | None = None
-    """Stale reads that replace the final reads if nodes report their progress. Every converged member gets them."""
-    drain: Callable[[Evidence, Sequence[str]], FinalSteps] | None = None
-    """Replaces the final reads of a recovery where each depends on the last response, as in emptying a queue. It is
-    given the evidence and the running nodes. If it repeats itself until the deadline, it is ended and the checks
-    decide. `final_reads` still serve while faults are active."""
+    reads_consume: bool = False
+    """Whether a read removes what it returns, as from a queue."""
     write: Callable[[str, str], Request] | None = None
     """Returns a write of a text under a name that no client uses. Without it, the load of rounds runs the generator."""
     rewrites: Callable[[Operation, str], Sequence[Request]] = lambda *_: ()
     """Returns the other requests that can replace such an acknowledged write, given a new text."""
     read: Callable[[str], Request] | None = None
     """Returns the fresh read of such a name, whose result is the text."""
-    probes: tuple[Request, ...] = ()
-    """Requests that a healthy cluster must serve, in this order."""
     despite_other_clients: Callable[[Check, Evidence], Finding | None] = lambda *_: None
     """Runs one of the checks so that it reports only a violation that no unrecorded write can explain."""
     request_types: tuple[type[Request], ...] = ()
@@ -65,6 +58,17 @@ class Workload:
     @property
     def all_checks(self) -> tuple[Check, ...]:
         return (*self.final_checks, *self.checks)
+
+
+def each_served(reads: Callable[[Sequence[Operation]], Sequence[Request]]) -> Unread:
+    """Return a `Workload.unread` for reads that only have to succeed. `reads` derives them from the earlier history."""
+
+    def unread(evidence: Evidence, nodes: Collection[str], since_s: float) -> list[Request]:
+        served = {op.request for op in evidence.history if op.ok and op.node in nodes and op.invoked_s >= since_s}
+        earlier = [op for op in evidence.history if op.invoked_s < since_s]
+        return [read for read in reads(earlier) if read not in served]
+
+    return unread
 
 
 @converts_arguments

@@ -27,7 +27,6 @@ from bench.core.timeline import (
     FaultBegan,
     FaultEnded,
     Overloaded,
-    Phase,
     Ready,
     Record,
     Remark,
@@ -113,7 +112,7 @@ class LiveBackend(Backend):
             routes = [*exits.enter_context(self._external.relayed(plans)), *routes]
             for name in self.nodes:
                 plan, faults = replace(plans[name], disk_can_fill="full_disk" in self.needs), self.processes.faults
-                self._nodes[name] = LiveNode(plan, self.plan, system, self.timeline, faults, self._phase_of)
+                self._nodes[name] = LiveNode(plan, self.plan, system, self.timeline, faults, self._has_been_ready)
             for name, version in first_versions(self.plan):
                 self.processes.set_version(name, version)
             toxiproxy = ToxiproxyServer(self._toxiproxy_binary, ports.first_free(API_BASE), routes, files.toxiproxy_log)
@@ -149,7 +148,9 @@ class LiveBackend(Backend):
 
     def evidence(self) -> Evidence:
         claims = self.supports("lease"), self.system.guarantees, self.system.expected
-        return Evidence(tuple(self.history), {}, tuple(self.timeline), self.plan.settings, *claims)
+        return Evidence(
+            tuple(self.history), {}, tuple(self.timeline), self.plan.settings, *claims, spares=self.plan.spares
+        )
 
     def why_unsupported(self, need: str) -> str | None:
         return why_unsupported_here(need, self.plan.system) or self.system.why_unsupported(need)
@@ -211,10 +212,8 @@ class LiveBackend(Backend):
             self.timeline.record(Overloaded(self.now_s, load))
         return self.links.maintain()
 
-    def _phase_of(self, node: str) -> Phase:
-        if not self.has_been_ready:
-            return "first start"
-        return "removed" if self._membership.is_outside(node) else "member"
+    def _has_been_ready(self) -> bool:
+        return self.has_been_ready
 
     def _on_log_line(self, record: logging.LogRecord) -> bool:
         """Look for errors and triggers. As a logging filter, this lets every line pass."""

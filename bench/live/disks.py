@@ -102,18 +102,15 @@ class LiveDisks(Disks):
 
     def restore(self, node: str) -> None:
         managed.copy((data := self._nodes[node].plan.data).with_name(COPY), data, data.parent)
-        self._nodes[node].lacks_data = node in self.damaged
 
     def wipe(self, node: str) -> None:
         managed.wipe(data := self._nodes[node].plan.data, data.parent)
-        self._nodes[node].lacks_data = node in self.damaged
         self._on_wipe(node)
 
     def prepare_deletion(self, node: str, kind: str) -> Callable[[], None]:
         def delete() -> None:
             for file in self._system.data_files(self._nodes[node].plan)[kind]:
                 file.unlink(missing_ok=True)
-            self._nodes[node].lacks_data = True
 
         if kind not in (kinds := self._system.data_files(self._nodes[node].plan)):
             raise ValueError(f"{node} has no files called {kind}; there are {', '.join(kinds)}")
@@ -126,6 +123,5 @@ class LiveDisks(Disks):
         live.synced.assume_synced()  # No later power loss must repair it.
         if damaged is None:
             return 0
-        self.damaged, live.lacks_data = self.damaged | {node}, True
         self._timeline.record(FileDamaged(self._timeline.clock(), node, *damaged))
         return damaged.length

@@ -9,45 +9,42 @@ from collections.abc import Callable
 
 from bench.core.backend import Backend
 from bench.core.errors import WaitTimeoutError
-from bench.core.operations import Join, Leave, Outcome, Request, Response, removals
+from bench.core.operations import Join, Leave, Outcome, Request, Response
 from bench.core.status import NodeStatus
-from bench.core.timeline import Evicted, Remark
+from bench.core.timeline import Evicted, HeldBack, Remark
 from bench.live.waiting import wait_until
 from bench.systems import BUILT_IN
 from faults.nodes import DOWN
 
 
 class Membership:
-    """Adds nodes to the cluster, and tracks which ones may not be members."""
+    """Adds nodes to the cluster, and notes those that it evicts. `bench.core.roster` decides who is a member."""
 
     def __init__(self, backend: Backend, *, joins_before_start: bool) -> None:
         self._backend, self._joins_before_start = backend, joins_before_start
         self.waiting = {*backend.nodes} - {*backend.plan.members} if self._joins_before_start else set()
         """The nodes that must not start until they are added."""
         self._unconfirmed = set(self.waiting)
-        self._wiped, self._evicted, self._listed = set[str](), set[str](), set[str]()
+        """The nodes whose join has not been confirmed."""
+        self._wiped: set[str] = set()
+        self._evicted: set[str] = set()
 
-    def is_outside(self, node: str, *, trusts_leader: bool = False) -> bool:
-        """Return whether the node may not be a member. A trusted leader's status settles a leave of unknown outcome."""
-        backend, is_listed = self._backend, trusts_leader and node in self._listed
-        history = () if backend.plan.system == BUILT_IN else list(backend.history.admin.values())
-        periods = removals(op for op in history if op.ok or not is_listed)
-        return node in self._unconfirmed or any(it == node and backend.now_s < until_s for it, _, until_s in periods)
+    def _may_have_to_join(self, node: str) -> bool:
+        return node in self._unconfirmed or self._backend.roster().was_asked_to_leave(node, self._backend.now_s)
 
     def note(self, status: NodeStatus) -> None:
         """Record the members that a third-party leader has removed without a request, and their return."""
         backend = self._backend
         if status.role == "Leader" and backend.has_been_ready and backend.plan.system != BUILT_IN:
-            self._listed = set() if "addresses" in status.inferred else {*status.members}
             missing = (node for node in backend.with_clients(backend.plan.members) if node not in status.members)
             previous = self._evicted
-            self._evicted = {node for node in missing if node in previous or not self.is_outside(node)}
+            self._evicted = {node for node in missing if node in previous or not self._may_have_to_join(node)}
             for node in sorted(previous ^ self._evicted):
                 backend.timeline.record(Evicted(backend.now_s, node, is_back=node in previous))
 
     def call(self, request: Request, send: Callable[[Request], Response]) -> Response:
         """Send a request, with the further steps that a join needs."""
-        if isinstance(request, Join) and self._joins_before_start and self.is_outside(request.node):
+        if isinstance(request, Join) and self._joins_before_start and self._may_have_to_join(request.node):
             return self._add(request.node, send)
         return send(request)
 
@@ -77,6 +74,7 @@ class Membership:
         return response
 
     def _hold_back(self, node: str) -> None:
+        self._backend.timeline.record(HeldBack(self._backend.now_s, node, "it must first be added again"))
         self.waiting.add(node)
         self._unconfirmed.add(node)
 

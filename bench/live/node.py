@@ -10,7 +10,7 @@ import psutil
 
 from bench.core.case import Plan
 from bench.core.errors import DidNotStartError
-from bench.core.timeline import Exited, Killed, Phase, PortTaken, ShutDown, Started, Timeline, VersionRan
+from bench.core.timeline import Exited, Killed, PortTaken, ShutDown, Started, Timeline, VersionRan
 from bench.live import rlimits
 from bench.live.log import EXIT_LINES, last_lines
 from bench.live.ports import listening_program
@@ -34,7 +34,7 @@ DAEMON_HINT = ": it exited with status 0, as a daemon does; run it in the foregr
 class LiveNode:
     """A node of `system`. Methods that start or stop it need the lock of `faults`, which has its active faults.
 
-    `phase_of` returns a node's present situation, for the record of an exit.
+    `has_been_ready` returns a node's present situation, for the record of an exit.
     """
 
     def __init__(
@@ -44,21 +44,19 @@ class LiveNode:
         system: System,
         timeline: Timeline,
         faults: ActiveFaults[str, NodeState],
-        phase_of: Callable[[str], Phase],
+        has_been_ready: Callable[[], bool],
     ) -> None:
         self._cluster_plan, self._system, self._timeline = cluster_plan, system, timeline
-        self.name, self._faults, self._phase_of = plan.name, faults, phase_of
+        self.name, self._faults, self._has_been_ready = plan.name, faults, has_been_ready
         self.synced = SyncTracker(plan.data, cluster_plan.settings.disk or system.disk)
         self.watcher = FileWatcher(plan.data)
         self.plan = replace(plan, synced=self.synced, watcher=self.watcher)
         self.disk_hits = Counter[str]()
         """`SyscallInterceptor.hits` of all incarnations."""
-        self.lacks_data = False
-        """Whether files were damaged or deleted, in which case the node may refuse to start."""
         self.incarnation: RunningNode | None = None
         """The latest process, until it is reaped."""
-        self.phase: Phase = "member"
-        """The node's situation as its latest process ended."""
+        self._is_first_start = True
+        self._is_port_taken = False
         self._footprint: Footprint | None = None
         self._old_footprint: Footprint | None = None
         """That of the previous version, until the node is ready with the present one."""
@@ -111,7 +109,7 @@ class LiveNode:
     def is_ready(self) -> bool:
         """Return whether the node responds. Raises DidNotStartError if it has exited."""
         if (incarnation := self.incarnation) and not incarnation.process.alive:
-            if incarnation.process.exit_code != 0 and self.phase != "port taken":
+            if incarnation.process.exit_code != 0 and not self._is_port_taken:
                 self._check_ports()  # A node can take seconds to listen, and another program may have been faster.
             why = DAEMON_HINT if incarnation.process.exit_code == 0 else ""
             raise DidNotStartError(f"{self.name} did not start{why}; last output: {last_lines(incarnation.printed())}")
@@ -152,7 +150,8 @@ class LiveNode:
 
     def start(self, peers: Mapping[str, NodePlan], log: logging.Handler, *, bootstrap: bool) -> None:
         """Start a process. With `bootstrap`, a node without data takes part in bootstrapping the cluster."""
-        self.phase, self._exited_s = "member", None
+        self._is_port_taken = False
+        self._exited_s = None
         self._check_ports()
         has_clients = self.name not in self._system.without_clients
         self._timeline.record(Started(self._timeline.clock(), self.name, self.plan.role, has_clients))
@@ -174,7 +173,7 @@ class LiveNode:
         for address in self.plan.ports.values():
             if (program := listening_program(address)) is not None:
                 self._timeline.record(PortTaken(self._timeline.clock(), self.name, str(address), program))
-                self.phase = "port taken"
+                self._is_port_taken = True
 
     def stop_gracefully(self) -> None:
         incarnation = self.incarnation
@@ -185,7 +184,9 @@ class LiveNode:
         incarnation.drain_log()
         self.incarnation = None
         code, printed = incarnation.process.exit_code, last_lines(incarnation.printed())
-        self._timeline.record(ShutDown(self._note_exit(), self.name, code, printed, self.phase, forced, since_s))
+        self._timeline.record(
+            ShutDown(self._note_exit(), self.name, code, printed, self._is_first_start, forced, since_s)
+        )
 
     def kill_or_reap(self) -> Exited | None:
         """Kill the node. If it has exited by itself, record and return that instead."""
@@ -200,15 +201,17 @@ class LiveNode:
         if (code := incarnation.process.exit_code) == -signal.SIGKILL and not has_exited:
             self._timeline.record(Killed(self._timeline.clock(), self.name))
             return None
-        exited = Exited(self._note_exit(), self.name, code, last_lines(incarnation.printed(), EXIT_LINES), self.phase)
+        exited = Exited(
+            self._note_exit(), self.name, code, last_lines(incarnation.printed(), EXIT_LINES), self._is_first_start
+        )
         self._timeline.record(exited)
         return exited
 
     def _note_exit(self) -> float:
-        """Set the `phase` when the exit is first seen, and return that time."""
+        """Return the time at which the exit was first seen."""
         if self._exited_s is None:
             self._exited_s = self._timeline.clock()
-            self.phase = self.phase if self.phase == "port taken" else self._phase_of(self.name)
+            self._is_first_start = not self._has_been_ready()
         return self._exited_s
 
     # Faults

@@ -13,7 +13,7 @@ from bench.core.backend import Backend, Watch
 from bench.core.errors import ClusterStoppedError, NodeCrashedError
 from bench.core.faults.base import Trigger
 from bench.core.faults.mechanisms import Processes
-from bench.core.timeline import Exited, VersionSet
+from bench.core.timeline import Exited, HeldBack, VersionSet
 from bench.live.links import LiveLinks
 from bench.live.log import last_lines
 from bench.live.membership import Membership
@@ -76,20 +76,16 @@ class LiveProcesses(Processes):
     def address(self, node: str) -> str:
         return str(self[node].plan.peer)
 
-    def is_removed(self, node: str) -> bool:
-        return self._membership.is_outside(node, trusts_leader=True)
-
-    def may_be_down(self, node: str) -> bool:
-        lacks_data = self[node].lacks_data or self._has_lost_its_memory(node)
-        return self[node].phase in ("removed", "port taken") or lacks_data or self.is_removed(node)
-
     def _has_lost_its_memory(self, node: str) -> bool:
         return self.starts[node] > 0 and not self.exists(node) and not self._backend.supports("restart")
 
     # Starting and stopping
 
     def start(self, node: str) -> None:
-        if self._has_lost_its_memory(node) or not self._membership.prepare_start(node):
+        if self._has_lost_its_memory(node):
+            self._backend.timeline.record(HeldBack(self._backend.now_s, node, "the system cannot restart a node"))
+            return
+        if not self._membership.prepare_start(node):
             return
         with self.faults.lock:
             if self.exists(node) or not self.faults.states[node].may_start:
@@ -212,8 +208,11 @@ class LiveProcesses(Processes):
         """Record the exits of these nodes, and restart those that should run."""
         for node in nodes:
             with self.faults.lock:
-                if not self[node].has_exited or not (exited := self._kill_or_reap(node)) or self.may_be_down(node):
+                if not self[node].has_exited or not (exited := self._kill_or_reap(node)):
                     continue
+                roster = self._backend.roster()
+                if node not in roster.members or roster.was_asked_to_leave(node, exited.at_s):
+                    continue  # The ending starts it if it turns out to be a member.
                 if self.on_crash != "restart" and is_crash(exited, self._backend.evidence()):
                     self._unraised.append(exited)
                 elif (restarts := self._restarts[node]) < MAX_RESTARTS:

@@ -8,7 +8,8 @@ from concurrent.futures import ThreadPoolExecutor
 from msgspec.structs import replace
 
 from bench.core.backend import Backend
-from bench.core.timeline import StateDigest, Status
+from bench.core.errors import NoDigestError
+from bench.core.timeline import DigestFailed, StateDigest, Status
 from faults.errors import UserError
 from faults.links import CLIENT, UP, Link
 
@@ -28,6 +29,7 @@ class StatusLog:
         self._leader = ""
         self._changed_s = self._digests_due_s = 0.0
         self._digested: object = None
+        self._have_failed: set[str] = set()
         self._lock = threading.Lock()
 
     def note(self, status: Status, incarnation: object) -> None:
@@ -80,6 +82,17 @@ class StatusLog:
         if is_due and backend.supports("one_leader"):
             self._digested = index, *applied
             for node in applied:
-                if (digest := self._digest(node, index)) is not None:
-                    backend.timeline.record(StateDigest(backend.now_s, node, index, digest))
+                self._record_digest(node, index)
             self._digests_due_s = backend.now_s + PAUSE_FACTOR * (backend.now_s - began_s)
+
+    def _record_digest(self, node: str, index: int) -> None:
+        backend = self._backend
+        try:
+            digest = self._digest(node, index)
+        except NoDigestError as error:
+            if node not in self._have_failed:
+                self._have_failed.add(node)
+                backend.timeline.record(DigestFailed(backend.now_s, node, str(error)))
+        else:
+            if digest is not None:
+                backend.timeline.record(StateDigest(backend.now_s, node, index, digest))

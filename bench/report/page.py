@@ -17,6 +17,7 @@ from markupsafe import Markup
 
 from bench.checkers import traces
 from bench.checkers.trace_rules import BY_NAME
+from bench.cluster.obligations import Duty, Row, obligations
 from bench.core import periods
 from bench.core.timeline import RoundEnded
 from bench.core.verdict import Finding, Verdict, by_precedence, distinct_violations, first_violation
@@ -54,6 +55,7 @@ def page(view: RunView) -> str:
     manifest = view.run.manifest
     findings = by_precedence(view.findings)
     failures = distinct_violations(findings) or [it for it in findings if it.verdict is Verdict.UNKNOWN]
+    rows = obligations(view.evidence)
     # The case is embedded, so that the page alone is enough to reproduce the run.
     attached = Path(f"{manifest.name}.json") if view.case else None
     return template("run.html").render(
@@ -63,6 +65,8 @@ def page(view: RunView) -> str:
         header=terminal.header(manifest),
         failures=[_finding_view(finding, view) for finding in failures],
         others=[_finding_view(finding, view) for finding in findings if finding not in failures],
+        obligations=_by_subject(rows),
+        duties=[duty for duty in Duty if any(row.duty is duty for row in rows)],
         rounds=list(view.evidence.records(RoundEnded)),
         fault_spans=[span for lane in view.chart.lanes if lane.group is Group.FAULTS for span in lane.spans],
         expected=terminal.expected(Counter(rule for finding in view.findings for rule in finding.expected)),
@@ -76,6 +80,13 @@ def page(view: RunView) -> str:
         commands=dict(_next_commands(view, attached)),
         log=terminal.log(view.run, view.evidence, first_violation(view.findings)),
     )
+
+
+def _by_subject(rows: list[Row]) -> dict[str, dict[Duty, Row]]:
+    table: dict[str, dict[Duty, Row]] = {}
+    for row in rows:
+        table.setdefault(row.subject, {})[row.duty] = row
+    return table
 
 
 def _next_commands(view: RunView, attached: Path | None) -> Iterator[tuple[str, str]]:

@@ -9,6 +9,7 @@ from rich.filesize import decimal
 
 from bench import PROGRAM
 from bench.by_hand.as_test import write_steps
+from bench.cluster.obligations import obligations
 from bench.core.case import Case
 from bench.core.evidence import Evidence
 from bench.core.periods import active_faults
@@ -56,6 +57,7 @@ def explain(run: StoredRun, *, whole: bool = False) -> str:
         events = listing.lines(evidence)
     sections = {
         title: findings(shown, evidence, system),
+        "obligations since the last fault": _obligations(evidence) if whole else [],
         "timeline, in seconds from the start": events if whole else _shortened(events, run),
         **log_excerpts(run, evidence, first),
         "evidence": [str(run.folder), *([f"digest {run.manifest.digest}"] if run.manifest.digest else [])],
@@ -64,6 +66,10 @@ def explain(run: StoredRun, *, whole: bool = False) -> str:
     }
     rendered = (_section(heading, lines) for heading, lines in sections.items() if lines or heading == title)
     return "\n".join(rendered)
+
+
+def _obligations(evidence: Evidence) -> list[str]:
+    return [f"{row.state:12}{row.subject} {row.duty}: {row.detail}" for row in obligations(evidence)]
 
 
 def notable(items: Sequence[Finding]) -> list[Finding]:

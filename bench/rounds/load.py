@@ -15,7 +15,7 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from bench.core.backend import Backend, Workers
 from bench.core.case import LoadSize
-from bench.core.operations import Access, Operation, Outcome, Request
+from bench.core.operations import Access, Operation, Outcome
 from bench.core.timeline import FaultBegan, FaultEnded, Record
 from bench.core.workload import FULL_SPEED, OpGenerator, Rate, Workload, until_done
 
@@ -111,11 +111,11 @@ class Load:
         """Start more clients of the workload, which share their keys, at full speed until they are stopped."""
         return self._start([self._workload_client() for _ in range(clients)], self.nodes, FULL_SPEED)
 
-    def read_newest(self, nodes: Iterable[str], key: str = "") -> None:
-        """Read the newest write, or `key`, on each of these nodes, over a connection that stays open."""
+    def read_newest(self, nodes: Iterable[str]) -> None:
+        """Read the newest write on each of these nodes, over a connection that stays open."""
         for node in self._backend.with_clients(filter(self._backend.processes.is_running, nodes)):
             if self._workload.read:
-                self._backend.call(self._reader, node, self._workload.read(key or self._newest))
+                self._backend.call(self._reader, node, self._workload.read(self._newest))
 
     def review(self, since_s: float) -> None:
         """Make the readers of each node also read some keys that were retired since then, and a few older ones."""
@@ -123,14 +123,6 @@ class Load:
         recent = [key for key, at_s in retired.items() if at_s >= since_s]
         keys = [*self._sample(recent, RECENT_READS), *self._sample(list(retired), OLDER_READS)]
         self._to_review = {node: iter(keys) for node in self.nodes}
-
-    def reads_of_unknown_writes(self) -> list[Request]:
-        """Return a read of each key that has no acknowledged write, but may have been written."""
-        keys: dict[Outcome, set[str]] = {outcome: set() for outcome in Outcome}
-        for write in (op for op in self._backend.history if op.request.access is Access.WRITE):
-            keys[write.outcome].update(write.request.objects)
-        read = self._workload.read
-        return list(map(read, sorted(keys[Outcome.UNKNOWN] - keys[Outcome.OK]))) if read else []
 
     def _sample(self, keys: list[str], most: int) -> list[str]:
         return self._rng.sample(keys, min(most, len(keys)))

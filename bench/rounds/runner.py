@@ -16,7 +16,8 @@ from bench.cluster.recovery import Recovery
 from bench.core.case import Case, LoadSize, Turn
 from bench.core.errors import NoSuchNodeError, UnsupportedError, WaitTimeoutError
 from bench.core.faults import DamagedFile, Target
-from bench.core.timeline import RecoveryEnded, RoundEnded, select
+from bench.core.phrases import listed
+from bench.core.timeline import RoundEnded, RoundsPlanned, RoundsStopped
 from bench.core.verdict import Finding, Verdict
 from bench.core.workload import Workload
 from bench.rounds.load import Load
@@ -32,7 +33,7 @@ MAX_WRITES = 20_000
 """A longer history takes too long to check."""
 MIN_ROUNDS = 14
 """Otherwise a system with a quick start and slow elections would play little but first and last rounds."""
-TRIES_ALONE, INVALID_ENDING_S = 3, 4.0
+TRIES_ALONE = 3
 
 
 @dataclass(frozen=True)
@@ -55,7 +56,8 @@ class RoundRunner:
         self._steering = steering = Steering(cluster, load := Load(cluster.backend, workload, size))
         self._backend.links.counts_in_background = True
         self._start_s, self._check_at_s = cluster.now_s, 0.0
-        self.is_serving = True
+        self.why_not_serving = ""
+        """Why the cluster can play no further round, or ""."""
         load.start_slow_clients()
         try:
             steering.wait_until(lambda: load.writes, "the new cluster acknowledges a write")
@@ -90,18 +92,25 @@ class RoundRunner:
         self, case: Case, rounds: Mapping[str, Steer], check: Callable[[], Finding | None], budget: Budget | None
     ) -> None:
         """Play the case's rounds and its ending. `check` returns the worst violation so far."""
+        timeline = self._backend.timeline
+        timeline.record(RoundsPlanned(self._cluster.now_s, 1 if budget else len(case.rounds)))
+        why_stop = ""
         for turn in self._within(budget, case) if budget else case.rounds * case.repeat:
+            if why_stop:
+                timeline.record(RoundsStopped(self._cluster.now_s, why_stop))
+                break
             if budget and budget.progress:
                 with contextlib.suppress(FileNotFoundError):  # The search may just have ended.
                     (budget.progress / str(case.seed)).write_text(turn.name)
             self.play(turn, rounds[turn.name])
             found = self._check_if_due(check)
-            if not self.is_serving or (found and (found.verdict is Verdict.INVALID or case.repeat > 1)):
-                break
-        if (found := check()) and found.verdict is Verdict.INVALID:  # A diverged cluster may stall the ending.
-            self._backend.ends_s = min(self._backend.ends_s, self._cluster.now_s + INVALID_ENDING_S)
-            # These reads tell a stale read from a lost write.
-            self._steering.load.read_newest(self._cluster.nodes, *found.objects[:1])
+            why_stop = self.why_not_serving
+            if found and (found.verdict is Verdict.INVALID or case.repeat > 1):
+                why_stop = f"the run was already {found.verdict}"
+        found = check()
+        if found and found.verdict is Verdict.INVALID:
+            # The reads tell a stale read from a lost write. A diverged cluster would stall every further step.
+            Recovery(self._backend, self._cluster.injector, self._workload).run(escalates=False)
         else:
             self.end()
 
@@ -134,35 +143,39 @@ class RoundRunner:
         backend.check_clients()
         targets: list[Target] = [*backend.nodes, *backend.links.faults.states]
         self._cluster.injector.heal(targets, lambda fault: not isinstance(fault, DamagedFile))
-        nodes = [node for node in steering.load.nodes if not backend.processes.may_be_down(node)]
-        self.is_serving = False
-        with contextlib.suppress(WaitTimeoutError):
+        roster = backend.roster()
+        members = [node for node in roster.members if not roster.was_asked_to_leave(node, backend.now_s)]
+        try:
             has_written = steering.written(1)
-            steering.wait_until_back(*nodes)
+            steering.wait_until_back(*backend.with_clients(members))
             steering.wait_until(has_written, "the healed cluster serves")
-            steering.load.follow_latency()
-            steering.load.review(steering.since_s)
-            self.is_serving = nodes == steering.load.nodes and not backend.processes.reap()
+        except WaitTimeoutError as error:
+            self.why_not_serving = f"after {steering.turn.name}, the bench {error}"
+            return
+        steering.load.follow_latency()
+        steering.load.review(steering.since_s)
+        if missing := sorted({*backend.processes.reap(), *self._cluster.others(*members)}):
+            self.why_not_serving = f"after {steering.turn.name}, the cluster may lack {listed(missing)}"
 
     def end(self) -> None:
         """Play the ending. Repeat it after a restart of all nodes, because damage on a disk shows only then."""
         backend = self._backend
         recovery = Recovery(backend, self._cluster.injector, self._workload)
-        recovery.run(self._steering.load.reads_of_unknown_writes)
-        *_, first = select(backend.timeline, RecoveryEnded)
-        has_time = first.at_s + self._ending_s + 2 * (first.at_s - first.since_s) < backend.ends_s
-        if has_time and not first.stall and all(map(backend.supports, ("crash", "restart", "full_restart"))):
+        can_restart = all(map(backend.supports, ("crash", "restart", "full_restart")))
+        is_in_service = recovery.run(precedes_restart=can_restart)
+        if is_in_service and can_restart:
             self._cluster.annotate("restarting all nodes, to read again what is on their disks")
-            self._steering.kill(*(node for node in backend.nodes if not backend.processes.may_be_down(node)))
-            recovery.run(self._steering.load.reads_of_unknown_writes)
+            self._steering.kill(*backend.roster().members)
+            recovery.run()
 
 
 def play_alone(name: str, steer: Steer, cluster: Cluster) -> None:
     """Play one round until it reaches its state, and then the ending. Raises UserError if it never does."""
     runner = RoundRunner(cluster, default_workload(cluster.backend), LoadSize())
+    cluster.timeline.record(RoundsPlanned(cluster.now_s, 1))
     for attempt in range(TRIES_ALONE):
         missed = runner.play(Turn(name, TRIES_ALONE * cluster.plan.seed + attempt), steer)
-        if not (missed and runner.is_serving):
+        if not missed or runner.why_not_serving:
             break
     runner.end()
     if missed:

@@ -27,6 +27,7 @@ from bench.checkers.circumstances import with_consequences, with_notes
 from bench.checkers.crashes import crashes
 from bench.checkers.fault_coverage import bypass_reason
 from bench.checkers.unrecorded import unless_explained
+from bench.cluster.obligations import check_obligations
 from bench.core.errors import ViolationError
 from bench.core.evidence import Evidence
 from bench.core.periods import fault_periods
@@ -107,6 +108,7 @@ def check_all(checks: Iterable[Check], evidence: Evidence, run: RunCheck | None 
     findings = (
         *(replace(finding, detected_by=Visibility.BLACK_BOX) for finding in crashes(evidence)),
         *(_finding_of_check(check, evidence, run or run_check) for check in checks),
+        *check_obligations(evidence),
         *too_few_successes(evidence),
         *_other_workloads(evidence, checks),
         *(Finding(it.interface, Verdict.SKIPPED, it.effect) for it in evidence.records(NotFollowed)),

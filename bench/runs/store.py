@@ -289,7 +289,14 @@ class StoredRun:
         leases = plan.system == BUILT_IN if self.manifest.leases is None else self.manifest.leases
         timeline = self._parse_lines(TIMELINE, _timeline)
         return Evidence(
-            operations, traces, timeline, plan.settings, leases, self.manifest.guarantees, self.manifest.expected
+            operations,
+            traces,
+            timeline,
+            plan.settings,
+            leases,
+            self.manifest.guarantees,
+            self.manifest.expected,
+            spares=plan.spares,
         )
 
     def log_lines(self) -> Iterator[str]:

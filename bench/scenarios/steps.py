@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from functools import partial
 
 from bench.cluster import Client, Cluster
-from bench.cluster.final_reads import FinalReads
+from bench.cluster.final_requests import FinalRequests, new_ending
 from bench.cluster.nemesis import Nemesis
 from bench.cluster.recovery import Recovery
 from bench.core.backend import Workers
@@ -122,8 +122,9 @@ def read_newest(cluster: Cluster, key: str, among: Sequence[str] | None = None) 
 
 @converts_arguments
 def read_back(cluster: Cluster) -> None:
-    """Take only the last step of `Cluster.recover`: read every acknowledged key. Call this after convergence."""
-    FinalReads(cluster.backend).read_back()
+    """Read every acknowledged write on each node that serves, without healing anything. The checks see the results."""
+    workload = default_workload(cluster.backend)
+    FinalRequests(cluster.backend, workload, new_ending(cluster.backend, workload)).read_what_is_served()
 
 
 @converts_arguments

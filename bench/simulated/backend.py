@@ -7,7 +7,7 @@ from typing import Any, TypeVar
 import msgspec
 
 from bench.cluster import Cluster
-from bench.cluster.final_reads import has_converged
+from bench.cluster.final_requests import has_converged
 from bench.core.backend import Backend, Recorder, Workers
 from bench.core.capabilities import NOT_SIMULATED
 from bench.core.case import Plan
@@ -124,7 +124,7 @@ class SimulatedBackend(Backend):
 
     def evidence(self) -> Evidence:
         traces = {name: tuple(node.records) for name, node in self.world.nodes.items()}
-        return Evidence(tuple(self.history), traces, tuple(self.timeline), self.plan.settings)
+        return Evidence(tuple(self.history), traces, tuple(self.timeline), self.plan.settings, spares=self.plan.spares)
 
     def black_box_evidence(self) -> Evidence:
         """Return the evidence with only the start and stop records of the traces."""
@@ -132,7 +132,9 @@ class SimulatedBackend(Backend):
             name: tuple(record for record in node.records if record["event"] in ("start", "stop"))
             for name, node in self.world.nodes.items()
         }
-        return Evidence(tuple(self.history), lifecycles, tuple(self.timeline), self.plan.settings)
+        return Evidence(
+            tuple(self.history), lifecycles, tuple(self.timeline), self.plan.settings, spares=self.plan.spares
+        )
 
     def check_final_state(self) -> None:
         settled_s = self.world.network.settled_s()

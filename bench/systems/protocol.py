@@ -256,7 +256,10 @@ class System(abc.ABC):
         """Return the node's status, or None if it does not respond within about a second. Thread-safe."""
 
     def digest(self, node: NodePlan, index: int) -> str | None:
-        """Return a digest of the node's state at this index, for comparison between nodes, or None if unavailable."""
+        """Return a digest of the node's state at this index, for comparison between nodes, or None if it has none.
+
+        Raises NoDigestError if the query fails.
+        """
         return None
 
     @abc.abstractmethod

@@ -5,7 +5,7 @@ The store may resolve concurrent writes in any way. Successive writes on one nod
 
 import itertools
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 from functools import partial
 from random import Random
@@ -15,13 +15,14 @@ from bench.checkers.calls import violation
 from bench.checkers.liveness import Outage, first_unexpected, healed_s, settling_s
 from bench.core.evidence import Evidence
 from bench.core.faults import ClockJump
-from bench.core.operations import Operation, Request, removals
+from bench.core.operations import Operation, Request
 from bench.core.periods import fault_periods
 from bench.core.phrases import counted, listed, short
+from bench.core.roster import Roster, Standing
 from bench.core.verdict import Finding, Verdict, passed
-from bench.core.workload import FinalSteps, OpGenerator, Workload
+from bench.core.workload import OpGenerator, Workload
 from bench.workloads.key_value.histories import KeyHistory, key_histories
-from bench.workloads.key_value.requests import NO_KEY, Delete, Get, Put, acknowledged_keys
+from bench.workloads.key_value.requests import NO_KEY, Delete, Get, Put
 from bench.workloads.key_value.sessions import stale_reads_were_written
 
 SHARED_KEYS = ("e0", "e1", "e2", "e3")
@@ -44,24 +45,34 @@ def _generator(client: int, rng: Random, deletes: float = 0) -> OpGenerator:
         own += [op] if op.ok and key not in request.objects and rng.random() < REPLACED_SHARE else []
 
 
-def _read_until_agreed(evidence: Evidence, nodes: Sequence[str]) -> FinalSteps:
-    """Read each key on all nodes until they agree, and lack no acknowledged write.
+def _unread(evidence: Evidence, nodes: Collection[str], since_s: float) -> list[Get]:
+    """Return a read of each key until all nodes agree on it, and lack no acknowledged write.
 
-    Then read each key once more, because retries alone would wait for a node that agrees by chance.
+    Then each node reads it once more, because retries alone would wait for a node that agrees by chance.
     """
-    keys, skews = {key: it for key, it in key_histories(evidence).items() if it.effects}, _skews(evidence)
-    ties_until_s = max(healed_s(evidence), evidence.end_s) + settling_s(evidence.settings) / 2  # A tie is no outage.
-    for key, written in keys.items():
-        while True:
-            reads = []
-            for node in nodes:
-                reads.append((yield node, Get(key)))
-            if all(read.ok and read.value == reads[0].value for read in reads) and not _is_lost(written, reads):
-                found = _overwrite(written, reads[0].value, skews)
-                if not found or (found[0] <= TIE_S and reads[0].invoked_s > ties_until_s):
-                    break
-    for key, node in itertools.product(keys, nodes):
-        yield node, Get(key)
+    skews = _skews(evidence)
+    ties_until_s = since_s + settling_s(evidence.settings) / 2  # A tie is no outage.
+    members = Roster.of(evidence).members
+
+    def have_agreed(history: KeyHistory, reads: Sequence[Operation]) -> bool:
+        if any(read.value != reads[0].value for read in reads) or _is_lost(history, reads):
+            return False
+        found = _overwrite(history, reads[0].value, skews)
+        return not found or (found[0] <= TIE_S and reads[0].invoked_s > ties_until_s)
+
+    def is_read(history: KeyHistory) -> bool:
+        quiet_s = max([since_s, *(effect.write.completed_s for effect in history.acknowledged)])
+        reads = [op for op, _, _ in history.reads if op.invoked_s >= quiet_s and op.node in members]
+        readers = {read.node for read in reads}
+        last: dict[str, Operation] = {}
+        for count, read in enumerate(reads, 1):
+            last[read.node] = read
+            if last.keys() == readers and have_agreed(history, list(last.values())):
+                return any(later.node in nodes for later in reads[count:])
+        return False
+
+    written = [history for history in key_histories(evidence).values() if history.effects]
+    return [Get(history.key) for history in written if not is_read(history)] if written else [Get(SHARED_KEYS[0])]
 
 
 def _writes_of(history: KeyHistory, value: str | None) -> list[Operation]:
@@ -114,7 +125,7 @@ class _Ending(NamedTuple):
 
 def _endings(evidence: Evidence) -> Iterator[_Ending]:
     faults_s, wait_s = healed_s(evidence), settling_s(evidence.settings)
-    removed = {node for node, _, until_s in removals(evidence.history) if math.isinf(until_s)}
+    removed = {node for node, standing in Roster.of(evidence).items() if standing is Standing.REMOVED}
     for history in key_histories(evidence).values():
         if effects := [effect for effects in history.effects.values() for effect in effects]:
             quiet_s = max(
@@ -185,8 +196,7 @@ EVENTUAL = Workload(
     name="eventual",
     generator=_generator,
     needs=("put", "get", "eventual_consistency"),
-    final_reads=lambda history: [Get(key) for key in acknowledged_keys(history) or SHARED_KEYS[:1]],
-    drain=_read_until_agreed,
+    unread=_unread,
     write=Put,
     checks=(stale_reads_were_written,),
     final_checks=(writes_survive_eventually, newer_writes_win, replicas_agree),

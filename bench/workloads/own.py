@@ -10,13 +10,13 @@ from bench.checkers.models import Model, as_model
 from bench.core.evidence import Evidence
 from bench.core.operations import Invoke, Request
 from bench.core.verdict import Check, Finding, Verdict
-from bench.core.workload import OpGenerator, Workload
+from bench.core.workload import OpGenerator, Workload, each_served
 from faults.arguments import converts_arguments
 from faults.errors import UserError
 
 OWN = "own"
 OWN_CHECK = "check"
-PROBE_KEY = re.compile(r"end|probe-\d+-\d+")
+PROBE_KEY = re.compile(r"end(-\d+)?|probe-\d+-\d+")
 """The keys that the recovery writes and reads. A user's model has no rule for those requests."""
 
 
@@ -46,7 +46,7 @@ def own_workload(names: Mapping[str, Any], where: str) -> Workload | None:
         name=OWN,
         generator=lambda client, rng: _requests(names["generator"], client, rng, where),
         needs=(),
-        final_reads=lambda history: [_as_request(read, where) for read in final_reads(list(history))],
+        unread=each_served(lambda history: [_as_request(read, where) for read in final_reads(list(history))]),
         checks=(*([linearizable_as(model)] if model else ()), *([_as_check(check)] if check else ())),
     )
 

@@ -7,7 +7,7 @@ A dequeue in one step may have consumed any one message if its outcome is unknow
 import itertools
 import math
 from collections import defaultdict
-from collections.abc import Collection, Generator, Iterable, Sequence
+from collections.abc import Collection, Iterable
 from functools import partial
 from random import Random
 from typing import Any, ClassVar, Literal
@@ -18,7 +18,7 @@ from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Outcome, Request, Response
 from bench.core.phrases import counted, short, some_of, times
 from bench.core.verdict import Finding, Verdict, passed
-from bench.core.workload import FinalSteps, OpGenerator, Workload
+from bench.core.workload import OpGenerator, Workload
 
 DEQUEUES_PER_ENQUEUE = 0.8
 """Less than one, so that faults find messages in the queue."""
@@ -50,6 +50,9 @@ class Dequeue(Request, frozen=True, tag_field="ask", tag=str.lower, gc=False):
             raise ValueError("one message as text or bytes, or None if the queue is empty")
         return Response(Outcome.OK, result=result.decode(errors="replace") if isinstance(result, bytes) else result)
 
+    def next_read(self, response: Response) -> Request | None:
+        return None if response.result is None else self
+
 
 class Take(Dequeue, frozen=True, gc=False):
     """A request for a message that stays in the queue until it is confirmed. A client that disconnects abandons it."""
@@ -60,12 +63,20 @@ class Take(Dequeue, frozen=True, gc=False):
     def client_arguments(self) -> Iterable[Any]:
         return ()
 
+    def next_read(self, response: Response) -> Request | None:
+        if response.result is None:
+            return None
+        return Confirm(response.result) if self.then == "confirm" else Take()
+
 
 class Confirm(Enqueue, frozen=True, gc=False):
     """A request to remove a taken message. It proves no progress, because many protocols send no response to it."""
 
     function: ClassVar[str] = "confirm"
     access: ClassVar[Access] = Access.STALE_READ
+
+    def next_read(self, response: Response) -> Request | None:
+        return Take()
 
 
 class _Messages:
@@ -128,34 +139,23 @@ def _generator(dequeue: Dequeue, client: int, rng: Random) -> OpGenerator:
                 yield Confirm(op.value)
 
 
-def _drain(dequeue: Dequeue, evidence: Evidence, nodes: Sequence[str]) -> FinalSteps:
-    """Dequeue until the queue is empty and no message is missing. A message may return after its consumer is gone.
+def _unread(dequeue: Dequeue, evidence: Evidence, nodes: Collection[str], since_s: float) -> list[Dequeue]:
+    """Return a dequeue until one of the nodes has delivered a message, has then been empty, and none is missing.
 
-    Then empty the other nodes, which may have brought back old messages.
+    A message may return after its consumer is gone.
     """
-    messages, turns, arrival_s = _Messages(evidence.history), itertools.cycle(nodes), 0.0
+    messages = _Messages(evidence.history)
+    arrivals = [op for ops in messages.deliveries.values() for op in ops if op.invoked_s >= since_s]
+    if dequeue == Take() and not arrivals:
+        return [Take("disconnect")]  # See `overdue`.
+    delivered_s = max((op.completed_s for op in arrivals if op.node in nodes), default=math.inf)
+    if not any(op.node in nodes and op.invoked_s >= delivered_s for op in messages.empty):
+        return [dequeue]
     # An unknown dequeue may have consumed a missing message, so the wait for that must not become an outage.
     wait_s = 0 if evidence.guarantees.get("delivery") == "at-most-once" else 0.8 * settling_s(evidence.settings)
-
-    def consume(node: str, request: Dequeue) -> Generator[tuple[str, Request], Operation, Operation]:
-        messages.add(op := (yield node, request))
-        if request == Take() and op.value is not None:
-            messages.add(confirmation := (yield node, Confirm(op.value)))
-            if not confirmation.ok:  # The connection may still hold the message.
-                messages.add((yield node, Take("disconnect")))
-        return op
-
-    node, first = next(turns), Take("disconnect") if dequeue == Take() else dequeue  # See `overdue`.
-    while True:
-        if not (op := (yield from consume(node, dequeue if arrival_s else first))).ok:
-            node = next(turns)  # Only then, because returning to a node that always fails would excuse every loss.
-        elif op.value is not None or not arrival_s:
-            arrival_s = op.invoked_s
-        elif not (messages.missing() if op.invoked_s < arrival_s + wait_s else messages.unexplained()):
-            break
-    for other in (other for other in nodes if other != node):
-        while (yield from consume(other, dequeue)).value is not None:
-            pass
+    enqueued_s = max((op.completed_s for op in messages.missing() if op.ok), default=since_s)
+    has_waited = messages.empty[-1].invoked_s >= max(enqueued_s, since_s) + wait_s
+    return [dequeue] if (messages.unexplained() if has_waited else messages.missing()) else []
 
 
 def no_message_is_lost(evidence: Evidence) -> Finding:
@@ -226,9 +226,8 @@ def _workload(dequeue: Dequeue, *more_needs: str) -> Workload:
         name="queue",
         generator=partial(_generator, dequeue),
         needs=("enqueue", dequeue.function, *more_needs),
-        # It probes only a new or drained queue. Retrying a dequeue during faults would excuse many losses.
-        final_reads=lambda _: [dequeue],
-        drain=partial(_drain, dequeue),
+        unread=partial(_unread, dequeue),
+        reads_consume=True,
         write=lambda name, text: Enqueue(f"{name}={text}"),
         checks=(no_message_is_unexpected, no_message_is_duplicated),
         final_checks=(no_message_is_lost,),

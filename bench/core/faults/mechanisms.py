@@ -60,14 +60,6 @@ class Processes(abc.ABC):
     def address(self, node: str) -> str:
         """Return the address that the node advertises to its peers."""
 
-    def is_removed(self, node: str) -> bool:
-        """Return whether the node may have left the cluster, in a system that lets such a node exit."""
-        return False
-
-    def may_be_down(self, node: str) -> bool:
-        """Return whether the run does not depend on the node, as after its removal or damage to its files."""
-        return False
-
     @abc.abstractmethod
     def start(self, node: str) -> None:
         """Start the node, unless it is already running or a fault keeps it down."""
@@ -119,8 +111,6 @@ class Processes(abc.ABC):
 class Disks(abc.ABC):
     """The data of a cluster's nodes. Change it only while its node is down."""
 
-    damaged: frozenset[str] = frozenset()
-    """The nodes that have had a damaged file."""
     copied: frozenset[str] = frozenset()
 
     @abc.abstractmethod
@@ -161,7 +151,7 @@ class Disks(abc.ABC):
         raise NotImplementedError
 
     def damage(self, node: str, damage: Damage, pattern: str) -> int:
-        """Damage a matching file, add the node to `damaged`, and return the number of bytes."""
+        """Damage a matching file, record that, and return the number of bytes."""
         raise NotImplementedError
 
     def snapshots(self, node: str) -> list[str]:

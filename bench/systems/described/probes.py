@@ -8,6 +8,7 @@ import re
 from base64 import b64encode
 from collections.abc import Iterable, Mapping
 
+from bench.core.evidence import Evidence
 from bench.core.operations import Outcome, Response
 from bench.core.status import NodeStatus, leader_among
 from bench.core.workload import Workload
@@ -57,7 +58,8 @@ def why_no_service(definition: Definition, connections: Iterable[Connection], wo
 def _why_not_served(definition: Definition, client: Connection, workload: Workload) -> str:
     """Send a write and read it back. These requests are not recorded, so they must not affect any check."""
     write, read = workload.write, workload.read
-    requests = [write(PROBE_NAME, PROBE_TEXT), read(PROBE_NAME)] if write and read else workload.final_reads(())
+    first_reads = workload.unread(Evidence((), {}, ()), (), 0.0)
+    requests = [write(PROBE_NAME, PROBE_TEXT), read(PROBE_NAME)] if write and read else first_reads
     for request in requests:
         response = client.call(request)
         if write and read and isinstance(client, DescribedConnection):

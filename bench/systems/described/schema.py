@@ -41,6 +41,7 @@ LISTS = ("nodes", "peers", "members", "peers...", "members...")
 GUARANTEES = {
     "isolation": RUN_LEVELS,
     "delivery": ("at-least-once", "at-most-once", "exactly-once"),
+    "served_by": ("all", "leader"),
     "consistency": ("linearizable", "eventual"),
 }
 """The keys by which a description states what its system guarantees, with their values."""
@@ -192,6 +193,7 @@ class Description(_Table, frozen=True, kw_only=True):
     disk: DiskModel = "ext4"
     isolation: str = ""
     delivery: str = ""
+    served_by: str = ""
     consistency: str = ""
     """Each is one of its `GUARANTEES`, or an option such as "{level}"."""
     compacts_after: Count | str = ""

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from bench.core.backend import UP_DEADLINE_S
 from bench.core.case import Plan
-from bench.core.errors import UnsupportedError
+from bench.core.errors import NoDigestError, UnsupportedError
 from bench.core.operations import AdminRequest, Outcome, Perform, Response, TakeSnapshot, Transfer
 from bench.core.status import NodeStatus, members_of
 from bench.core.workload import Workload
@@ -333,9 +333,11 @@ class DescribedSystem(System):
 
     def digest(self, node: NodePlan, index: int) -> str | None:
         if "digest" in self._definition.functions:
-            with contextlib.suppress(CallError):
+            try:
                 digest = self._nodes[node.name].invoke("digest", [index])
-                return None if digest is None else str(digest)
+            except CallError as error:
+                raise NoDigestError(str(error)) from error
+            return None if digest is None else str(digest)
         return None
 
     def messages_sent(self, node: NodePlan) -> Mapping[Address, int] | None:

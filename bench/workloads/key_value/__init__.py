@@ -8,13 +8,12 @@
 * `histories`: the history by key. `history_formats`: the files of Jepsen and Porcupine.
 """
 
-from collections.abc import Iterable
 from functools import partial
 
 from bench.core.operations import Operation
 from bench.core.workload import Workload
 from bench.workloads.key_value import generators, sessions
-from bench.workloads.key_value.durability import acknowledged_writes_survive
+from bench.workloads.key_value.durability import acknowledged_writes_survive, unread_keys
 from bench.workloads.key_value.linearizability import linearizable
 from bench.workloads.key_value.requests import (
     REQUEST_TYPES,
@@ -22,13 +21,10 @@ from bench.workloads.key_value.requests import (
     Delete,
     Freshness,
     Get,
-    GetAll,
     Put,
-    acknowledged_keys,
 )
 from bench.workloads.key_value.unrecorded import check_certain_part
 
-KEYS_PER_READ = 500
 CONSISTENCY = (
     linearizable,
     sessions.stale_reads_were_written,
@@ -40,11 +36,6 @@ CLIENTS = (acknowledged_writes_survive, *CONSISTENCY)
 """Consistency plus durability, which needs the keys to be read back."""
 
 
-def _replica_reads(history: Iterable[Operation]) -> list[GetAll]:
-    keys = tuple(acknowledged_keys(history))
-    return [GetAll(keys[start : start + KEYS_PER_READ]) for start in range(0, len(keys), KEYS_PER_READ)]
-
-
 def _rewrites(write: Operation, text: str) -> list[Cas | Delete]:
     (key,) = write.request.objects
     return [Delete(key), Cas(key, text, write.modify_index)] if write.modify_index else [Delete(key)]
@@ -52,18 +43,12 @@ def _rewrites(write: Operation, text: str) -> list[Cas | Delete]:
 
 _workload = partial(
     Workload,
-    final_reads=lambda history: [Get(key, Freshness.LINEARIZABLE) for key in acknowledged_keys(history)],
-    replica_reads=_replica_reads,
+    unread=unread_keys,
     write=Put,
     rewrites=_rewrites,
     read=lambda key: Get(key, Freshness.LINEARIZABLE),
     checks=CONSISTENCY,
     final_checks=(acknowledged_writes_survive,),
-    probes=(
-        Put("end", "1", client_id="last wishes", sequence=1),
-        Get("end", Freshness.LINEARIZABLE),
-        Get("end", Freshness.LEASE),
-    ),
     despite_other_clients=check_certain_part,
     request_types=REQUEST_TYPES,
 )

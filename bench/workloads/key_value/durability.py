@@ -11,19 +11,22 @@ time the cluster converged (`agreed` in the timeline), unless its node has resta
 import bisect
 import itertools
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 from functools import partial
 
 from bench.core.evidence import Evidence
+from bench.core.operations import Access, Outcome, Request
 from bench.core.periods import fault_periods
 from bench.core.phrases import counted, listed
-from bench.core.timeline import Commanded, FaultBegan, RecoveryEnded, RoundEnded
+from bench.core.timeline import Commanded, Converged, FaultBegan, RecoveryEnded, RoundEnded
 from bench.core.verdict import Finding, Verdict, by_precedence
 from bench.workloads.key_value.anomalies import STALE, name_wrong_read
 from bench.workloads.key_value.histories import Effect, KeyHistory, Read, Replicas, key_histories
+from bench.workloads.key_value.requests import Freshness, Get, GetAll, WriteRequest
 
 CHECK = "acknowledged_writes_survive"
+KEYS_PER_READ = 500
 
 
 def acknowledged_writes_survive(evidence: Evidence) -> Finding:
@@ -52,6 +55,30 @@ def acknowledged_writes_survive(evidence: Evidence) -> Finding:
     each = "each" if count == len(written) else f"of {counted(len(written), 'key')}, the last of each"
     nodes = listed(sorted(set.intersection(*each_readers)) or ["some node"])
     return Finding(CHECK, Verdict.VALID, f"{counted(count, 'acknowledged write')}, {each} read back from {nodes}")
+
+
+def unread_keys(evidence: Evidence, nodes: Collection[str], since_s: float) -> Sequence[Request]:
+    """Return reads of the keys that may have been written, and that have no fresh read on these nodes since then.
+
+    Nodes that are known to have converged are read in batches, and from their own copies.
+    """
+    due_s: dict[str, float] = {}
+    read_s: dict[str, float] = {}
+    replicas = Replicas(evidence)
+    for op in evidence.history:
+        if isinstance(op.request, WriteRequest) and op.outcome is not Outcome.FAILED:
+            for key in op.request.objects:
+                due_s[key] = max(due_s.get(key, since_s), op.completed_s if op.ok else since_s)
+        elif op.invoked_s >= since_s and op.ok and op.node in nodes and isinstance(op.request, Get | GetAll):
+            fresh_s = op.invoked_s if op.request.access is Access.FRESH_READ else replicas.converged_since(op)
+            for key in op.request.objects:
+                read_s[key] = max(read_s.get(key, -math.inf), fresh_s)
+    keys = tuple(key for key in due_s if read_s.get(key, -math.inf) < due_s[key])
+    last_due_s = max(due_s.values(), default=since_s)
+    converged = (record.nodes for record in evidence.records(Converged) if record.since_s >= last_due_s)
+    if any(set(nodes) <= set(members) for members in converged):
+        return [GetAll(keys[start : start + KEYS_PER_READ]) for start in range(0, len(keys), KEYS_PER_READ)]
+    return [Get(key, Freshness.LINEARIZABLE) for key in keys]
 
 
 def wrong_reads(check: str, evidence: Evidence) -> list[Finding]:

@@ -227,12 +227,6 @@ def _single_key_write(item: Item) -> WriteRequest:
     return Put(item.key, item.value) if item.expected_index is None else Cas(item.key, item.value, item.expected_index)
 
 
-def acknowledged_keys(history: Iterable[Operation]) -> list[str]:
-    """Return the distinct keys of all acknowledged writes."""
-    writes = (op.request for op in history if op.ok and isinstance(op.request, WriteRequest))
-    return list(dict.fromkeys(key for write in writes for key in write.objects))
-
-
 def not_served(op: Operation, blockers: str) -> str:
     """Return the error message for a get, put or delete that failed or found no key. `blockers` names the faults."""
     (key,), is_read = op.request.objects, isinstance(op.request, Get)

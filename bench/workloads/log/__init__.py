@@ -8,16 +8,14 @@ No read has to be fresh. A reader that has not reached an entry proves nothing; 
 """
 
 import itertools
-from collections.abc import Iterable
 from random import Random
 
 from bench.core.evidence import Evidence
-from bench.core.operations import Operation
 from bench.core.verdict import Check, Finding
 from bench.core.workload import OpGenerator, Workload
-from bench.workloads.log.final_pass import acknowledged_entries_survive, drain
+from bench.workloads.log.final_pass import acknowledged_entries_survive, unread_entries
 from bench.workloads.log.positions import entries_keep_their_positions, entries_were_appended
-from bench.workloads.log.requests import Append, Read, next_start, position_of
+from bench.workloads.log.requests import Append, Read, next_start
 
 READ_SHARE = 0.3
 
@@ -31,10 +29,6 @@ def _generator(client: int, rng: Random) -> OpGenerator:
             yield Append(f"{client}.{count}")
 
 
-def _read_newest(history: Iterable[Operation]) -> list[Read]:
-    return [Read(max((position_of(op) or 0 for op in history), default=0))]
-
-
 def _despite_other_clients(check: Check, evidence: Evidence) -> Finding | None:
     """Other clients can append any entry, even a copy. That neither removes nor moves one."""
     finding = check(evidence)
@@ -45,8 +39,7 @@ LOG = Workload(
     name="log",
     generator=_generator,
     needs=("append", "read"),
-    final_reads=_read_newest,
-    drain=drain,
+    unread=unread_entries,
     write=lambda name, text: Append(f"{name}={text}"),
     checks=(entries_were_appended, entries_keep_their_positions),
     final_checks=(acknowledged_entries_survive,),

@@ -4,18 +4,19 @@ import hashlib
 import itertools
 import random
 from collections import Counter
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable
 from dataclasses import replace
 from typing import Any, ClassVar
 
 import msgspec
 
 from bench.checkers.calls import violation
+from bench.checkers.liveness import healed_s
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Outcome, Request, Response
 from bench.core.phrases import counted
 from bench.core.verdict import Check, Finding, Verdict
-from bench.core.workload import FinalSteps, OpGenerator, Workload
+from bench.core.workload import OpGenerator, Workload
 from bench.workloads.transactions.checker import LEVELS, Append, Atom, Read, Steps, Transaction, check_transactions
 
 ACTIVE_KEYS, MAX_STEPS, MAX_LENGTH = 4, 4, 24
@@ -97,23 +98,24 @@ def _write(name: str, text: str) -> Transact:
     return Transact((Append(name, int.from_bytes(hashlib.sha256(text.encode()).digest()[:6])),))
 
 
-def _final_reads(history: Iterable[Operation]) -> list[FinalRead]:
-    writes = (op.request for op in history if isinstance(op.request, Transact) and op.outcome is not Outcome.FAILED)
-    reads = tuple({Read(step.key): None for write in writes for step in write.steps if isinstance(step, Append)})
+def _unread(evidence: Evidence, nodes: Collection[str], since_s: float) -> list[FinalRead]:
+    """Return reads of the lists that the nodes have not shown with every committed append.
+
+    Most levels allow an old snapshot, so one incomplete response proves nothing.
+    """
+    due: dict[Atom, set[Atom]] = {}
+    shown: dict[Atom, set[Atom]] = {}
+    for op in evidence.history:
+        if not isinstance(op.request, Transact) or op.outcome is Outcome.FAILED:
+            continue
+        is_final = isinstance(op.request, FinalRead) and op.ok and op.node in nodes and op.invoked_s >= since_s
+        for step in op.request.with_results(op) if is_final else op.request.steps:
+            if isinstance(step, Append):
+                due.setdefault(step.key, set()).update([step.element] if op.ok else [])
+            elif is_final:
+                shown.setdefault(step.key, set()).update(step.elements or ())
+    reads = tuple(Read(key) for key, elements in due.items() if key not in shown or not elements <= shown[key])
     return [FinalRead(reads[at : at + KEYS_PER_READ]) for at in range(0, len(reads), KEYS_PER_READ)]
-
-
-def _read_until_complete(history: Sequence[Operation], nodes: Sequence[str]) -> FinalSteps:
-    """Repeat the final reads until they show every committed append. Most levels allow an old snapshot."""
-    committed = (op.request for op in history if op.ok and isinstance(op.request, Transact))
-    missing = {step for request in committed for step in request.steps if isinstance(step, Append)}
-    requests = _final_reads(history)
-    while requests:
-        for request, node in itertools.product(requests, nodes):
-            reads = (step for step in request.with_results((yield node, request)) if isinstance(step, Read))
-            missing -= {Append(read.key, element) for read in reads for element in read.elements or ()}
-        keys = {step.key for step in missing}
-        requests = [request for request in requests if any(step.key in keys for step in request.steps)]
 
 
 def transactions_in(history: Iterable[Operation]) -> list[Transaction]:
@@ -150,7 +152,7 @@ def committed_appends_survive(evidence: Evidence) -> Finding:
     check = "committed_appends_survive"
     committed = [(op, op.request) for op in evidence.history if op.ok and isinstance(op.request, Transact)]
     appends = [(op, step) for op, request in committed for step in request.steps if isinstance(step, Append)]
-    since_s = max((op.completed_s for op, _ in appends), default=0.0)
+    since_s = healed_s(evidence)  # An earlier ending says nothing about what has survived the restart after it.
     last_read: dict[Atom, Operation] = {}
     survivors: set[Append] = set()
     for op, request in committed:
@@ -159,7 +161,7 @@ def committed_appends_survive(evidence: Evidence) -> Finding:
                 last_read[read.key] = op
                 survivors.update(Append(read.key, element) for element in read.elements or ())
     missing = [(op, step) for op, step in appends if step not in survivors]
-    lost = [(op, it) for op, it in missing if it.key in last_read]
+    lost = [(op, it) for op, it in missing if it.key in last_read and op.completed_s <= last_read[it.key].invoked_s]
     for op, step in lost:
         reason = f"{op.node} committed the {step}, which no final read shows ({len(lost)} of {len(appends)} are lost)"
         return violation(check, reason, op, last_read[step.key])
@@ -179,8 +181,7 @@ TRANSACTIONS = Workload(
     name="transactions",
     generator=generator,
     needs=("transact",),
-    final_reads=_final_reads,
-    drain=lambda evidence, nodes: _read_until_complete(evidence.history, nodes),
+    unread=_unread,
     write=_write,
     checks=(transactions_are_isolated,),
     final_checks=(committed_appends_survive,),

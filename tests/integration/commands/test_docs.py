@@ -47,7 +47,6 @@ def test_the_documented_tests_pass_on_the_readmes_database_and_none_is_skipped(p
     assert re.match(r"\d+ passed in ", output.splitlines()[-1]), output
 
 
-@pytest.mark.long
 def test_the_tutorial_finds_keeps_and_fixes_its_bug(tmp_path: Path, toxiproxy: Path) -> None:
     def beginnings(lines: list[str]) -> list[str]:
         return [" ".join(line.split()[:4]) for line in lines]

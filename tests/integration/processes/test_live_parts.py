@@ -50,7 +50,7 @@ class OneNode:
         self.faults = ActiveFaults(["n1"], HEALTHY, lambda _: None)
         at = {name: ports.first_free(20_000) for name in ("client", "peer", "gossip")}
         layout = NodePlan("n1", at["client"], at["client"], at["client"], at["peer"], own, own / "trace", 0.0, {}, at)
-        self.node = LiveNode(layout, plan(1), self.system, self.timeline, self.faults, lambda _: "member")
+        self.node = LiveNode(layout, plan(1), self.system, self.timeline, self.faults, lambda: False)
         self.nodes = {"n1": self.node}
 
     def processes(self) -> LiveProcesses:
@@ -102,7 +102,7 @@ def test_disks_damage_restore_and_wipe_a_folder(one: OneNode) -> None:
     disks.copy("n1")
     assert disks.damage("n1", Damage.FLIP, "*") == 1
     assert file.read_bytes() != b"entries"
-    assert ({*disks.damaged}, list(map(type, one.timeline))) == ({"n1"}, [FileDamaged])
+    assert list(map(type, one.timeline)) == [FileDamaged]
     disks.restore("n1")
     assert file.read_bytes() == b"entries"
     disks.wipe("n1")
@@ -146,25 +146,6 @@ def test_a_request_to_remove_an_evicted_member_is_not_its_return() -> None:
     backend.history.admin = {0: Operation(0, "n1", Leave("n2"), Response(Outcome.OK), 0.0, 1.0)}
     membership.note(status)
     assert [(it.node, it.is_back) for it in select(backend.timeline, Evicted)] == [("n2", False)]
-
-
-@pytest.mark.parametrize(
-    ("outcome", "members", "inferred", "is_removed"),
-    [
-        (Outcome.UNKNOWN, ["n1", "n2"], (), False),
-        (Outcome.UNKNOWN, ["n1"], (), True),
-        (Outcome.UNKNOWN, ["n1", "n2"], ("addresses",), True),
-        (Outcome.OK, ["n1", "n2"], (), True),
-    ],
-)
-def test_the_members_that_the_leader_reports_settle_a_leave_with_an_unknown_outcome(
-    outcome: Outcome, members: list[str], inferred: tuple[str, ...], is_removed: bool
-) -> None:
-    membership = Membership(backend := MagicMock(now_s=2.0), joins_before_start=False)
-    backend.history.admin = {0: Operation(0, "n1", Leave("n2"), Response(outcome), 0.0, 1.0)}
-    membership.note(MagicMock(role="Leader", members=members, inferred=inferred))
-    assert LiveProcesses({}, MagicMock(), membership, backend, logging.NullHandler()).is_removed("n2") == is_removed
-    assert membership.is_outside("n2")  # The status may be outdated, so an exit is still no crash.
 
 
 def test_a_cluster_that_never_forms_gives_its_last_reason() -> None:

@@ -12,11 +12,12 @@ from pathlib import Path
 import pytest
 
 from bench.cluster import Cluster
-from bench.cluster.final_reads import FinalReads, StallError
+from bench.cluster.final_requests import FinalRequests, StallError, new_ending
 from bench.core.verdict import Verdict
 from bench.live.backend import LiveCluster
 from bench.live.waiting import wait_until
 from bench.report.terminal import explain
+from bench.workloads import WORKLOADS
 from tests.integration.disks.test_controls import graceful_stop, run_store, write
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
@@ -72,9 +73,9 @@ def test_an_exit_is_announced_once_and_a_kill_is_not(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("statuses", "earlier_reads", "stall"),
     [
-        pytest.param({"n3": 503}, 1, "^n3 neither served[^;]*$", id="one member is stuck"),
-        pytest.param({"n2": 503, "n3": 503}, 3, "^n2 and n3 neither", id="both followers are stuck"),
-        pytest.param({"n2": 307, "n3": 503}, 0, "^n3 neither served.*witness", id="it may be a witness"),
+        pytest.param({"n3": 503}, 1, "^n3 did not serve[^;]*$", id="one member is stuck"),
+        pytest.param({"n2": 503, "n3": 503}, 3, "^n2 and n3 did not serve", id="both followers are stuck"),
+        pytest.param({"n2": 307, "n3": 503}, 0, "^n3 did not serve.*witness", id="it may be a witness"),
         pytest.param({"n2": 503, "n3": 503}, 0, "", id="followers refuse by design"),
     ],
 )
@@ -91,8 +92,9 @@ def test_every_member_must_serve_or_redirect(
         for node, status in statuses.items():
             (cluster.backend.processes[node].plan.folder / "refuse").write_text(str(status))
         if stall:
+            keys = WORKLOADS["keys"]
             with pytest.raises(StallError, match=stall):
-                FinalReads(cluster.backend, timeout_s=1).run()
+                FinalRequests(cluster.backend, keys, new_ending(cluster.backend, keys), timeout_s=1).run()
             for node in statuses:
                 (cluster.backend.processes[node].plan.folder / "refuse").unlink()
 

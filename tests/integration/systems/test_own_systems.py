@@ -16,7 +16,6 @@ import requests
 
 from bench.checkers.crashes import crashes
 from bench.cluster import Cluster
-from bench.cluster.final_reads import FinalReads
 from bench.commands.ci_output import reasons
 from bench.control.commands import Commands
 from bench.core.case import Case, Settings, plan
@@ -34,7 +33,6 @@ from bench.runs.runner import Run, run_case, run_scenario
 from bench.scenarios import SCENARIOS, members
 from bench.scenarios.registry import Scenario
 from bench.systems import command_system_name
-from bench.workloads.key_value.requests import Freshness, Get
 from faults.errors import UserError
 from faults.links import Mode
 from tests.integration.live import TOYS, unopened
@@ -399,7 +397,7 @@ def test_files_of_the_first_start_survive_a_power_loss_of_a_bare_command(here: P
         assert [(data / name).read_text() for name in ("id", "sub/id", "later")] == ["1\n", "1\n", ""]
 
 
-def test_a_node_that_joins_again_is_read_back_and_must_keep_running(tmp_path: Path, toxiproxy: Path) -> None:
+def test_a_node_that_joins_again_is_a_member_and_must_keep_running(tmp_path: Path, toxiproxy: Path) -> None:
     with unopened(plan(2, system=web_servers(tmp_path)), tmp_path / "runs", toxiproxy) as found, found:
 
         def crash() -> None:
@@ -412,8 +410,7 @@ def test_a_node_that_joins_again_is_read_back_and_must_keep_running(tmp_path: Pa
         assert client.join("n1").ok
         found.restart("n1")
         assert crashes(found.backend.evidence())[0].verdict is Verdict.VALID
-        FinalReads(found.backend).read_everywhere([Get("k", Freshness.LINEARIZABLE)])
-        assert "n1" in {operation.node for operation in found.history}
+        assert "n1" in found.backend.roster().members
         crash()
         with pytest.raises(NodeCrashedError, match="n1 exited with status -9"):
             found.wait_until(lambda: False, "the crash ends this wait")

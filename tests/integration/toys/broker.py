@@ -85,18 +85,12 @@ def get(db: TextIO, key: str, linearizable: bool) -> Any:
 
 
 class Session(socketserver.StreamRequestHandler):
-    is_broken = False  # After the value "poison", the node serves nothing until it restarts.
-
     def handle(self) -> None:
         statements, session = STATEMENTS | BUGS.get(sys.argv[3], {}), {"me": uuid.uuid4().hex}
         with closing(sqlite3.connect(sys.argv[2], timeout=60, isolation_level=None)) as db:
             db.executescript(TABLES)
             try:
                 for function, arguments in map(json.loads, self.rfile):
-                    if arguments.get("value") == "poison":
-                        Session.is_broken = True
-                    if self.is_broken:
-                        return
                     rows = db.execute(statements[function], arguments | session).fetchall()
                     if function == "append" and arguments["value"] == "unlucky":  # Its response is lost.
                         return

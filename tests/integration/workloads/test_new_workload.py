@@ -18,7 +18,7 @@ WORKLOAD = """
 from bench.checkers.calls import as_calls, check_calls
 from bench.checkers.models import counter
 from bench.core.operations import Access, Invoke
-from bench.core.workload import Workload
+from bench.core.workload import Workload, each_served
 
 READ = Invoke("read", access=Access.FRESH_READ)
 
@@ -33,7 +33,7 @@ def tally_is_linearizable(evidence):
 TALLY = Workload(
     name="tally",
     generator=generator,
-    final_reads=lambda history: [READ],
+    unread=each_served(lambda history: [READ]),
     checks=(tally_is_linearizable,),
     needs=("add", "read"),
 )

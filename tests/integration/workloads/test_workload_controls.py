@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import shutil
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -49,7 +48,7 @@ CONTROLS = {
 }
 
 
-def play(workload: str, bug: str, folder: Path, steps: Callable[[Cluster], None] | None = None) -> Run:
+def play(workload: str, bug: str, folder: Path) -> Run:
     shutil.copy(TOYS / "broker.py", folder)
     (folder / "system.toml").write_text(f"""
         command = "{{python}} -S broker.py {{client}} '{folder}/shared.db' {bug}"
@@ -58,7 +57,7 @@ def play(workload: str, bug: str, folder: Path, steps: Callable[[Cluster], None]
         delivery = "exactly-once"
         patience = {1 if bug == "none" or workload == "log" else 0.25}  # A loss shows only after all waits.
     """)
-    scenario = Scenario(name=bug, family=bug, description="", play=steps or PLAYS[workload], nodes=2, checks=CLIENTS)
+    scenario = Scenario(name=bug, family=bug, description="", play=PLAYS[workload], nodes=2, checks=CLIENTS)
     return run_scenario(scenario, runs=folder / "runs", world="live", system=f"{folder}@workload={workload}")
 
 
@@ -74,15 +73,3 @@ def test_an_own_scenario_on_the_correct_toy_is_valid(workload: str, tmp_path: Pa
     run = play(workload, "none", tmp_path)
     assert run.verdict is Verdict.VALID, explain(run.stored)
     assert "linearizable" not in run.stored.manifest.checks
-
-
-@pytest.mark.long
-def test_a_node_that_no_longer_serves_the_queue_is_an_outage(tmp_path: Path) -> None:
-    def break_a_node(cluster: Cluster) -> None:
-        for node in cluster.nodes * 3:
-            assert cluster.client(node).call(Take()).ok
-        assert cluster.client("n1").call(Enqueue("kept")).ok
-        assert not cluster.client("n2").call(Enqueue("poison")).ok
-
-    run = play("queue", "broken_node", tmp_path, break_a_node)
-    assert (run.verdict, "n2 neither served" in run.decisive.reason) == (Verdict.OUTAGE, True), explain(run.stored)

@@ -12,8 +12,8 @@ from bench.core.evidence import Evidence
 from bench.core.expected import Expected
 from bench.core.faults import Crash, DamagedFile, DiskLoss, FailedFsync, FullDisk, NoMemory, PowerLoss, Shutdown
 from bench.core.faults.mechanisms import Hits
-from bench.core.operations import Invoke, Operation, Outcome, Response
-from bench.core.timeline import BenchFailed, Exited, Killed, Logged, Record, ScenarioEnded, ShutDown, Started
+from bench.core.operations import Invoke, Leave, Operation, Outcome, Response
+from bench.core.timeline import BenchFailed, Exited, Killed, Logged, Record, ScenarioEnded, ShutDown, Started, Status
 from bench.core.verdict import Finding, Verdict
 from tests.unit.bench.checkers.expectations import entries, suggested
 from tests.unit.bench.records import NODES, active, in_order
@@ -36,7 +36,7 @@ def stop(status: int, *, forced: bool = False) -> list[Record]:
 
 EXIT, SEGFAULT = Exited(20, "n1", 1), Exited(20, "n1", -11)
 PANIC, RACE = Logged(19.9, "n1", 'panic: cannot write "wal[17]"'), Logged(19.9, "n1", "WARNING: DATA RACE")
-FULL, REMOVED = active(FullDisk("n1"), 18, 19), Exited(20, "n1", 1, phase="removed")
+FULL = active(FullDisk("n1"), 18, 19)
 CRASH_AND_TWIN: dict[str, tuple[list[Record], list[Record]]] = {
     "an exit with status 0": ([Exited(20, "n1", 0)], [Killed(20, "n1")]),
     "a panic": ([PANIC], [Logged(20, "n1", "the log is corrupt")]),
@@ -55,10 +55,9 @@ CRASH_AND_TWIN: dict[str, tuple[list[Record], list[Record]]] = {
     "a fault that missed": ([*active(FullDisk("n1"), 18, 19, Hits(0, "write")), EXIT], [*FULL, EXIT]),
     "another node's damage": ([*active(DamagedFile("n3"), 1, 2), EXIT], [*active(DamagedFile("n1"), 1, 2), EXIT]),
     "an empty disk": ([*active(DiskLoss("n1"), 1, 2), EXIT], [*active(DiskLoss("n1", without="log"), 1, 2), EXIT]),
-    "a panic after a removal": ([PANIC, REMOVED], [REMOVED]),
     "just after the end": ([Exited(100.01, "n1", -11)], [Killed(100.01, "n1")]),
-    "SIGABRT at the start": ([Exited(1, "n1", -6, phase="first start")], [Exited(1, "n1", 1, phase="first start")]),
-    "SIGSEGV at the start": ([Exited(1, "n1", -11, phase="first start")], [Exited(1, "n1", 1, phase="first start")]),
+    "SIGABRT at the start": ([Exited(1, "n1", -6, at_first_start=True)], [Exited(1, "n1", 1, at_first_start=True)]),
+    "SIGSEGV at the start": ([Exited(1, "n1", -11, at_first_start=True)], [Exited(1, "n1", 1, at_first_start=True)]),
 }
 
 
@@ -177,3 +176,15 @@ def test_a_line_announces_no_exit_of_a_later_process() -> None:
     records = [Logged(19, "n1", "restart me"), EXIT, Started(21, "n1"), Exited(60, "n1", 1)]
     (finding,) = check(records, entries("expected = [{ exit = 1, log = 'restart me' }]"))
     assert (finding.verdict, finding.at_s, len(finding.expected)) == ("CRASH", 60, 1)
+
+
+@pytest.mark.parametrize(
+    ("voters", "exit_code", "verdict"), [(NODES[1:], 1, "VALID"), (NODES[1:], -11, "CRASH"), (NODES, 1, "CRASH")]
+)
+def test_a_leave_allows_a_plain_exit_only_if_it_has_taken_effect(
+    voters: tuple[str, ...], exit_code: int, verdict: str
+) -> None:
+    leave = Operation(0, "n2", Leave("n1"), Response(Outcome.UNKNOWN), 10, 11)
+    timeline = (Started(0, "n1"), Exited(20, "n1", exit_code), Status(30, "n2", 30, "Leader", 1, voters=voters))
+    (finding,) = crashes(Evidence((leave,), {}, timeline))
+    assert finding.verdict == verdict

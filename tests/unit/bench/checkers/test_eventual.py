@@ -8,7 +8,7 @@ import pytest
 
 from bench.core.faults import ClockJump
 from bench.core.operations import Leave, Operation, Outcome, Response
-from bench.core.timeline import FaultBegan, FaultEnded
+from bench.core.timeline import FaultBegan, FaultEnded, Started
 from bench.core.verdict import Verdict
 from bench.live.capabilities import unsupported_live
 from bench.scenarios import SCENARIOS
@@ -92,12 +92,12 @@ def test_an_eventual_store_gets_nothing_that_needs_strong_consistency(is_eventua
 
 
 def test_the_final_reads_repeat_until_all_nodes_have_the_write_and_once_more() -> None:
-    assert EVENTUAL.drain is not None
-    steps = EVENTUAL.drain(as_evidence([A]), ["n1", "n2"])
-    *responses, last = *reads(2, None, None), *reads(3, "a", None), *reads(4, "a", "a"), *reads(5, "a", "a")
-    assert [next(steps), *map(steps.send, responses)] == [("n1", Get("x")), ("n2", Get("x"))] * 4
-    with pytest.raises(StopIteration):
-        steps.send(last)
+    starts = [Started(0, "n1"), Started(0, "n2")]
+    history = [A]
+    for responses in reads(2, None, None), reads(3, "a", None), reads(4, "a", "a"), reads(5, "a", "a"):
+        assert EVENTUAL.unread(as_evidence(history, starts), ["n1"], 2) == [Get("x")]
+        history += responses
+    assert EVENTUAL.unread(as_evidence(history, starts), ["n1"], 2) == []
 
 
 LATER, SOON, DELETED = done(5, Put("x", "c"), 3), done(1.2, Put("x", "c"), 3), done(3, Delete("x"), 2)
@@ -149,10 +149,8 @@ def test_writes_are_ordered_only_while_clocks_are_true(
 
 @pytest.mark.parametrize("overwrite", [SOON, LATER])
 def test_the_final_reads_stop_waiting_for_an_overwrite_only_after_a_possible_tie(overwrite: Operation) -> None:
-    assert EVENTUAL.drain is not None
-    next(steps := EVENTUAL.drain(as_evidence([A, overwrite]), ["n1"]))
-    requests = list(map(steps.send, [read(at_s, "x", "a") for at_s in range(6, 16)]))
-    assert len(requests) == (2 if overwrite is SOON else 10)
+    evidence = as_evidence([A, overwrite, *(read(at_s, "x", "a") for at_s in range(6, 16))], [Started(0, "n1")])
+    assert EVENTUAL.unread(evidence, ["n1"], 6) == ([] if overwrite is SOON else [Get("x")])
 
 
 @pytest.mark.parametrize("option", ["", "@workload=eventual"])

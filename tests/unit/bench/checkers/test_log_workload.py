@@ -15,7 +15,7 @@ from bench.core.timeline import FileDamaged
 from bench.core.verdict import Finding, Verdict, combined, first_violation
 from bench.core.workload import ClientState
 from bench.workloads.log import LOG
-from bench.workloads.log.final_pass import acknowledged_entries_survive, drain
+from bench.workloads.log.final_pass import acknowledged_entries_survive
 from bench.workloads.log.requests import Append, Read
 
 Step = tuple[str, Request, Response]
@@ -210,13 +210,14 @@ class Replicas:
             assert client.next_request is not None
             client.on_response(self.call(client.node, client.next_request))
         del self.entries[len(self.entries) - lost :]
-        steps = drain(Evidence(tuple(self.history), {}, ()), NODES)
-        try:
-            step = next(steps)
-            while len(self.history) < MAX_REQUESTS:
-                step = steps.send(self.call(*step))
-        except StopIteration:
+        while not self.call("n1", Append(f"end-{len(self.history)}")).ok:
             pass
+        for node in self.readers:
+            for _ in range(MAX_REQUESTS // len(NODES)):
+                reads = LOG.unread(Evidence(tuple(self.history), {}, ()), [node], 0)
+                if not reads:
+                    break
+                self.call(node, reads[0])
         return findings(self.history)
 
 

@@ -1,4 +1,4 @@
-"""The checks of the queue workload, each anomaly with its twin, and the drain."""
+"""The checks of the queue workload, each anomaly with its twin, and the final reads."""
 
 from __future__ import annotations
 
@@ -102,14 +102,11 @@ def test_a_message_that_was_enqueued_again_may_be_delivered_again() -> None:
     assert no_message_is_duplicated(replace(evidence, guarantees={"delivery": "exactly-once"})).verdict is Verdict.VALID
 
 
-def test_the_drain_leaves_a_failing_node_and_waits_for_a_missing_message_and_empties_the_others() -> None:
-    assert QUEUE.drain is not None
-    steps = QUEUE.drain(as_evidence([sent(1, "a"), sent(2, "b")]), ["n1", "n2"])
-    responses = [operation(3, Dequeue(), REFUSED), got(4, "a"), got(5, None), got(6, "b")]
-    assert [node for node, _ in (next(steps), *map(steps.send, responses))] == ["n1", "n2", "n2", "n2", "n2"]
-    assert [steps.send(response)[0] for response in (got(7, None), got(8, "a", "n1"))] == ["n1", "n1"]
-    with pytest.raises(StopIteration):
-        steps.send(got(9, None, "n1"))
+def test_a_node_is_read_until_it_has_delivered_and_is_empty_and_no_message_is_missing() -> None:
+    history = [sent(1, "a"), sent(2, "b"), got(4, "a"), got(5, None), got(6, "b"), got(7, None), got(8, None, "n1")]
+    unread = [QUEUE.unread(as_evidence(history[:length]), ["n2"], 3) for length in (3, 4, 5, 6)]
+    assert unread == [[Dequeue()], [Dequeue()], [Dequeue()], []]
+    assert QUEUE.unread(as_evidence(history), ["n1"], 3) == [Dequeue()]
 
 
 @pytest.mark.parametrize(
@@ -176,15 +173,14 @@ def test_exactly_once_allows_deliveries_until_a_confirmation(confirmation: Opera
     assert no_message_is_duplicated(replace(evidence, guarantees={"delivery": "exactly-once"})).verdict == verdict
 
 
-def test_the_drain_abandons_its_first_message_and_disconnects_after_a_refused_confirmation() -> None:
-    assert TWO_STEP_QUEUE.drain is not None
-    steps = TWO_STEP_QUEUE.drain(as_evidence([sent(1, "a")]), ["n1"])
-    responses = [taken(2, "a"), taken(3, None), taken(4, "a"), confirmed(5, "a", REFUSED)]
-    requests = [request for _, request in (next(steps), *map(steps.send, responses))]
-    assert requests == [Take("disconnect"), Take(), Take(), Confirm("a"), Take("disconnect")]
+def test_the_final_reads_abandon_their_first_message() -> None:
+    assert TWO_STEP_QUEUE.unread(as_evidence([sent(1, "a")]), ["n2"], 2) == [Take("disconnect")]
+    assert TWO_STEP_QUEUE.unread(as_evidence([sent(1, "a"), taken(3, "a")]), ["n2"], 2) == [Take()]
 
 
-def test_the_drain_waits_a_while_for_the_message_of_an_unknown_dequeue() -> None:
-    assert QUEUE.drain is not None
-    next(steps := QUEUE.drain(as_evidence([sent(1, "a"), unknown(2)]), ["n1"]))
-    assert len(list(map(steps.send, [got(at_s, None) for at_s in range(10, 30)]))) == 8
+@pytest.mark.parametrize(("empty_s", "unread"), [(12, [Dequeue()]), (30, [])])
+def test_the_final_reads_wait_a_while_for_the_message_of_an_unknown_dequeue(
+    empty_s: int, unread: list[Dequeue]
+) -> None:
+    history = [sent(1, "a"), unknown(2), sent(10, "b"), got(11, "b"), got(empty_s, None)]
+    assert QUEUE.unread(as_evidence(history), ["n2"], 10) == unread

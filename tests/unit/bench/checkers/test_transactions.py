@@ -290,7 +290,7 @@ def test_a_run_is_checked_at_its_declared_level() -> None:
 def test_a_recorded_transaction_and_a_final_read_keep_their_classes_in_a_stored_history() -> None:
     lines: list[bytes] = []
     stored = History(lambda record: lines.append(msgspec.json.encode(record)))
-    (final,) = TRANSACTIONS.final_reads(run_of((WRITE, [])).history)
+    (final,) = TRANSACTIONS.unread(run_of((WRITE, [])), ["n1"], 0)
     for request in Invoke("transact", ([("append", "x", 1)],)), final:
         stored.invoked(0, "n1", request, 0.0)
     assert [operation.request for operation in parse_history(lines)] == [WRITE, final]
@@ -303,7 +303,7 @@ def test_a_retried_append_may_show_twice() -> None:
 
 @pytest.mark.parametrize(("result", "verdict"), [([[1]], "VALID"), ([[]], "INVALID"), (Outcome.UNKNOWN, "UNKNOWN")])
 def test_a_committed_append_must_be_in_a_final_read(result: Any, verdict: str) -> None:
-    (final,) = TRANSACTIONS.final_reads(run_of((WRITE, [])).history)
+    (final,) = TRANSACTIONS.unread(run_of((WRITE, [])), ["n1"], 0)
     assert isinstance(final, Transact)
     assert committed_appends_survive(run_of((WRITE, []), (READ, [[]]), (final, result))).verdict == verdict
 

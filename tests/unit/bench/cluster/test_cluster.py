@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from bench.cluster import Cluster
-from bench.cluster.final_reads import has_converged
+from bench.cluster.final_requests import has_converged
 from bench.core.case import Settings, plan
 from bench.core.errors import ViolationError, WaitTimeoutError
 from bench.core.faults import ClockDrift, Crash

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import json
 from pathlib import Path
 
@@ -10,13 +9,13 @@ import pytest
 from msgspec.structs import replace
 
 from bench.core.case import Case, LoadSize, Turn
-from bench.core.operations import Outcome, Request
-from bench.core.timeline import Killed, RecoveryEnded, select
+from bench.core.operations import Outcome
+from bench.core.timeline import Killed, RecoveryEnded
 from bench.core.verdict import Verdict, Visibility
 from bench.report.terminal import explain
 from bench.rounds import ROUNDS
 from bench.rounds.registry import SETTINGS
-from bench.rounds.runner import Budget, RoundRunner
+from bench.rounds.runner import RoundRunner
 from bench.runs.checking import recheck
 from bench.runs.runner import Run, run_case
 from bench.search.selection import FAULTS
@@ -156,21 +155,6 @@ def test_a_round_injects_no_fault_that_is_left_out(name: str, tmp_path: Path) ->
     assert run.coverage.rounds, explain(run.stored)
     assert left_out & {*run.coverage.played} == set()
     assert [it.missed for it in run.coverage.rounds if "leaves out" in it.missed] == [], "it has an undeclared need"
-
-
-@pytest.mark.parametrize(("rounds", "reads_s", "endings"), [(14, 4, 1), (1, 11, 1), (1, 1, 2)])
-def test_slow_final_reads_end_within_the_time_of_the_search(rounds: int, reads_s: float, endings: int) -> None:
-    def slow_reads(_: object) -> list[Request]:
-        cluster.backend.pass_time(cluster.now_s + reads_s)
-        return []
-
-    case, workload = case_of(*["wait"] * rounds), dataclasses.replace(WORKLOADS["plain"], replica_reads=slow_reads)
-    with SimulatedCluster(case.plan) as cluster:
-        cluster.backend.ends_s = 20
-        runner = RoundRunner(cluster, workload, case.load)
-        runner.play_case(case, {"wait": lambda steer: steer.wait_for_writes(60)}, lambda: None, Budget())
-        assert cluster.now_s < cluster.backend.ends_s
-        assert len(list(select(cluster.timeline, RecoveryEnded))) == endings
 
 
 def test_in_a_sharded_system_a_writer_gives_up_a_key_that_its_node_refuses() -> None:

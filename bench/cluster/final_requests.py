@@ -1,0 +1,315 @@
+"""One attempt to bring a healed cluster into service. It works off the open obligations, and decides nothing."""
+
+import itertools
+import math
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import ExitStack
+from operator import length_hint
+
+import msgspec
+
+from bench.checkers.liveness import liveness_deadline_s
+from bench.cluster.obligations import CLUSTER, Duty, Obligations, Row, State, summarize
+from bench.core.backend import RETRY_RATE, Backend
+from bench.core.errors import WaitTimeoutError
+from bench.core.operations import Join, Request
+from bench.core.phrases import listed
+from bench.core.status import NodeStatus, divergence, have_converged, lagging, leader_among
+from bench.core.timeline import (
+    BareMajority,
+    Converged,
+    EndingBegan,
+    Stall,
+)
+from bench.core.workload import OpGenerator, Rate, Workload, until_done
+from faults.nodes import NodeState
+
+POLL_S = 0.05
+REJOIN_INTERVAL_S = 1.0
+"""Interval between requests to correct a member's address."""
+MAX_READERS = 8
+"""Maximum number of concurrent clients per node that send the final reads."""
+OPTIONAL = ("leader", "one_leader", "identical_nodes", "crash", "restart", "full_restart")
+"""The capabilities on which the obligations depend."""
+
+
+def has_converged(backend: Backend) -> bool:
+    """Return whether all running members follow one leader and have applied its whole log.
+
+    If so, they have every write acknowledged before the call; the timeline records this for checking later reads.
+    Nodes that report no applied index only need to respond and agree on the leader, and nothing is recorded.
+    """
+    since_s = backend.now_s
+    statuses = _running_statuses(backend)
+    if not backend.supports("leader"):
+        return None not in statuses.values()
+    converged, leader = have_converged(statuses), leader_among(statuses.values())
+    if converged and leader is not None and backend.supports("applied_index"):
+        members = tuple(node for node in leader.members if node in statuses)
+        backend.timeline.record(Converged(backend.now_s, since_s, members))
+    return converged
+
+
+def _running_statuses(backend: Backend) -> dict[str, NodeStatus | None]:
+    return {node: backend.status(node) for node in backend.nodes if backend.processes.is_running(node)}
+
+
+def recovery_timeout_s(backend: Backend) -> float:
+    """Return the time in which a healed cluster must make progress: twice the deadline of an outage."""
+    return 2 * liveness_deadline_s(backend.plan.settings)
+
+
+class StallError(WaitTimeoutError):
+    """A healed cluster made no progress before its deadline."""
+
+    def __init__(self, stall: Stall) -> None:
+        super().__init__(stall.reason)
+        self.stall = stall
+
+
+def new_ending(backend: Backend, workload: Workload, *, precedes_restart: bool = False) -> EndingBegan:
+    """Return the record of an ending that begins now."""
+    lacks = [need for need in OPTIONAL if not backend.supports(need)]
+    if not all(map(backend.supports, workload.needs)):
+        lacks.append("workload")
+    return EndingBegan(backend.now_s, workload.name, next(backend.client_numbers), tuple(lacks), precedes_restart)
+
+
+class FinalRequests:
+    """The requests of the ending that `began`, to a cluster that must make progress every `timeout_s` seconds."""
+
+    def __init__(self, backend: Backend, workload: Workload, began: EndingBegan, timeout_s: float = 0) -> None:
+        self._backend = backend
+        self._processes = backend.processes
+        self._workload = workload
+        self._began = began
+        self._timeout_s = timeout_s or recovery_timeout_s(backend)
+        self._deadline_s = backend.deadline_s(self._timeout_s)
+        self._progress: set[object] = set()
+        """The distinct responses to reads, and the rows that were met. Each new one extends the deadline."""
+        self._started: set[str] = set()
+        self._serving: set[str] = set()
+        """The nodes that have served a read since they last refused one."""
+        self._turns = itertools.count()
+
+    def run(self) -> float:
+        """Work off the open rows, and return the time at which there were none. Raises StallError."""
+        backend = self._backend
+        has_checked_state = False
+        known = 0
+        while True:
+            self._converge()
+            at_s = backend.now_s
+            table = self._table()
+            rows = [row for row in table.service_rows if row.is_open]
+            self._progress.update((row.subject, row.duty) for row in table.service_rows if not row.is_open)
+            if not rows and has_checked_state:
+                return at_s
+            if not rows:
+                backend.check_final_state()  # It lets the last requests complete, which can open a row again.
+                has_checked_state = True
+                continue
+            if len(self._progress) > known:
+                known = len(self._progress)
+                self._deadline_s = max(self._deadline_s, backend.deadline_s(self._timeout_s))
+            elif backend.now_s >= self._deadline_s:
+                raise self._stall_at([row for row in rows if row.state is State.REFUSED] or rows)
+            else:
+                backend.pass_time(backend.now_s + RETRY_RATE.pause_s)
+            self._work_off(rows, table)
+
+    def read_what_is_served(self) -> None:
+        """Send every node its open reads, and accept that some or all of them fail."""
+        has_converged(self._backend)
+        table = self._table()
+        if self._workload.reads_consume and self._began.precedes_restart:
+            return
+        self._read({node: table.unread(node) for node in table.servers})
+
+    def _table(self) -> Obligations:
+        return Obligations(self._backend.evidence(), self._began, self._workload)
+
+    def _work_off(self, rows: Sequence[Row], table: Obligations) -> None:
+        """Take one step. A write comes first, because its place in a log or a queue shows where the reads end."""
+        writers = [row.subject for row in rows if row.duty is Duty.WRITE and row.subject in (CLUSTER, *table.servers)]
+        readers = [row.subject for row in rows if row.duty is Duty.READ and row.subject in (CLUSTER, *table.servers)]
+        if CLUSTER in writers:
+            self._write(table.servers)
+        elif waiting := list(filter(table.awaits_write, writers)):
+            self._write(waiting)
+        elif readers and self._workload.reads_consume:
+            self._consume(readers, table)
+        elif readers:
+            self._read_everywhere(readers, table)
+        elif down := self._down():
+            raise self._stall(f"{listed(down)} exited again after a restart", down)
+        elif writers:
+            self._write_on_bare_majority(writers, table)
+
+    # Stalls
+
+    def _down(self) -> list[str]:
+        """Return the members that are down, although this attempt has started them."""
+        down = self._processes.reap()
+        return [node for node in down if node in self._started and node in self._backend.roster().members]
+
+    def _stall_at(self, rows: Sequence[Row]) -> StallError:
+        nodes = [row.subject for row in rows if row.detail == rows[0].detail and row.subject != CLUSTER]
+        return self._stall(summarize(rows), nodes)
+
+    def _stall(self, reason: str, nodes: Iterable[str] = ()) -> StallError:
+        self._backend.poll_statuses(at_once=True)
+        details = tuple(f"{node}: {status or 'no response'}" for node, status in self._backend.statuses().items())
+        return StallError(Stall(self._backend.now_s, reason, tuple(nodes), details))
+
+    # Convergence
+
+    def _converge(self) -> None:
+        """Wait until all members have applied the same log and the configuration has their real addresses."""
+        backend = self._backend
+        with ExitStack() as joins:
+            corrected_s: dict[str, float] = {}
+            while self._start_members() or self._misaddressed_members() or not has_converged(backend):
+                self._check_convergence_is_possible()
+                for node in self._misaddressed_members():
+                    # Repeat periodically: a delayed earlier request may undo this one.
+                    if backend.now_s - corrected_s.get(node, -math.inf) >= REJOIN_INTERVAL_S:
+                        corrected_s[node] = backend.now_s
+                        joins.enter_context(backend.requesting("leader", Join(node), self._deadline_s))
+                backend.poll_statuses()
+                backend.pass_time(backend.now_s + POLL_S)
+        backend.poll_statuses(at_once=True)
+
+    def _start_members(self) -> bool:
+        """Start each member that is down, once. Return whether there was one."""
+        backend = self._backend
+        down = [node for node in self._processes.reap() if node not in self._started]
+        if not down:
+            return False
+        backend.statuses()  # The leader's members show whether a node that has exited was removed.
+        members = [node for node in backend.roster().members if node in down]
+        for node in members:
+            self._started.add(node)
+            self._processes.start(node)
+            self._deadline_s = backend.deadline_s(self._timeout_s)
+        return bool(members)
+
+    def _check_convergence_is_possible(self) -> None:
+        """Raise StallError after the deadline, or if too many nodes stay down for a wait to help."""
+        backend = self._backend
+        down = self._down()
+        if 2 * len(down) >= len(backend.nodes):
+            raise self._stall(f"{listed(down)} exited again after a restart", down)
+        if backend.now_s < self._deadline_s:
+            return
+        statuses = _running_statuses(backend)
+        if silent := [node for node in backend.roster().members if node in statuses and not statuses[node]]:
+            raise self._stall(f"{listed(silent)} did not respond", silent)
+        raise self._stall(divergence(statuses.values()), lagging(statuses))
+
+    def _misaddressed_members(self) -> list[str]:
+        backend = self._backend
+        leader = backend.leader() if backend.supports("moves") else None
+        return [node for node, at in leader.addresses.items() if at != self._processes.address(node)] if leader else []
+
+    # Writes
+
+    def _write(self, nodes: Sequence[str]) -> bool:
+        """Send each node a new write, all at once, and return whether one was acknowledged."""
+        write = self._workload.write
+        assert write is not None
+        requests = (write(self._began.name, str(next(self._backend.client_numbers))) for _ in nodes)
+        return self._run([until_done(request, lambda: False) for request in requests], nodes) > 0
+
+    def _write_on_bare_majority(self, followers: Sequence[str], table: Obligations) -> None:
+        """Pause all voters but the leader and as few of these followers as a majority takes, and write."""
+        backend = self._backend
+        leader = table.roster.leader
+        assert leader is not None
+        order = list(dict.fromkeys((leader.node, *followers, *leader.voters)))
+        quorum = len(leader.voters) // 2 + 1
+        with self._processes.faults.applied(order[quorum:], NodeState(paused=True)):
+            since_s = backend.now_s
+            for node in itertools.cycle(order[:quorum]):
+                if self._write([node]) or backend.now_s >= self._deadline_s:
+                    break
+                backend.pass_time(backend.now_s + RETRY_RATE.pause_s)
+            backend.timeline.record(BareMajority(backend.now_s, since_s, tuple(order[:quorum])))
+        has_failed = backend.now_s >= self._deadline_s
+        if has_failed and (refused := [row for row in self._table().service_rows if row.state is State.REFUSED]):
+            raise self._stall_at(refused)
+        self._deadline_s = backend.deadline_s(self._timeout_s)
+
+    # Reads
+
+    def _read_everywhere(self, subjects: Sequence[str], table: Obligations) -> None:
+        reads = {node: table.unread(node) for node in subjects if node != CLUSTER}
+        if CLUSTER in subjects:  # This also reaches the nodes that may refuse. What they serve must be right.
+            for node in table.servers:
+                reads.setdefault(node, table.unread_by_cluster())
+        self._read(reads)
+
+    def _consume(self, subjects: Sequence[str], table: Obligations) -> None:
+        """Read on one node at a time, and give each member a new write to return.
+
+        A read without a response may have consumed anything, and so excuses a loss. A node that serves goes first.
+        """
+        self._backend.disconnect_clients()
+        if CLUSTER in subjects:
+            leader = self._backend.leader()
+            nodes = sorted(self._serving.intersection(table.servers)) or table.servers
+            nodes = sorted(nodes, key=lambda node: leader is None or node != leader.name)
+            self._read({nodes[next(self._turns) % len(nodes)]: table.unread_by_cluster()})
+            return
+        node = subjects[0]
+        progress = set(self._progress)
+        for writer in (node, *table.servers):
+            if self._write([writer]):
+                break
+        while reads := self._table().unread(node):
+            self._read({node: reads})
+            if node not in self._serving or self._backend.now_s >= self._deadline_s:
+                # Another node takes that write, so that it does not count as lost. That is no progress.
+                self._read(dict.fromkeys(sorted(self._serving - {node})[:1], reads))
+                self._progress = progress
+                return
+            self._backend.pass_time(self._backend.now_s + POLL_S)
+
+    def _read(self, reads: Mapping[str, Sequence[Request]]) -> None:
+        """Send each node its reads, unless it serves none."""
+        unsent = {node: iter(requests) for node, requests in reads.items() if requests}
+        have_served = set(unsent)
+
+        def read_until_refused(node: str) -> OpGenerator:
+            for first in unsent[node]:
+                request: Request | None = first
+                while request is not None:
+                    op = yield request
+                    if not op.ok:
+                        self._serving.discard(node)
+                        return
+                    self._serving.add(node)
+                    have_served.add(node)
+                    self._progress.add((node, msgspec.json.encode([request, op.value])))
+                    request = request.next_read(op.response)
+
+        while have_served:  # One refusal must not hide what the node has under other keys.
+            nodes = [node for node in sorted(have_served) for _ in range(min(length_hint(unsent[node]), MAX_READERS))]
+            have_served.clear()
+            self._run([read_until_refused(node) for node in nodes], nodes)
+
+    def _run(self, clients: Sequence[OpGenerator], nodes: Sequence[str]) -> int:
+        """Run each client on its node until all have ended, and count the acknowledged writes."""
+        finished: list[OpGenerator] = []
+
+        def until_finished(client: OpGenerator) -> OpGenerator:
+            yield from client
+            finished.append(client)
+
+        if not clients:
+            return 0
+        workers = self._backend.workers(map(until_finished, clients), nodes, Rate(0))
+        workers.start(at_once=True)
+        while not (workers.idle and len(finished) == len(clients)):  # Every request has a timeout, so this ends.
+            self._backend.pass_time(self._backend.now_s + POLL_S / 10)
+        return workers.acknowledged()

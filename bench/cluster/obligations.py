@@ -1,0 +1,400 @@
+"""The table of obligations: what a run must show to earn VALID. A pure function of the evidence.
+
+Since the last fault, each member of the roster must be running, take part in a new write, and serve every acknowledged
+object. After rounds, all of that follows a restart of all nodes. Every client function must have succeeded once, and
+every round of the case must have been played. The ending works off the open rows, and `check_obligations` judges them.
+"""
+
+import bisect
+import math
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from enum import StrEnum
+from functools import cached_property
+from typing import NamedTuple
+
+from bench.checkers.followers import followers_serve, leaders_between
+from bench.checkers.liveness import healed_s
+from bench.core import timeline
+from bench.core.evidence import Evidence
+from bench.core.operations import Access, Operation, Request
+from bench.core.periods import down_periods
+from bench.core.phrases import counted, describe_request, listed
+from bench.core.roster import Roster, Standing
+from bench.core.timeline import EndingBegan, RecoveryEnded
+from bench.core.verdict import Finding, Verdict
+from bench.core.workload import Workload, each_served
+from bench.workloads import WORKLOADS
+from bench.workloads.key_value import KEY_VALUE
+
+CHECK = "obligations_are_met"
+CLUSTER = "the cluster"
+FAILURES_OF_A_BROKEN_FUNCTION = 3
+REFUSALS_OF_A_BROKEN_FUNCTION = 20
+"""A state machine often has a reason to refuse, as in a race of compare-and-sets."""
+NEARBY_S = 1.0
+"""A node that serves another request this close to a failure was in service."""
+
+
+class Duty(StrEnum):
+    RUNNING = "is running"
+    WRITE = "takes part in a new write"
+    READ = "serves everything"
+    RESTART = "returns from a restart of all nodes"
+    FUNCTION = "succeeds once"
+    ROUNDS = "plays every round"
+
+
+class State(StrEnum):
+    MET = "met"
+    REFUSED = "refused"
+    NOT_TRIED = "not tried"
+    NOT_TESTED = "not tested"
+    """This system or this kind of run cannot show it."""
+
+
+class Row(NamedTuple):
+    subject: str
+    """A node, `CLUSTER` or a client function."""
+    duty: Duty
+    state: State
+    detail: str
+    """The evidence, or why there is none."""
+
+    @property
+    def is_open(self) -> bool:
+        return self.state in (State.REFUSED, State.NOT_TRIED)
+
+
+Result = tuple[State, str]
+ADVICE = {
+    Duty.FUNCTION: "nothing that depends on it was checked, so correct the client",
+    Duty.ROUNDS: "if the system is only slow, raise --patience",
+}
+REPORT_IT = "the ending should have done that, so please report this bug"
+
+
+class Obligations:
+    """The obligations of the ending that `began`, as of the end of the evidence."""
+
+    def __init__(self, evidence: Evidence, began: EndingBegan, workload: Workload) -> None:
+        self._evidence = evidence
+        self._began = began
+        self._workload = workload
+        self._starts = {start.node: start for start in evidence.records(timeline.Started)}
+        self._down = {period.target for period in down_periods(evidence) if math.isinf(period.until_s)}
+        self._unread: dict[tuple[str, ...], Sequence[Request]] = {}
+        self.roster = Roster.of(evidence)
+        self.since_s = max(began.at_s, healed_s(evidence))
+        recent = [op for op in evidence.history if op.invoked_s >= self.since_s and op.client >= began.first_client]
+        self._writes = [op for op in recent if workload.write and op.request.access is Access.WRITE]
+        self._reads = [op for op in recent if op.request.access is not Access.ADMIN and op not in self._writes]
+        self.servers = [
+            node
+            for node, standing in self.roster.items()
+            if standing in (Standing.MEMBER, Standing.DAMAGED) and self._has_clients(node) and node not in self._down
+        ]
+        """The nodes to which the ending sends requests."""
+
+    def rows(self) -> list[Row]:
+        """Return the whole table."""
+        rows = list(self.service_rows)
+        rows += [Row(node, Duty.RESTART, *self._restart(node)) for node in self.roster.members]
+        for node, standing in self.roster.items():
+            if standing is not Standing.MEMBER:
+                rows.append(Row(node, Duty.RUNNING, State.NOT_TESTED, f"is {standing}"))
+        return [*rows, *_function_rows(self._evidence, self.roster), *_round_rows(self._evidence)]
+
+    @cached_property
+    def service_rows(self) -> list[Row]:
+        """The rows that requests and waits can work off."""
+        members = self.roster.members
+        return [
+            *(Row(node, Duty.RUNNING, *self._running(node)) for node in members),
+            Row(CLUSTER, Duty.WRITE, *self._cluster_write()),
+            *(Row(node, Duty.WRITE, *self._write(node)) for node in members),
+            Row(CLUSTER, Duty.READ, *self._cluster_read()),
+            *(Row(node, Duty.READ, *self._read(node)) for node in members),
+        ]
+
+    def unread(self, *nodes: str) -> Sequence[Request]:
+        """Return the reads that none of these nodes has served yet."""
+        if "workload" in self._began.lacks:
+            return ()
+        if nodes not in self._unread:
+            self._unread[nodes] = self._workload.unread(self._evidence, nodes, self.since_s)
+        return self._unread[nodes]
+
+    def unread_by_cluster(self) -> Sequence[Request]:
+        """Return the reads that no node has served yet. One must be fresh, which a read of a replica is not."""
+        unread = self.unread(*self.servers)
+        has_fresh = any(op.ok and op.request.access is Access.FRESH_READ for op in self._reads)
+        if unread or has_fresh or self._workload.read is None:
+            return unread
+        return [self._workload.read(self._began.name)]
+
+    def awaits_write(self, node: str) -> bool:
+        """Return whether the node has not been sent the new write, or has refused it although its equals accept."""
+        own = [op for op in self._writes if op.node == node]
+        return not own or (not any(op.ok for op in own) and self._must_serve(own[-1]))
+
+    # The rows of the cluster
+
+    def _cluster_write(self) -> Result:
+        if why := self._why_no_write():
+            return State.NOT_TESTED, why
+        for op in self._writes:
+            if op.ok:
+                return State.MET, f"{op.node} acknowledged one at {op.completed_s:.4f}"
+        if not self._writes:
+            return State.NOT_TRIED, "was sent no new write"
+        leader = self.roster.leader and self.roster.leader.node
+        last = max(self._writes, key=lambda op: (op.node == leader, op.invoked_s))
+        return State.REFUSED, f"acknowledged no new write ({last.node}: {last.reason})"
+
+    def _cluster_read(self) -> Result:
+        if why := self._why_no_read():
+            return State.NOT_TESTED, why
+        if unread := self.unread_by_cluster():
+            return _unserved(unread, self._reads)
+        return State.MET, "some node served each read"
+
+    def _why_no_write(self) -> str:
+        if "workload" in self._began.lacks:
+            return "the description has no workload"
+        return "" if self._workload.write else f"the workload {self._workload.name} has no single write"
+
+    def _why_no_read(self) -> str:
+        if "workload" in self._began.lacks:
+            return "the description has no workload"
+        if self._workload.reads_consume and self._began.precedes_restart:
+            return "the reads would consume what the restart of all nodes is to test"
+        if not self._workload.write and not self._reads and not self.unread(*self.servers):
+            return f"the workload {self._workload.name} has no final reads"
+        return ""
+
+    # The rows of a member
+
+    def _running(self, node: str) -> Result:
+        leader = self.roster.leader
+        if node in self._down:
+            return State.REFUSED, "exited again after a restart"
+        if leader and self.roster.listed and node not in self.roster.listed and self._has_clients(node):
+            return State.REFUSED, f"is not among the members of the leader {leader.node}, and no request removed it"
+        return State.MET, f"since {self._starts[node].at_s:.4f}"
+
+    def _write(self, node: str) -> Result:
+        if why := self._why_no_write() or self._why_no_requests(node):
+            return State.NOT_TESTED, why
+        own = [op for op in self._writes if op.node == node]
+        if not own:
+            return State.NOT_TRIED, "was sent no new write"
+        if self.awaits_write(node):
+            return State.REFUSED, f"acknowledged no new write, although followers do ({own[-1].reason})"
+        written_s = min((op.completed_s for op in self._writes if op.ok), default=math.inf)
+        if math.isinf(written_s):
+            return State.NOT_TRIED, "had no new write to take part in"
+        for converged in self._evidence.records(timeline.Converged):
+            if converged.since_s >= written_s and node in converged.nodes:
+                return State.MET, f"had applied it by {converged.at_s:.4f}"
+        has_acknowledged = any(op.ok for op in own)
+        if has_acknowledged and node in leaders_between(self._evidence, self.since_s, math.inf):
+            return State.MET, "acknowledged it as the leader"
+        if self._needs_bare_majority(node):
+            return self._write_on_bare_majority(node)
+        if has_acknowledged or not self.unread(node):
+            return State.MET, "acknowledged it" if has_acknowledged else "returned it"
+        return State.NOT_TESTED, "no write was made to depend on it, and it reports no applied index"
+
+    def _needs_bare_majority(self, node: str) -> bool:
+        """Return whether only a write that needs the node shows that it replicates: it may refuse or forward reads."""
+        leader = self.roster.leader
+        if {"leader", "one_leader", "identical_nodes"}.intersection(self._began.lacks) or leader is None:
+            return False
+        can_pause = node in leader.voters and set(leader.voters) <= set(self.roster.members)
+        if not can_pause or not any(self._evidence.records(timeline.FaultBegan)):
+            return False
+        was_restarted = any(stop.node == node for stop in self._evidence.records(timeline.Stopped))
+        serves = any(op.ok and op.node == node for op in (*self._writes, *self._reads))
+        return not serves or (was_restarted and self._workload.read is not None)
+
+    def _write_on_bare_majority(self, node: str) -> Result:
+        majorities = [record for record in self._evidence.records(timeline.BareMajority) if node in record.nodes]
+        tried = [op for op in self._writes for bare in majorities if bare.since_s <= op.invoked_s <= bare.at_s]
+        for op in tried:
+            if op.ok:
+                return State.MET, f"the majority of the write at {op.completed_s:.4f} needed it"
+        if not tried:
+            return State.NOT_TRIED, "was not needed for the majority of a new write"
+        detail = f"let no write succeed that needed it for its majority ({tried[-1].reason})"
+        if any(self._evidence.records(timeline.Evicted)):
+            detail += "; if a member has returned as a learner, report it in `learners` of [status]"
+        return State.REFUSED, detail
+
+    def _read(self, node: str) -> Result:
+        if why := self._why_no_read() or self._why_no_requests(node):
+            return State.NOT_TESTED, why
+        own = [op for op in self._reads if op.node == node]
+        unread = self.unread(node)
+        if not unread:
+            return State.MET, f"served {counted(sum(op.ok for op in own), 'read')}"
+        refusals = [op for op in own if not op.ok]
+        if refusals and not self._must_serve(refusals[-1]):
+            return State.NOT_TESTED, "refuses or redirects reads that another node serves"
+        state, detail = _unserved(unread, own)
+        if refusals and not any(op.ok and op.node == node for op in self._evidence.history):
+            detail += ", and served nothing before; if that is a witness, report it in `learners` of [status]"
+        return state, detail
+
+    def _restart(self, node: str) -> Result:
+        if not any(self._evidence.records(timeline.RoundsPlanned)):
+            return State.NOT_TESTED, "only a run of rounds ends with that restart"
+        if {"crash", "restart", "full_restart"}.intersection(self._began.lacks):
+            return State.NOT_TESTED, "the description or --faults leaves that restart out"
+        announced = (began.at_s for began in self._evidence.records(EndingBegan) if began.precedes_restart)
+        if self._starts[node].at_s < max(announced, default=math.inf) or self._began.precedes_restart:
+            return State.NOT_TRIED, "was not restarted with all other nodes"
+        return self._running(node)
+
+    def _has_clients(self, node: str) -> bool:
+        return node in self._starts and self._starts[node].has_clients
+
+    def _why_no_requests(self, node: str) -> str:
+        return "" if self._has_clients(node) else f"no client connects to the role {self._starts[node].role}"
+
+    def _must_serve(self, refused: Operation) -> bool:
+        """Return whether a node must serve a request that it has refused. In many systems, only a leader does."""
+        leader = self.roster.leader
+        is_learner = leader is not None and refused.node in leader.learners
+        if refused.response.redirect_to or is_learner or "one_leader" in self._began.lacks:
+            return False
+        return followers_serve(refused, self._evidence, self.since_s)
+
+
+def _unserved(unread: Sequence[Request], sent: Sequence[Operation]) -> Result:
+    reads = describe_request(unread[0])
+    if len(unread) > 1:
+        reads += f" and {counted(len(unread) - 1, 'more read')}"
+    if not sent:
+        return State.NOT_TRIED, f"was not sent {reads}"
+    last = next((op for op in reversed(sent) if op.request == unread[0]), sent[-1])
+    return State.REFUSED, f"did not serve {reads} ({last.reason or 'its responses stayed incomplete'})"
+
+
+# The rows of the whole run
+
+
+def _function_rows(evidence: Evidence, roster: Roster) -> Iterator[Row]:
+    """Yield a row for each client function that was called. One that is broken would switch its checks off."""
+    calls: dict[str, list[Operation]] = defaultdict(list)
+    for op in evidence.history:
+        if op.request.access is not Access.ADMIN:
+            calls[op.request.function].append(op)
+    for function, ops in calls.items():
+        if successes := sum(op.ok for op in ops):
+            yield Row(function, Duty.FUNCTION, State.MET, f"{successes} of {counted(len(ops), 'call')}")
+        else:
+            ((error, _),) = Counter(op.reason for op in ops).most_common(1)
+            state = State.NOT_TRIED if _is_broken(ops, evidence) else State.NOT_TESTED
+            yield Row(function, Duty.FUNCTION, state, f"never succeeded in {counted(len(ops), 'call')} ({error})")
+    digested = {digest.node for digest in evidence.records(timeline.StateDigest)}
+    for failure in evidence.records(timeline.DigestFailed):
+        if failure.node in roster.members and failure.node not in digested:
+            yield Row("digest", Duty.FUNCTION, State.NOT_TRIED, f"never succeeded on {failure.node} ({failure.reason})")
+            return
+    if digested:
+        yield Row("digest", Duty.FUNCTION, State.MET, f"on {listed(sorted(digested))}")
+
+
+def _is_broken(failures: Sequence[Operation], evidence: Evidence) -> bool:
+    """Return whether a function kept failing on nodes that were in service. A test may call it only in a minority."""
+    served_s: dict[tuple[str, Access], list[float]] = defaultdict(list)
+    for op in sorted(evidence.history, key=lambda op: op.completed_s):
+        if op.ok:
+            served_s[op.node, op.request.access].append(op.completed_s)
+
+    def was_in_service(op: Operation) -> bool:
+        times_s = served_s[op.node, op.request.access]
+        edges_s = (op.invoked_s - NEARBY_S, op.invoked_s, op.invoked_s + NEARBY_S)
+        before, now, after = (bisect.bisect(times_s, edge_s) for edge_s in edges_s)
+        return before < now < after
+
+    has_no_fault = not any(evidence.records(timeline.FaultBegan))
+    errors = [op for op in failures if not op.is_final and not op.response.redirect_to]
+    unexplained = sum(has_no_fault or was_in_service(op) for op in errors)
+    refusals = sum(op.is_final for op in failures)
+    return unexplained >= FAILURES_OF_A_BROKEN_FUNCTION or refusals >= REFUSALS_OF_A_BROKEN_FUNCTION
+
+
+def _round_rows(evidence: Evidence) -> Iterator[Row]:
+    played = len(list(evidence.records(timeline.RoundEnded)))
+    why = next((stopped.why for stopped in evidence.records(timeline.RoundsStopped)), "")
+    for planned in evidence.records(timeline.RoundsPlanned):
+        if played < planned.count:
+            yield Row(CLUSTER, Duty.ROUNDS, State.NOT_TRIED, f"played only {played} of {planned.count} rounds: {why}")
+        elif why:
+            yield Row(CLUSTER, Duty.ROUNDS, State.NOT_TESTED, f"stopped early: {why}")
+        else:
+            yield Row(CLUSTER, Duty.ROUNDS, State.MET, counted(played, "round"))
+
+
+# The check
+
+
+def obligations(evidence: Evidence) -> list[Row]:
+    """Return the table as the run's last ending has left it, or no rows unless that ending has finished."""
+    records = [record for record in evidence.timeline if isinstance(record, EndingBegan | RecoveryEnded)]
+    match records[-2:]:
+        case [EndingBegan() as began, RecoveryEnded() as ended]:
+            evidence = evidence.until(ended.at_s)
+            return Obligations(evidence, began, WORKLOADS.get(began.workload) or _own(began, evidence)).rows()
+    return []
+
+
+def _own(began: EndingBegan, evidence: Evidence) -> Workload:
+    """Return a stand-in for the user's workload, which is code. Its final reads are those that the ending has sent."""
+    sent = (op.request for op in evidence.history if op.client >= began.first_client)
+    reads = list(dict.fromkeys(request for request in sent if request.access is not Access.ADMIN))
+    return replace(KEY_VALUE[0], name=began.workload, write=None, read=None, unread=each_served(lambda _: reads))
+
+
+def check_obligations(evidence: Evidence) -> list[Finding]:
+    """Check that every member has shown all that it must since the last fault.
+
+    A row that was tried and refused is an OUTAGE, and one that was not tried is UNKNOWN. Each row that the run cannot
+    show is listed as not tested. A run without an ending has no table, and its outcome says why.
+    """
+    rows = obligations(evidence)
+    if not rows:
+        return []
+    *_, ended = evidence.records(RecoveryEnded)
+    refused = [row for row in rows if row.state is State.REFUSED]
+    untried = [row for row in rows if row.state is State.NOT_TRIED]
+    untested = [row for row in rows if row.state is State.NOT_TESTED]
+    if ended.stall and (refused or untried):
+        # `service_recovers` reports this outage with its length. If it is by design, the rows remain unproven.
+        finding = Finding(CHECK, Verdict.UNKNOWN, f"the ending stalled, and {summarize(refused or untried)}")
+    elif refused:
+        finding = Finding(CHECK, Verdict.OUTAGE, summarize(refused), ended.at_s, since_s=ended.since_s)
+    elif untried:
+        finding = Finding(CHECK, Verdict.UNKNOWN, f"{summarize(untried)}; {ADVICE.get(untried[0].duty, REPORT_IT)}")
+    else:
+        members = sorted(row.subject for row in rows if row.duty is Duty.RESTART)
+        reason = f"{len(rows) - len(untested)} of {len(rows)} met, with the members {', '.join(members)}"
+        finding = Finding(CHECK, Verdict.VALID, reason)
+    return [finding, *_not_tested(untested)]
+
+
+def summarize(rows: Sequence[Row]) -> str:
+    """Return the first row as a sentence, whose subject includes those of the rows that say the same."""
+    subjects = dict.fromkeys(row.subject for row in rows if row.detail == rows[0].detail)
+    return f"{listed(list(subjects))} {rows[0].detail}"
+
+
+def _not_tested(rows: Sequence[Row]) -> Iterator[Finding]:
+    groups: dict[tuple[Duty, str], list[str]] = defaultdict(list)
+    for row in rows:
+        groups[row.duty, row.detail].append(row.subject)
+    for (duty, detail), subjects in groups.items():
+        yield Finding(f"obligation '{duty}'", Verdict.SKIPPED, f"{listed(subjects)}: {detail}")

@@ -1,0 +1,117 @@
+"""The roster: the nodes that are members, and must therefore return to service. A pure function of the evidence.
+
+Only the bench's own actions release a node. One that the system has evicted by itself remains a member.
+"""
+
+import math
+from collections.abc import Collection, Iterable, Sequence
+from enum import StrEnum
+
+from msgspec.structs import replace
+
+from bench.core.evidence import Evidence
+from bench.core.faults import DiskLoss, MessageFaults
+from bench.core.operations import NO_RESPONSE, Access, Join, Leave, Operation, Outcome, removals
+from bench.core.timeline import FaultBegan, FileDamaged, HeldBack, Record, Started, Status, select
+
+
+class Standing(StrEnum):
+    """A node's entry in the roster. Each value completes "n1 is"."""
+
+    MEMBER = "a member"
+    SPARE = "a spare that has not joined"
+    REMOVED = "removed on request"
+    DAMAGED = "damaged by the bench"
+    """It may refuse to start or to serve, but what it serves must be right."""
+    HELD_BACK = "not started again by the bench"
+
+
+class Roster(dict[str, Standing]):
+    """The standing of each node that has run, by name. `requests` include those of operators."""
+
+    def __init__(self, timeline: Sequence[Record], requests: Iterable[Operation], spares: Collection[str]) -> None:
+        self._timeline = timeline
+        self._requests = [op for op in requests if op.request.access is Access.ADMIN]
+        self._spares = spares
+        self.leader = _last_leader(timeline)
+        """The newest status of a leader. Its members settle each request of unknown outcome."""
+        self.listed = {*self.leader.voters, *self.leader.learners} if self.leader else set()
+        self.damaged = _damaged(timeline)
+        last_starts = {record.node: record for record in timeline if isinstance(record, Started | HeldBack)}
+        for node, start in sorted(last_starts.items()):
+            self[node] = self._standing(node, is_held_back=isinstance(start, HeldBack))
+
+    @classmethod
+    def of(cls, evidence: Evidence) -> "Roster":
+        return cls(evidence.timeline, evidence.history, evidence.spares)
+
+    @property
+    def members(self) -> list[str]:
+        return [node for node, standing in self.items() if standing is Standing.MEMBER]
+
+    def was_asked_to_leave(self, node: str, at_s: float) -> bool:
+        """Return whether a request may have removed the node by this time, and none had certainly added it again."""
+        periods = removals(self._requests)
+        return any(other == node and since_s <= at_s < until_s for other, since_s, until_s in periods)
+
+    def was_removed(self, node: str, at_s: float) -> bool:
+        """Return whether the node was no member at this time, as far as the whole run has confirmed that."""
+        if self.get(node) is Standing.SPARE:
+            return True
+        joins = self._changes(node, Join)
+        if any(join.invoked_s <= at_s <= join.completed_s for join in joins) and self._is_added_anew(node):
+            return True
+        if not self.was_asked_to_leave(node, at_s):
+            return False
+        # A node that the bench has added again is listed at the end, although it may have left in between.
+        is_undone = any(join.ok and join.completed_s > at_s for join in joins)
+        is_confirmed = any(leave.ok for leave in self._changes(node, Leave))
+        return is_undone or is_confirmed or self.get(node) is not Standing.MEMBER
+
+    def _is_added_anew(self, node: str) -> bool:
+        """Return whether a join of the node begins with its removal (`bench.live.membership`)."""
+        return any(record.node == node for record in select(self._timeline, HeldBack))
+
+    def _standing(self, node: str, *, is_held_back: bool) -> Standing:
+        joins = self._changes(node, Join)
+        leaves = self._changes(node, Leave)
+        left_s = max((leave.invoked_s for leave in leaves if leave.ok), default=math.inf)
+        may_be_back = any(join.outcome is Outcome.UNKNOWN or join.completed_s > left_s for join in joins)
+        if math.isfinite(left_s) and not may_be_back:
+            return Standing.REMOVED
+        if node not in self.listed:
+            # A request without a response can take effect at any time, even after a later join.
+            joined_s = max((join.invoked_s for join in joins if join.ok), default=-math.inf)
+            if any(not leave.ok or leave.completed_s > joined_s for leave in leaves):
+                return Standing.REMOVED
+            if node in self._spares and math.isinf(joined_s):
+                return Standing.SPARE
+        if is_held_back:
+            return Standing.HELD_BACK
+        return Standing.DAMAGED if node in self.damaged else Standing.MEMBER
+
+    def _changes(self, node: str, kind: type[Join | Leave]) -> list[Operation]:
+        """Return the joins or leaves of the node that have taken effect, or may have."""
+        changes = [op for op in self._requests if isinstance(op.request, kind) and op.request.node == node]
+        if changes and any(isinstance(began.fault, MessageFaults) for began in select(self._timeline, FaultBegan)):
+            # The network duplicates requests, and a duplicate has no response.
+            changes += [replace(op, response=NO_RESPONSE) for op in changes]
+        return [op for op in changes if op.outcome is not Outcome.FAILED]
+
+
+def _last_leader(timeline: Sequence[Record]) -> Status | None:
+    statuses = list(select(timeline, Status))
+    current = {status.node: status for status in statuses}.values()
+    for candidates in (current, statuses):
+        if leaders := [status for status in candidates if status.role == "Leader"]:
+            return max(reversed(leaders), key=lambda status: (status.term or 0, status.at_s))
+    return None
+
+
+def _damaged(timeline: Sequence[Record]) -> set[str]:
+    """Return the nodes with a damaged file, or without some of their files. A whole other disk repairs the latter."""
+    lacks_files: dict[str, bool] = {}
+    for began in select(timeline, FaultBegan):
+        if isinstance(began.fault, DiskLoss):
+            lacks_files[str(began.targets[0])] = bool(began.fault.without)
+    return {damage.node for damage in select(timeline, FileDamaged)} | set(filter(lacks_files.get, lacks_files))

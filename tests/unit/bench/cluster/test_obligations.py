@@ -1,0 +1,94 @@
+"""The table of obligations: a run loses its VALID with any part of its ending's evidence."""
+
+from collections.abc import Callable, Collection
+from dataclasses import replace
+
+import msgspec
+import pytest
+
+from bench.cluster.final_requests import FinalRequests, StallError, new_ending
+from bench.cluster.obligations import check_obligations
+from bench.core.case import plan
+from bench.core.evidence import Evidence
+from bench.core.operations import Access, Operation, Outcome, Request, Response
+from bench.core.timeline import DigestFailed, Record, RoundsPlanned
+from bench.core.verdict import Verdict
+from bench.scenarios import put
+from bench.simulated.backend import SimulatedCluster
+from bench.workloads import WORKLOADS
+from bench.workloads.key_value.requests import Cas, Get
+
+REFUSED = Response(Outcome.FAILED, "bad checksum")
+Selector = Callable[[Operation], bool]
+PARTS: dict[str, Selector] = {
+    "n3 ": lambda op: op.node == "n3" and op.request.access is not Access.WRITE,
+    "no new write": lambda op: op.request.access is Access.WRITE and op.request.objects != ("x",),
+}
+"""Some of the ending's operations, by the words of the finding that misses them."""
+
+
+@pytest.fixture(scope="module")
+def evidence() -> Evidence:
+    with SimulatedCluster(plan(3, seed=1)) as cluster:
+        put(cluster, "x", "1")
+        cluster.recover()
+        return cluster.backend.evidence()
+
+
+def test_a_whole_ending_is_valid_and_lists_what_it_did_not_test(evidence: Evidence) -> None:
+    finding, not_tested = check_obligations(evidence)
+
+    assert finding.verdict is Verdict.VALID
+    assert not_tested.verdict is Verdict.SKIPPED
+    assert "restart of all nodes" in not_tested.check
+
+
+@pytest.mark.parametrize("words", PARTS)
+def test_a_row_that_was_not_tried_is_unknown(evidence: Evidence, words: str) -> None:
+    history = tuple(op for op in evidence.history if not PARTS[words](op))
+
+    finding, *_ = check_obligations(replace(evidence, history=history))
+
+    assert finding.verdict is Verdict.UNKNOWN
+    assert words in finding.reason
+
+
+@pytest.mark.parametrize("words", PARTS)
+def test_a_row_that_was_refused_is_an_outage(evidence: Evidence, words: str) -> None:
+    history = (msgspec.structs.replace(op, response=REFUSED) if PARTS[words](op) else op for op in evidence.history)
+
+    finding, *_ = check_obligations(replace(evidence, history=tuple(history), guarantees={"served_by": "all"}))
+
+    assert finding.verdict is Verdict.OUTAGE
+    assert words in finding.reason
+
+
+@pytest.mark.parametrize(
+    ("record", "words"),
+    [(RoundsPlanned(0, 0), "not restarted with all other nodes"), (DigestFailed(0, "n2", "KeyError"), "KeyError")],
+)
+def test_a_skipped_step_is_unknown(evidence: Evidence, record: Record, words: str) -> None:
+    finding, *_ = check_obligations(replace(evidence, timeline=(record, *evidence.timeline)))
+
+    assert finding.verdict is Verdict.UNKNOWN
+    assert words in finding.reason
+
+
+def test_a_client_function_that_never_succeeds_is_unknown(evidence: Evidence) -> None:
+    broken = Operation(0, "n1", Cas("x", "2", 1), Response(Outcome.UNKNOWN, "TypeError"), 0, 0)
+
+    finding, *_ = check_obligations(replace(evidence, history=(broken, broken, broken, *evidence.history)))
+
+    assert finding.verdict is Verdict.UNKNOWN
+    assert "cas never succeeded in 3 calls (TypeError)" in finding.reason
+
+
+def test_new_responses_extend_the_deadline_and_repeated_ones_do_not() -> None:
+    def unread(evidence: Evidence, nodes: Collection[str], since_s: float) -> list[Request]:
+        return [Get(f"key-{min(int(2 * evidence.end_s), 10)}")]
+
+    workload = replace(WORKLOADS["keys"], unread=unread)
+    with SimulatedCluster(plan(3, seed=1)) as cluster:
+        cluster.wait_for_leader()
+        with pytest.raises(StallError, match="did not serve get key-10"):
+            FinalRequests(cluster.backend, workload, new_ending(cluster.backend, workload), timeout_s=1).run()
