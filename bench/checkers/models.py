@@ -179,6 +179,14 @@ def _add(state: int, call: Call) -> Any:
     return new if not call.known or call.response is None or call.response == new else ILLEGAL
 
 
+def _as_set(response: Any) -> Any:
+    """Return the elements that a read returned, or ILLEGAL unless they are a collection without duplicates."""
+    if not isinstance(response, tuple | list | frozenset | set | None):
+        return ILLEGAL
+    elements = frozenset(response or ())
+    return elements if len(elements) == len(response or ()) else ILLEGAL
+
+
 register = _simple("register", None, lambda read: read, write=_write, put=_write, cas=compare_and_set)
 append = _simple(
     "append",
@@ -190,7 +198,7 @@ counter = _simple("counter", 0, lambda read: 0 if read is None else read, add=_a
 set_model = _simple(
     "set",
     frozenset(),
-    lambda read: isinstance(read, tuple | list | frozenset | set | None) and frozenset(read or ()),
+    _as_set,
     add=lambda state, call: state | {call.value},
     remove=lambda state, call: state - {call.value},
 )

@@ -5,10 +5,12 @@ with its bounds, as in Jepsen, and a short search follows if few outcomes are un
 """
 
 import math
+from collections import Counter
 from collections.abc import Iterator, Sequence
 
 from bench.checkers.linearizability import Budget, LinearizabilityResult, check_linearizable, why_malformed
 from bench.checkers.models import READS, Call, Model, amount, by_key, counter, format_value, set_model
+from bench.core.phrases import counted
 from bench.core.verdict import Verdict
 
 MAX_UNKNOWN_IN_SEARCH, SEARCH_STEPS = 200, 300_000
@@ -19,24 +21,52 @@ def check_in_one_pass(calls: Sequence[Call], model: Model) -> LinearizabilityRes
     """Return the result for a set or a counter, or None if the calls need a search, as those with `remove` do."""
     if model not in (set_model, counter) or why_malformed(calls, model) or not all(_fits(it, model) for it in calls):
         return None
-    changes, unread, never_read = 0, 0, ""
+    find_violations = _counter_violations if model is counter else _set_violations
+    find_covered = _covered_changes if model is counter else _covered_adds
+    covered: list[Call] = []
+    unread_key = ""
     for key, part in by_key(sorted(calls, key=lambda call: call.invoked_s)).items():
         adds = [call for call in part if call.function not in READS]
         reads = [call for call in part if call.function in READS and call.known]
-        for reason, involved in (_counter_violations if model is counter else _set_violations)(adds, reads):
+        for reason, involved in find_violations(adds, reads):
             return LinearizabilityResult(Verdict.INVALID, reason, involved=involved)
-        read_s = max((read.completed_s for read in reads), default=-math.inf)
-        changes, unread = changes + len(adds), unread + sum(add.invoked_s > read_s for add in adds)
-        if key and any(add.known for add in adds) and adds[0].invoked_s > read_s:
-            never_read = f" of key {key}"
+        covered_of_key = find_covered(adds, reads)
+        covered += covered_of_key
+        if key and not covered_of_key and any(add.known for add in adds):
+            unread_key = f" of key {key}"
     if model is counter and sum(not call.known for call in calls) <= MAX_UNKNOWN_IN_SEARCH:
         result = check_linearizable(calls, model, Budget(SEARCH_STEPS))
         if result.verdict is Verdict.INVALID:
             return result
-    if never_read or unread == changes:
-        return LinearizabilityResult(Verdict.UNKNOWN, f"no read succeeded after a change{never_read}; add final reads")
+    if unread_key or not covered:
+        reason = f"no read succeeded after an acknowledged change{unread_key}; add final reads"
+        return LinearizabilityResult(Verdict.UNKNOWN, reason)
     claim = "every read is within its bounds" if model is counter else f"{len(calls)} calls have a legal order"
-    return LinearizabilityResult(Verdict.VALID, f"{claim}; the reads cover {changes - unread} of {changes} changes")
+    return LinearizabilityResult(Verdict.VALID, f"{claim}; {_describe_coverage(calls, covered)}")
+
+
+def _covered_adds(adds: Sequence[Call], reads: Sequence[Call]) -> list[Call]:
+    """Return the adds whose element was read. In a legal history, the largest read has them all."""
+    largest = max((read.response or () for read in reads), key=len, default=())
+    elements = frozenset(largest)
+    return [add for add in adds if add.value in elements]
+
+
+def _covered_changes(adds: Sequence[Call], reads: Sequence[Call]) -> list[Call]:
+    """Return the changes of a counter that some read had to reflect."""
+    last_read_s = max((read.invoked_s for read in reads), default=-math.inf)
+    return [add for add in adds if add.known and add.completed_s < last_read_s]
+
+
+def _describe_coverage(calls: Sequence[Call], covered: Sequence[Call]) -> str:
+    acknowledged = sum(call.known and call.function not in READS for call in calls)
+    read_back = sum(add.known for add in covered)
+    phrases = [f"the reads cover {read_back} of {counted(acknowledged, 'acknowledged change')}"]
+    if never_read := acknowledged - read_back:
+        phrases.append(f"{never_read} never read")
+    if recovered := len(covered) - read_back:
+        phrases.append(f"{recovered} of unknown outcome recovered")
+    return ", ".join(phrases)
 
 
 def _fits(call: Call, model: Model) -> bool:
@@ -47,6 +77,39 @@ def _fits(call: Call, model: Model) -> bool:
 
 
 def _set_violations(adds: Sequence[Call], reads: Sequence[Call]) -> Violations:
+    """Yield the violations. Losses come first, so that an earlier stale read does not hide them."""
+    yield from _lost_elements(adds, reads)
+    yield from _duplicate_elements(reads)
+    yield from _order_violations(adds, reads)
+
+
+def _lost_elements(adds: Sequence[Call], reads: Sequence[Call]) -> Violations:
+    """Find the added elements that the last read lacks, although they were acknowledged or read before it began."""
+    if not reads:
+        return
+    last = max(reads, key=lambda read: read.invoked_s)
+    absent = {add.value for add in adds}.difference(last.response or ())
+    proofs: dict[object, Call] = {}
+    for call in (*adds, *reads):
+        if call.known and call.completed_s < last.invoked_s:
+            elements = call.response if call.function in READS else [call.value]
+            for element in absent.intersection(elements or ()):
+                proofs.setdefault(element, call)
+    for element, proof in proofs.items():
+        how = "read" if proof.function in READS else "acknowledged"
+        reason = f"lost element: {format_value(element)} was {how}, but is missing from the last read"
+        yield f"{reason} ({len(proofs)} lost in all)", (proof, last)
+
+
+def _duplicate_elements(reads: Sequence[Call]) -> Violations:
+    for read in reads:
+        elements = read.response or ()
+        if len(frozenset(elements)) < len(elements):
+            element, count = Counter(elements).most_common(1)[0]
+            yield f"duplicate element: one read returned {format_value(element)} {count} times", (read,)
+
+
+def _order_violations(adds: Sequence[Call], reads: Sequence[Call]) -> Violations:
     """Order the reads by size, with each element's add just before the first read of it, and compare with real time."""
     first_add = {add.value: add for add in reversed(adds)}
     unseen = sorted((add for add in adds if add.known), key=lambda add: -add.completed_s)
@@ -55,18 +118,21 @@ def _set_violations(adds: Sequence[Call], reads: Sequence[Call]) -> Violations:
     for read in sorted(reads, key=lambda read: len(frozenset(read.response or ()))):
         elements = frozenset(read.response or ())
         if unexpected := {it for it in elements - seen if it not in first_add}:
-            yield f"{format_value(unexpected)} was read, but its add failed or was never invoked", (read,)
+            reason = f"{format_value(unexpected)} was read, but its add failed or was never invoked"
+            yield f"unexpected element: {reason}", (read,)
         latest = max(latest, read, *(first_add[it] for it in elements - seen), key=lambda call: call.invoked_s)
         while unseen and unseen[-1].value in elements:
             unseen.pop()
         if unseen and (add := unseen[-1]).completed_s < latest.invoked_s:
-            yield f"{format_value(add.value)} was acknowledged, but is missing from a later read", (add, latest, read)
+            reason = f"{format_value(add.value)} was acknowledged, but is missing from a later read"
+            yield f"stale read: {reason}", (add, latest, read)
         if missing := seen - elements:
             yield f"each of two reads lacks elements of the other, such as {format_value(missing)}", (previous, read)
-        if read.completed_s < latest.invoked_s:
-            why = "is missing from a later read" if latest.function in READS else "was added only later"
-            early = elements.difference(latest.response or ()) if latest.function in READS else latest.value
-            yield f"{format_value(early)} was read, but {why}", (read, latest)
+        if read.completed_s < latest.invoked_s and latest.function in READS:
+            early = elements.difference(latest.response or ())
+            yield f"stale read: {format_value(early)} was read, but is missing from a later read", (read, latest)
+        elif read.completed_s < latest.invoked_s:
+            yield f"unexpected element: {format_value(latest.value)} was read, but was added only later", (read, latest)
         previous, seen = read, elements
 
 

@@ -1,4 +1,4 @@
-"""The one-pass checks of sets and counters, compared with brute force."""
+"""The one-pass checks of sets and counters, compared with brute force and with the checkers of Jepsen."""
 
 from __future__ import annotations
 
@@ -7,9 +7,11 @@ from collections import Counter
 
 import pytest
 
+from bench.checkers.linearizability import check_linearizable
 from bench.checkers.models import Call, Model, counter, set_model
 from bench.checkers.sets_and_counters import check_in_one_pass
 from bench.core.verdict import Verdict
+from bench.workloads.key_value import history_formats
 from tests.unit.bench.checkers.brute_force import has_an_order
 
 
@@ -39,3 +41,78 @@ def test_a_history_is_invalid_exactly_if_brute_force_finds_no_order(model: Model
         assert (result.verdict is not Verdict.INVALID) == legal, calls
         verdicts[result.verdict] += 1
     assert min(verdicts[Verdict.VALID], verdicts[Verdict.INVALID]) > 100
+
+
+def add(value: int, end: str = "ok", during: str = "") -> str:
+    """Return an add as Jepsen's events, around the events of `during`."""
+    fields = f":process {100 + value}, :f :add, :value {value}"
+    return f"{{:type :invoke, {fields}}}\n{during}{{:type :{end}, {fields}}}\n"
+
+
+def read(value: object, end: str = "ok", during: str = "") -> str:
+    fields = ":process 0, :f :read, :value"
+    return f"{{:type :invoke, {fields} nil}}\n{during}{{:type :{end}, {fields} {value}}}\n"
+
+
+SETS = {
+    "stable": (add(1) + read([1]), "VALID", "cover 1 of 1"),
+    "lost": (add(1) + add(2) + add(3) + read([2]), "INVALID", "(2 lost in all)"),
+    "lost after a read": (add(1) + read([1]) + read([]), "INVALID", "lost element: 1 was acknowledged"),
+    "lost after its recovery": (add(1, "info") + read([1]) + read([]), "INVALID", "lost element: 1 was read"),
+    "lost after a stale read": (add(1) + read([]) + add(2) + read([1]), "INVALID", "lost element: 2"),
+    "stale": (add(1) + read([]) + read([1]), "INVALID", "stale read: 1"),
+    "stale after its recovery": (add(1, "info") + read([1]) + read([]) + read([1]), "INVALID", "stale read"),
+    "absent during its add": (add(1, during=read([])) + read([1]), "VALID", "cover 1 of 1"),
+    "duplicated": (add(1) + read([1, 1]), "INVALID", "duplicate element"),
+    "duplicated for a while": (add(1) + read([1, 1]) + read([1]), "INVALID", "duplicate element"),
+    "added twice": (add(1) + add(1) + read([1]), "VALID", "cover 2 of 2"),
+    "unexpected": (add(1) + read([1, 2]), "INVALID", "unexpected element"),
+    "unexpected for a while": (add(1) + read([1, 2]) + read([1]), "INVALID", "unexpected element"),
+    "read before its add": (read([1]) + add(1) + read([1]), "INVALID", "unexpected element"),
+    "failed and present": (add(1) + add(2, "fail") + read([1, 2]), "INVALID", "unexpected element"),
+    "failed and absent": (add(1) + add(2, "fail") + read([1]), "VALID", "cover 1 of 1"),
+    "recovered": (add(1, "info") + read([]) + read([1]), "VALID", "1 of unknown outcome recovered"),
+    "unknown and absent": (add(1) + add(2, "info") + read([1]), "VALID", "cover 1 of 1"),
+    "never read": (add(1) + read([1]) + add(2), "VALID", "1 never read"),
+    "never read after its add": (add(1) + add(2, during=read([1])), "VALID", "1 never read"),
+    "no read": (add(1) + read("nil", "info"), "UNKNOWN", "add final reads"),
+    "nothing stable after a timeout": (add(1, "info") + read([]), "UNKNOWN", "add final reads"),
+    "nothing stable in a concurrent read": (add(1, during=read([])), "UNKNOWN", "add final reads"),
+}
+COUNTERS = {
+    "at the lower bound": (add(1) + add(2, "info") + read(1), "VALID", "cover 1 of 1"),
+    "at the upper bound": (add(1) + add(2, "info") + read(3), "VALID", "cover 1 of 1"),
+    "below": (add(1) + add(2, "info") + read(0), "INVALID", "only 1 to 3"),
+    "above": (add(1) + add(2, "info") + read(4), "INVALID", "only 1 to 3"),
+    "below for a while": (add(1) + read(0) + read(1), "INVALID", "only 1 to 1"),
+    "failed and counted": (add(1) + add(2, "fail") + read(3), "INVALID", "only 1 to 1"),
+    "failed and counted meanwhile": (add(1) + add(2, "fail", during=read(3)), "INVALID", "only 1 to 1"),
+    "failed and not counted": (add(1) + add(2, "fail") + read(1), "VALID", "cover 1 of 1"),
+    "lower bound at the invocation": (add(1) + read(1, during=add(2)), "VALID", "1 never read"),
+    "upper bound at the completion": (add(1) + read(3, during=add(2)), "VALID", "within its bounds"),
+    "read before its add": (read(1) + add(1), "INVALID", "only 0 to 0"),
+    "back within the bounds": (add(1) + add(2, "info") + read(3) + read(1), "INVALID", "only 3 to 3"),
+    "no sum of the changes": (add(1) + add(2, "info") + read(2), "INVALID", "cannot be linearized"),
+    "only a concurrent read": (add(1, during=read(0)), "UNKNOWN", "add final reads"),
+    "only a timeout": (add(1, "info") + read(0), "UNKNOWN", "add final reads"),
+}
+
+
+def assert_result(model: Model, history: str, verdict: str, phrase: str) -> None:
+    """Assert the result of the one-pass check, and that the search finds a violation exactly if that check does."""
+    calls = history_formats.read(history.splitlines())
+    result = check_in_one_pass(calls, model)
+    assert result is not None
+    assert result.verdict == verdict, result.reason
+    assert phrase in result.reason
+    assert (check_linearizable(calls, model).verdict is Verdict.INVALID) == (verdict == "INVALID")
+
+
+@pytest.mark.parametrize("name", SETS)
+def test_each_outcome_of_jepsens_set_checkers_has_its_result(name: str) -> None:
+    assert_result(set_model, *SETS[name])
+
+
+@pytest.mark.parametrize("name", COUNTERS)
+def test_each_bound_of_jepsens_counter_checker_has_its_result(name: str) -> None:
+    assert_result(counter, *COUNTERS[name])

@@ -112,7 +112,7 @@ def test_a_class_with_init_and_step_is_a_model(name: str, history: str, expected
 
 def test_a_set_with_many_timeouts_is_decided() -> None:
     adds = call("add", 0) + call("add", 1) + "".join(call("add", n, end="info", process=n) for n in range(2, 30))
-    assert check(adds + call("read", result="#{0 2 5 8 11 14 17 20 23 26 29}"), "set").startswith("INVALID 1 was ack")
+    assert check(adds + call("read", result="#{0 2 5 8 11 14 17 20 23 26 29}"), "set").startswith("INVALID lost")
     assert check(adds + call("read", result="#{0 1 2 5 8 11 14 17 20 23 26 29}"), "set").startswith("VALID")
 
 
