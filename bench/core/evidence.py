@@ -16,6 +16,8 @@ from bench.core.timeline import R, Ready, Record, ScenarioEnded, select
 
 TraceRecord = Mapping[str, Any]
 """One line of the trace that a node writes itself: `at_s`, `event` and the event's own fields."""
+BUNDLED_GUARANTEES: Mapping[str, str] = {"deletes": "strict", "monotonic_reads": "all"}
+"""The claims of the bundled node. docs/contract.md explains them."""
 
 
 @dataclass(frozen=True)
@@ -31,7 +33,7 @@ class Evidence:
     settings: Settings = field(default_factory=Settings)
     leases: bool = True
     """Whether a leader steps down before another can be elected."""
-    guarantees: Mapping[str, str] = field(default_factory=dict)
+    guarantees: Mapping[str, str] = field(default_factory=lambda: BUNDLED_GUARANTEES)
     """What the system claims, such as ``{"isolation": "serializable"}``."""
     expected: tuple[Expected, ...] | None = None
     """The events that are by design. None for the bundled node, which has no description."""

@@ -39,7 +39,7 @@ import msgspec
 
 from bench import PROGRAM
 from bench.core.case import Case
-from bench.core.evidence import Evidence, TraceRecord
+from bench.core.evidence import BUNDLED_GUARANTEES, Evidence, TraceRecord
 from bench.core.faults.base import Name
 from bench.core.history import HistoryRecord
 from bench.core.timeline import AnyRecord, Record
@@ -294,7 +294,7 @@ class StoredRun:
             timeline,
             plan.settings,
             leases,
-            self.manifest.guarantees,
+            BUNDLED_GUARANTEES if plan.system == BUILT_IN else self.manifest.guarantees,
             self.manifest.expected,
             spares=plan.spares,
         )

@@ -5,6 +5,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from bench.core.case import Plan
+from bench.core.evidence import BUNDLED_GUARANTEES
 from bench.core.operations import Request, Response
 from bench.core.status import NodeStatus
 from bench.systems import forkserver, konsul_http
@@ -26,6 +27,7 @@ class KonsulSystem(System):
     both_ways = False
     speaks_http = True
     get_only_reads = True
+    guarantees = BUNDLED_GUARANTEES
 
     def __init__(self) -> None:
         self._session = ThreadLocalSession()

@@ -43,6 +43,8 @@ GUARANTEES = {
     "delivery": ("at-least-once", "at-most-once", "exactly-once"),
     "served_by": ("all", "leader"),
     "consistency": ("linearizable", "eventual"),
+    "deletes": ("idempotent", "strict"),
+    "monotonic_reads": ("none", "stale", "all"),
 }
 """The keys by which a description states what its system guarantees, with their values."""
 ACTIONS = ("init", "started", "ready", "leader", "members", "status", "join", "leave", "transfer", "snapshot", "stop")
@@ -194,6 +196,8 @@ class Description(_Table, frozen=True, kw_only=True):
     isolation: str = ""
     delivery: str = ""
     served_by: str = ""
+    deletes: str = ""
+    monotonic_reads: str = ""
     consistency: str = ""
     """Each is one of its `GUARANTEES`, or an option such as "{level}"."""
     compacts_after: Count | str = ""

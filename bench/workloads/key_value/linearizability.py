@@ -1,5 +1,6 @@
 """The check that a key-value history is linearizable. Stale reads and batch reads are left to `sessions`."""
 
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace
 
@@ -14,12 +15,13 @@ from bench.workloads.key_value.anomalies import STALE, name_wrong_read
 from bench.workloads.key_value.durability import wrong_reads
 from bench.workloads.key_value.histories import fresh_reads, key_histories
 from bench.workloads.key_value.log_order import inversions, linearizes_in_log_order
-from bench.workloads.key_value.model import store, write_index
+from bench.workloads.key_value.model import DELETES, observed_indexes, step_with_strict_deletes, store, write_index
 from bench.workloads.key_value.requests import NO_KEY, Cas, Delete, Get, Put, WriteRequest
 
 CHECK = "linearizable"
 
 kv = replace(store, shortcut=linearizes_in_log_order)
+strict_kv = replace(kv, step=step_with_strict_deletes)
 MODELS: Mapping[str, Model] = {
     model.name: model for model in (models.register, kv, models.append, models.counter, models.set_model)
 }
@@ -43,7 +45,8 @@ def linearizable(evidence: Evidence) -> Finding:
 def _check_order(evidence: Evidence) -> Finding:
     is_fresh = fresh_reads(evidence)
     operations = (op for op in evidence.history if isinstance(op.request, WriteRequest) or is_fresh(op))
-    calls = list(calls_of(operations, duplicated_writes(evidence)))
+    strict_deletes = evidence.guarantees.get("deletes") == "strict"
+    calls = list(calls_of(operations, duplicated_writes(evidence), strict_deletes=strict_deletes))
     writes = [call for call in kv.resolve_unknown(calls) if write_index(call) is not None]
     # Two writes at one index are an inversion too, so the later one comes first.
     for higher, lower in inversions(sorted(writes, key=lambda write: (write.version, -write.invoked_s))):
@@ -51,12 +54,33 @@ def _check_order(evidence: Evidence) -> Finding:
         reason += f"{higher.completed_s:.4f}, and {lower.source.node} gave index {lower.version} to a write"
         reason += f" invoked at {lower.invoked_s:.4f}"
         return replace(violation(CHECK, reason, higher.source, lower.source), at_s=lower.completed_s)
-    return check_calls(CHECK, calls, kv)
+    return check_calls(CHECK, calls, strict_kv if strict_deletes else kv)
 
 
 def calls_of(
-    operations: Iterable[Operation], duplicated: Callable[[Operation], bool] = lambda _: False
+    operations: Iterable[Operation],
+    duplicated: Callable[[Operation], bool] = lambda _: False,
+    *,
+    strict_deletes: bool = False,
 ) -> Iterator[Call]:
+    """Yield the operations as calls of the `kv` model.
+
+    A deletion of absent keys changes nothing, so it may report the version of the write before it. Without
+    `strict_deletes`, a deletion therefore keeps its version only if no other call has the same one.
+    """
+    calls = list(_keyed_calls(operations, duplicated))
+    if strict_deletes:
+        yield from calls
+        return
+    uses = Counter(map(write_index, calls))
+    uses.update(index for call in calls for index in observed_indexes(call))
+    for call in calls:
+        index = write_index(call)
+        is_shared = call.function in DELETES and index is not None and uses[index] > 1
+        yield call._replace(version=None) if is_shared else call
+
+
+def _keyed_calls(operations: Iterable[Operation], duplicated: Callable[[Operation], bool]) -> Iterator[Call]:
     """Yield the calls of `as_calls`, with the key taken out of the arguments as the `kv` model expects."""
     for call in as_calls(operations, duplicated):
         if call.known and call.source.reason == NO_KEY:

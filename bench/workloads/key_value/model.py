@@ -140,6 +140,7 @@ ITEMS: Mapping[str, Callable[[Call], tuple[Item, ...]]] = {
 The argument of `cas_index` is (value, expected index). The argument of `delete` is the expected index or None.
 """
 BATCHES = ("set_all", "delete_all")
+DELETES = ("delete", "delete_all")
 
 
 def _write(log: StoreState, call: Call) -> Any:
@@ -148,7 +149,7 @@ def _write(log: StoreState, call: Call) -> Any:
     if _is_refused(call):
         return _refused(log, call, items) or ILLEGAL
     before = log.assume_match(items)
-    if before is None or (call.function == "delete" and log.last_write_to(items[0].key) is None):
+    if before is None:
         return ILLEGAL
     narrowed = before.with_exclusions(log.exclusions)
     return (narrowed and narrowed.after_write(items, call.version if call.known else None)) or ILLEGAL
@@ -156,7 +157,7 @@ def _write(log: StoreState, call: Call) -> Any:
 
 def _refused(log: StoreState, call: Call, items: Sequence[Item]) -> StoreState | None:
     key, expected = (items[0].key, items[0].expected_index) if items else ("", None)
-    # Deleting an absent key is refused regardless of the expected index.
+    # Deleting an absent key may be refused regardless of the expected index.
     absent = call.function == "delete" and log.last_write_to(key) is None
     if call.version is None or call.function in BATCHES:
         return log if absent else log.assume_mismatch(items)
@@ -320,4 +321,11 @@ store = Model(
     _legal_response,
     lambda calls: _resolve_from_reads(_without_unread_puts(calls)),
 )
-"""An initially empty key-value store."""
+"""An initially empty key-value store, which may acknowledge or refuse the deletion of an absent key."""
+
+
+def step_with_strict_deletes(log: StoreState, call: Call) -> Any:
+    """Return the next state of a store that must refuse the deletion of an absent key."""
+    if call.function == "delete" and not _is_refused(call) and log.last_write_to(_key_of(call)) is None:
+        return ILLEGAL
+    return store.step(log, call)

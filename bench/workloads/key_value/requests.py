@@ -105,7 +105,7 @@ class Cas(WriteRequest, frozen=True, gc=False):
 
 
 class Delete(WriteRequest, frozen=True, gc=False):
-    """A delete, conditional on the key's index if `expected_index` is set. The store refuses it for an absent key."""
+    """A delete, conditional on the key's index if `expected_index` is set. A store may refuse it for an absent key."""
 
     function: ClassVar[str] = "delete"
     key: str

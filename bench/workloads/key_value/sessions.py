@@ -1,7 +1,7 @@
 """Guarantees that hold even with stale reads: written values, monotonic reads and atomic reads.
 
-A stale read returns the state that its node has applied. That state never goes back within one incarnation, and a
-batch read sees it at a single instant.
+A stale read returns any earlier state, and a batch read sees that state at a single instant. If the system claims
+`monotonic_reads`, the state never goes back within one incarnation of a node.
 
 The value that a read returns bounds the log index it was served at: from the index of that value's write until the
 next acknowledged write of the key. A value that was written twice gives no bound. Neither does a missing key, if it may
@@ -18,7 +18,7 @@ from bench.checkers.calls import violation
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation
 from bench.core.phrases import counted, short
-from bench.core.verdict import Finding, passed
+from bench.core.verdict import Finding, Verdict, passed
 from bench.workloads.key_value.histories import KeyHistory, Replicas, key_histories
 from bench.workloads.key_value.requests import Cas, Get, GetAll
 
@@ -68,9 +68,15 @@ def stale_reads_were_written(evidence: Evidence) -> Finding:
 
 
 def reads_never_go_back(evidence: Evidence) -> Finding:
-    """Check that successive reads from one incarnation of a node never return an older state."""
+    """Check that successive reads from one incarnation of a node never return an older state, if that is claimed."""
     check = "reads_never_go_back"
-    reads, replicas = list(_bounded_reads(evidence, Get, GetAll)), Replicas(evidence)
+    claim = evidence.guarantees.get("monotonic_reads", "none")
+    if claim == "none":
+        return Finding(check, Verdict.SKIPPED, "the description does not claim monotonic_reads")
+    reads = list(_bounded_reads(evidence, Get, GetAll))
+    if claim == "stale":  # A node may forward a fresh read, whose result then says nothing about its own state.
+        reads = [read for read in reads if read.operation.request.access is Access.STALE_READ]
+    replicas = Replicas(evidence)
     by_completion = iter(sorted(reads, key=lambda read: read.operation.completed_s))
     newest: dict[tuple[str, int] | None, BoundedRead] = {}
     earlier = next(by_completion, None)

@@ -72,5 +72,5 @@ class _Observations:
 
 
 def _is_conditional(write: WriteRequest) -> bool:
-    """A deletion counts too, because the store refuses it for an absent key."""
+    """A deletion counts too, because a store may refuse it for an absent key."""
     return isinstance(write, Delete) or any(item.expected_index is not None for item in write.items)

@@ -107,9 +107,9 @@ def of_kv(state: Any, call: Call) -> Outcomes:
     indexes = [kept.get(item.key, (None, 0))[1] for item in items]
     if any(item.expected_index not in (None, at) for item, at in zip(items, indexes, strict=True)):
         yield state, Refused(None if call.function in ("set_all", "delete_all") else indexes[0])
-    elif call.function == "delete" and not indexes[0]:
-        yield state, Refused(0)
     else:
+        if call.function == "delete" and not indexes[0]:
+            yield state, Refused(0)  # The store may also acknowledge it.
         free: list[float]
         if call.known and call.response is None and call.version is not None:
             free = [call.version] if call.version > last else []
