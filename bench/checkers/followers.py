@@ -35,8 +35,10 @@ def followers_serve(refused: Operation, evidence: Evidence, healed_s: float) -> 
         served_early = bool(first_leaders) and any(op.node not in first_leaders for op in early)
         return served_early or any(op.node not in leaders for op in late)
     # The system reports no leader, although it may have one.
-    has_taken_turns = any(len(gaps_s) >= 2 * len(roles) for gaps_s in _changes_of_node(early))
-    return has_taken_turns or any(gap_s < SIDE_BY_SIDE_S for gaps_s in _changes_of_node(late) for gap_s in gaps_s)
+    if any(len(gaps_s) >= 2 * len(roles) for gaps_s in _changes_of_node(early)):
+        return True
+    # After the last fault, one slow change of the node can be a failover.
+    return any(len(gaps_s) > 1 or gaps_s[0] < SIDE_BY_SIDE_S for gaps_s in _changes_of_node(late) if gaps_s)
 
 
 def leaders_between(evidence: Evidence, since_s: float, until_s: float) -> set[str]:

@@ -389,7 +389,7 @@ def check_obligations(evidence: Evidence) -> list[Finding]:
 def summarize(rows: Sequence[Row]) -> str:
     """Return the first row as a sentence, whose subject includes those of the rows that say the same."""
     subjects = dict.fromkeys(row.subject for row in rows if row.detail == rows[0].detail)
-    return f"{listed(list(subjects))} {rows[0].detail}"
+    return f"{CLUSTER if CLUSTER in subjects else listed(list(subjects))} {rows[0].detail}"
 
 
 def _not_tested(rows: Sequence[Row]) -> Iterator[Finding]:

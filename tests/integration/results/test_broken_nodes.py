@@ -43,6 +43,7 @@ def play(workload: str, bug: str, folder: Path) -> Run:
         client = "lists.py"
         consistency = "{"eventual" if workload == "eventual" else "linearizable"}"
         isolation = "serializable"
+        status = {{ leader = "leader", members = "members" }}
     """)
     settings = Settings(patience=1 if bug == "none" else 0.3, escalates=False).with_profile("tight")
     case = Case(rounds=(Turn("harmless"),), system=str(folder), workload=workload, settings=settings)
