@@ -68,7 +68,7 @@ def is_announced(entry: Expected, evidence: Evidence, nodes: Collection[str], si
 def with_suggestion(finding: Finding, evidence: Evidence, *entries: Expected) -> Finding:
     """Add the line of a description that would declare a crash or an outage expected."""
     line = f"if this is by design, add to the description: expected = [{', '.join(map(str, entries))}]"
-    return finding if evidence.expected is None else replace(finding, notes=(*finding.notes, line))
+    return finding if evidence.expected is None else replace(finding, advice=(*finding.advice, line))
 
 
 def with_consequences(findings: Sequence[Finding], evidence: Evidence) -> list[Finding]:

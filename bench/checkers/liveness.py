@@ -121,9 +121,9 @@ def first_unexpected(outages: Iterable[Outage], evidence: Evidence, otherwise: F
         limit_s: Literal["any"] | int = "any" if math.isinf(lasted_s) else 10 * math.ceil(1.2 * lasted_s / 10)
         finding = replace(finding, details=(*finding.details, *_responses(evidence, *interval)))
         was_healed = any(interval[1] <= period.until_s <= interval[0] + lasted_s for _, period in recent)
-        advice = "it ended only after a fault was healed; " * was_healed
-        advice += "if the system is only slow, raise --patience"
-        finding = replace(finding, notes=(advice,) * math.isfinite(lasted_s))
+        if math.isfinite(lasted_s):
+            notes = ("it ended only after a fault was healed",) if was_healed else ()
+            finding = replace(finding, notes=notes, advice=("if the system is only slow, raise --patience",))
         unexpected.append(with_suggestion(finding, evidence, Expected(outage=limit_s, fault=next(iter(faults), ""))))
     first = next(iter(unexpected), otherwise)
     later = sorted({round(it.since_s or 0) for it in unexpected if (it.since_s or 0) > (first.at_s or 0)})

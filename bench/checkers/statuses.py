@@ -19,7 +19,7 @@ from bench.core.faults import DamagedFile, DiskLoss
 from bench.core.operations import Join
 from bench.core.phrases import counted, in_term
 from bench.core.timeline import FaultBegan, Record, Started, StateDigest, Status
-from bench.core.verdict import Finding, Verdict, passed
+from bench.core.verdict import Anomaly, Finding, Verdict, passed
 
 CHECK = "statuses_are_consistent"
 STALE_ROLE = "which is no proof: one of them had just led an earlier term, and may not have updated its role"
@@ -76,11 +76,11 @@ def _digests_agree(digests: Sequence[tuple[int, Status | StateDigest]]) -> Itera
         other = first.setdefault(index, record)
         if other.digest != record.digest:
             nodes = f"{other.node} at {other.at_s:.4f} and {record.node} at {record.at_s:.4f}"
-            reason = f"replicas differ: up to index {index}, {nodes} had applied different logs"
+            reason = f"up to index {index}, {nodes} had applied different logs"
             witnesses = (it for at, it in digests if at == index and it.node not in (record.node, other.node))
             if third := next((it for it in witnesses if it.digest in (record.digest, other.digest)), None):
                 reason += f"; {third.node} agrees with {(other if third.digest == other.digest else record).node}"
-            yield _violation(reason, record, other.node, indexes=(index,))
+            yield _violation(reason, record, other.node, indexes=(index,)).named(Anomaly.DIVERGED_REPLICAS)
 
 
 def _one_leader_per_term(statuses: Sequence[Status]) -> Iterator[Finding]:
@@ -89,7 +89,7 @@ def _one_leader_per_term(statuses: Sequence[Status]) -> Iterator[Finding]:
     for record in _with_a_term(statuses):
         if record.role == "Leader" and leader.setdefault(record.term, record.node) != record.node:
             reason = f"in term {record.term} {leader[record.term]} and {record.node} both reported being leader"
-            yield _violation(f"two leaders: {reason}", record, leader[record.term])
+            yield _violation(reason, record, leader[record.term]).named(Anomaly.TWO_LEADERS)
 
 
 def _terms_never_decrease(evidence: Evidence) -> Iterator[Finding]:
@@ -120,7 +120,9 @@ def _terms_never_decrease(evidence: Evidence) -> Iterator[Finding]:
                 persisted |= {record.node: record} if evidence.leases or record.role == "Leader" else {}
             elif previous.at_s <= record.since_s:  # Concurrent polls can overtake each other.
                 earlier = f"reported at {previous.at_s:.4f} that it was in term {previous.term}"
-                yield _violation(f"term went back: {record.node} {earlier}, and then in term {record.term}", record)
+                yield _violation(f"{record.node} {earlier}, and then in term {record.term}", record).named(
+                    Anomaly.DECREASING_TERM
+                )
 
 
 def _with_a_term(statuses: Iterable[Status]) -> Iterator[Status]:
@@ -135,4 +137,4 @@ def _one_leader_at_a_time(statuses: Sequence[Status]) -> Iterator[Finding]:
         for other in leaderships if record.role == "Leader" else ():
             if other.node != record.node and other.since_s <= record.since_s and record.at_s <= other.until_s:
                 reason = f"{record.node} reported being leader{in_term(record.term)}, while {other.node} led"
-                yield _violation(f"two leaders: {reason}{in_term(other.term)}", record, other.node)
+                yield _violation(f"{reason}{in_term(other.term)}", record, other.node).named(Anomaly.TWO_LEADERS)

@@ -53,4 +53,4 @@ def unless_explained(violation: Finding, evidence: Evidence, find_proof: Callabl
     last = earlier[-1]
     reason = f"no proof: another client sent {requests} (the last to {last.node} at {last.at_s:.4f}); {ADVICE}"
     details = (f"its writes could explain this: {violation.reason}", *violation.details)
-    return Finding(violation.check, Verdict.UNKNOWN, reason, details=details, notes=(IF_RECORDED,))
+    return Finding(violation.check, Verdict.UNKNOWN, reason, details=details, advice=(IF_RECORDED,))

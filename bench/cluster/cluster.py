@@ -502,7 +502,7 @@ class Cluster:
         try:
             self.wait_until(lambda: self.injector.hits(faulty), what, timeout_s)
         except WaitTimeoutError as error:
-            raise UserError(f"{str(error).partition('. ')[0]}; write meanwhile, or cut both directions") from error
+            raise UserError(f"{error.problem}; write meanwhile, or cut both directions") from error
 
 
 def _refuse_schedule(fault: AnyFault) -> None:

@@ -105,13 +105,13 @@ def _shrink(out: Console, world: World, failed: Trial, file: Path, limit_s: floa
         _print_replay_rate(out, quick, best.trial, REPLAY_SHARE * limit_s)
     if quick is world:
         return best.trial
-    return failed if best.case is failed.case else _confirm_outage(out, world, best.case) or failed
+    return failed if best.case is failed.case else _confirm_outage(out, world, best.case, failed) or failed
 
 
-def _confirm_outage(out: Console, world: World, case: Case) -> Trial | None:
+def _confirm_outage(out: Console, world: World, case: Case, failed: Trial) -> Trial | None:
     with suppress(KeyboardInterrupt), out.status("confirming the outage with the whole ending"):
         *_, last = world.reproduce(case)
-        if outage := next((it for it in last.by_kind() if it.finding.verdict is Verdict.OUTAGE), None):
+        if outage := next((trial for trial in last.by_kind() if trial.repeats(failed)), None):
             return outage
     print_lines(out, "the whole ending did not confirm that outage; keeping the case as found")
     return None

@@ -9,6 +9,11 @@ from faults.errors import UserError
 class WaitTimeoutError(UserError):
     """A named condition did not come true before its deadline."""
 
+    def __init__(self, problem: str, last_status: str = "") -> None:
+        super().__init__(f"{problem}. Last status:{last_status}" if last_status else problem)
+        self.problem = problem
+        """The message without the nodes' statuses."""
+
 
 class DidNotStartError(WaitTimeoutError):
     """A node exited during startup. The message includes the end of its output."""

@@ -64,12 +64,35 @@ class Visibility(StrEnum):
         }[self]
 
 
+class Anomaly(StrEnum):
+    """The wrong behaviour that a proof shows. Several checks can prove the same one."""
+
+    LOST_WRITE = "lost write"
+    STALE_READ = "stale read"
+    LOST_OR_STALE = "lost write or stale read"
+    CORRUPT_READ = "corrupt read"
+    UNWRITTEN_VALUE = "read of an unwritten value"
+    DIRTY_READ = "dirty read"
+    FRACTURED_READ = "fractured read"
+    NON_MONOTONIC_READ = "non-monotonic read"
+    FAILED_WRITE_APPLIED = "failed write took effect"
+    DUPLICATE_WRITE = "write took effect twice"
+    CHANGED_INDEX = "write changed its index"
+    REORDERED_WRITES = "writes out of order"
+    DIVERGED_REPLICAS = "replicas differ"
+    LOST_MESSAGE = "lost message"
+    UNEXPECTED_MESSAGE = "unexpected message"
+    DUPLICATE_DELIVERY = "duplicate delivery"
+    TWO_LEADERS = "two leaders"
+    DECREASING_TERM = "term went back"
+
+
 class Fingerprint(NamedTuple):
     """The identity of a kind of violation, independent of nodes and times."""
 
     check: str
     rule: str = ""
-    """The violated rule, if the check has several."""
+    """The violated rule, if the check has several, or else the anomaly."""
 
     def __str__(self) -> str:
         return f"{self.check} ({self.rule})" if self.rule else self.check
@@ -118,6 +141,10 @@ class Finding:
     """For each exit, log line or outage that was by design, the rule that it matched."""
     is_secondary: bool = field(default=False, compare=False)
     """Whether another violation of the run, if there is one, is the headline for the same event."""
+    anomaly: Anomaly | None = field(default=None, compare=False)
+    """None if `check` and `rule` are the violation's only name."""
+    advice: tuple[str, ...] = ()
+    """Next steps for the user of the bench. A report for the system's maintainers omits them."""
 
     # The subject of the violation. An explanation selects its events by these fields, never by the text above.
     nodes: tuple[str, ...] = field(default=(), compare=False)
@@ -137,6 +164,10 @@ class Finding:
     def __post_init__(self) -> None:
         convert_fields(self)
 
+    def named(self, anomaly: Anomaly) -> Finding:
+        """Return a copy that has this anomaly, and whose reason begins with its name."""
+        return replace(self, anomaly=anomaly, reason=f"{anomaly}: {self.reason}")
+
     def citing(self, *operations: Operation) -> Finding:
         """Return a copy that cites these operations. Pass the wrong response last: `objects` comes from it."""
         return replace(
@@ -149,7 +180,7 @@ class Finding:
 
     @property
     def fingerprint(self) -> Fingerprint:
-        return Fingerprint(self.check, self.rule)
+        return Fingerprint(self.check, self.rule or str(self.anomaly or ""))
 
 
 def passed(check: str, examined: int, reason: str, why_not_tested: str) -> Finding:

@@ -100,4 +100,4 @@ class Membership:
         try:
             backend.wait_until(has_joined, f"{node} has joined again after it lost its data")
         except WaitTimeoutError as error:
-            backend.timeline.record(Remark(backend.now_s, str(error).partition(". ")[0]))
+            backend.timeline.record(Remark(backend.now_s, error.problem))

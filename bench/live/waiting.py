@@ -24,8 +24,8 @@ def wait_until(
     pause_s = FIRST_PAUSE_S
     while not (result := condition()):
         if time.monotonic() > deadline:
-            details = f". Last status:{seen()}" if seen is not None else ""
-            raise WaitTimeoutError(f"timed out after {timeout_s:g} s waiting until: {what}{details}")
+            last_status = seen() if seen is not None else ""
+            raise WaitTimeoutError(f"timed out after {timeout_s:g} s waiting until: {what}", last_status)
         # Sleep longer after a slow poll, so that polling does not starve the nodes of CPU.
         time.sleep(max(pause_s, min(4 * (time.monotonic() - polled_s), MAX_SLOW_PAUSE_S)))
         polled_s = time.monotonic()

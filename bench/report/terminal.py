@@ -166,7 +166,7 @@ def finding(finding: Finding, evidence: Evidence | None = None, system: str = ""
     if finding.verdict is Verdict.INVALID and finding.detected_by is not None and not system:
         yield f"{indent}detected by {finding.detected_by.description}"
     yield from (f"{indent}{line}" for line in finding.details)
-    yield from (f"{indent}note: {line}" for line in finding.notes)
+    yield from (f"{indent}note: {line}" for line in (*finding.notes, *finding.advice))
     if system or evidence is None or finding.at_s is None or not finding.verdict.is_violation:
         return
     yield from (f"{indent}active fault: {line}" for line in active_faults(evidence, finding.at_s))

@@ -81,8 +81,10 @@ class RoundRunner:
         with self._backend.processes.supervised():
             try:
                 steer(steering)
-            except (WaitTimeoutError, NoSuchNodeError, UnsupportedError) as error:
-                missed = str(error).partition(". Last status")[0]
+            except WaitTimeoutError as error:
+                missed = error.problem
+            except (NoSuchNodeError, UnsupportedError) as error:
+                missed = str(error)
             self._settle()
         seen = tuple(sorted(steering.points_seen))
         self._backend.timeline.record(RoundEnded(self._cluster.now_s, steering.since_s, steering.turn, missed, seen))

@@ -93,9 +93,8 @@ def _test_name(violation: Finding | None) -> str:
         return "recorded steps"
     if violation.verdict is not Verdict.INVALID:
         return f"no {violation.verdict}"
-    anomaly, _, _ = violation.reason.partition(":")
-    if anomaly.endswith((" read", " write")):
-        return f"no {anomaly}"
+    if violation.anomaly:
+        return f"no {violation.anomaly.name.lower()}"
     return "history is linearizable" if violation.check == linearizable.__name__ else violation.rule or violation.check
 
 

@@ -81,9 +81,7 @@ class Summary(msgspec.Struct, frozen=True):
 def summarise(search: Search, seconds: float) -> Summary:
     """Return the summary of the cases that this search has played, without a campaign's earlier ones."""
     coverage, violations, known = search.coverage, tuple(_violations(search)), known_rounds(search.world.round_file)
-    skipped = (
-        (name, it.reason.partition(";")[0]) for name, it in search.checks.items() if it.verdict is Verdict.SKIPPED
-    )
+    skipped = ((name, it.reason) for name, it in search.checks.items() if it.verdict is Verdict.SKIPPED)
     found = {(_round_of(it), it.finding.verdict) for it in (*search.stored, *search.smallest_trials().values())}
     tried = {(it.turn.name, it.turn.point) for it in coverage.rounds if it.turn.point and not it.missed}
     return Summary(
@@ -111,7 +109,9 @@ def _violations(search: Search) -> Iterator[Violation]:
     for kind, trial in sorted(search.smallest_trials().items(), key=lambda pair: pair[1].finding.verdict.rank):
         if kind and (run := trial.run):
             it, where = trial.finding, (str(run.stored.report), _round_of(trial), round(search.found_s.get(kind, 0), 1))
-            yield Violation(it.verdict, str(it.fingerprint), cases.get(kind, 1), it.reason, it.notes, *where)
+            yield Violation(
+                it.verdict, str(it.fingerprint), cases.get(kind, 1), it.reason, it.notes + it.advice, *where
+            )
 
 
 def _round_of(trial: Trial) -> str:

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 import msgspec
 
 from bench.core.case import Case
-from bench.core.verdict import Finding, Fingerprint, Verdict, Visibility, by_precedence, distinct_violations
+from bench.core.verdict import Anomaly, Finding, Fingerprint, Verdict, Visibility, by_precedence, distinct_violations
 from bench.runs.checking import OUTCOME
 from bench.runs.in_memory import play
 from bench.runs.runner import Run
@@ -56,8 +56,13 @@ class Trial:
         return self.violation.fingerprint if self.violation else None
 
     def repeats(self, other: Trial) -> bool:
-        """Return whether both have the same kind of violation. On real processes, one bug gives various proofs."""
-        return self.fingerprint == other.fingerprint or self.finding.verdict is other.finding.verdict is Verdict.INVALID
+        """Return whether this trial shows the other's violation. On real processes, various checks may prove it."""
+        wanted = other.finding.anomaly
+        if wanted is None:
+            return self.fingerprint == other.fingerprint
+        if wanted is Anomaly.LOST_OR_STALE:
+            return self.finding.anomaly in (wanted, Anomaly.LOST_WRITE, Anomaly.STALE_READ)
+        return self.finding.anomaly is wanted
 
     def by_kind(self) -> list[Trial]:
         """Return the trial once for each kind of violation in it, so that a frequent crash hides no other."""

@@ -177,7 +177,7 @@ class SimulatedBackend(Backend):
                     f"\n  {node}: {status or self._describe_unresponsive(node)}"
                     for node, status in self.statuses().items()
                 )
-                raise WaitTimeoutError(f"timed out after {timeout_s:g} s waiting until: {what}. Last status:{seen}")
+                raise WaitTimeoutError(f"timed out after {timeout_s:g} s waiting until: {what}", seen)
             next_poll_s = min(deadline_s, engine.now + POLL_S)
             with self.processes.running_nodes():
                 while not world.changed and engine.step(next_poll_s):

@@ -7,6 +7,8 @@ import textwrap
 import traceback
 from pathlib import Path
 
+from bench.core.errors import WaitTimeoutError
+
 ROOT = Path(__file__).resolve().parents[2]
 OWN_PACKAGES = (ROOT / "bench", ROOT / "faults", ROOT / "node")
 SCENARIOS_FOLDER = ROOT / "bench" / "scenarios"
@@ -28,7 +30,9 @@ def headline(error: BaseException) -> str:
     """Return the error's location and the first line of its message. Without a message, use the source line."""
     code = [line.strip() for line in _source_lines(error)]
     lines = _message_lines(error) or code or [type(error).__name__]
-    return f"{line_of(error)} {lines[0]}".strip().removesuffix(". Last status:")
+    if isinstance(error, WaitTimeoutError):
+        lines = _escape_surrogates(error.problem).splitlines() or lines
+    return f"{line_of(error)} {lines[0]}".strip()
 
 
 def error_details(error: BaseException) -> tuple[str, ...]:

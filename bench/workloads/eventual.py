@@ -19,7 +19,7 @@ from bench.core.operations import Operation, Request
 from bench.core.periods import fault_periods
 from bench.core.phrases import counted, listed, short
 from bench.core.roster import Roster, Standing
-from bench.core.verdict import Finding, Verdict, passed
+from bench.core.verdict import Anomaly, Finding, Verdict, passed
 from bench.core.workload import OpGenerator, Workload
 from bench.workloads.key_value.histories import KeyHistory, key_histories
 from bench.workloads.key_value.requests import NO_KEY, Delete, Get, Put
@@ -167,7 +167,7 @@ def writes_survive_eventually(evidence: Evidence) -> Finding:
         write, value, _, _ = history.acknowledged[0]
         reason = f"{history.key} = {short(value or '')!r} was acknowledged by {write.node} at {write.completed_s:.4f}, "
         reason += f"but {listed([read.node for read in reads])} still read no value at {reads[0].invoked_s:.4f}"
-        return violation(check, f"lost write: {reason}", write, *reads)
+        return violation(check, reason, write, *reads).named(Anomaly.LOST_WRITE)
     if absent:
         return Finding(check, Verdict.UNKNOWN, f"{len(absent)} of {keys} not read back, {NOT_READ}")
     return Finding(check, Verdict.VALID, f"{keys}, each read back")
@@ -183,7 +183,7 @@ def newer_writes_win(evidence: Evidence) -> Finding:
             reason = f"{new.node} acknowledged {new.request.describe()}, sent {gap_s:.4f} s after "
             reason += f"{old.request.describe()}, but the older write won on {listed([read.node for read in reads])}"
             if is_overdue and gap_s > TIE_S:
-                return violation(check, f"lost write: {reason}", old, new, *reads)
+                return violation(check, reason, old, new, *reads).named(Anomaly.LOST_WRITE)
             tie = f"their timestamps may be equal, so make those finer or write over {TIE_S:g} s apart"
             findings.append(
                 Finding(check, Verdict.UNKNOWN, f"{reason}; {tie if gap_s <= TIE_S else 'the reads ended too soon'}")

@@ -17,7 +17,7 @@ from bench.checkers.liveness import healed_s, settling_s
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Outcome, Request, Response
 from bench.core.phrases import counted, short, some_of, times
-from bench.core.verdict import Finding, Verdict, passed
+from bench.core.verdict import Anomaly, Finding, Verdict, passed
 from bench.core.workload import OpGenerator, Workload
 
 DEQUEUES_PER_ENQUEUE = 0.8
@@ -184,9 +184,11 @@ def no_message_is_lost(evidence: Evidence) -> Finding:
     else:
         taken = messages.deliveries.get(_message(lost := overdue[0]), [])[-1:]
         what, last = ("delivered and not confirmed on", taken[0]) if taken else ("acknowledged by", lost)
-        reason = f"lost message: {short(_message(lost))!r} was {what} {last.node} at {last.completed_s:.4f}, but the "
+        reason = f"{short(_message(lost))!r} was {what} {last.node} at {last.completed_s:.4f}, but the "
         reason += f"queue was empty from {empty[0].invoked_s:.4f} to {empty[-1].invoked_s:.4f} without it ({count})"
-        return violation(check, f"{reason}; only {excuse}" if unknown else reason, lost, *taken, empty[-1])
+        if unknown:
+            reason += f"; only {excuse}"
+        return violation(check, reason, lost, *taken, empty[-1]).named(Anomaly.LOST_MESSAGE)
     return Finding(check, Verdict.UNKNOWN, f"{count}; {doubt}")
 
 
@@ -198,7 +200,7 @@ def no_message_is_unexpected(evidence: Evidence) -> Finding:
         if all(op.outcome is Outcome.FAILED for op in sent):
             why = f"{sent[0].node} had refused to enqueue ({sent[0].reason})" if sent else "no client had enqueued"
             reason = f"{delivery.node} delivered {short(value)!r} at {delivery.completed_s:.4f}, which {why}"
-            return violation(check, f"unexpected message: {reason}", *sent[:1], delivery)
+            return violation(check, reason, *sent[:1], delivery).named(Anomaly.UNEXPECTED_MESSAGE)
     count = len(messages.deliveries)
     return passed(check, count, f"{counted(count, 'dequeued message')}, each enqueued before", "nothing was dequeued")
 
@@ -216,7 +218,9 @@ def no_message_is_duplicated(evidence: Evidence) -> Finding:
     for value, ops in repeated.items():
         where = some_of([f"by {op.node} at {op.completed_s:.4f}" for op in ops])
         reason = f"{short(value)!r} was delivered {times(len(ops))} ({where}), but the description promises {promise}"
-        return violation(check, f"duplicate delivery: {reason}", *messages.enqueues[value][:1], ops[0], ops[-1])
+        return violation(check, reason, *messages.enqueues[value][:1], ops[0], ops[-1]).named(
+            Anomaly.DUPLICATE_DELIVERY
+        )
     count = len(messages.deliveries)
     return passed(check, count, f"{counted(count, 'dequeued message')}, none twice", "nothing was dequeued")
 

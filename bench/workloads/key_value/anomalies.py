@@ -14,10 +14,9 @@ from bench.core.operations import Operation
 from bench.core.periods import fault_periods
 from bench.core.phrases import listed, short
 from bench.core.timeline import Status, Stopped, UnrecordedRequest
-from bench.core.verdict import Finding
+from bench.core.verdict import Anomaly, Finding
 from bench.workloads.key_value.histories import Effect, KeyHistory, Read
 
-STALE = "stale read"
 LAG_S = 1.0
 
 
@@ -37,24 +36,24 @@ def name_wrong_read(
     returned = f"{op.node} returned {_shown(read.value)} for {history.key} at {op.completed_s:.4f}"
     if read.value is not None and not sources:
         for write in (write for write, value in history.writes if value == read.value):
-            reason = f"failed write took effect: {returned}, which {write.node} had refused ({write.reason})"
-            return violation(check, reason, write, op)
+            reason = f"{returned}, which {write.node} had refused ({write.reason})"
+            return violation(check, reason, write, op).named(Anomaly.FAILED_WRITE_APPLIED)
         if not (missed and any(request.at_s < op.completed_s for request in evidence.records(UnrecordedRequest))):
-            return violation(check, f"corrupt read: {returned}, which no client wrote", op)
+            return violation(check, f"{returned}, which no client wrote", op).named(Anomaly.CORRUPT_READ)
     earlier = [it for it in history.reads if it.operation.completed_s < op.invoked_s]
     seen = next((it.operation for it in earlier if it.value == read.value), None)
     newer = missed or _overwrite(history, seen.completed_s if seen else math.inf, read)
     if newer and seen and len(sources) == 1 and read.value and _is_repeated(sources[0], seen, newer, history, read):
-        reason = f"write took effect twice: {returned} again, after {newer.write.node} had acknowledged its overwrite"
-        return violation(check, reason, sources[0].write, seen, newer.write, op)
+        reason = f"{returned} again, after {newer.write.node} had acknowledged its overwrite"
+        return violation(check, reason, sources[0].write, seen, newer.write, op).named(Anomaly.DUPLICATE_WRITE)
     if newer:
         return _missed_write(check, evidence, history, newer, read, ending_s)
     for last in (it for it in earlier[-1:] if it.value != read.value and (seen or read.value is None)):
-        reason = f"non-monotonic read: {returned}, after {last.operation.node} had returned {_shown(last.value)}"
-        return violation(check, reason, last.operation, op)
+        reason = f"{returned}, after {last.operation.node} had returned {_shown(last.value)}"
+        return violation(check, reason, last.operation, op).named(Anomaly.NON_MONOTONIC_READ)
     if len(sources) == 1 and read.value and op.modify_index and sources[0].log_index not in (None, op.modify_index):
-        reason = f"write changed its index: {returned} with index {op.modify_index}, not {sources[0].log_index}"
-        return violation(check, reason, sources[0].write, op)
+        reason = f"{returned} with index {op.modify_index}, not {sources[0].log_index}"
+        return violation(check, reason, sources[0].write, op).named(Anomaly.CHANGED_INDEX)
     return None
 
 
@@ -95,22 +94,23 @@ def _missed_write(
     if later[-1].operation.node in lacking and not having:
         is_lost = bool(final) or write.node in lacking
         if is_lost or not _was_kept_behind(op, write, evidence) or _may_have_lost(write, op.completed_s, evidence):
-            name = "lost write" if is_lost else f"lost write or {STALE}"
-            return violation(check, f"{name}: {loss}{listed(lacking)} {found}", write, *still_there, op)
+            anomaly = Anomaly.LOST_WRITE if is_lost else Anomaly.LOST_OR_STALE
+            return violation(check, f"{loss}{listed(lacking)} {found}", write, *still_there, op).named(anomaly)
     # A converged node, or one that others have contradicted meanwhile, is not merely late.
     due_s = min([ending_s, *(it.operation.completed_s + LAG_S for it in later if it.value in newer)])
     if having and op.node in lacking and (not read.is_fresh or last[op.node].operation.invoked_s > due_s):
         others = listed(sorted(it.node for it in having))
-        reason = f"replicas differ: {loss}{listed(lacking)} read {_shown(read.value)} to the end, unlike {others}"
-        return violation(check, reason, write, *(it for it in still_there if it.node == op.node), op)
+        reason = f"{loss}{listed(lacking)} read {_shown(read.value)} to the end, unlike {others}"
+        on_same_node = [earlier_read for earlier_read in still_there if earlier_read.node == op.node]
+        return violation(check, reason, write, *on_same_node, op).named(Anomaly.DIVERGED_REPLICAS)
     gap_s = round(op.invoked_s - write.completed_s, 4)
-    reason = f"{STALE}: {op.node} returned {'no' if read.value is None else 'an old'} value of {history.key}, "
+    reason = f"{op.node} returned {'no' if read.value is None else 'an old'} value of {history.key}, "
     reason += f"{f'{gap_s:.1f} s' if gap_s > 0.9 else f'{1000 * gap_s:.3g} ms'} after {write.node} had acknowledged "
     reason += "its deletion" if missed.value is None else "one" if read.value is None else "a newer one"
     witnesses = sorted({it.operation.node for it in later if it.value == missed.value})
     kept = f"the write is not lost: {listed(witnesses)} returned it later" if witnesses else ""
     note = kept or "no later read shows whether the write is lost"
-    return replace(violation(check, reason, write, op), notes=(note,))
+    return replace(violation(check, reason, write, op).named(Anomaly.STALE_READ), notes=(note,))
 
 
 def _was_kept_behind(read: Operation, write: Operation, evidence: Evidence) -> bool:

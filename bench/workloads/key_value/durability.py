@@ -20,8 +20,8 @@ from bench.core.operations import Access, Outcome, Request
 from bench.core.periods import fault_periods
 from bench.core.phrases import counted, listed
 from bench.core.timeline import Commanded, Converged, FaultBegan, RecoveryEnded, RoundEnded
-from bench.core.verdict import Finding, Verdict, by_precedence
-from bench.workloads.key_value.anomalies import STALE, name_wrong_read
+from bench.core.verdict import Anomaly, Finding, Verdict, by_precedence
+from bench.workloads.key_value.anomalies import name_wrong_read
 from bench.workloads.key_value.histories import Effect, KeyHistory, Read, Replicas, key_histories
 from bench.workloads.key_value.requests import Freshness, Get, GetAll, WriteRequest
 
@@ -38,7 +38,7 @@ def acknowledged_writes_survive(evidence: Evidence) -> Finding:
     if not written:
         return Finding(CHECK, Verdict.UNKNOWN, "no write was acknowledged, so nothing was checked")
     wrong = wrong_reads(CHECK, evidence)
-    if lost := next((it for it in wrong if not it.reason.startswith(STALE)), None):
+    if lost := next((finding for finding in wrong if finding.anomaly is not Anomaly.STALE_READ), None):
         return lost
     if wrong:  # `linearizable` reports a stale read.
         return replace(wrong[0], is_secondary=True)

@@ -10,8 +10,8 @@ from bench.checkers.fault_coverage import duplicated_writes
 from bench.checkers.models import Call, Model
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation
-from bench.core.verdict import Finding, Verdict
-from bench.workloads.key_value.anomalies import STALE, name_wrong_read
+from bench.core.verdict import Anomaly, Finding, Verdict
+from bench.workloads.key_value.anomalies import name_wrong_read
 from bench.workloads.key_value.durability import wrong_reads
 from bench.workloads.key_value.histories import fresh_reads, key_histories
 from bench.workloads.key_value.log_order import inversions, linearizes_in_log_order
@@ -33,12 +33,12 @@ def linearizable(evidence: Evidence) -> Finding:
     if (finding := _check_order(evidence)).verdict is not Verdict.INVALID:
         return finding
     missed = wrong_reads(CHECK, evidence)
-    if missed and all(it.reason.startswith(STALE) for it in missed):
+    if missed and all(wrong.anomaly is Anomaly.STALE_READ for wrong in missed):
         return missed[0]
     for history in map(key_histories(evidence).__getitem__, () if missed else finding.objects):
         for read in (it for it in history.reads if it.operation.completed_s == finding.at_s):
             if named := name_wrong_read(CHECK, evidence, history, read):
-                return replace(finding, reason=named.reason)
+                return replace(finding, reason=named.reason, anomaly=named.anomaly)
     return replace(finding, is_secondary=True)
 
 
@@ -50,10 +50,11 @@ def _check_order(evidence: Evidence) -> Finding:
     writes = [call for call in kv.resolve_unknown(calls) if write_index(call) is not None]
     # Two writes at one index are an inversion too, so the later one comes first.
     for higher, lower in inversions(sorted(writes, key=lambda write: (write.version, -write.invoked_s))):
-        reason = f"writes out of order: {higher.source.node} acknowledged index {higher.version} at "
+        reason = f"{higher.source.node} acknowledged index {higher.version} at "
         reason += f"{higher.completed_s:.4f}, and {lower.source.node} gave index {lower.version} to a write"
         reason += f" invoked at {lower.invoked_s:.4f}"
-        return replace(violation(CHECK, reason, higher.source, lower.source), at_s=lower.completed_s)
+        finding = violation(CHECK, reason, higher.source, lower.source).named(Anomaly.REORDERED_WRITES)
+        return replace(finding, at_s=lower.completed_s)
     return check_calls(CHECK, calls, strict_kv if strict_deletes else kv)
 
 

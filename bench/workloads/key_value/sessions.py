@@ -18,7 +18,7 @@ from bench.checkers.calls import violation
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation
 from bench.core.phrases import counted, short
-from bench.core.verdict import Finding, Verdict, passed
+from bench.core.verdict import Anomaly, Finding, Verdict, passed
 from bench.workloads.key_value.histories import KeyHistory, Replicas, key_histories
 from bench.workloads.key_value.requests import Cas, Get, GetAll
 
@@ -58,12 +58,14 @@ def stale_reads_were_written(evidence: Evidence) -> Finding:
         if value is not None and not any(at_s <= read.completed_s for at_s in invoked_s):
             why = f"was not written until {min(invoked_s):.4f}" if invoked_s else "no client wrote"
             observation = f"{read.node} read {history.key} = {short(value)!r} at {read.completed_s:.4f}"
-            return violation(check, f"read of an unwritten value: {observation}, which {why}", read)
+            return violation(check, f"{observation}, which {why}", read).named(Anomaly.UNWRITTEN_VALUE)
         if len(invoked_s) == 1 and isinstance(cas := (write := history.effects[value][0].write).request, Cas):
             winner = winners.setdefault((cas.key, cas.expected_index), write)
             if winner.request != cas and (cas.expected_index or None not in history.effects):  # A deletion restores 0.
-                reason = f"dirty read: {read.node} returned {cas.key} from a compare-and-set that lost to another"
-                return replace(violation(check, reason, write, winner, read), is_secondary=True)
+                reason = f"{read.node} returned {cas.key} from a compare-and-set that lost to another"
+                return replace(
+                    violation(check, reason, write, winner, read).named(Anomaly.DIRTY_READ), is_secondary=True
+                )
     return passed(check, len(reads), f"{counted(len(reads), 'stale read')}, all of written values", "no stale read")
 
 
@@ -89,8 +91,9 @@ def reads_never_go_back(evidence: Evidence) -> Finding:
         former = newest.get(replicas.incarnation(read.operation))
         if former is not None and read.last < former.first:
             reason = f"{read.operation.node} returned a value written at index {former.first}, then one last valid "
-            reason = f"non-monotonic read: {reason}at index {read.last:g}"
-            return replace(violation(check, reason, former.operation, read.operation), is_secondary=True)
+            reason += f"at index {read.last:g}"
+            finding = violation(check, reason, former.operation, read.operation).named(Anomaly.NON_MONOTONIC_READ)
+            return replace(finding, is_secondary=True)
     count = sum(read.first > 0 for read in reads)
     return passed(check, count, f"{counted(count, 'read')}, monotonic on each node", f"no read {WITH_INDEX}")
 
@@ -104,7 +107,8 @@ def batch_reads_are_atomic(evidence: Evidence) -> Finding:
             newer = max(read.spans, key=lambda key: read.spans[key].first)
             older = min(read.spans, key=lambda key: read.spans[key].last)
             reason = f"{read.operation.node} returned {newer} as written at index {read.first}, but {older} as "
-            return violation(check, f"fractured read: {reason}last valid at index {read.last:g}", read.operation)
+            reason += f"last valid at index {read.last:g}"
+            return violation(check, reason, read.operation).named(Anomaly.FRACTURED_READ)
     count = sum(read.first > 0 and len(read.spans) > 1 for read in reads)
     return passed(check, count, f"{counted(count, 'read')} of several keys, all atomic", f"no batch read {WITH_INDEX}")
 

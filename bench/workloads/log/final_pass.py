@@ -11,7 +11,7 @@ from bench.checkers.calls import violation
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation
 from bench.core.phrases import counted, listed, short
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import Anomaly, Finding, Verdict
 from bench.workloads.log.requests import Read, appends_by_value, entries_of, next_start, position_of, start_of
 
 CHECK = "acknowledged_entries_survive"
@@ -95,4 +95,4 @@ def _loss(append: Operation, count: int, marker: Operation, read: Operation) -> 
     where = "" if position_of(append) is None else f" at position {append.value}"
     reason = f"{short(str(append.request.arguments[0]))!r} was acknowledged by {append.node}{where}, but {read.node} "
     reason += f"read the whole log, up to a later entry, without it; it lacks {counted(count, 'entry', 'entries')}"
-    return replace(violation(CHECK, f"lost write: {reason}", append, marker, read), rule="lost")
+    return replace(violation(CHECK, reason, append, marker, read).named(Anomaly.LOST_WRITE), rule="lost")

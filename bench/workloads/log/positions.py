@@ -14,16 +14,16 @@ from bench.checkers.fault_coverage import duplicated_writes
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome
 from bench.core.phrases import counted, short
-from bench.core.verdict import Finding, passed
+from bench.core.verdict import Anomaly, Finding, passed
 from bench.workloads.log.requests import appends_by_value, entries_of, next_start, position_of, start_of
 
 CHECK = "entries_keep_their_positions"
 ANOMALIES = {
-    "lost": "lost write",
-    "failed": "failed write took effect",
-    "duplicated": "write took effect twice",
-    "diverged": "replicas differ",
-    "went back": "non-monotonic read",
+    "lost": Anomaly.LOST_WRITE,
+    "failed": Anomaly.FAILED_WRITE_APPLIED,
+    "duplicated": Anomaly.DUPLICATE_WRITE,
+    "diverged": Anomaly.DIVERGED_REPLICAS,
+    "went back": Anomaly.NON_MONOTONIC_READ,
 }
 
 Claim = tuple[Operation, int, str | None]
@@ -156,4 +156,7 @@ def _describe(claim: Claim) -> str:
 
 
 def _anomaly(rule: str, reason: str, *operations: Operation, check: str = CHECK) -> Finding:
-    return replace(violation(check, f"{ANOMALIES.get(rule, f'{rule} entry')}: {reason}", *operations), rule=rule)
+    finding = replace(violation(check, reason, *operations), rule=rule)
+    if rule in ANOMALIES:
+        return finding.named(ANOMALIES[rule])
+    return replace(finding, reason=f"{rule} entry: {reason}")

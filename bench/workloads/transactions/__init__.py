@@ -10,10 +10,10 @@ from typing import Any
 
 from bench.core.history import parse_lines
 from bench.workloads.transactions import formats
-from bench.workloads.transactions.checker import LEVELS, Anomaly, Result, check_transactions
+from bench.workloads.transactions.checker import LEVELS, Result, TransactionAnomaly, check_transactions
 from bench.workloads.transactions.workload import TRANSACTIONS, transactions_in
 
-__all__ = ["LEVELS", "TRANSACTIONS", "Anomaly", "Result", "check_history"]
+__all__ = ["LEVELS", "TRANSACTIONS", "Result", "TransactionAnomaly", "check_history"]
 
 
 def check_history(history: str | Iterable[Mapping[str, Any]], isolation: str) -> Result:

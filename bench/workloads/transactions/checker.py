@@ -73,7 +73,7 @@ class Transaction(msgspec.Struct, frozen=True, gc=False):
     process: Hashable = None
 
 
-class Anomaly(NamedTuple):
+class TransactionAnomaly(NamedTuple):
     name: str
     summary: str
     transactions: dict[str, Transaction]
@@ -92,7 +92,7 @@ class Anomaly(NamedTuple):
 class Result(NamedTuple):
     verdict: Verdict
     reason: str
-    anomalies: tuple[Anomaly, ...] = ()
+    anomalies: tuple[TransactionAnomaly, ...] = ()
     """One example of each kind that was found, starting with those that the weakest level forbids."""
 
 
@@ -120,7 +120,7 @@ class _Analysis:
 
     def __init__(self, history: Sequence[Transaction], level: int) -> None:
         self.history, self.level = history, level
-        self.found: dict[str, tuple[int, Anomaly]] = {}
+        self.found: dict[str, tuple[int, TransactionAnomaly]] = {}
         """The first anomaly of each name, with the weakest level that forbids it."""
         self.writers: dict[Atom, dict[Atom, int]] = defaultdict(dict)
         self.intermediate: dict[Atom, dict[Atom, Atom]] = defaultdict(dict)
@@ -134,7 +134,7 @@ class _Analysis:
         self.anti_dependencies: list[tuple[int, int]] = []
         """Like `dependencies`, edges between the nodes of `cycles`."""
 
-    def anomalies(self, ordering: str) -> tuple[Anomaly, ...]:
+    def anomalies(self, ordering: str) -> tuple[TransactionAnomaly, ...]:
         for t, transaction in enumerate(self.history):
             self._index_appends(t, transaction.steps)
             if transaction.outcome is Outcome.OK:
@@ -152,7 +152,10 @@ class _Analysis:
 
     def _report(self, level: int, name: str, summary: str, *involved: int, cycle: tuple[Edge, ...] = ()) -> None:
         if name not in self.found or level < self.found[name][0]:
-            self.found[name] = level, Anomaly(name, summary, {_name(t): self.history[t] for t in involved}, cycle)
+            self.found[name] = (
+                level,
+                TransactionAnomaly(name, summary, {_name(t): self.history[t] for t in involved}, cycle),
+            )
 
     def _index_appends(self, t: int, steps: Steps) -> None:
         last: dict[Atom, Atom] = {}

@@ -15,7 +15,7 @@ from bench.checkers.liveness import healed_s
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Outcome, Request, Response
 from bench.core.phrases import counted
-from bench.core.verdict import Check, Finding, Verdict
+from bench.core.verdict import Anomaly, Check, Finding, Verdict
 from bench.core.workload import OpGenerator, Workload
 from bench.workloads.transactions.checker import LEVELS, Append, Atom, Read, Steps, Transaction, check_transactions
 
@@ -164,7 +164,7 @@ def committed_appends_survive(evidence: Evidence) -> Finding:
     lost = [(op, it) for op, it in missing if it.key in last_read and op.completed_s <= last_read[it.key].invoked_s]
     for op, step in lost:
         reason = f"{op.node} committed the {step}, which no final read shows ({len(lost)} of {len(appends)} are lost)"
-        return violation(check, reason, op, last_read[step.key])
+        return violation(check, reason, op, last_read[step.key]).named(Anomaly.LOST_WRITE)
     if missing or not appends:
         why = f"{counted(len(missing), 'committed append')} had no final read" if appends else "no append committed"
         return Finding(check, Verdict.UNKNOWN, f"{why}; let the run end with its recovery, after some transactions")

@@ -29,7 +29,7 @@ EXPECTED = 'expected = [{ exit = 1, fault = "shutdown" }]'
 def test_a_stop_must_end_with_a_normal_status(status: int, keys: str, verdict: str, tmp_path: Path) -> None:
     run = run_store(tmp_path, graceful_stop, f"{{data}} --stop-status {status}", keys)
     assert run.verdict == verdict, explain(run.stored)
-    assert any(note.endswith(EXPECTED) for note in run.decisive.notes) == (verdict == "CRASH")
+    assert any(note.endswith(EXPECTED) for note in run.decisive.advice) == (verdict == "CRASH")
 
 
 def crash(cluster: Cluster) -> None:

@@ -194,7 +194,7 @@ def segfault_on_a_full_disk(cluster: Cluster) -> None:
 def test_no_fault_hides_a_crash(play: Play, reason: str, note: str, tmp_path: Path) -> None:
     run = run_toy(tmp_path, play)
     assert (run.verdict, run.decisive.reason.startswith(reason)) == (Verdict.CRASH, True), explain(run.stored)
-    assert note in "\n".join(run.decisive.notes)
+    assert note in "\n".join(run.decisive.notes + run.decisive.advice)
     assert finding_of(run, "acknowledged_writes_survive").verdict is Verdict.VALID
 
 

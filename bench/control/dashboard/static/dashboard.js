@@ -123,7 +123,7 @@ function showViolation(violation) {
   if (!violation) return;
   const texts = {
     strong: `${violation.verdict} ${violation.reason}`,
-    pre: [...violation.details, ...violation.notes].join("\n"),
+    pre: [...violation.details, ...violation.notes, ...violation.advice].join("\n"),
     code: `python -m bench show ${cluster.folder.split("/").pop()} --as-test`,
   };
   for (const [tag, text] of Object.entries(texts)) {

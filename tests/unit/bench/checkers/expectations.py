@@ -15,4 +15,4 @@ def entries(toml: str) -> tuple[Expected, ...]:
 
 def suggested(finding: Finding) -> tuple[Expected, ...]:
     """Return the entries of a description into which the finding's suggestion was pasted."""
-    return entries(finding.notes[-1].split("add to the description: ")[1])
+    return entries(finding.advice[-1].split("add to the description: ")[1])

@@ -92,7 +92,7 @@ def test_the_suggested_entry_names_a_fault_that_has_just_ended_rather_than_the_c
     timeline = in_order(*active(FullDisk("n1"), 8, 9), *active(Cut(links=links("n2->n3")), 9))
     outage = Outage(Finding("check", Verdict.OUTAGE, "no writes", 20.0, since_s=10.0, nodes=("n1", "n2")), 15.0)
     found = first_unexpected([outage], Evidence((), {}, timeline, expected=()), Finding("check", Verdict.VALID, ""))
-    assert 'fault = "full_disk"' in found.notes[-1]
+    assert 'fault = "full_disk"' in found.advice[-1]
 
 
 def test_the_suggested_entry_names_the_active_cut_rather_than_a_fault_of_the_previous_round() -> None:
@@ -100,7 +100,7 @@ def test_the_suggested_entry_names_the_active_cut_rather_than_a_fault_of_the_pre
     timeline = in_order(*faults, RoundEnded(30.0, 8.5, Turn("longer_log")))
     outage = Outage(Finding("check", Verdict.OUTAGE, "no writes", 20.0, since_s=10.0, nodes=("n1", "n2")), 15.0)
     found = first_unexpected([outage], Evidence((), {}, timeline, expected=()), Finding("check", Verdict.VALID, ""))
-    assert 'fault = "cut"' in found.notes[-1]
+    assert 'fault = "cut"' in found.advice[-1]
 
 
 def test_active_faults_of_one_kind_each_have_a_note() -> None:

@@ -6,12 +6,14 @@ from collections.abc import Callable
 from contextlib import nullcontext
 from pathlib import Path
 
+import pytest
+
 from bench.core.case import Case, Turn
 from bench.core.coverage import Coverage
 from bench.core.faults import Crash, Pause
 from bench.core.schedule import Schedule
 from bench.core.timeline import RoundEnded
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import Anomaly, Finding, Verdict
 from bench.runs.runner import Run
 from bench.search.pool import THIS_PROCESS, Workers
 from bench.search.shrink import ShrinkProgress
@@ -54,3 +56,21 @@ def test_an_intermittent_failure_keeps_the_round_it_needs() -> None:
 def test_a_failure_that_needs_two_rounds_keeps_both() -> None:
     smallest = shrink(Case(rounds=TURNS), lambda case: {*case.rounds} >= {*TURNS[-2:]})
     assert {*TURNS[-2:]} <= {*smallest.case.rounds} < {*TURNS}
+
+
+@pytest.mark.parametrize(
+    ("found", "shrunk", "repeats"),
+    [
+        (Anomaly.LOST_WRITE, Anomaly.LOST_WRITE, True),
+        (Anomaly.LOST_WRITE, Anomaly.STALE_READ, False),
+        (Anomaly.LOST_WRITE, Anomaly.LOST_OR_STALE, False),
+        (Anomaly.LOST_OR_STALE, Anomaly.LOST_WRITE, True),
+        (None, None, False),
+    ],
+)
+def test_another_check_must_prove_the_same_anomaly(
+    found: Anomaly | None, shrunk: Anomaly | None, repeats: bool
+) -> None:
+    original = Trial(CASE, Finding("one", Verdict.INVALID, "", anomaly=found))
+    smaller = Trial(CASE, Finding("another", Verdict.INVALID, "", anomaly=shrunk))
+    assert smaller.repeats(original) == repeats
