@@ -9,7 +9,7 @@ from dataclasses import replace
 from typing import Literal
 
 from bench.checkers.circumstances import aftermath_s, is_announced, recent_faults, with_suggestion
-from bench.checkers.logs import MEMORY_BUGS, readable
+from bench.checkers.logs import ERROR, MEMORY_BUGS, LogPatterns, error_pattern, readable
 from bench.core.evidence import Evidence
 from bench.core.expected import FAULT_KINDS, Expected
 from bench.core.faults import DamagedFile, DiskLoss, FailedFsync, FullDisk, NoMemory
@@ -26,8 +26,8 @@ BUG_STATUSES = (None, -7, -11, 128 + 7, 128 + 11)
 GO_BUGS = r"(?<!fatal )runtime error: |fatal error: (concurrent|sync: |stack overflow|all goroutines)"
 BUG_LINES = re.compile(rf"{MEMORY_BUGS}|{GO_BUGS}|SIGSEGV|SIGBUS|Segmentation fault")
 """Go and the JVM catch those signals, and exit with another status."""
-ERROR = re.compile(r"(?i)\b(fatal|cannot|failed)\b|error\b|exception\b")
-EXCEPTION = re.compile(r"\w+(?:Error|Exception)\b")
+MAX_LAST_LINES = 5
+MAX_DETAILS_OF_REPEATS = 10
 CAUSE = re.compile(r"Caused by: |[\w.]+(Error|Exception)(: |$)")
 """The innermost exception of Java or Python says more than the errors that follow it."""
 
@@ -120,9 +120,17 @@ def _declared(event: Exit | Logged, evidence: Evidence) -> str:
         entries = [it for it in entries if it.log in event.matches]
     else:
         entries = [it for it in evidence.expected or () if it.exit == _status(event)]
-        # The last lines of a process may reach the bench after its exit.
-        entries = [it for it in entries if is_announced(it, evidence, [event.node], event.at_s, event.at_s + 1)]
+        entries = [entry for entry in entries if _has_logged(entry, event, evidence)]
     return next((str(it) for it in entries if it.fault in ("", *_fault_kinds(event, evidence))), "")
+
+
+def _has_logged(entry: Expected, exited: Exit, evidence: Evidence) -> bool:
+    """Return whether the entry's line is the error that names the exit, or has announced it."""
+    error = LogPatterns().search(_last_error(exited), [entry.log])
+    if error and error.expected:
+        return True
+    # The last lines of a process may reach the bench after its exit.
+    return is_announced(entry, evidence, [exited.node], exited.at_s, exited.at_s + 1)
 
 
 def _status(exited: Exit) -> int | Literal["hang"] | None:
@@ -146,19 +154,36 @@ def _crash(events: list[Logged | Exit], evidence: Evidence) -> Finding:
     if isinstance(last, Exit):
         kind, phrase = _describe(last)
         if (status := _status(last)) is not None:
-            output = [_message(line.strip()) for line in last.printed.splitlines()]
-            errors = [*filter(ERROR.search, output[-5:]), *filter(CAUSE.match, output)] if first is last else []
-            errors = [] if status == "hang" else errors  # A process that still runs logs unrelated errors.
-            kind += "".join(f", {name}" for line in errors[-1:] for name in EXCEPTION.findall(line)[-1:])
-            phrase += "".join(f" after it logged: {line}" for line in errors[-1:])
-            details += [f"last output: {line}" for line in output[-5:] if first is last and not errors]
+            pattern = entries[0].log if entries else ""
+            error = _last_error(last)
+            if first is last and error:
+                pattern = error_pattern(error)
+                kind += f", {_as_name(pattern)}"
+                phrase += f" after it logged: {_message(error)}"
+            elif first is last:
+                output = last.printed.splitlines()[-MAX_LAST_LINES:]
+                details += [f"last output: {_message(line.strip())}" for line in output]
             fault = next((kind for kind in _fault_kinds(last, evidence) if kind in FAULT_KINDS), "")
-            entries.append(Expected(exit=status, log=entries[0].log if entries else "", fault=fault))
+            entries.append(Expected(exit=status, log=pattern, fault=fault))
     if isinstance(first, Logged):
-        kind = first.panic.replace(".*", "#").replace("\\", "")
+        kind = _as_name(first.panic)
         phrase = f"{phrase}{' after it ' * bool(phrase)}logged: {logged[0]}"
     finding = Finding(CHECK, Verdict.CRASH, f"{last.node} {phrase}", last.at_s, tuple(details), rule=kind)
     return with_suggestion(replace(finding, nodes=(last.node,)), evidence, *dict.fromkeys(entries))
+
+
+def _last_error(exited: Exit) -> str:
+    """Return the line of the process's last output that best explains its exit, or ""."""
+    if _status(exited) == "hang":  # A process that still runs logs unrelated errors.
+        return ""
+    output = [line.strip() for line in exited.printed.splitlines()]
+    errors = [line for line in output[-MAX_LAST_LINES:] if ERROR.search(_message(line))]
+    errors += [line for line in output if CAUSE.match(_message(line))]
+    return errors[-1] if errors else ""
+
+
+def _as_name(pattern: str) -> str:
+    return pattern.replace(".*", "#").replace("\\", "").strip()
 
 
 def _message(line: str) -> str:
@@ -181,5 +206,6 @@ def _with_repeats(first: Finding, *repeats: Finding) -> Finding:
     if not repeats:
         return first
     note = f"{counted(len(repeats), 'more time')}, last on {repeats[-1].nodes[0]} at {repeats[-1].at_s:.4f}"
-    further = [line for it in repeats for line in it.details if line.startswith("logged") and line not in first.details]
-    return replace(first, details=(*first.details, *dict.fromkeys(further)), notes=(note, *first.notes))
+    further = dict.fromkeys(line for repeat in repeats for line in repeat.details if line not in first.details)
+    details = (*first.details, *list(further)[:MAX_DETAILS_OF_REPEATS])
+    return replace(first, details=details, notes=(note, *first.notes))

@@ -34,6 +34,8 @@ KEYWORDS = re.compile(
     "|sigsegv|sigbus|signal 11|terminate called"
 )
 """Every built-in pattern contains one of these. Looking for them is far faster than the patterns."""
+ERROR = re.compile(r"(?i)\b(fatal|cannot|failed|\w*error|\w*exception)\b")
+PATH = re.compile(r"(?<!\w)/[^\s\"':,]+")
 COLOUR = re.compile(r"(\x1b|\\u001[bB]|\\x1b)\[[\d;]*[mK]")
 MESSAGE_FIELD = re.compile(r'\b(?:msg|message)"?[:=] ?"(.+?)(?:"(?:, ?"|}| \w+=)|"?$)', re.MULTILINE)
 ESCAPES = {r"\"": '"', r"\n": "\n", r"\t": "\t"}
@@ -69,12 +71,7 @@ class LogMatch(NamedTuple):
     @property
     def pattern(self) -> str:
         """A regular expression for this message, on any node and at any time."""
-        text = UUID.sub("0", self.match.string[self.match.start() :])  # Like any number, it becomes a wildcard.
-        text = (
-            (field[1] if (field := MESSAGE_FIELD.search(text)) else text).strip()[:MAX_PATTERN_CHARS].partition("\n")[0]
-        )
-        parts = re.split(r"\b(?:0x)?[\da-f]{8,}\b|\d+(?:[-:.,/T]\d+)*", text)
-        return ".*".join(re.sub(r"\\([ -])", r"\1", re.escape(part)) for part in parts if part) or re.escape(text)
+        return _pattern_of(self.match.string[self.match.start() :])
 
 
 class LogPatterns(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -110,6 +107,26 @@ def readable(line: str) -> str:
     main, stack = ": ".join(fields.pop(name) for name in MAIN_FIELDS if name in fields), fields.pop("stacktrace", "")
     others = " ".join(f"{name}={value}" for name, value in fields.items())
     return _unescaped(f"{main}{others and f' [{others}]'}\n{stack}".strip())
+
+
+def error_pattern(line: str) -> str:
+    """Return a regular expression for the message of an error line, on any node and in any run."""
+    text = PATH.sub("0", _unescaped(COLOUR.sub("", line)))
+    keyword = ERROR.search(text)
+    # A time and a thread precede the keyword, unless it ends the message, as in "opening the log failed".
+    if keyword and text[keyword.end() :].strip(" .!") and not MESSAGE_FIELD.search(text):
+        text = text[keyword.start() :]
+    return _pattern_of(text)
+
+
+def _pattern_of(text: str) -> str:
+    """Return a regular expression for the start of the message, with a wildcard for each number or UUID."""
+    text = UUID.sub("0", text)
+    if field := MESSAGE_FIELD.search(text):
+        text = field[1]
+    text = text.strip()[:MAX_PATTERN_CHARS].partition("\n")[0]
+    parts = re.split(r"\b(?:0x)?[\da-f]{8,}\b|\d+(?:[-:.,/T]\d+)*", text)
+    return ".*".join(re.sub(r"\\([ -])", r"\1", re.escape(part)) for part in parts if part) or re.escape(text)
 
 
 def _unescaped(text: str) -> str:

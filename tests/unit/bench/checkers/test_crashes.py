@@ -126,7 +126,7 @@ def test_damage_covers_an_exit_only_until_the_node_is_back_in_service(server: st
 def test_exits_with_one_status_are_one_finding_only_if_their_exceptions_match() -> None:
     lines = "java.io.IOException: epoch 16", "java.lang.IllegalStateException: gap", "java.io.IOException: epoch 17"
     found = check(Exited(20, node, 1, line) for node, line in zip(NODES, lines, strict=True))
-    assert [it.rule for it in found] == ["status 1, IOException", "status 1, IllegalStateException"]
+    assert [it.rule for it in found] == ["status 1, IOException: epoch", "status 1, IllegalStateException: gap"]
 
 
 def test_a_panic_in_two_forms_is_one_finding_although_the_node_is_killed_before_it_exits() -> None:
@@ -188,3 +188,16 @@ def test_a_leave_allows_a_plain_exit_only_if_it_has_taken_effect(
     timeline = (Started(0, "n1"), Exited(20, "n1", exit_code), Status(30, "n2", 30, "Leader", 1, voters=voters))
     (finding,) = crashes(Evidence((leave,), {}, timeline))
     assert finding.verdict == verdict
+
+
+@pytest.mark.parametrize(
+    "form", ["12:00:07 FATAL {} in FOLDER/wal", '{{"level":"fatal","msg":"{}","dir":"FOLDER"}}', "{} in FOLDER failed"]
+)
+def test_exits_with_different_errors_stay_apart_and_are_expected_one_by_one(form: str) -> None:
+    exits = [
+        Exited(20, "n1", 1, form.format("renewing lease 7").replace("FOLDER", "/runs/a")),
+        Exited(21, "n2", 1, form.format("applying entry 7").replace("FOLDER", "/runs/a")),
+        Exited(22, "n3", 1, form.format("renewing lease 8").replace("FOLDER", "/runs/b")),
+    ]
+    lease, entry = check(exits)
+    assert [finding.fingerprint for finding in check(exits, suggested(lease))] == [entry.fingerprint]
