@@ -9,7 +9,7 @@ from bench.checkers.fault_coverage import bypass_reason
 from bench.core.evidence import Evidence
 from bench.core.expected import Expected
 from bench.core.faults import DamagedFile, DiskLoss, Fault, PowerLoss, Stop
-from bench.core.periods import Period, active_faults, fault_periods, last_right_s, round_of
+from bench.core.periods import Period, active_faults, fault_periods, last_right_s, likely_round
 from bench.core.phrases import links, listed
 from bench.core.timeline import (
     BenchFailed,
@@ -106,7 +106,7 @@ def causes_since_s(finding: Finding, evidence: Evidence) -> float:
     shown_s, recent_s = finding.since_s or finding.at_s or evidence.end_s, aftermath_s(evidence) + evidence.restart_s
     if finding.verdict is Verdict.INVALID:
         shown_s = last_right_s(finding, shown_s)
-    if (failed := round_of(finding, evidence.records(RoundEnded))) is None:
+    if (failed := likely_round(finding, evidence.records(RoundEnded))) is None:
         return shown_s - recent_s
     # A node may fail on its damaged files only once the next round has begun.
     own = (it for it in fault_periods(evidence.timeline) if it.target in finding.nodes and isinstance(it.fault, Stop))

@@ -26,7 +26,7 @@ from bench.commands.options import (
 from bench.commands.output import console, print_lines, write_report
 from bench.commands.prerequisites import fetch_programs
 from bench.core.case import Case
-from bench.core.periods import round_of
+from bench.core.periods import round_of, shows_in_ending
 from bench.core.phrases import counted
 from bench.core.verdict import Verdict, Visibility, worst
 from bench.corpus import THIRD_PARTY_BUGS
@@ -200,6 +200,8 @@ def print_run(out: Console, result: Run, case: Case | None) -> None:
     notable += [it for it in skipped if it.rule == LEFT_OUT or report.explanation is None]
     failed = round_of(notable[0], result.coverage.rounds) if result.verdict.is_violation else None
     lines = [*terminal.findings(notable, system=system), *([terminal.faults(case, failed)] if case else [])]
+    if result.verdict.is_violation and shows_in_ending(notable[0], result.coverage.rounds):
+        lines.append("the violation showed in the ending, after the last round")
     if report.explanation is not None:
         lines.append(terminal.explanation(report.explanation))
     if notable[0].verdict in (Verdict.CRASH, Verdict.OUTAGE) and run.manifest.world == "live":

@@ -10,7 +10,7 @@ from bench.core.evidence import Evidence
 from bench.core.faults import Fault, Stop, Target
 from bench.core.faults.mechanisms import Hits
 from bench.core.timeline import FaultBegan, FaultEnded, Record, RoundEnded, ScenarioFailed, Started, Stopped
-from bench.core.verdict import Finding
+from bench.core.verdict import Finding, Visibility
 from faults.links import Link
 
 LATE_PROOF_S = 1.0
@@ -98,8 +98,21 @@ def describe_state(targets: Sequence[Target], state: str) -> str:
     return f"{links or phrases.listed(sorted(map(str, targets)))} {'are' if targets[1:] else 'is'} {state}"
 
 
+def shows_in_ending(finding: Finding, rounds: Sequence[RoundEnded]) -> bool:
+    """Return whether the violation first showed after the last round. Any round, or none, may have caused it."""
+    if not rounds or finding.detected_by is Visibility.WHITE_BOX:  # An invariant ends a run in the middle of a round.
+        return False
+    return (finding.since_s or finding.at_s or math.inf) >= rounds[-1].at_s
+
+
 def round_of(finding: Finding, rounds: Iterable[RoundEnded]) -> RoundEnded | None:
-    """Return the likely round of a violation. Reads early in the next round, or in the ending, show lost writes."""
+    """Return the round that a report names for a violation, or None if that showed in the ending."""
+    played = list(rounds)
+    return None if shows_in_ending(finding, played) else likely_round(finding, played)
+
+
+def likely_round(finding: Finding, rounds: Iterable[RoundEnded]) -> RoundEnded | None:
+    """Guess the round of a violation's cause. Reads early in the next round, or in the ending, show lost writes."""
     shown_s = finding.since_s or finding.at_s or math.inf
     shown_s -= LATE_PROOF_S if (finding.indexes or finding.terms) and not finding.operations else 0
     earlier = [it for it in rounds if it.since_s <= shown_s]

@@ -49,6 +49,7 @@ class FindingView(NamedTuple):
     """The possible consequence, if known."""
     active_faults: list[str]
     round: RoundEnded | None
+    is_in_ending: bool
 
 
 def page(view: RunView) -> str:
@@ -107,8 +108,11 @@ def _finding_view(finding: Finding, view: RunView) -> FindingView:
     violation_s = finding.at_s if finding.verdict.is_violation else None
     active_faults = periods.active_faults(view.evidence, violation_s) if violation_s is not None else []
     rule = BY_NAME.get(finding.rule) if finding.check == traces.CHECK else None
-    played = periods.round_of(finding, view.evidence.records(RoundEnded)) if violation_s is not None else None
-    return FindingView(finding, describe_check(finding.check), rule.risk if rule else "", active_faults, played)
+    rounds = list(view.evidence.records(RoundEnded))
+    is_in_ending = violation_s is not None and periods.shows_in_ending(finding, rounds)
+    played = periods.round_of(finding, rounds) if violation_s is not None else None
+    risk = rule.risk if rule else ""
+    return FindingView(finding, describe_check(finding.check), risk, active_faults, played, is_in_ending)
 
 
 def describe_check(check: str) -> str:

@@ -5,7 +5,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 import msgspec
 
 from bench.core.coverage import Coverage
-from bench.core.periods import round_of
+from bench.core.periods import round_of, shows_in_ending
 from bench.core.verdict import Verdict
 from bench.live.capabilities import why_unsupported_here
 from bench.rounds import Round
@@ -82,7 +82,8 @@ def summarise(search: Search, seconds: float) -> Summary:
     """Return the summary of the cases that this search has played, without a campaign's earlier ones."""
     coverage, violations, known = search.coverage, tuple(_violations(search)), known_rounds(search.world.round_file)
     skipped = ((name, it.reason) for name, it in search.checks.items() if it.verdict is Verdict.SKIPPED)
-    found = {(_round_of(it), it.finding.verdict) for it in (*search.stored, *search.smallest_trials().values())}
+    failed = (*search.stored, *search.smallest_trials().values())
+    found = {(_only_round(trial), trial.finding.verdict) for trial in failed}
     tried = {(it.turn.name, it.turn.point) for it in coverage.rounds if it.turn.point and not it.missed}
     return Summary(
         system=search.space.system,
@@ -114,7 +115,15 @@ def _violations(search: Search) -> Iterator[Violation]:
             )
 
 
+def _only_round(trial: Trial) -> str:
+    """Return the name of the trial's round, or "" if it played several. Only a round that fails alone gets credit."""
+    names = {ended.turn.name for ended in trial.run.coverage.rounds} if trial.run else set()
+    return names.pop() if len(names) == 1 else ""
+
+
 def _round_of(trial: Trial) -> str:
+    if trial.run and shows_in_ending(trial.finding, trial.run.coverage.rounds):
+        return "the ending"
     ended = trial.run and round_of(trial.finding, trial.run.coverage.rounds)
     return ended.turn.name if ended else ""
 

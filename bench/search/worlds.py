@@ -16,7 +16,7 @@ from typing import ClassVar
 import msgspec
 
 from bench.core.case import Case
-from bench.core.periods import round_of
+from bench.core.periods import likely_round
 from bench.core.verdict import Verdict, Visibility
 from bench.rounds.runner import Budget
 from bench.runs import store
@@ -179,7 +179,7 @@ class Live(World):
 def fewer_rounds(failed: Trial) -> Iterator[Case]:
     """Yield the likely round of the violation alone, then its neighbours, the rounds up to it, and each other one."""
     assert failed.run is not None
-    played, likely = failed.run.coverage.rounds, round_of(failed.finding, failed.run.coverage.rounds)
+    played, likely = failed.run.coverage.rounds, likely_round(failed.finding, failed.run.coverage.rounds)
     turns, place = tuple(it.turn for it in played), played.index(likely) if likely else 0
     alone = [(turns[number],) for number in sorted(range(len(turns)), key=lambda number: abs(number - place))]
     for rounds in filter(None, (*alone[:3], turns[: place + 1][-3:], *alone[3:], turns[: place + 2][-6:], turns)):

@@ -44,18 +44,11 @@ def test_the_summary_has_a_row_for_each_chosen_round_and_names_the_others(tmp_pa
     assert "mydb#1" in next(tmp_path.rglob("summary-*.html")).read_text()
 
 
-def test_only_the_round_of_a_violation_is_credited_with_it(tmp_path: Path) -> None:
-    result = bench(tmp_path, f"{EXPLORE} --seeds 4 --flaw ack_on_append --rounds rounds.py,harmless,{FAILING}")
+def test_a_round_is_credited_once_it_has_failed_alone(tmp_path: Path) -> None:
+    result = bench(tmp_path, f"{EXPLORE} --seeds 4 --flaw ack_on_append --rounds {FAILING}")
     output = json.loads(result.stdout)
-    rows = output["summary"]["rounds"]
-    assert {row["round"]: row["found"] for row in rows if row["found"]} == {FAILING: ["INVALID"]}
+    assert [row["found"] for row in output["summary"]["rounds"]] == [["INVALID"]]
     assert case_file.read(Path(output["violation"]["file"])).rounds[-1].name == FAILING
-
-
-def test_a_campaign_credits_every_round_that_found_a_violation(tmp_path: Path) -> None:
-    options = f"--seeds 4 --keep-going --flaw ack_on_append --rounds conflicting_tails,{FAILING}"
-    rows = json.loads(bench(tmp_path, f"{EXPLORE} {options}").stdout)["summary"]["rounds"]
-    assert [row["found"] for row in rows] == [["INVALID"]] * 2
 
 
 def test_a_finding_is_shrunk_to_one_repeated_round_that_fails_again(tmp_path: Path) -> None:

@@ -4,18 +4,21 @@ from __future__ import annotations
 
 from collections import Counter
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from bench.commands.summary import summary_text
-from bench.core.case import Turn
+from bench.core.case import Case, Turn
 from bench.core.coverage import Coverage
 from bench.core.timeline import RoundEnded
-from bench.core.verdict import Verdict
+from bench.core.verdict import Finding, Verdict
 from bench.rounds import ROUNDS
+from bench.runs.runner import Run
 from bench.search.cases import SearchSpace
 from bench.search.explore import Search
 from bench.search.summary import summarise
+from bench.search.trial import Trial
 from bench.search.worlds import Live
 
 ROUND, POINTS = "crash_while_serving[crash]", ("create log", "remove log")
@@ -48,6 +51,23 @@ def test_a_crash_point_is_tried_only_if_its_round_reached_its_state(search: Sear
     summary = summarise(search, seconds=1)
     assert [(row.round, row.played, row.reached, row.seconds) for row in summary.rounds] == [(ROUND, 2, 1, 5)]
     assert "1 of 2 crash points tried" in summary_text(summary)
+
+
+@pytest.mark.parametrize(
+    ("first", "at_s", "where", "credited"),
+    [("longer_log", 6, "the ending", []), ("longer_log", 4, ROUND, []), (ROUND, 6, "the ending", [ROUND])],
+)
+def test_the_last_round_is_not_blamed_for_the_ending_or_for_other_rounds(
+    search: Search, first: str, at_s: float, where: str, credited: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(Run, "stored", SimpleNamespace(report="report.html"))
+    coverage = Coverage(rounds=(RoundEnded(2, 0, Turn(first)), RoundEnded(5, 2, Turn(ROUND))))
+    crash = Finding("check", Verdict.CRASH, "n2 exited", at_s)
+    run = Run("try", Path(), (crash,), 0, None, coverage=coverage)
+    search.stored.append(Trial(Case(rounds=(Turn(first), Turn(ROUND))), crash, run=run))
+    summary = summarise(search, seconds=1)
+    assert summary.violations[0].round == where
+    assert [row.round for row in summary.rounds if row.found] == credited
 
 
 def test_the_longest_outage_names_its_round(search: Search) -> None:
