@@ -16,6 +16,7 @@ from bench.core import phrases, timeline
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.faults import Cut, DiskLoss, LinkFault, PowerLoss, Stop
 from bench.core.faults.base import NODE
+from bench.core.operations import Access, Operation, Outcome
 from bench.core.timeline import FaultBegan, FaultEnded, NodeRecord, Record, select
 from faults.links import CLIENT, Link
 
@@ -34,6 +35,8 @@ class Kind(StrEnum):
     """A node received a message about another node's log."""
     COMMIT = "commit"
     RESPONSE = "response"
+    OPERATOR = "operator"
+    """An operator's request, such as a change of the members or a leadership transfer."""
     LOST = "lost"
     DIVERGED = "diverged"
     """The first divergence between state machines."""
@@ -259,6 +262,17 @@ def of_faults(records: Iterable[Record]) -> Iterator[Event]:
     for at_s, group in itertools.groupby(changes, key=lambda record: record.at_s):
         for (words, kind), links in _update_links(active, group).items():
             yield from (Event(at_s, nodes, f"{words} {peers}", kind) for nodes, peers in _by_node(links))
+
+
+def of_operators(history: Iterable[Operation], since_s: float = 0.0) -> Iterator[Event]:
+    """Yield the operators' requests that had not ended by `since_s`. Of repeated refusals, yield only the first."""
+    requests = (op for op in history if op.request.access is Access.ADMIN and op.completed_s >= since_s)
+    refused = None
+    for op in sorted(requests, key=lambda op: op.invoked_s):
+        is_refused = op.outcome is Outcome.FAILED
+        if not (is_refused and op.request == refused):
+            yield Event(op.invoked_s, ("operator",), phrases.operation(op), Kind.OPERATOR)
+        refused = op.request if is_refused else None
 
 
 def of_black_box(evidence: Evidence) -> Iterator[Event]:

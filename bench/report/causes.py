@@ -22,12 +22,12 @@ from bench.core.periods import DECIMALS, disturbances
 from bench.core.phrases import counted, describe_request, times
 from bench.core.timeline import Logged
 from bench.core.verdict import Finding, Verdict
-from bench.events import Event, Kind, of_black_box, of_faults
+from bench.events import Event, Kind, of_black_box, of_faults, of_operators
 
 WIDTH = 100
 MAX_LINES_PER_EVENT = 4
 ELECTIONS = (Kind.CAMPAIGN, Kind.VOTE, Kind.ELECTED, Kind.STEPPED_DOWN)
-ALWAYS_SHOWN = (Kind.CONFIG_CHANGE, Kind.DIVERGED, Kind.REFUSED, Kind.SUMMARY)
+ALWAYS_SHOWN = (Kind.CONFIG_CHANGE, Kind.DIVERGED, Kind.OPERATOR, Kind.REFUSED, Kind.SUMMARY)
 FAULT_STARTS, FAULT_ENDS = (Kind.DOWN, Kind.FAULT), (Kind.UP, Kind.HEALED)
 CAUSAL_ORDER = (
     Kind.CAMPAIGN,
@@ -75,6 +75,7 @@ def select_causes(finding: Finding, evidence: Evidence, events: Iterable[Event],
     # Diverged states explain a liveness violation by themselves.
     if finding.since_s is not None and all(event.kind is not Kind.DIVERGED for event in events):
         events = _with_summary(events, evidence, finding.since_s, at_s)
+    events = [*events, *of_operators(evidence.history, causes_since_s(finding, evidence))]
     violation = Event(at_s + 10**-DECIMALS, finding.nodes, finding.reason, Kind.VIOLATION)
     before = [event for event in events if event.at_s <= violation.at_s]
     if finding.verdict is Verdict.CRASH:  # The violation is that exit.
@@ -95,6 +96,7 @@ def black_box_causes(finding: Finding, evidence: Evidence, at_s: float) -> Expla
     since_s = causes_since_s(finding, evidence)
     timeline = tuple(it for it in evidence.timeline if not isinstance(it, Logged))  # The log is shown by itself.
     events += (event for event in of_black_box(replace(evidence, timeline=timeline)) if since_s <= event.at_s <= at_s)
+    events += (event for event in of_operators(evidence.history, since_s) if event.at_s <= at_s)
     events.sort(key=lambda event: event.at_s)
     violation = Event(at_s + 10**-DECIMALS, finding.nodes, finding.reason, Kind.VIOLATION)
     return Explanation(finding, (*_merged(events), violation))

@@ -12,7 +12,7 @@ from bench import PROGRAM, __version__
 from bench.core.case import Case
 from bench.core.timeline import RoundEnded, StateDigest
 from bench.core.verdict import Finding, first_violation
-from bench.events import of_timeline
+from bench.events import of_operators, of_timeline
 from bench.report import page, terminal
 from bench.report.redaction import redact, redact_source
 from bench.report.run_view import RunView, view_of
@@ -114,6 +114,8 @@ def _issue(view: RunView, finding: Finding, system: schema.Description | None, o
     summaries = {it.family: it.description for it in (SCENARIOS | ROUNDS).values()}
     functions = (it for it in ast.parse(own.read_bytes() if own else b"").body if isinstance(it, ast.FunctionDef))
     summaries |= {it.name: (ast.get_docstring(it) or "").partition("\n")[0] for it in functions}
+    records = (record for record in view.evidence.timeline if not isinstance(record, StateDigest))
+    events = [*of_timeline(records), *of_operators(view.evidence.history)]
     return page.template("issue.md").render(
         **more,
         title=manifest.system_title,
@@ -129,6 +131,6 @@ def _issue(view: RunView, finding: Finding, system: schema.Description | None, o
         summaries=summaries,
         until_s=finding.at_s or view.evidence.end_s,
         rounds=list(view.evidence.records(RoundEnded)),
-        events=list(of_timeline(it for it in view.evidence.timeline if not isinstance(it, StateDigest))),
+        events=sorted(events, key=lambda event: event.at_s),
         log=terminal.log(view.run, view.evidence, finding),
     )

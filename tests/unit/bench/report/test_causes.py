@@ -13,6 +13,7 @@ from bench.core.faults import (
     Delay,
     Pause,
 )
+from bench.core.operations import Leave, Operation, Outcome, Response
 from bench.core.timeline import (
     Exited,
     Killed,
@@ -23,7 +24,7 @@ from bench.core.timeline import (
 )
 from bench.core.verdict import Finding, Verdict
 from bench.events import Event, Kind, of_faults, of_states, of_traces
-from bench.report.causes import Explanation, select_causes
+from bench.report.causes import Explanation, black_box_causes, select_causes
 from tests.unit.bench.records import active, in_order, links
 
 NODES = ("n1", "n2", "n3")
@@ -250,3 +251,12 @@ def test_decisive_period_is_the_final_burst() -> None:
     assert explain([*saves, waited], violation(indexes=(7,))).final_burst_s == (6.0, 6.002)
     assert explain(saves[:2], violation(indexes=(7,))).final_burst_s == (1.0, 1.5)
     assert explain([], violation(indexes=(7,))).final_burst_s[0] >= 9.0
+
+
+def test_the_recent_requests_of_operators_are_among_the_events() -> None:
+    outcomes = {1: Outcome.OK, 27: Outcome.FAILED, 28: Outcome.FAILED, 29: Outcome.OK, 31: Outcome.OK}
+    history = [Operation(0, "n1", Leave("n3"), Response(outcome), at_s, at_s) for at_s, outcome in outcomes.items()]
+    evidence = Evidence(tuple(history), {}, ())
+    crash = Finding("check", Verdict.CRASH, "n1 exited", 30, nodes=("n1",))
+    for explanation in (black_box_causes(crash, evidence, 30), select_causes(crash, evidence, (), 30)):
+        assert [event.at_s for event in explanation.events if event.kind is Kind.OPERATOR] == [27, 29]
