@@ -3,6 +3,8 @@
 Faults can make any single request fail, so progress is due only from a majority that stays healthy past the deadline
 (see `majorities`). The history shows an outage if clients kept trying, and tried every node of that majority again
 after the deadline. Traces also show one without clients.
+
+A small latency lengthens the deadline. A node whose disk hangs counts as down, so the others must serve.
 """
 
 import bisect
@@ -17,14 +19,14 @@ from typing import Literal, NamedTuple
 from bench.checkers.availability import MAX_RETRY_DELAY_S, gaps_of
 from bench.checkers.circumstances import causes_since_s, is_announced, recent_faults, with_suggestion
 from bench.checkers.leaderships import Leadership, leaderships
-from bench.checkers.majorities import Majority, majorities
+from bench.checkers.majorities import ROUND_TRIPS, Majority, majorities, small_latencies
 from bench.core.case import Settings
 from bench.core.evidence import Evidence
 from bench.core.expected import FAULT_KINDS, Expected
 from bench.core.faults import Bandwidth, ClockDrift, ClockJump, Delay, MessageFaults, PacketLoss, SlowDisk
 from bench.core.operations import Access, Operation
-from bench.core.periods import fault_periods
-from bench.core.phrases import counted, in_term
+from bench.core.periods import Period, fault_periods
+from bench.core.phrases import counted, in_term, listed
 from bench.core.timeline import FaultEnded, RecoveryEnded, Remedy, Started, Status
 from bench.core.verdict import Finding, Verdict, cite, passed
 from faults.links import CLIENT
@@ -59,27 +61,52 @@ class Outage(NamedTuple):
 
 def healthy_majority_is_available(evidence: Evidence) -> Finding:
     """Check that a healthy majority has a leader, and serves some writes and fresh reads, within the deadline."""
+    return outages_by_kind(evidence)[0]
+
+
+def outages_by_kind(evidence: Evidence) -> list[Finding]:
+    """Return a finding for each kind of outage, or else one that passes. The first has the matches of `expected`."""
     deadline_s = liveness_deadline_s(evidence.settings)
     healthy = [majority for majority in majorities(evidence) if majority.lasted_s > deadline_s]
     is_traced = any(record["event"] == "membership" for trace in evidence.traces.values() for record in trace)
-    outages, unserved, examined_s = list[Outage](), list[Outage | None](), 0.0
+    suspected: list[Outage | None] = []
+    examined_s = 0.0
     for majority in healthy:
         loaded = [part for part in _under_load(majority, evidence) if part.lasted_s > deadline_s]
-        outages += _find_leaderless(majority, evidence, deadline_s) if is_traced else ()
-        unserved += (it for part in loaded for kind in KINDS for it in _find_unserved(part, kind, evidence, deadline_s))
+        if is_traced:
+            suspected += _find_leaderless(majority, evidence)
+        for part, kind in itertools.product(loaded, KINDS):
+            suspected += _find_unserved(part, kind, evidence)
         examined_s += majority.lasted_s if is_traced else sum(part.lasted_s for part in loaded)
-    outages += filter(None, unserved)
+    outages = [outage for outage in suspected if outage]
+    gap = "".join(f"; writes waited up to {gap.lasted_s:.2f} s" for gap in gaps_of(evidence)[:1])
+    reason = f"no outage of {deadline_s:g} s in {examined_s:.1f} s with a healthy majority{gap}"
+    why_not = f"no majority was healthy{'' if is_traced else ' and under load'} for {deadline_s:g} s"
+    if outages:
+        why_not = f"each outage is expected, or reported by {RECOVERY}"
+    elif suspected:
+        why_not = f"requests failed for {deadline_s:g} s, but not every healthy node was tried"
+    otherwise = passed(CHECK, examined_s > 0 and not suspected, reason, why_not)
+    otherwise = replace(otherwise, details=_unchecked(evidence))
+    findings = [first_unexpected(alike, evidence, otherwise) for alike in _grouped(outages, evidence)]
+    expected = tuple(entry for finding in findings for entry in finding.expected)
+    violations = [replace(finding, expected=()) for finding in findings if finding.verdict.is_violation]
+    first, *others = violations or [otherwise]
+    return [replace(first, expected=expected), *others]
+
+
+def _grouped(outages: Sequence[Outage], evidence: Evidence) -> Iterable[list[Outage]]:
+    """Group the outages by kind. Those that begin within a deadline, as of writes and of reads, are one event."""
     # One outage gives one finding, and that of a stalled recovery also says what ended it.
     stalled = [it for it in evidence.records(RecoveryEnded) if it.remedy in REMEDIES]
     own = [it for it in outages if not any(end.since_s <= (it.finding.at_s or 0) <= end.at_s for end in stalled)]
-    gap = "".join(f"; writes waited up to {gap.lasted_s:.2f} s" for gap in gaps_of(evidence)[:1])
-    reason = f"no outage of {deadline_s:g} s in {examined_s:.1f} s with a healthy majority{gap}"
-    why_not = f"no majority was healthy{'' if is_traced else ' and under load'} for {deadline_s:g} s{gap}"
-    if outages:
-        examined_s, why_not = 0, f"each outage is expected, or reported by {RECOVERY}"
-    elif unserved:
-        examined_s, why_not = 0, f"requests failed for {deadline_s:g} s, but not every healthy node was tried{gap}"
-    return first_unexpected(own, evidence, passed(CHECK, examined_s > 0, reason, why_not))
+    deadline_s = liveness_deadline_s(evidence.settings)
+    groups: dict[str, list[Outage]] = defaultdict(list)
+    for outage in own:
+        since_s = outage.finding.since_s or 0
+        first = next(other for other in own if abs((other.finding.since_s or 0) - since_s) < deadline_s)
+        groups[first.finding.rule].append(outage)
+    return groups.values()
 
 
 def service_recovers(evidence: Evidence) -> Finding:
@@ -177,23 +204,54 @@ def _leased_intervals(leadership: Leadership, evidence: Evidence) -> Iterator[Le
         yield leadership
 
 
-def _find_leaderless(majority: Majority, evidence: Evidence, deadline_s: float) -> Iterator[Outage]:
+def _find_leaderless(majority: Majority, evidence: Evidence) -> Iterator[Outage]:
     """Find the leaderless intervals longer than the deadline. A leaseholder outside the majority counts as a leader."""
     leaders = sorted(part for leadership in leaderships(evidence) for part in _leased_intervals(leadership, evidence))
     since_s = majority.since_s
     for leadership in (*leaders, None):
         until_s = majority.until_s if leadership is None else min(leadership.since_s, majority.until_s)
-        if until_s - since_s > deadline_s:
-            yield _outage(majority._replace(since_s=since_s, until_s=until_s), "had no leader", deadline_s)
+        if since_s < until_s and _due_s(since_s, evidence) < until_s:
+            interval = majority._replace(since_s=since_s, until_s=until_s)
+            yield _outage(interval, "no leader", "had no leader", evidence, has_ended=leadership is not None)
         since_s = since_s if leadership is None else max(since_s, leadership.until_s)
+
+
+def _due_s(since_s: float, evidence: Evidence) -> float:
+    """Return the end of the deadline that begins at `since_s`, lengthened by the small latencies within it."""
+    due_s = since_s + liveness_deadline_s(evidence.settings)
+    small = small_latencies(evidence)
+    latency_s = max((small[period] for period in small if period.overlaps(since_s, due_s)), default=0.0)
+    return due_s + 2 * ROUND_TRIPS * latency_s
+
+
+def _is_hung_disk(period: Period, settings: Settings) -> bool:
+    return isinstance(period.fault, SlowDisk) and period.delay_s >= liveness_deadline_s(settings) / 2
+
+
+def _hindrances(evidence: Evidence) -> Iterator[Period]:
+    """Yield the periods of the faults under which a correct leader's responses may not reach its clients in time."""
+    small = small_latencies(evidence)
+    for period in fault_periods(evidence.timeline):
+        if period in small or _is_hung_disk(period, evidence.settings):
+            continue
+        if isinstance(period.fault, SLOWING) or CLIENT in period.nodes:
+            yield period
+
+
+def _unchecked(evidence: Evidence) -> tuple[str, ...]:
+    """Return a line for each hindrance that lasted long enough to hide a whole outage."""
+    lines = []
+    for period in _hindrances(evidence):
+        lasted_s = min(period.until_s, evidence.end_s) - period.since_s
+        if lasted_s > liveness_deadline_s(evidence.settings):
+            interval = f"for {lasted_s:.1f} s from {period.since_s:.4f}"
+            lines.append(f"no response was due {interval}, while a node or link was {period.state}")
+    return tuple(dict.fromkeys(lines))
 
 
 def _under_load(majority: Majority, evidence: Evidence) -> Iterator[Majority]:
     """Yield the parts of the interval in which clients kept sending, and no fault slowed or cut off a leader."""
-    faults = (it for it in fault_periods(evidence.timeline) if isinstance(it.fault, SLOWING) or CLIENT in it.nodes)
-    slight_s = evidence.settings.client_timeout_s / 100
-    delays = ((it, it.fault.delay_s) for it in faults if it.fault)
-    breaks = [(it.since_s, it.until_s + delay_s) for it, delay_s in delays if not 0 < delay_s <= slight_s]
+    breaks = [(period.since_s, period.until_s + period.delay_s) for period in _hindrances(evidence)]
     busy_until_s = -math.inf
     for invoked_s, completed_s in sorted((op.invoked_s, op.completed_s) for op in evidence.history):
         breaks += [(busy_until_s, invoked_s)] if invoked_s > busy_until_s + MAX_RETRY_DELAY_S else []
@@ -205,7 +263,7 @@ def _under_load(majority: Majority, evidence: Evidence) -> Iterator[Majority]:
         since_s = max(since_s, ended_s)
 
 
-def _find_unserved(majority: Majority, kind: Access, evidence: Evidence, deadline_s: float) -> Iterator[Outage | None]:
+def _find_unserved(majority: Majority, kind: Access, evidence: Evidence) -> Iterator[Outage | None]:
     """Find the intervals in which no node served a request of this kind. Yield None unless each one was tried."""
     operations = [op for op in evidence.history if op.request.access is kind]
     served_s = [*sorted(op.completed_s for op in operations if op.is_final), math.inf]
@@ -214,17 +272,54 @@ def _find_unserved(majority: Majority, kind: Access, evidence: Evidence, deadlin
     with_clients = majority.nodes - {start.node for start in evidence.records(Started) if not start.has_clients}
     for position, group in itertools.groupby(failed, key=lambda attempt: bisect.bisect(served_s, attempt[0])):
         streak = [attempt for attempt in group if attempt[1] in with_clients]
-        overdue = {node: op for at_s, node, op in streak if at_s >= streak[0][0] + deadline_s}
-        if streak and overdue.keys() == with_clients:
+        if not streak or streak[-1][0] < streak[0][0] + liveness_deadline_s(evidence.settings):
+            continue
+        due_s = _due_s(streak[0][0], evidence)
+        overdue = {node: op for at_s, node, op in streak if at_s >= due_s}
+        if overdue.keys() == with_clients:
             interval = majority._replace(since_s=streak[0][0], until_s=min(served_s[position], majority.until_s))
             problem = f"served none of {counted(len(streak), kind.value)}"
-            yield _outage(interval, problem, deadline_s, [overdue[node] for node in sorted(overdue)])
+            cited = [overdue[node] for node in sorted(overdue)]
+            has_ended = math.isfinite(served_s[position])
+            yield _outage(interval, f"no {kind.value}s", problem, evidence, cited, has_ended=has_ended)
         elif overdue:
             yield None
 
 
-def _outage(majority: Majority, problem: str, deadline_s: float, failed: Sequence[Operation] = ()) -> Outage:
-    nodes, since_s = tuple(sorted(majority.nodes)), majority.since_s
+def _outage(
+    majority: Majority,
+    kind: str,
+    problem: str,
+    evidence: Evidence,
+    failed: Sequence[Operation] = (),
+    *,
+    has_ended: bool,
+) -> Outage:
+    """Return the outage of this interval. Its rule is its `kind`, with the faults that lasted through its deadline."""
+    nodes = tuple(sorted(majority.nodes))
+    since_s = majority.since_s
+    due_s = _due_s(since_s, evidence)
     reason = f"{', '.join(nodes)} were up and connected, but {problem} for {majority.lasted_s:.1f} s from {since_s:.4f}"
-    finding = Finding(CHECK, Verdict.OUTAGE, reason, since_s + deadline_s)
-    return Outage(replace(finding, nodes=nodes, since_s=since_s, operations=cite(failed)), majority.lasted_s)
+    small = small_latencies(evidence)
+    # The first request that fails may have been sent just before its fault began.
+    begun = (period for period in fault_periods(evidence.timeline) if period.since_s <= (since_s + due_s) / 2)
+    active = [period for period in begun if due_s <= period.until_s + period.delay_s and period not in small]
+    faults = sorted({period.fault.kind for period in active if period.fault})
+    rule = f"{kind} during {listed(faults)}" if faults else kind
+    for period in active:
+        if _is_hung_disk(period, evidence.settings) and period.target == _leader_at(period.since_s, evidence):
+            rule = "the leader's disk hung"
+            reason += f", while the disk of the leader {period.target} hung"
+            break
+    notes = () if has_ended else ("it had not ended when the run did",)
+    finding = Finding(CHECK, Verdict.OUTAGE, reason, due_s, rule=rule, notes=notes)
+    finding = replace(finding, nodes=nodes, since_s=since_s, operations=cite(failed))
+    return Outage(finding, majority.lasted_s if has_ended else math.inf)
+
+
+def _leader_at(at_s: float, evidence: Evidence) -> str | None:
+    """Return the node that had last reported itself leader by then, in a trace or a status."""
+    reports = [(leadership.since_s, leadership.node) for leadership in leaderships(evidence)]
+    reports += [(status.at_s, status.node) for status in evidence.records(Status) if status.role == "Leader"]
+    earlier = [node for reported_s, node in sorted(reports) if reported_s <= at_s]
+    return earlier[-1] if earlier else None

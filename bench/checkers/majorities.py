@@ -1,7 +1,8 @@
 """The intervals in which a majority was healthy, and liveness is therefore required.
 
 A node is healthy while it is up and has no active fault or damaged file. Two nodes are connected while their links
-have no fault. An interval starts only after the delays from earlier faults have passed.
+have no fault. A small latency does not count as a fault.
+An interval starts only after the delays from earlier faults have passed.
 
 Any node's configuration, even a down node's, may be the committed one, so the healthy nodes must be a majority of
 each. An interval lasts while a subset of its nodes remains such a majority. A membership
@@ -15,14 +16,16 @@ from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from bench.core.evidence import Evidence
-from bench.core.faults import Move, Target
-from bench.core.periods import DECIMALS, Period, disturbances
+from bench.core.faults import Delay, Move, SlowDisk, Target
+from bench.core.periods import DECIMALS, Period, disturbances, fault_periods
 from bench.core.timeline import Exited, FileDamaged, Ready, ShutDown, Started, Status
 from faults.links import Link
 
 Nodes = frozenset[str]
 DYING_S = 5.0
 """The time, times the patience, for which a node without signs of life counts as down before it exits."""
+ROUND_TRIPS = 20
+"""A generous number of round trips for an election, or for a request and those that are queued before it."""
 
 
 class Majority(NamedTuple):
@@ -78,6 +81,23 @@ def majorities(evidence: Evidence) -> Iterator[Majority]:
         yield current
 
 
+def small_latencies(evidence: Evidence) -> dict[Period, float]:
+    """Return the periods in which a link or disk was too little slowed to cause an election or a client's timeout.
+
+    Each has its latency in seconds, including that of the faults that overlap it on its target.
+    """
+    settings = evidence.settings
+    limit_s = min(settings.heartbeat_timeout_s / 10, settings.client_timeout_s / (2 * ROUND_TRIPS))
+    slowed = [period for period in fault_periods(evidence.timeline) if isinstance(period.fault, Delay | SlowDisk)]
+    small = {}
+    for period in slowed:
+        on_target = (other for other in slowed if other.target == period.target)
+        total_s = sum(other.delay_s for other in on_target if other.overlaps(period.since_s, period.until_s))
+        if total_s <= limit_s:
+            small[period] = total_s
+    return small
+
+
 def _events(evidence: Evidence) -> Iterator[Change | Members]:
     traced = [
         Members(record["at_s"], node, Nodes(record["voters"]), Nodes(record["others"]))
@@ -87,8 +107,10 @@ def _events(evidence: Evidence) -> Iterator[Change | Members]:
     ]
     statuses = [] if traced else [status for status in evidence.records(Status) if status.voters]
     damaged = (Period(damage.at_s, math.inf, damage.node) for damage in evidence.records(FileDamaged))
-    for period in (*disturbances(evidence), *damaged, *_startups(evidence), *_exits(evidence)):
-        yield Change(period.since_s, period.target, True, period.fault.delay_s if period.fault else 0.0)
+    small = small_latencies(evidence)
+    disturbed = (period for period in disturbances(evidence) if period not in small)
+    for period in (*disturbed, *damaged, *_startups(evidence), *_exits(evidence)):
+        yield Change(period.since_s, period.target, True, period.delay_s)
         if not isinstance(period.fault, Move):  # No record shows when a moved node is reachable again.
             yield Change(period.until_s, period.target, False)
     yield from traced

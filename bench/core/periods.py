@@ -39,6 +39,14 @@ class Period(NamedTuple):
         """The node, or both ends of the link."""
         return self.target if isinstance(self.target, Link) else (self.target,)
 
+    @property
+    def delay_s(self) -> float:
+        """The latency that the fault adds to a message or an fsync."""
+        return self.fault.delay_s if self.fault else 0.0
+
+    def overlaps(self, since_s: float, until_s: float) -> bool:
+        return self.since_s <= until_s and since_s < self.until_s
+
 
 def fault_periods(timeline: Iterable[Record]) -> list[Period]:
     """Return a period for each target of each fault, in the order in which the faults began."""

@@ -1,10 +1,13 @@
 """Rounds in which a disk tears a write, stalls, fills up, fails, or damages a file."""
 
+from bench.checkers.liveness import liveness_deadline_s
 from bench.core.faults import Damage, DamagedFile, FailedFsync, FullDisk, PowerLoss, SlowDisk, Trigger
 from bench.rounds.registry import fault_round
 from bench.rounds.steering import Steering
 
 VICTIMS = {"victim": ["leader", "follower"]}
+MAX_LATENCY_MS = 600_000
+"""The most that `SlowDisk` accepts."""
 
 
 @fault_round(needs=["power_loss", "file_calls"], sources="Apache Ratis's torn entry", weight=4)
@@ -57,7 +60,24 @@ def slow_disk(steer: Steering, victim: str) -> None:
     with steer.cluster.inject(SlowDisk(node, round(2000 * steer.election_s))):
         steer.wait_at_most(1.5 * steer.election_s)
     steer.wait_for_writes()
+    if victim == "leader" and steer.leader() == node:
+        hang_disk(steer, node)
     steer.let_lead(node)
+
+
+def hang_disk(steer: Steering, node: str) -> None:
+    """Hang the node's disk until the other nodes serve, or for long enough to prove an outage."""
+    settings = steer.cluster.plan.settings
+    proof_s = 1.2 * liveness_deadline_s(settings) + settings.client_timeout_s
+    # One fsync outlasts both waits, because the writes between two fsyncs would end the outage.
+    latency_ms = min(round(1000 * (proof_s + 2 * steer.election_s)), MAX_LATENCY_MS)
+    with steer.cluster.inject(SlowDisk(node, latency_ms)):
+        steer.wait_at_most(steer.election_s)  # Some writes may pass before the node needs its disk.
+        others_serve = steer.wait_at_most(proof_s, steer.written(3, steer.others(node)))
+    if others_serve and steer.supports("crash"):  # Healing does not release an fsync that is waiting.
+        steer.kill(node)
+        steer.start(node)
+    steer.wait_for_writes()
 
 
 @fault_round(needs=["crash"], sources="etcd#13766")

@@ -16,6 +16,7 @@ from bench.checkers import (
     faults_hit,
     healthy_majority_is_available,
     leadership_transfer_is_prompt,
+    liveness,
     no_bench_failure,
     no_disruptive_elections,
     service_recovers,
@@ -113,6 +114,9 @@ def check_all(checks: Iterable[Check], evidence: Evidence, run: RunCheck | None 
         *_other_workloads(evidence, checks),
         *(Finding(it.interface, Verdict.SKIPPED, it.effect) for it in evidence.records(NotFollowed)),
     )
+    if any(finding.check == liveness.CHECK and finding.verdict is Verdict.OUTAGE for finding in findings):
+        _, *other_kinds = liveness.outages_by_kind(evidence)
+        findings += tuple(replace(finding, detected_by=Visibility.BLACK_BOX) for finding in other_kinds)
     return tuple(with_notes(finding, evidence) for finding in with_consequences(findings, evidence))
 
 

@@ -50,8 +50,9 @@ from bench.core.timeline import (
     Started,
     Status,
 )
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import Finding, Verdict, distinct_violations
 from bench.core.workload import OpGenerator, Rate
+from bench.runs.checking import check_all
 from bench.scenarios import write
 from bench.search.cases import case_of
 from bench.search.trial import run_trial
@@ -167,11 +168,11 @@ UNHEALTHY: dict[str, list[Record]] = {
     "full disk": on_two(FullDisk),
     "failed fsync": on_two(FailedFsync),
     "memory": on_two(NoMemory),
-    "slow disk": on_two(lambda node: SlowDisk(node, 50)),
+    "slow disk": on_two(lambda node: SlowDisk(node, 500)),
     "clock": on_two(lambda node: ClockDrift(node, 0.2)),
     "moved": on_two(Move, 2.0),
     "cut": active(Cut(links=PAIRS), 1.0),
-    "delay": active(Delay(links=PAIRS, latency_ms=20, jitter_ms=10), 1.0),
+    "delay": active(Delay(links=PAIRS, latency_ms=200, jitter_ms=10), 1.0),
     "limit": active(Bandwidth(links=PAIRS, rate_kib_s=8), 1.0),
     "noise": active(MessageFaults(loss=0.1), 1.0),
     "late": active(Delay(links=PAIRS, latency_ms=20_000, jitter_ms=3000), 1.0, 2.0),
@@ -189,10 +190,10 @@ def test_faults_on_two_of_three_nodes_leave_liveness_untested(why: str) -> None:
 HEALED: dict[str, list[Record]] = {
     "down": UNHEALTHY["down"],
     "paused": on_two(Pause, 2.0),
-    "slow disk": on_two(lambda node: SlowDisk(node, 50), 2.0),
+    "slow disk": on_two(lambda node: SlowDisk(node, 500), 2.0),
     "clock": on_two(lambda node: ClockDrift(node, 0.2), 2.0),
     "cut": active(Cut(links=PAIRS), 1.0, 2.0),
-    "delay": active(Delay(links=PAIRS, latency_ms=20, jitter_ms=10), 1.0, 2.0),
+    "delay": active(Delay(links=PAIRS, latency_ms=200, jitter_ms=10), 1.0, 2.0),
     "failed fsync": on_two(FailedFsync, 2.0),
 }
 
@@ -210,7 +211,7 @@ def test_healed_fault_excuses_nothing(why: str) -> None:
 
 FAULTS: list[AnyFault] = [
     FullDisk(node="follower"),
-    SlowDisk(node="follower", latency_ms=20),
+    SlowDisk(node="follower", latency_ms=200),
     Move(node="follower"),
     JoinAtWrongAddress(node="follower"),
 ]
@@ -429,6 +430,48 @@ def test_an_outage_names_the_later_ones() -> None:
     assert "further outages began at 16 s" in check_history(history).notes
 
 
+def test_an_outage_that_never_ended_is_not_said_to_have_ended() -> None:
+    finding = check_history(requests(), *active(Pause("n3"), 1, 25))
+    assert finding.notes == ("it had not ended when the run did",)
+    assert suggested(finding) == (Expected(outage="any", fault="pause"),)
+
+
+def test_outages_under_different_faults_stay_apart() -> None:
+    history = requests(2, 14) + requests(2, 14, request=FRESH) + requests(14, 16, OK) + requests(16)
+    faults = *active(Pause("n3"), 1, 14), *active(FullDisk("n3"), 16)
+    findings = check_all([healthy_majority_is_available], evidence_of(LED, *faults, history=tuple(history)))
+    rules = [finding.rule for finding in distinct_violations(findings)]
+    assert rules == ["no writes during pause", "no writes during full_disk"]
+
+
+# Slow faults
+
+
+@pytest.mark.parametrize(
+    ("latencies_ms", "until_s", "verdict"),
+    [([1], 14, "OUTAGE"), ([40], 14, "VALID"), ([40], 22, "OUTAGE"), ([500], 22, "SKIPPED"), ([80, 80], 22, "SKIPPED")],
+)
+def test_a_small_latency_only_lengthens_the_deadline(latencies_ms: list[int], until_s: int, verdict: str) -> None:
+    delays = [record for ms in latencies_ms for record in active(Delay(links=PAIRS, latency_ms=ms), 1)]
+    finding = check_history(requests(2, until_s) + requests(until_s, 30, OK), *delays)
+    assert finding.verdict == verdict
+    assert ("no response was due for 29.0 s" in "".join(finding.details)) == (verdict == "SKIPPED")
+
+
+@pytest.mark.parametrize(("node", "rule"), [("n1", "the leader's disk hung"), ("n3", "no writes during slow_disk")])
+def test_the_others_must_serve_while_a_disk_hangs(node: str, rule: str) -> None:
+    timeline = Status(0.5, "n1", 0.5, "Leader", 1), *active(SlowDisk(node, 18_000), 2, 19)
+    stalled = requests(2, 20) + requests(20, 30, OK)
+    finding = check_history(stalled, *timeline)
+    assert (finding.verdict, finding.rule) == (Verdict.OUTAGE, rule)
+    assert check_history(stalled, *timeline, expected=suggested(finding)).verdict is Verdict.SKIPPED
+    assert check_history(stalled + requests(5, 20, OK, nodes=["n2"]), *timeline).verdict is Verdict.VALID
+
+
+def hang_disk(cluster: SimulatedCluster, leader: str) -> None:
+    cluster.slow_disk(leader, 60_000)
+
+
 # Recovery
 
 
@@ -502,6 +545,7 @@ def cut_inbound(cluster: SimulatedCluster, leader: str) -> None:
 
 
 VIOLATION = {
+    "no failover from a hung disk": (CampaignsOnce, hang_disk, "the disk of the leader"),
     "no second campaign": (CampaignsOnce, kill_leader, "no leader"),
     "a deaf leader never steps down": (load("deaf_leader").raft, cut_inbound, "no leader"),
     "nothing more is committed": (StopsCommitting, lambda *_: None, "writes for"),
