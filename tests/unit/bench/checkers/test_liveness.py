@@ -468,6 +468,11 @@ def test_the_others_must_serve_while_a_disk_hangs(node: str, rule: str) -> None:
     assert check_history(stalled + requests(5, 20, OK, nodes=["n2"]), *timeline).verdict is Verdict.VALID
 
 
+def test_a_small_latency_is_not_suggested_as_the_cause() -> None:
+    faults = *active(Delay(links=PAIRS, latency_ms=1), 0.5), *active(Pause("n3"), 1)
+    assert [entry.fault for entry in suggested(check_history(requests(), *faults))] == ["pause"]
+
+
 def hang_disk(cluster: SimulatedCluster, leader: str) -> None:
     cluster.slow_disk(leader, 60_000)
 
