@@ -3,6 +3,7 @@
 The other rounds have their controls in tests/integration/search/test_rounds.py.
 """
 
+from collections.abc import Iterable
 from pathlib import Path
 from typing import NamedTuple
 
@@ -14,6 +15,8 @@ from bench.core.case import Case, Settings, Turn
 from bench.core.verdict import Verdict, Visibility
 from bench.rounds import ROUNDS
 from bench.runs.runner import Run, run_case
+from node.rounds import Delivery, RoundOutput
+from node.server import Server
 from tests.marks import long_except
 
 SETTINGS = Settings(
@@ -98,3 +101,22 @@ def test_the_round_finds_a_bug_that_the_load_alone_misses(name: str, tmp_path: P
     assert not idle.verdict.is_violation, idle.decisive.reason
     if control.flaw:
         assert play(name, control._replace(flaw=None), seed, tmp_path).verdict is Verdict.VALID
+
+
+@pytest.mark.parametrize(("stays_s", "rules"), [(60, ["the leader's disk hung"]), (1.5, [])])
+def test_a_leader_whose_disk_hangs_must_give_way_within_the_deadline(
+    stays_s: float, rules: list[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def keep_office(server: Server, arrived: Iterable[Delivery], now: float) -> RoundOutput:
+        """Send heartbeats during the fsync, as in hashicorp/raft#503."""
+        received = [message for delivery in arrived for message in delivery.messages]
+        heartbeats = server.raft.keepalives(received, now)
+        server.deadline = server.raft.next_keepalive_s
+        hung_s = now - server._stepped_s  # noqa: SLF001
+        return RoundOutput(status=server.status, messages=heartbeats if hung_s < stays_s else ())
+
+    monkeypatch.setattr(Server, "fsync_is_slow", property(lambda server: server.raft.leader == server.raft.id))
+    monkeypatch.setattr(Server, "during_fsync", keep_office)
+    run = play("slow_disk[leader]", Control(None), 0, tmp_path)
+    assert run.coverage.hit["slow_disk"] == 2
+    assert [finding.rule for finding in run.findings if finding.verdict.exit_status] == rules
