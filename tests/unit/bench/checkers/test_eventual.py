@@ -19,6 +19,7 @@ from bench.workloads.key_value.requests import NO_KEY, Delete, Get, Put
 from tests.unit.bench.checkers.operations import LOST, as_evidence, done, operation, read
 
 A, B = done(1, Put("x", "a"), 1), done(2, Put("x", "b"), 2, "n2")
+STARTS = (Started(0, "n1"), Started(0, "n2"))
 MAYBE = operation(1, Put("x", "a"), LOST)
 
 
@@ -27,7 +28,7 @@ def reads(at_s: float, *values: str | None) -> list[Operation]:
 
 
 def problems(history: list[Operation], verdict: Verdict) -> dict[str, str]:
-    findings = [check(as_evidence(history)) for check in EVENTUAL.all_checks]
+    findings = [check(as_evidence(history, STARTS)) for check in EVENTUAL.all_checks]
     return {finding.check: finding.reason for finding in findings if finding.verdict is verdict}
 
 
@@ -92,12 +93,11 @@ def test_an_eventual_store_gets_nothing_that_needs_strong_consistency(is_eventua
 
 
 def test_the_final_reads_repeat_until_all_nodes_have_the_write_and_once_more() -> None:
-    starts = [Started(0, "n1"), Started(0, "n2")]
     history = [A]
     for responses in reads(2, None, None), reads(3, "a", None), reads(4, "a", "a"), reads(5, "a", "a"):
-        assert EVENTUAL.unread(as_evidence(history, starts), ["n1"], 2) == [Get("x")]
+        assert EVENTUAL.unread(as_evidence(history, STARTS), ["n1"], 2) == [Get("x")]
         history += responses
-    assert EVENTUAL.unread(as_evidence(history, starts), ["n1"], 2) == []
+    assert EVENTUAL.unread(as_evidence(history, STARTS), ["n1"], 2) == []
 
 
 LATER, SOON, DELETED = done(5, Put("x", "c"), 3), done(1.2, Put("x", "c"), 3), done(3, Delete("x"), 2)

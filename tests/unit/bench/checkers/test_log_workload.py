@@ -11,7 +11,6 @@ import pytest
 
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome, Request, Response
-from bench.core.timeline import FileDamaged
 from bench.core.verdict import Finding, Verdict, combined, first_violation
 from bench.core.workload import ClientState
 from bench.workloads.log import LOG
@@ -149,7 +148,6 @@ def test_explanation_has_the_entry_its_acknowledgement_and_each_reader() -> None
         ([append("a", 1), read(0, A)], "did not reach the end"),
         ([append("a", 1), append("end-1"), read(9, END), read(10)], "did not reach the end"),
         ([append("a", 1), append("end-1"), read(0, A, END), read(10), append("b")], "did not reach the end"),
-        ([append("a", 1), append("end-1"), read(0, A, END), read(0, node="n3")], "n3 did not read up to"),
     ],
 )
 def test_log_that_was_not_read_to_its_end_is_unknown(steps: list[Step], reason: str) -> None:
@@ -157,11 +155,11 @@ def test_log_that_was_not_read_to_its_end_is_unknown(steps: list[Step], reason: 
     assert (finding.verdict, reason in finding.reason) == (Verdict.UNKNOWN, True)
 
 
-@pytest.mark.parametrize(("damaged", "verdict"), [("n3", Verdict.VALID), ("n1", Verdict.UNKNOWN)])
-def test_only_a_damaged_node_may_stay_behind(damaged: str, verdict: Verdict) -> None:
+def test_a_node_that_stays_behind_must_be_read_again() -> None:
     history = history_of([append("a", 1), append("end-1"), read(0, A, END), read(0, node="n3")])
-    evidence = Evidence(tuple(history), {}, (FileDamaged(0.0, damaged, "log", 0, 1),))
-    assert acknowledged_entries_survive(evidence).verdict is verdict
+    evidence = Evidence(tuple(history), {}, ())
+    assert LOG.unread(evidence, ["n2"], 0) == []
+    assert LOG.unread(evidence, ["n3"], 0) == [Read(0)]
 
 
 @pytest.mark.parametrize("result", [True, False, "7", -1, 1.5, (0, 7)])

@@ -8,18 +8,19 @@ import pytest
 
 from bench.checkers import service_recovers
 from bench.cluster import Cluster
+from bench.cluster.final_requests import recovery_timeout_s
 from bench.core.case import Case, Settings
 from bench.core.faults import Crash
 from bench.core.operations import AdminRequest, Join, Leave, TakeSnapshot, Transfer
 from bench.core.periods import fault_periods
 from bench.core.schedule import Admin, AnyAction, Clients, Schedule
 from bench.core.status import NodeStatus
-from bench.core.timeline import Converged, Killed, RecoveryEnded, select
+from bench.core.timeline import Converged, EndingBegan, Killed, RecoveryEnded, select
 from bench.core.verdict import Verdict, by_precedence
 from bench.runs.checking import check_all
 from bench.simulated.backend import SimulatedBackend
 from bench.workloads.key_value.durability import acknowledged_writes_survive
-from bench.workloads.key_value.requests import Get, WriteRequest
+from bench.workloads.key_value.requests import WriteRequest
 from tests.unit.bench.cases import assert_recovered, play_and_recover
 
 THREE = ("n1", "n2", "n3")
@@ -74,16 +75,10 @@ def test_admin_request_is_retried_until_its_interval_ends() -> None:
 
 def test_clients_stop_when_their_interval_ends() -> None:
     backend = run_faults(Clients(at_s=0.5, for_s=1.5, number=4))
-    writes = [
-        op for op in backend.history if isinstance(op.request, WriteRequest) and op.request.client_id != "last wishes"
-    ]
+    (ending,) = select(backend.timeline, EndingBegan)
+    writes = [op for op in backend.history if isinstance(op.request, WriteRequest) and op.client < ending.first_client]
     invoked_s = [op.invoked_s - BEFORE_S for op in writes]
     assert 0.5 < min(invoked_s) < max(invoked_s) < 2.0
-
-
-def test_final_reads_are_served() -> None:
-    last = [op.request for op in run_faults().history if op.outcome == "ok"][-2:]
-    assert [request.freshness for request in last if isinstance(request, Get)] == ["linearizable", "lease"]
 
 
 class Starved(SimulatedBackend):
@@ -95,7 +90,7 @@ class Starved(SimulatedBackend):
 
 def test_served_requests_extend_the_recovery_deadline() -> None:
     backend = run_faults(Clients(at_s=0.5, for_s=1.5, number=1), kind=Starved)
-    assert backend.now_s > BEFORE_S + 40
+    assert backend.now_s > BEFORE_S + 3 + recovery_timeout_s(backend)
 
 
 @pytest.mark.parametrize("what", [Leave("leader"), Leave("follower"), Join("follower"), Transfer("follower")])
