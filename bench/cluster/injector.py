@@ -18,6 +18,7 @@ from bench.core.faults.base import ANY, ROLES, Handle
 from bench.core.faults.mechanisms import Hits, Mechanisms
 from bench.core.phrases import counted, listed
 from bench.core.roster import Standing
+from bench.core.status import members_of
 from bench.core.timeline import FaultArmed, FaultBegan, FaultEnded, ScenarioEnded, ScenarioFailed
 from faults.disk.file_calls import FileCall
 from faults.errors import UserError
@@ -221,7 +222,9 @@ class Injector:
     def _require_minority(self, node: str) -> None:
         backend = self._backend
         damaged = backend.alike(node, sorted(backend.roster().damaged | {node}))
-        if 2 * len(damaged) >= len(members := backend.alike(node, backend.roles or backend.members())):
+        nodes = backend.roles or members_of(backend.statuses().values()) or backend.plan.members
+        members = backend.alike(node, nodes)
+        if 2 * len(damaged) >= len(members):
             problem = f"{listed(damaged)} would be no minority of {counted(len(members), 'member')}"
             raise UserError(f"cannot damage a file of {node}: {problem}; damage fewer nodes, or use more")
 

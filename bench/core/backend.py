@@ -22,7 +22,7 @@ from bench.core.history import History, HistoryRecord
 from bench.core.operations import Operation, Request
 from bench.core.phrases import Blockers, no_node_has_role
 from bench.core.roster import Roster
-from bench.core.status import UNKNOWN_ROLE, NodeStatus, leader_among, members_of
+from bench.core.status import UNKNOWN_ROLE, NodeStatus, leader_among
 from bench.core.timeline import Record, Timeline
 from bench.core.workload import FULL_SPEED, OpGenerator, Rate, Workload, until_done
 from faults.disk.file_calls import FileCall
@@ -196,10 +196,6 @@ class Backend(abc.ABC):
 
     def aim_at(self, key: str) -> None:  # noqa: B027
         """Make the statuses of a sharded system report the leader of `key` from now on."""
-
-    def members(self) -> Collection[str]:
-        """Return the members that the nodes report, or else the initial ones."""
-        return members_of(self.statuses().values()) or self.plan.members
 
     def roster(self) -> Roster:
         """Return the roster according to the evidence so far."""

@@ -19,7 +19,7 @@ from bench.core.case import Plan
 from bench.core.errors import WaitTimeoutError
 from bench.core.evidence import Evidence
 from bench.core.operations import Join, Operation, Request
-from bench.core.status import NodeStatus, to_record
+from bench.core.status import NodeStatus, members_of, to_record
 from bench.core.timeline import (
     BenchFailed,
     Bypassed,
@@ -189,7 +189,7 @@ class LiveBackend(Backend):
 
     def _scrape_targets(self) -> dict[str, Address]:
         """Return the real port of each member, even if it is down, so Prometheus sees both sides of a partition."""
-        members = self.members()
+        members = members_of(self.statuses().values()) or self.plan.members
         return {node: self.links.client_route(node)[0] for node in self.nodes if node in members}
 
     def watching(self, watch: Watch, needs: Collection[str]) -> contextlib.AbstractContextManager[None]:
