@@ -164,7 +164,7 @@ def _hits(evidence: Evidence) -> Iterator[tuple[Fault, Hits | None]]:
     for began in evidence.records(FaultBegan):
         hits = combined_hits(ended.hits for ended in ends[began.number])
         if isinstance(began.fault, LinkFault):
-            if hits is None and ends[began.number]:  # An equal fault has hit before, and counting is expensive.
+            if hits is None and ends[began.number]:  # Older runs counted each kind only until it hit.
                 continue
             periods = fault_periods([began, *ends[began.number]])
             times_s = ((attempts_s[period.target], period) for period in periods)

@@ -4,7 +4,7 @@ import contextlib
 import random
 import threading
 from collections import Counter
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
 
@@ -15,7 +15,7 @@ from bench.live.external_clients import ExternalClients
 from bench.live.message_counts import MessageCounts
 from bench.live.node import LiveNode
 from bench.systems.protocol import System
-from faults.links import CLIENT, UP, Address, Link, LinkState, Route
+from faults.links import CLIENT, UP, Address, Link, Route
 from faults.network.proxies import ToxiproxyNetwork
 from faults.network.toxiproxy import ToxiproxyServer
 from faults.syscalls.interceptor import DatagramFilters
@@ -33,7 +33,7 @@ class LiveLinks(Links):
         self._external = external
         self._nodes, self._system, self._timeline, self.unit = nodes, system, timeline, system.traffic_unit
         self._rng, self._dropped_bytes = random.Random(f"{seed}/datagrams"), Counter[Link]()
-        self._have_hit: set[LinkState] = set()
+        self._last_traffic: dict[Link, int] = {}
         self._last_scan: Future[frozenset[Link]] | None = None
 
     @contextlib.contextmanager
@@ -72,33 +72,45 @@ class LiveLinks(Links):
         if any(link.source == CLIENT for link in links):  # A fault counts its traffic when it begins and ends.
             self._scan_client_links()
         dropped, returned = self.dropped_bytes(links), self.proxies.returned_bytes(links)
-        return {link: sent + dropped[link] + returned[link] for link, sent in self.counts.totals(links).items()}
+        traffic = {link: sent + dropped[link] + returned[link] for link, sent in self.counts.totals(links).items()}
+        self._last_traffic.update(traffic)
+        return traffic
 
     def count_before_stop(self, node: str) -> None:
         """Count the traffic of a node that is about to be paused or killed, unless faults must not wait for that."""
         if not self.counts_in_background:
             self.counts.read(node)
 
-    def count_from_now(self, links: Sequence[Link], count: CountTraffic) -> Callable[[Sequence[Link]], int] | None:
+    def count_from_now(self, links: Sequence[Link]) -> CountTraffic:
+        """Begin to count the `traffic` of links that have just become faulty.
+
+        In the background, the baseline is the last count before the fault, so the hits include the traffic since then.
+        A later baseline can miss everything: a leader that is cut off soon stops sending.
+        """
         if not self.counts_in_background:
-            return super().count_from_now(links, count)
-        if not links or (state := self.faults.states[links[0]]) in self._have_hit:
-            return None
+            return super().count_from_now(links)
+        before = self._last_traffic.copy()
+        sent = dict.fromkeys(links, 0)
+
+        def count(some: Sequence[Link]) -> None:
+            for link, total in self.traffic(some).items():
+                sent[link] = max(sent[link], total - before.get(link, 0))
 
         def count_until_hit() -> None:
-            before, pause_s = count(links), FIRST_COUNT_S
-            while not (sent.total() or self._closing.wait(pause_s)) and UP not in map(self.faults.states.get, links):
-                sent.update({link: max(0, total - before[link]) for link, total in count(links).items()})
+            pause_s = FIRST_COUNT_S
+            while UP not in map(self.faults.states.get, links):
+                count(links)
+                if any(sent.values()) or self._closing.wait(pause_s):
+                    return
                 pause_s *= 2
 
         def hits(some: Sequence[Link]) -> int:
             if counting.done():
                 counting.result()  # Re-raises its error.
-            if total := sum(sent[link] for link in some):
-                self._have_hit.add(state)
-            return total
+            if not any(sent.values()):
+                count(some)
+            return sum(sent[link] for link in some)
 
-        sent = Counter[Link]()
         counting = self._counters.submit(count_until_hit)
         return hits
 

@@ -24,6 +24,7 @@ from bench.rounds.load import Load
 from bench.rounds.steering import OUT_OF_TIME, Steer, Steering
 from bench.workloads import default_workload
 from faults.errors import UserError
+from faults.links import peer_links
 
 OVERHEAD_SHARE, CHECK_SHARE = 0.2, 0.05
 """The shares of a life for its start and ending, and for the checks between its rounds."""
@@ -76,6 +77,7 @@ class RoundRunner:
     def play(self, turn: Turn, steer: Steer) -> str:
         """Play one round and heal its faults. Return why it did not reach its state, or ""."""
         steering, missed = self._steering, ""
+        self._backend.links.traffic(peer_links(self._backend.nodes))  # Earlier traffic is no hit of this round.
         steering.begin_turn(turn)
         self._cluster.annotate(f"the round {turn.name} begins")
         with self._backend.processes.supervised():

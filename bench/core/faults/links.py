@@ -1,6 +1,6 @@
 """Faults of the network."""
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Annotated, ClassVar
 
@@ -8,7 +8,7 @@ import msgspec
 
 from bench.core import phrases
 from bench.core.faults.base import Fault, Handle, Milliseconds, Name
-from bench.core.faults.mechanisms import Hits, Mechanisms
+from bench.core.faults.mechanisms import CountTraffic, Hits, Mechanisms, growth_of
 from faults import cuts
 from faults.errors import UserError
 from faults.links import CLIENT, Link, LinkState, Mode, client_links, peer_links
@@ -27,16 +27,16 @@ class LinkFault(Fault, frozen=True):
         """The fault's share in the state of each link. The effects of overlapping faults add up."""
         raise NotImplementedError
 
-    def count_traffic(self, cluster: Mechanisms, links: Sequence[Link]) -> Mapping[Link, int]:
-        """Return for each link a counter that grows with the traffic that the fault affects."""
-        return cluster.links.traffic(links)
+    def count_from_now(self, cluster: Mechanisms, links: Sequence[Link]) -> CountTraffic:
+        """Begin to count the traffic that the fault affects."""
+        return cluster.links.count_from_now(links)
 
     def begin(self, cluster: Mechanisms, targets: Sequence[Link]) -> Handle:
         effect = self.effect
         cluster.links.faults.add(targets, effect)
-        sent = cluster.links.count_from_now(targets, partial(self.count_traffic, cluster))
+        sent = self.count_from_now(cluster, targets)
         end = partial(cluster.links.faults.remove, effect=effect)
-        return Handle(end, lambda links: Hits(sent(links), cluster.links.unit) if sent else None)
+        return Handle(end, lambda links: Hits(sent(links), cluster.links.unit))
 
 
 class OnLinks(LinkFault, frozen=True, kw_only=True):
@@ -156,8 +156,8 @@ class PacketLoss(OnLinks, frozen=True, kw_only=True):
     def effect(self) -> LinkState:
         return LinkState(loss=self.loss)
 
-    def count_traffic(self, cluster: Mechanisms, links: Sequence[Link]) -> Mapping[Link, int]:
-        return cluster.links.dropped_bytes(links)
+    def count_from_now(self, cluster: Mechanisms, links: Sequence[Link]) -> CountTraffic:
+        return growth_of(cluster.links.dropped_bytes, links)
 
 
 class MessageFaults(LinkFault, frozen=True, kw_only=True):

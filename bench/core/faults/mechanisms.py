@@ -13,7 +13,14 @@ from faults.active import ActiveFaults
 from faults.links import Address, Link, LinkState
 from faults.nodes import DOWN, HEALTHY, Damage, NodeState
 
-CountTraffic = Callable[[Sequence[Link]], Mapping[Link, int]]
+CountTraffic = Callable[[Sequence[Link]], int]
+"""Returns the traffic on some of a fault's links since the fault began."""
+
+
+def growth_of(counters: Callable[[Sequence[Link]], Mapping[Link, int]], links: Sequence[Link]) -> CountTraffic:
+    """Read the counters of the links now, and return a function for their growth."""
+    before = counters(links)
+    return lambda some: sum(total - before[link] for link, total in counters(some).items())
 
 
 class Hits(NamedTuple):
@@ -166,12 +173,11 @@ class Links(abc.ABC):
     unit = "message"
     """The unit of `traffic`."""
     counts_in_background = False
-    """Whether faults must not wait for the counting of their traffic. Each kind is then counted until it hits."""
+    """Whether faults must not wait for the counting of their traffic. Each is then counted only until it hits."""
 
-    def count_from_now(self, links: Sequence[Link], count: CountTraffic) -> Callable[[Sequence[Link]], int] | None:
-        """Return a function for the growth of the counters of some of these faulty links, if they are counted."""
-        before = count(links)
-        return lambda some: sum(total - before[link] for link, total in count(some).items())
+    def count_from_now(self, links: Sequence[Link]) -> CountTraffic:
+        """Begin to count the `traffic` of links that have just become faulty."""
+        return growth_of(self.traffic, links)
 
     @abc.abstractmethod
     def traffic(self, links: Collection[Link]) -> Mapping[Link, int]:

@@ -57,7 +57,7 @@ class ProxiedNetwork(Network):
                 faults=self.proxies.faults,
                 traffic=lambda links: dict.fromkeys(links, self.sent),
                 unit="message",
-                count_from_now=lambda links, count: Links.count_from_now(backend.links, links, count),
+                count_from_now=lambda links: Links.count_from_now(backend.links, links),
             ),
             timeline=SimpleNamespace(record=self.timeline.append),
             require=lambda *needs: None,
