@@ -61,7 +61,7 @@ PIPED_PROGRESS_EVERY_S = 30.0
 @click.option("--length", type=click.IntRange(1, 3600), metavar="SECONDS", help="Simulated only: the schedule length.")
 @click.option("--faults", default="", metavar="NAMES", help="Only these faults (cut,pause), or all but those (-crash).")
 @click.option("--rounds", default="", metavar="NAMES", help="Live only: the same for rounds. FILE.py adds your own.")
-@click.option("--for", "limit_ms", type=Milliseconds(), help="Stop exploring after this time, such as 10m.")
+@click.option("--for", "limit_ms", type=Milliseconds(), help="Begin no case or round after this time, such as 10m.")
 @click.option("--keep-going", is_flag=True, help="Continue past INVALID, and then shrink one case of each kind.")
 @click.option("--shard", metavar="K/N", help="Run the Kth of N parts of the seeds as a campaign; see `runs merge`.")
 @click.option("--dask", metavar="local|ADDRESS", help="Run the seeds as a campaign on a Dask cluster.")
@@ -207,7 +207,7 @@ def _print_total(out: Console, search: Search) -> None:
         verdict = f"{search.verdict:7}" if first is None else f"{total.verdict} at seed {first},"
         unknown = f"; no verdict for seeds {format_ranges(total.unknown)}" if total.unknown else ""
         cases = f"{counted(count(total.seeds), 'schedule')} of {search.space.nodes} nodes"
-        cases = f"after {counted(count(total.seeds), 'case')}" if search.space.rounds else cases
+        cases = f"after {counted(count(total.seeds) + count(total.unknown), 'case')}" if search.space.rounds else cases
         print_lines(out, f"{verdict} {cases}{unknown}")
     if total.cpu_s:
         print_lines(out, f"        {total.virtual_s:.0f} s of virtual time, {total.speed} times real time on each core")

@@ -14,6 +14,8 @@ from bench.report.page import template
 from bench.runs.store import write_atomically
 from bench.search.summary import Summary
 
+MAX_UNDECIDED_SHOWN = 3
+
 
 def summary_text(summary: Summary) -> str:
     headline, *totals = _totals(summary)
@@ -46,12 +48,16 @@ def write_summary_page(summary: Summary, folder: Path) -> Path:
 
 
 def _totals(summary: Summary) -> Iterator[str]:
-    undecided = f", and {summary.undecided} without a verdict" if summary.undecided else ""
-    cases = counted(sum(summary.cases.values()), "case")
+    by_result = {**summary.cases, "UNKNOWN": summary.undecided, "interrupted": summary.interrupted}
+    cases = counted(sum(by_result.values()), "case")
+    if results := [f"{number} {result}" for result, number in by_result.items() if number]:
+        cases += f" ({', '.join(results)})"
     played, reached = sum(it.played for it in summary.rounds), sum(it.reached for it in summary.rounds)
-    yield f"{cases} in {summary.seconds:.0f} s{undecided}; rounds that reached their state: {reached} of {played}"
+    yield f"{cases} in {summary.seconds:.0f} s; rounds that reached their state: {reached} of {played}"
     if summary.why_unknown:
         yield summary.why_unknown
+    for run, reason in list(summary.why_undecided.items())[:MAX_UNDECIDED_SHOWN]:
+        yield f"no verdict for {run}: {reason}"
     points = f"{summary.points_tried} of {counted(summary.points_seen, 'crash point')} tried"
     yield f"{counted(summary.acknowledged, 'operation')} acknowledged{f'; {points}' * bool(summary.points_seen)}"
     yield from terminal.expected(summary.expected)

@@ -7,7 +7,6 @@ The nemesis, the recovery and the user's `bench.cluster.Cluster` reach time, sta
 import abc
 import contextlib
 import itertools
-import math
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
@@ -89,8 +88,6 @@ class Backend(abc.ABC):
     """The capabilities that the run will use. Set them before the cluster is opened."""
     left_out: Collection[str] = ()
     """The capabilities that the run must not use."""
-    ends_s = math.inf
-    """The time at which the run is cut short."""
     operations: Sequence[str] = ()
     """The names that `Perform` accepts."""
     chosen_workload: Workload | None = None

@@ -7,6 +7,7 @@ The checks also run between rounds, but only to end the life early. The run's ve
 
 import contextlib
 import math
+from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -16,20 +17,20 @@ from bench.cluster.recovery import Recovery
 from bench.core.case import Case, LoadSize, Turn
 from bench.core.errors import NoSuchNodeError, UnsupportedError, WaitTimeoutError
 from bench.core.faults import DamagedFile, Target
+from bench.core.operations import Access
 from bench.core.phrases import listed
 from bench.core.timeline import RoundEnded, RoundsPlanned, RoundsStopped
 from bench.core.verdict import Finding, Verdict
 from bench.core.workload import Workload
 from bench.rounds.load import Load
-from bench.rounds.steering import OUT_OF_TIME, Steer, Steering
+from bench.rounds.steering import Steer, Steering
 from bench.workloads import default_workload
 from faults.errors import UserError
 from faults.links import peer_links
+from faults.unpatched import time
 
 OVERHEAD_SHARE, CHECK_SHARE = 0.2, 0.05
 """The shares of a life for its start and ending, and for the checks between its rounds."""
-SPARE_SHARE = 0.15
-"""The share of a case's time that is kept for a slow ending. A case without its ending has no verdict."""
 MAX_WRITES = 20_000
 """A longer history takes too long to check."""
 MIN_ROUNDS = 14
@@ -37,12 +38,16 @@ MIN_ROUNDS = 14
 TRIES_ALONE = 3
 
 
+class NeverServedError(UserError):
+    """A new cluster that acknowledged no write, so that no round can begin and nothing needs an ending."""
+
+
 @dataclass(frozen=True)
 class Budget:
     """The limits and the memory of a search. Its cases play only as many of their rounds as are worth a start."""
 
     ends_at: float = math.inf
-    """In seconds since the epoch."""
+    """The time after which only a case's first round begins, in seconds since the epoch."""
     points: tuple[tuple[str, str], ...] = ()
     """The round and the crash point of each fault that earlier cases have placed at one."""
     progress: Path | None = None
@@ -66,8 +71,19 @@ class RoundRunner:
             steering.wait_for_writes(3 * len(load.nodes))
             load.follow_latency()
         except WaitTimeoutError as error:
-            raise UserError(f"{error}; check the client, or raise --patience") from None
+            problem = f"{error} ({self._describe_start()}); check the client and the nodes' logs, or raise --patience"
+            if load.writes:
+                raise UserError(problem) from None
+            raise NeverServedError(f"the cluster never started: {problem}") from None
         steering.all_serve = {op.node for op in load.writes} == {*load.nodes}
+
+    def _describe_start(self) -> str:
+        """Return the most common error of the writes so far, and each node's status."""
+        failed = [op for op in self._backend.history if op.request.access is Access.WRITE and not op.ok]
+        errors = Counter(op.reason or "no response" for op in failed)
+        facts = [f"most common error: {error}" for error, _ in errors.most_common(1)]
+        facts += [f"{node}: {status or 'no status'}" for node, status in self._backend.statuses().items()]
+        return "; ".join(facts)
 
     @property
     def _ending_s(self) -> float:
@@ -119,20 +135,19 @@ class RoundRunner:
             self.end()
 
     def _within(self, budget: Budget, case: Case) -> Iterator[Turn]:
-        """Yield rounds until the start and the ending have become a small share of the life, and then the last one."""
+        """Yield rounds until the start and the ending have become a small share of the life, and then the last one.
+
+        The end of the search stops all rounds but the first.
+        """
         self._steering.tries.update(budget.points)
-        if not self._has_time():
-            raise UserError(OUT_OF_TIME)
         until_s = (self._start_s + self._ending_s) / OVERHEAD_SHARE - self._ending_s
         for number, turn in enumerate(case.rounds, 1):
             is_young = number <= MIN_ROUNDS or self._cluster.now_s < until_s
             is_young &= len(self._steering.load.writes) < MAX_WRITES
-            if (is_young or number == len(case.rounds)) and self._has_time():
+            if is_young or number == len(case.rounds):
                 yield turn
-
-    def _has_time(self) -> bool:
-        self._steering.until_s = (1 - SPARE_SHARE) * self._backend.ends_s - self._ending_s
-        return self._cluster.now_s < self._steering.until_s
+            if time.time() >= budget.ends_at:
+                return
 
     def _check_if_due(self, check: Callable[[], Finding | None]) -> Finding | None:
         if (since_s := self._cluster.now_s) < self._check_at_s:

@@ -1,7 +1,6 @@
 """`Steering`, the steps of a round. A wait that times out ends the round, which has then not reached its state."""
 
 import contextlib
-import math
 import random
 import statistics
 from collections import Counter
@@ -30,7 +29,6 @@ T = TypeVar("T")
 POLL_S = 0.015
 ANNOUNCED_OUTAGE_S = 4.0
 """The rest of a wait once a node has logged an outage that its description expects."""
-OUT_OF_TIME = "the search ran out of time"
 GUESSED_INTERVAL, LONG_INTERVAL = 200, 1000
 """The writes between two compactions if the description omits them, and the number that takes many clients."""
 
@@ -61,8 +59,6 @@ class Steering:
 
     def __init__(self, cluster: Cluster, load: Load) -> None:
         self.cluster, self.load, self.supports = cluster, load, cluster.backend.supports
-        self.until_s = math.inf
-        """The time at which every wait gives up."""
         self.tries = Counter[tuple[str, str]]()
         """The faults so far at each crash point, by round and point."""
         self.all_serve = False
@@ -180,8 +176,6 @@ class Steering:
         """Return the first truthy value of `condition`, or None after that time. The round continues either way."""
         backend, deadline_s = self.cluster.backend, self.cluster.now_s + seconds
         while (polled_s := backend.now_s) < deadline_s:
-            if polled_s > self.until_s:
-                raise WaitTimeoutError(OUT_OF_TIME)
             if result := condition():
                 return result
             backend.pass_time(backend.now_s + min(POLL_S + 2 * (backend.now_s - polled_s), 10 * POLL_S))

@@ -38,7 +38,7 @@ from bench.core.workload import Workload
 from bench.events import listing
 from bench.live.backend import LiveCluster
 from bench.rounds import Round
-from bench.rounds.runner import Budget, RoundRunner
+from bench.rounds.runner import Budget, NeverServedError, RoundRunner
 from bench.runs import checking, store
 from bench.runs.checking import OUTCOME
 from bench.runs.manifest import Manifest, RunKind
@@ -55,16 +55,15 @@ from faults.disk.data_loss import DiskModel
 from faults.errors import DISK_FULL_ERRNOS, UserError
 from faults.install.download import find_server
 from faults.processes.signals import preserving_interrupt
-from faults.unpatched import time
 
 START_STOP_LIMIT_S = 120.0
 """The time limit for starting a cluster, and again for stopping it."""
 MAX_PENDING_SHOWN = 5
-CUT_SHORT = "it was cut short by the end of the search, or because it was already INVALID"
 LEFT_OUT = "left out"
 """The `rule` of the finding for the faults of a case that the cluster cannot inject."""
 TIME_LIMIT, FAILED_WAIT = "time limit", "wait"
-"""Two values of an outcome's `rule`."""
+NEVER_SERVED = "never served"
+"""Values of an outcome's `rule`."""
 
 OnFailure = Callable[[Cluster, Finding], None]
 
@@ -224,7 +223,6 @@ def run_case(
             scenario = _with_rounds(scenario, case, known, budget)
             # Intercepting every write is slow and needs a restart, so only a case that asks for it fills a disk.
             cluster.backend.left_out = {*case.left_out, "full_disk"} - {*scenario.needs}
-        cluster.backend.ends_s = budget.ends_at - time.time() if budget else math.inf
         run = _run(scenario, cluster, recording, skipped)
         if budget and run.coverage.rounds:
             recording.store_case(run.as_played(case))
@@ -335,7 +333,7 @@ def _start_play_stop(
     cluster.injector.keep_on_failure.enabled = on_failure is not None or scenario.name in SCENARIOS
     try:
         with ExitStack() as stop_limit, ExitStack() as running:
-            with time_limit(min(limit_s, cluster.backend.ends_s)):
+            with time_limit(limit_s):
                 running.enter_context(cluster if scenario.starts_nodes else cluster.opened())
             # This callback starts the time limit just before the cluster stops; `stop_limit` cancels it afterwards.
             running.callback(lambda: stop_limit.enter_context(time_limit(limit_s)))
@@ -364,9 +362,8 @@ def play(scenario: Scenario, cluster: Cluster) -> Finding:
     A violated invariant is INVALID, and a failed assertion or wait is FAILED. A missing capability is SKIPPED. Any
     other exception, or exceeding the time limit, is UNKNOWN.
     """
-    limit_s = min(scenario.limit_s, max(0.1, cluster.backend.ends_s - cluster.now_s))
     try:
-        with time_limit(limit_s):
+        with time_limit(scenario.limit_s):
             scenario.play(cluster)
             cluster.backend.check_clients()
             cluster.injector.check_blocks()
@@ -384,8 +381,9 @@ def play(scenario: Scenario, cluster: Cluster) -> Finding:
     except UnsupportedError as error:
         return Finding(OUTCOME, Verdict.SKIPPED, str(error))
     except TimeLimitError as error:
-        reason = f"it did not end within {limit_s:.4g} s" if limit_s == scenario.limit_s else CUT_SHORT
-        return _timed_out(cluster, error, reason)
+        return _timed_out(cluster, error, f"it did not end within {scenario.limit_s:.4g} s")
+    except NeverServedError as error:
+        return Finding(OUTCOME, Verdict.UNKNOWN, str(error), cluster.now_s, rule=NEVER_SERVED)
     except BaseException as error:
         if _ends_all_runs(error):
             raise
@@ -401,7 +399,7 @@ def recover(scenario: Scenario, cluster: Cluster, outcome: Finding) -> Finding:
     Nothing is left to recover if the cluster never started, or if an invariant or the time limit broke into a step.
     """
     backend = cluster.backend
-    if not backend.has_been_ready or backend.violation or outcome.rule == TIME_LIMIT:
+    if not backend.has_been_ready or backend.violation or outcome.rule in (TIME_LIMIT, NEVER_SERVED):
         return outcome
 
     def end(_: Cluster) -> None:

@@ -15,9 +15,9 @@ import msgspec
 from bench.core.coverage import Coverage
 from bench.core.verdict import Finding, Fingerprint, Verdict
 from bench.rounds.runner import Budget
-from bench.rounds.steering import OUT_OF_TIME
 from bench.runs import case_file
 from bench.runs.manifest import code_digest
+from bench.runs.runner import Run
 from bench.search.campaign import Campaign, Exploration, Failure
 from bench.search.cases import SearchSpace
 from bench.search.dask_cluster import dask_workers, why_incompatible
@@ -31,7 +31,7 @@ from bench.systems.bundle import Bundle
 from faults.errors import UserError
 
 CHUNK_CPU_S = 2.0
-SAVE_EVERY_S, OVERTIME_S = 5.0, 2.0
+SAVE_EVERY_S = 5.0
 MAX_UNKNOWN_AT_START = 10
 
 
@@ -54,8 +54,11 @@ class Search:
         self._shrunk: dict[Fingerprint | None, Trial] = {}
         self.coverage, self.verdicts = Coverage(), Counter[str]()
         """The coverage and the number of this search's stored runs that have a verdict."""
-        self.checks: dict[str, Finding] = {}
-        """A finding of each check in those runs, SKIPPED only if all were."""
+        self.skipped: dict[str, list[Finding]] = {}
+        """For each check, one SKIPPED finding of each of those runs that has any."""
+        self.undecided: list[Run] = []
+        """The stored runs without a verdict."""
+        self._submitted: Ranges = ()
         self.found_s: dict[Fingerprint | None, float] = {}
         """The seconds until each kind of violation was first reported."""
         self.playing: list[str] = []
@@ -78,6 +81,11 @@ class Search:
         return self.result.verdict if is_enough or self.result.failures else Verdict.UNKNOWN
 
     @property
+    def interrupted(self) -> Ranges:
+        """The seeds that were in flight when the search stopped, as at an INVALID or Ctrl-C."""
+        return difference(self._submitted, union(self.total.seeds, self.total.unknown))
+
+    @property
     def _has_run(self) -> bool:
         """Whether a seed of this shard is done, now or earlier."""
         return difference(self._shard, self.result.seeds) != self._shard
@@ -89,12 +97,13 @@ class Search:
         return dask_workers(dask, self.world, report)
 
     def run(self, workers: Workers, limit_s: float = math.inf) -> Generator[list[Trial], None, None]:
-        """Run the seeds for about `limit_s`, and yield the new trials at least every `POLL_S`.
+        """Run the seeds, and yield the new trials at least every `POLL_S`.
 
+        After `limit_s` no case begins, and those in flight finish their round and their ending.
         A campaign is saved now and then, at each new kind of violation, and when the generator is closed.
         """
         saved_s, progress = time.monotonic(), tempfile.TemporaryDirectory(ignore_cleanup_errors=True)
-        budget = Budget(time.time() + limit_s + OVERTIME_S, progress=None if workers.scratch else Path(progress.name))
+        budget = Budget(time.time() + limit_s, progress=None if workers.scratch else Path(progress.name))
         try:
             for trials in self._results(workers, budget, time.monotonic() + limit_s):
                 kinds = len(self.total.failures)
@@ -127,11 +136,11 @@ class Search:
                     it.fingerprint: time.monotonic() - self._began_s for it in trial.by_kind()
                 } | self.found_s
                 self.stored += trial.by_kind()
-                for finding in trial.run.findings:
-                    if finding.verdict is not Verdict.SKIPPED or finding.check not in self.checks:
-                        self.checks[finding.check] = finding
+                skipped = [finding for finding in trial.run.findings if finding.verdict is Verdict.SKIPPED]
+                for check, finding in {finding.check: finding for finding in skipped}.items():
+                    self.skipped.setdefault(check, []).append(finding)
             else:
-                self.coverage += Coverage(expected=trial.run.coverage.expected)
+                self.undecided.append(trial.run)
 
     def _runner(self, workers: Workers, budget: Budget) -> RunCase:
         if self.world.IS_DETERMINISTIC:  # A simulated case needs no files, and leaves none.
@@ -155,6 +164,7 @@ class Search:
                 seeds, run_case = difference(seeds, ranges_of(chunk)), self._runner(workers, budget)
                 future = workers.executor.submit(run_chunk, code_digest(), chunk, self.space, run_case, keep_going)
                 running[future] = chunk
+                self._submitted = union(self._submitted, ranges_of(chunk))
             if not running:  # There are no workers.
                 time.sleep(POLL_S)
             trials: list[Trial] = []
@@ -166,12 +176,11 @@ class Search:
                     trials += map(receive, future.result())
             files = [budget.progress / str(chunk[0]) for chunk in running.values() if budget.progress]
             self.playing = [file.read_text() for file in files if file.exists()]
-            # A live case that the time limit has cut short, or left no round, says nothing about the system.
-            is_late = time.monotonic() > deadline_s or any(OUT_OF_TIME in it.finding.reason for it in trials)
-            yield [it for it in trials if it.is_decided or not (is_late and it.run)]
-            if is_late and self.world.IS_DETERMINISTIC:
-                return
-            seeds = () if is_late else seeds
+            yield trials
+            if time.monotonic() > deadline_s:
+                seeds = ()
+                if not capacity:  # No worker is left to finish the cases in flight.
+                    return
 
     def stored_trial(self, failure: Failure, follow: Callable[[Iterator[Trial]], Iterable[Trial]]) -> Trial | None:
         """Return a stored trial with the failure's violation, or None if it does not recur.

@@ -6,6 +6,7 @@ import msgspec
 
 from bench.core.coverage import Coverage
 from bench.core.periods import round_of, shows_in_ending
+from bench.core.phrases import counted
 from bench.core.verdict import Verdict
 from bench.live.capabilities import why_unsupported_here
 from bench.rounds import Round
@@ -62,6 +63,11 @@ class Summary(msgspec.Struct, frozen=True):
     cases: Mapping[str, int]
     """The number of cases with a verdict, by that verdict."""
     undecided: int
+    """The UNKNOWN cases. Their rounds, faults and operations are counted, but close no gap of `not_tested`."""
+    why_undecided: Mapping[str, str]
+    """The reason of each UNKNOWN case, by the ID of its run."""
+    interrupted: int
+    """The cases that were in flight when the search stopped."""
     acknowledged: int
     """The operations that succeeded."""
     points_tried: int
@@ -80,11 +86,12 @@ class Summary(msgspec.Struct, frozen=True):
 
 def summarise(search: Search, seconds: float) -> Summary:
     """Return the summary of the cases that this search has played, without a campaign's earlier ones."""
-    coverage, violations, known = search.coverage, tuple(_violations(search)), known_rounds(search.world.round_file)
-    skipped = ((name, it.reason) for name, it in search.checks.items() if it.verdict is Verdict.SKIPPED)
+    coverage = sum((run.coverage for run in search.undecided), search.coverage)
+    violations = tuple(_violations(search))
+    known = known_rounds(search.world.round_file)
     failed = (*search.stored, *search.smallest_trials().values())
     found = {(_only_round(trial), trial.finding.verdict) for trial in failed}
-    tried = {(it.turn.name, it.turn.point) for it in coverage.rounds if it.turn.point and not it.missed}
+    tried = {(it.turn.name, it.turn.point) for it in search.coverage.rounds if it.turn.point and not it.missed}
     return Summary(
         system=search.space.system,
         verdict=search.verdict,
@@ -92,6 +99,8 @@ def summarise(search: Search, seconds: float) -> Summary:
         seconds=round(seconds, 1),
         cases=dict(search.verdicts),
         undecided=count(search.total.unknown),
+        why_undecided={run.folder.name: run.decisive.reason for run in search.undecided},
+        interrupted=count(search.interrupted),
         acknowledged=coverage.acknowledged,
         points_tried=len(tried),
         points_seen=len({(it.turn.name, point) for it in coverage.rounds for point in it.points}),
@@ -101,7 +110,7 @@ def summarise(search: Search, seconds: float) -> Summary:
         faults=tuple(FaultRow(kind, played, coverage.hit[kind]) for kind, played in coverage.played.most_common()),
         violations=violations,
         expected=dict(coverage.expected.most_common()),
-        not_tested=_grouped([*_gaps(search, known.values()), *skipped]),
+        not_tested=_grouped([*_gaps(search, known.values()), *_skipped_checks(search)]),
     )
 
 
@@ -168,6 +177,14 @@ def _gaps(search: Search, rounds: Collection[Round]) -> Iterator[tuple[str, str]
         yield "compactions, perhaps", COMPACTIONS.advice
     if coverage.hit["power_loss"] and (space.disk or system.disk) != "posix":
         yield "missing syncs of folders", FOLDER_SYNCS.advice
+
+
+def _skipped_checks(search: Search) -> Iterator[tuple[str, str]]:
+    """Yield each check that a case with a verdict has skipped, with one reason and the number of such cases."""
+    cases = counted(search.verdicts.total(), "case")
+    for check, findings in search.skipped.items():
+        reason = findings[0].reason.partition(";")[0]
+        yield check, f"{reason} (in {len(findings)} of {cases})"
 
 
 def _grouped(gaps: Iterable[tuple[str, str]]) -> dict[str, str]:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import math
+import re
 from pathlib import Path
 
 import pytest
@@ -12,6 +14,7 @@ from bench.core.case import Case, LoadSize, Turn
 from bench.core.operations import Outcome
 from bench.core.timeline import Killed, RecoveryEnded
 from bench.core.verdict import Verdict, Visibility
+from bench.core.workload import Workload
 from bench.report.terminal import explain
 from bench.rounds import ROUNDS
 from bench.rounds.registry import SETTINGS
@@ -23,6 +26,7 @@ from bench.simulated.backend import SimulatedCluster
 from bench.workloads import WORKLOADS
 from bench.workloads.key_value.requests import Cas, Delete, Get, Put
 from faults.errors import UserError
+from faults.links import peer_links
 from tests.marks import long_except
 
 OWN_ROUNDS = '''
@@ -155,6 +159,29 @@ def test_a_round_injects_no_fault_that_is_left_out(name: str, tmp_path: Path) ->
     assert run.coverage.rounds, explain(run.stored)
     assert left_out & {*run.coverage.played} == set()
     assert [it.missed for it in run.coverage.rounds if "leaves out" in it.missed] == [], "it has an undeclared need"
+
+
+@pytest.mark.parametrize(("ends_at", "rounds"), [(0, 1), (math.inf, 3)])
+def test_the_end_of_a_search_stops_further_rounds_but_no_ending(ends_at: float, rounds: int, tmp_path: Path) -> None:
+    case = case_of("harmless", "harmless", "harmless")
+    run = run_case(case, runs=tmp_path, world="simulated", round_file=write_rounds(tmp_path), budget=Budget(ends_at))
+    assert run.verdict is Verdict.VALID, explain(run.stored)
+    assert [ended.missed for ended in run.coverage.rounds] == [""] * rounds
+    assert len(list(run.stored.evidence().records(RecoveryEnded))) == 2
+
+
+def test_a_cluster_that_never_serves_says_why_and_gets_no_ending(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def cut_all_links(cluster: SimulatedCluster, workload: Workload, size: LoadSize) -> RoundRunner:
+        cluster.network.cut(peer_links(cluster.nodes))
+        return RoundRunner(cluster, workload, size)
+
+    monkeypatch.setattr("bench.runs.runner.RoundRunner", cut_all_links)
+    run = play(case_of("harmless"), tmp_path)
+    assert run.verdict is Verdict.UNKNOWN
+    assert re.match("the cluster never started: .*most common error: .*n1: .*led by nobody", run.decisive.reason)
+    assert not list(run.stored.evidence().records(RecoveryEnded))
 
 
 def test_in_a_sharded_system_a_writer_gives_up_a_key_that_its_node_refuses() -> None:

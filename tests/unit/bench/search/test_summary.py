@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections import Counter
+from concurrent.futures import Executor, Future
 from pathlib import Path
 from types import SimpleNamespace
+from typing import cast
 
 import pytest
 
@@ -17,8 +19,9 @@ from bench.rounds import ROUNDS
 from bench.runs.runner import Run
 from bench.search.cases import SearchSpace
 from bench.search.explore import Search
-from bench.search.summary import summarise
-from bench.search.trial import Trial
+from bench.search.pool import Workers
+from bench.search.summary import Summary, summarise
+from bench.search.trial import PASSED, Trial
 from bench.search.worlds import Live
 
 ROUND, POINTS = "crash_while_serving[crash]", ("create log", "remove log")
@@ -30,6 +33,7 @@ COVERAGE = Coverage(
         RoundEnded(2, 0, Turn(ROUND, 0, POINTS[0]), "", POINTS),
         RoundEnded(5, 2, Turn(ROUND, 1, POINTS[1]), "no majority served", POINTS),
     ),
+    acknowledged=50,
     longest_outage=(2.5, ROUND),
 )
 
@@ -86,3 +90,41 @@ def test_the_missing_faults_of_messages_are_listed_as_not_tested(peers: str, tmp
     gaps = " ".join(summarise(search, seconds=1).not_tested)
     assert "duplication and reordering of messages within a TCP connection" in gaps
     assert ("delay, duplication and reordering of datagrams" in gaps) == ("udp" in peers)
+
+
+def summary_of(search: Search, cases: list[list[Finding] | None]) -> Summary:
+    """Run cases at once that end with these findings. A case without findings never ends."""
+
+    def submit(_: object, code: str, seeds: range, *arguments: object) -> Future[list[Trial]]:
+        future = Future[list[Trial]]()
+        if findings := cases[seeds[0]]:
+            run = Run("case", search.world.runs / str(seeds[0]), tuple(findings), 1, None, COVERAGE)
+            future.set_result([Trial.of(search.space.case_of(seeds[0]), run)])
+        return future
+
+    search.coverage = Coverage()
+    executor = cast("Executor", SimpleNamespace(submit=submit))
+    list(search.run(Workers(executor, lambda: len(cases)), limit_s=0))
+    search.stored.clear()  # These runs have no reports.
+    return summarise(search, seconds=1)
+
+
+def test_an_unknown_case_at_the_time_limit_is_counted_with_its_rounds(search: Search) -> None:
+    summary = summary_of(search, [[PASSED], [Finding("outcome", Verdict.UNKNOWN, "n3 is stuck")]])
+    assert summary_text(summary).startswith("UNKNOWN 2 cases (1 VALID, 1 UNKNOWN)")
+    assert "n3 is stuck" in summary_text(summary)
+    assert summary.rounds[0].played == 4
+    assert summary.acknowledged == 2 * COVERAGE.acknowledged
+
+
+def test_a_case_in_flight_at_an_invalid_is_counted_as_interrupted(search: Search) -> None:
+    summary = summary_of(search, [None, [Finding("outcome", Verdict.INVALID, "")]])
+    assert "2 cases (1 INVALID, 1 interrupted)" in summary_text(summary)
+
+
+def test_a_check_that_only_some_cases_skip_is_counted(search: Search) -> None:
+    met = Finding("obligation", Verdict.VALID, "all nodes restarted")
+    skipped = Finding("obligation", Verdict.SKIPPED, "no restart")
+    summary = summary_of(search, [[met], [PASSED, skipped, skipped], [met]])
+    assert summary.not_tested["obligation"] == "no restart (in 1 of 3 cases)"
+    assert PASSED.check not in summary.not_tested
