@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator, Sequence
 
 from bench.checkers.availability import gaps_of
 from bench.checkers.majorities import majorities
-from bench.core.coverage import Coverage
+from bench.core.coverage import Coverage, RoundResult, never_reached
 from bench.core.evidence import Evidence
 from bench.core.faults import Fault, LinkFault, MessageFaults, Target
 from bench.core.faults.base import NODE, combined_hits
@@ -34,6 +34,8 @@ from bench.core.verdict import Finding, Verdict
 from faults.links import CLIENT, Link
 
 MAX_LOSSES_SHOWN = 3
+NOT_REACHED = "not reached"
+"""The `rule` of the finding for a round that never reached its state."""
 
 
 def faults_hit(evidence: Evidence) -> Finding:
@@ -51,13 +53,12 @@ def _check_hits(check: str, evidence: Evidence, *, allows_chance: bool) -> Findi
         return Finding(check, Verdict.UNKNOWN, bypass)
     if missed := _missed_upgrade(evidence, allows_chance=allows_chance):
         return Finding(check, Verdict.UNKNOWN, missed)
-    faults_s = [began.at_s for began in evidence.records(FaultBegan)]  # A round without a fault is no evidence.
-    rounds = [
-        it for it in evidence.records(RoundEnded) if it.missed or any(it.since_s <= s < it.at_s for s in faults_s)
-    ]
-    if rounds and all(it.missed for it in rounds):
-        return Finding(check, Verdict.UNKNOWN, f"no round reached its state; {rounds[-1].turn}: {rounds[-1].missed}")
-    each = list(_hits(evidence))
+    # A round without a fault is no evidence.
+    rounds = [result for result in round_results(evidence) if result.ended.missed or result.has_faults]
+    if rounds and all(result.ended.missed or result.fault_missed for result in rounds):
+        last = rounds[-1]
+        return Finding(check, Verdict.UNKNOWN, f"no round reached its state; {last.ended.turn}: {last.why_not_reached}")
+    each = [(record.fault, hits) for record, hits in _hits(evidence)]
     if not each:
         return Finding(check, Verdict.SKIPPED, "no fault was injected")
     have_hit = [fault for fault, hits in each if hits is None or not hits.missed]
@@ -73,6 +74,30 @@ def _check_hits(check: str, evidence: Evidence, *, allows_chance: bool) -> Findi
     reason = f"{counted(len(each), 'fault')}{affected}"
     losses = tuple(dict.fromkeys(f"{loss.node} {loss.phrase}" for loss in evidence.records(UnsyncedDataLost)))
     return Finding(check, Verdict.VALID, "; ".join((reason, *losses[:MAX_LOSSES_SHOWN])), details=losses)
+
+
+def unreached_rounds(evidence: Evidence) -> list[Finding]:
+    """Return a line under "not tested" for each round that was played, but never reached its state."""
+    reasons = never_reached(round_results(evidence))
+    return [Finding(f"the state of {name}", Verdict.SKIPPED, why, rule=NOT_REACHED) for name, why in reasons.items()]
+
+
+def round_results(evidence: Evidence) -> list[RoundResult]:
+    """Return the result of each round. Each kind of fault that it needs and injects must hit once within it."""
+    rounds = list(evidence.records(RoundEnded))
+    faults = list(_hits(evidence)) if rounds else []
+    results = []
+    for ended in rounds:
+        misses: dict[str, list[str]] = defaultdict(list)
+        for record, hits in faults:
+            if ended.since_s <= record.at_s < ended.at_s:
+                misses[record.fault.kind].append(hits.missed if hits else "")
+        missed = [kind for kind, reasons in misses.items() if all(reasons)]
+        if len(missed) < len(misses):  # Beside a fault that has hit, the optional ones may miss.
+            missed = [kind for kind in missed if kind in ended.needs]
+        reason = f"its fault {missed[0]} hit nothing: {misses[missed[0]][0]}" if missed else ""
+        results.append(RoundResult(ended, bool(misses), reason))
+    return results
 
 
 def _missed_upgrade(evidence: Evidence, *, allows_chance: bool) -> str:
@@ -95,7 +120,7 @@ def _missed_upgrade(evidence: Evidence, *, allows_chance: bool) -> str:
 
 def coverage_of(evidence: Evidence) -> Coverage:
     """Count the run's faults, rounds and operations. An operator's request counts as a fault."""
-    faults = [(fault.kind, hits.missed if hits else "") for fault, hits in _hits(evidence)]
+    faults = [(record.fault.kind, hits.missed if hits else "") for record, hits in _hits(evidence)]
     faults += [("upgrades", "") for ran in evidence.records(VersionRan) if ran.changes]
     admin = (op for op in evidence.history if op.request.access is Access.ADMIN)
     requests = {op.request: op for op in sorted(admin, key=lambda op: op.ok)}  # Retries count once.
@@ -113,7 +138,20 @@ def coverage_of(evidence: Evidence) -> Coverage:
         longest_outage=max(_outages(evidence, rounds), default=(0.0, "")),
         milliseconds=milliseconds,
         acknowledged=sum(op.ok for op in evidence.history),
+        results=tuple(round_results(evidence)),
+        write_gaps_ms=_write_gaps_ms(evidence, rounds),
     )
+
+
+def _write_gaps_ms(evidence: Evidence, rounds: Sequence[RoundEnded]) -> Counter[str]:
+    """Return the longest time without an acknowledged write within the rounds of each name."""
+    longest_ms = Counter[str]()
+    gaps = gaps_of(evidence)
+    for ended in rounds:
+        overlaps_s = (min(gap.until_s, ended.at_s) - max(gap.since_s, ended.since_s) for gap in gaps)
+        gap_ms = round(1000 * max(overlaps_s, default=0))
+        longest_ms[ended.turn.name] = max(longest_ms[ended.turn.name], gap_ms)
+    return longest_ms
 
 
 def _outages(evidence: Evidence, rounds: Sequence[RoundEnded]) -> Iterator[tuple[float, str]]:
@@ -153,8 +191,8 @@ def _link_periods(evidence: Evidence, kind: type[LinkFault]) -> list[Period]:
     return [period for period in fault_periods(evidence.timeline) if isinstance(period.fault, kind)]
 
 
-def _hits(evidence: Evidence) -> Iterator[tuple[Fault, Hits | None]]:
-    """Yield each fault with its hits. A fault that does not count them has None."""
+def _hits(evidence: Evidence) -> Iterator[tuple[FaultBegan | FaultArmed, Hits | None]]:
+    """Yield the record of each fault with its hits. A fault that does not count them has None."""
     ends: dict[int, list[FaultEnded]] = defaultdict(list)
     for ended in evidence.records(FaultEnded):
         ends[ended.number].append(ended)
@@ -170,10 +208,10 @@ def _hits(evidence: Evidence) -> Iterator[tuple[Fault, Hits | None]]:
             times_s = ((attempts_s[period.target], period) for period in periods)
             attempts = sum(bisect_left(each, it.until_s) - bisect_left(each, it.since_s) for each, it in times_s)
             hits = _with_attempts(hits, attempts, links(it for it in began.targets if isinstance(it, Link)))
-        yield began.fault, hits
+        yield began, hits
     for armed in evidence.records(FaultArmed):
         if ends[armed.number] and (hits := ends[armed.number][-1].hits) and hits.missed:
-            yield armed.fault, hits
+            yield armed, hits
 
 
 def _with_attempts(hits: Hits | None, attempts: int, faulty: str) -> Hits:

@@ -32,6 +32,7 @@ from bench.commands.options import (
 )
 from bench.commands.output import VERDICT_COLOURS, console, print_lines, write_report
 from bench.commands.prerequisites import fetch_programs
+from bench.core.coverage import never_reached
 from bench.core.verdict import Verdict, worst
 from bench.report import terminal
 from bench.runs.runner import Run, run_scenario
@@ -171,7 +172,11 @@ def _run_seeds(
     label = f"[{VERDICT_COLOURS[verdict]}]{verdict:8}[/] {seconds:5.1f} s  "
     # A pass of a power loss holds only for its disk model and for the files that it reached.
     losses = [line for it in run.findings if it.check == faults_hit.__name__ for line in it.details]
-    print_lines(out, "\n".join((_describe(scenario.name, runs), *losses[:MAX_LISTED])), beside=label)
+    lines = [_describe(scenario.name, runs), *losses[:MAX_LISTED]]
+    if verdict is Verdict.VALID:
+        results = [result for played in runs.values() for result in played.coverage.results]
+        lines += [f"not tested: {reason}" for reason in never_reached(results).values()]
+    print_lines(out, "\n".join(lines), beside=label)
 
 
 def _reject_conflicting_options(

@@ -21,10 +21,11 @@ def summary_text(summary: Summary) -> str:
     headline, *totals = _totals(summary)
     lines = [f"{summary.verdict:8}{headline}", *(f"{'':8}{line}" for line in totals)]
     if summary.rounds:
-        lines.append(f"{'round':36}played reached  time  {'found':8} public bugs of this kind")
+        lines.append(f"{'round':36}played completed reached  time write gap  {'found':8} public bugs of this kind")
     for row in summary.rounds:
-        counts = f"{row.played:6}{row.reached:8}{row.seconds:4.0f} s"
-        lines.append(f"{row.round:36}{counts}  {' '.join(row.found):8} {row.sources}".rstrip())
+        counts = f"{row.played:6}{row.completed:10}{row.reached:8}{row.seconds:4.0f} s{row.longest_gap_s:8.1f} s"
+        sources = f"not tested: {row.sources}" if row.sources and not row.reached else row.sources
+        lines.append(f"{row.round:36}{counts}  {' '.join(row.found):8} {sources}".rstrip())
     lines += _footer(summary)
     lines += ["not tested", *(f"  {gap}: {remedy}" for gap, remedy in summary.not_tested.items())]
     for it in reversed(summary.violations):  # The worst one stays on the screen.

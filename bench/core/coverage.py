@@ -3,9 +3,32 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 
+from bench.core.case import Turn
 from bench.core.timeline import RoundEnded
+
+
+@dataclass(frozen=True)
+class RoundResult:
+    """How far one round got."""
+
+    ended: RoundEnded
+    has_faults: bool = True
+    fault_missed: str = ""
+    """Why one of its own kinds of faults hit nothing."""
+
+    @property
+    def why_not_reached(self) -> str:
+        """Empty if the round completed, its own faults hit, and all of its state was observed."""
+        if reason := self.ended.missed or self.fault_missed:
+            return reason
+        if not self.ended.observations:
+            return "completed, but the round states no observation; call steer.observe"
+        if unobserved := [what for what, is_seen in self.ended.observations if not is_seen]:
+            return f"completed, but it was not observed that {', or that '.join(unobserved)}"
+        return ""
 
 
 @dataclass(frozen=True)
@@ -24,6 +47,15 @@ class Coverage:
     acknowledged: int = 0
     expected: Counter[str] = field(default_factory=Counter)
     """The exits, log lines and outages that were by design, by the rule that they matched."""
+    results: tuple[RoundResult, ...] = ()
+    """The result of each of the `rounds`."""
+    write_gaps_ms: Counter[str] = field(default_factory=Counter)
+    """The longest time without an acknowledged write, by the name of the round, whatever its faults."""
+
+    @property
+    def reached(self) -> list[Turn]:
+        """The rounds that reached their state."""
+        return [result.ended.turn for result in self.results if not result.why_not_reached]
 
     def __add__(self, other: Coverage) -> Coverage:
         return Coverage(
@@ -35,4 +67,13 @@ class Coverage:
             self.milliseconds + other.milliseconds,
             self.acknowledged + other.acknowledged,
             self.expected + other.expected,
+            self.results + other.results,
+            self.write_gaps_ms | other.write_gaps_ms,
         )
+
+
+def never_reached(results: Sequence[RoundResult]) -> dict[str, str]:
+    """Return the name of each round that never reached its state, with the reason of its last try."""
+    reached = {result.ended.turn.name for result in results if not result.why_not_reached}
+    reasons = {result.ended.turn.name: result.why_not_reached for result in results}
+    return {name: reason for name, reason in reasons.items() if name not in reached}

@@ -95,9 +95,13 @@ class RoundEnded(Record, frozen=True):
     since_s: float
     turn: Turn
     missed: str = ""
-    """Why it did not reach its state."""
+    """Why it did not complete."""
     points: tuple[str, ...] = ()
     """The crash points that it saw."""
+    observations: tuple[tuple[str, bool], ...] = ()
+    """Each part of its state, and whether that was observed."""
+    needs: tuple[str, ...] = ()
+    """The capabilities that it declares. The kinds of faults among them are its own, and must hit."""
 
     @property
     def phrase(self) -> str:

@@ -3,6 +3,7 @@
 A round injects faults and waits for states. It asserts nothing: the checks of every run decide (docs/rounds.md).
 
 * `registry`: the decorator `fault_round`. `steering`: the steps that a round takes. `load`: the clients.
+* `observations`: the signs that a round has reached its state.
 * `runner`: one cluster's life, from the first round to the ending.
 * The other modules have the rounds, by topic.
 """

@@ -1,6 +1,7 @@
 """Rounds that test whether an acknowledged write was really committed, and took effect once."""
 
 from bench.core.faults import Crash, DiskLoss, FailedFsync, PowerLoss, SlowDisk
+from bench.rounds.observations import open_writes, requests_to
 from bench.rounds.registry import fault_round
 from bench.rounds.steering import Steering
 from faults import cuts
@@ -13,6 +14,7 @@ def contention(steer: Steering) -> None:
     try:
         steer.wait_at_most(steer.election_s, lambda: clients.acknowledged() >= 150)
         steer.wait_until(lambda: clients.acknowledged() >= 12, "the racing clients make progress")
+        steer.observe("the writes of racing clients are acknowledged")
     finally:
         clients.stop()
 
@@ -20,7 +22,11 @@ def contention(steer: Steering) -> None:
 @fault_round(
     needs=lambda harm: ["cut", harm, *["power_loss"] * (harm != "cut"), *["crash"] * (harm == "failed_fsync")],
     each={"harm": ["cut", "slow_disk", "failed_fsync"]},
-    sources="ZOOKEEPER-4646, ZOOKEEPER-4785, robustmq#2039",
+    sources=lambda harm: {
+        "cut": "redpanda#3003",
+        "slow_disk": "ZOOKEEPER-4646, ZOOKEEPER-4785, robustmq#2039",
+        "failed_fsync": "ZooKeeper's disk error",
+    }[harm],
     weight=lambda harm: 4 if harm == "slow_disk" else 2,
 )
 def weakest_majority(steer: Steering, harm: str) -> None:
@@ -34,21 +40,24 @@ def weakest_majority(steer: Steering, harm: str) -> None:
     if harm != "cut":
         steer.begin(*(SlowDisk(node, 150) if harm == "slow_disk" else FailedFsync(node) for node in cast.shared))
         steer.wait_at_most(steer.election_s, steer.written(3))  # A correct node stops at a failed fsync.
+        steer.allow_miss("crash")
         steer.begin(*map(Crash, cast.shared) if harm == "failed_fsync" else [PowerLoss(tuple(cast.shared))])
         steer.cluster.injector.heal(cast.shared, lambda fault: isinstance(fault, SlowDisk))
     steer.depend_on(cast)
+    steer.observe("two bare majorities acknowledge writes, one after the other")
 
 
-@fault_round(needs=["cut", "slow_disk", "power_loss"], sources="etcd#14370", weight=2)
+@fault_round(needs=["cut", "slow_disk", "power_loss"], weight=2)
 def leader_syncs_last(steer: Steering) -> None:
     """Commit on a bare majority whose leader has the slowest disk, cut its power, and let it meet the others."""
     cast = steer.cast()
     steer.partition(cast.far)
     steer.wait_for_writes()
     with steer.cluster.inject(SlowDisk(cast.leader, 100)):
-        steer.wait_at_most(2 * steer.election_s, steer.written(3))
+        has_written = steer.wait_at_most(2 * steer.election_s, steer.written(3))
         steer.begin(PowerLoss((cast.leader,)))
     steer.depend_on(cast.sharing_leader())
+    steer.observe("writes are acknowledged while the leader's disk is slow", has_written)
 
 
 @fault_round(needs=["cut"], sources="Jepsen's random halves", weight=8, nodes=4)
@@ -57,17 +66,22 @@ def two_halves(steer: Steering) -> None:
     steer.partition(half := steer.cast().followers[: (len(steer.cluster.nodes) + 1) // 2])
     if len(half) > len(steer.others(*half)):
         steer.wait_for_writes(on=half)
+        steer.observe("the larger half acknowledges writes")
     else:
+        split_s = steer.cluster.now_s
         steer.wait_at_most(2 * steer.election_s)
+        for side in (half, steer.others(*half)):
+            steer.observe("both halves get requests", requests_to(steer, side, split_s))
 
 
-@fault_round(needs=["power_loss"], sources="nats-server#7564, ZOOKEEPER-2003", weight=6, nodes=1)
+@fault_round(needs=["power_loss"], sources="nats-server#7564, ZOOKEEPER-2003 (with --disk posix)", weight=6, nodes=1)
 def power_loss(steer: Steering) -> None:
     """Cut the power of all nodes at an acknowledgement."""
     steer.wait_for_writes(10)
     steer.begin(PowerLoss(steer.cluster.nodes))
     steer.start(*steer.cluster.nodes)
     steer.wait_for_writes()
+    steer.observe("writes are acknowledged just before the power loss, and after it")
 
 
 @fault_round(needs=["cut"], sources="golang/go#11978, go-dqlite's repeated statement", weight=3)
@@ -77,12 +91,14 @@ def lost_response(steer: Steering) -> None:
     steer.load.stop_fast_clients()  # A leader may have only one write in flight, which should be one of the burst.
     steer.wait_at_most(steer.load.timeout_s / 2)
     steer.cluster.network.cut(cuts.one_way(steer.others(old), [old]))
+    cut_s = steer.cluster.now_s
     keys = steer.load.burst(old, 4)
     steer.wait_at_most(steer.load.timeout_s)
     steer.load.follow_latency()
     steer.partition([old])
     new = steer.fail_over(old)
     steer.load.overwrite(new, keys)
+    steer.observe("the old leader leaves writes without a result", open_writes(steer, [old], cut_s))
     steer.partition()
     steer.wait_at_most(min(2 * steer.election_s, 10))  # The time for a hidden retry.
 
@@ -97,3 +113,4 @@ def empty_voter(steer: Steering) -> None:
     steer.partition(cast.near)
     steer.start(*cast.shared)
     steer.wait_at_most(4 * steer.election_s, steer.written(3, cast.shared + cast.far))  # A correct node does not vote.
+    steer.observe("the wiped node responds again", all(map(steer.cluster.status, cast.shared)))

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from bench.core.backend import Watch
 from bench.core.errors import WaitTimeoutError
 from bench.core.faults import AnyFault, Crash, FullDisk, PowerLoss, Trigger
+from bench.rounds.observations import Compaction
 from bench.rounds.registry import fault_round
 from bench.rounds.steering import Steering
 from faults.disk.file_calls import FileCall
@@ -73,8 +74,10 @@ def at_a_point(steer: Steering, node: str, fault: str, provoke: Provoke, prepare
     if not fired:
         raise WaitTimeoutError(f"the node made no call {wanted or 'that changes its files in {data}'}")
     steer.tries[name, fired[0]] += 1
+    steer.observe("the fault begins at a file call of the node")
     if fault == "full_disk":
         steer.wait_at_most(0.5)
+        steer.allow_miss("crash")  # The node may have exited.
         steer.kill(node)
 
 
@@ -111,7 +114,7 @@ def crash_while_starting(steer: Steering, fault: str) -> None:
     steer.depend_on(cast)
 
 
-@crash_point_round("ZOOKEEPER-2872, ZOOKEEPER-3104, etcd#7628, RATIS-2507", crash=2, power_loss=4)
+@crash_point_round("ZOOKEEPER-2872 (with a power loss), ZOOKEEPER-3104, etcd#7628, RATIS-2507", crash=2, power_loss=4)
 def crash_while_catching_up(steer: Steering, fault: str) -> None:
     """Keep a node away until it needs a snapshot, and stop it, and sometimes the leader, as it installs that."""
     cast = steer.cast()
@@ -139,7 +142,7 @@ def power_loss_when_idle(steer: Steering) -> None:
             calls_s.append(steer.cluster.now_s)
         return False
 
-    _fall_behind(steer, node)
+    compaction = _fall_behind(steer, node)
     watch = Watch(Trigger("*"), observe, lambda _: None)
     with steer.load.only_reading(), steer.cluster.backend.watching(watch, ["power_loss"]):
         steer.wait_at_most(steer.load.timeout_s)
@@ -150,17 +153,21 @@ def power_loss_when_idle(steer: Steering) -> None:
     steer.start(node)
     steer.wait_for_writes()
     steer.let_lead(node)
+    compaction.observe_on(node)
 
 
-def _fall_behind(steer: Steering, node: str) -> None:
+def _fall_behind(steer: Steering, node: str) -> Compaction:
     steer.mode = Mode.REFUSE  # Held appends would make the snapshot needless.
     steer.partition([node])
     steer.wait_for_writes(1, steer.others(node))
+    compaction = Compaction(steer, steer.others(node))
     steer.compact(2.2)
+    compaction.observe()
     if steer.chance(0.25):  # Some systems keep compacted entries in memory.
         steer.kill(*steer.others(node))
         steer.start(*steer.others(node))
         steer.wait_for_writes()
+    return compaction
 
 
 def _rejoin(steer: Steering, node: str, has_fired: Callable[[], object]) -> None:

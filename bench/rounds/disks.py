@@ -19,6 +19,7 @@ def torn_write(steer: Steering) -> None:
         for node in steer.rng.sample(steer.cluster.nodes, 2):  # Not every power loss tears the write.
             steer.begin(PowerLoss((node,), on=Trigger("sync")))
         steer.wait_until(lambda: len(steer.cluster.injector.waiting()) < 2, "a node syncs", 3 * steer.election_s)
+        steer.observe("a node loses power at an fsync, under large writes")
         steer.wait_at_most(steer.load.timeout_s, lambda: not steer.cluster.injector.waiting())
 
 
@@ -39,9 +40,15 @@ def harm_disk(steer: Steering, victim: str, fault: type[FullDisk | FailedFsync])
     if steer.chance(0.5, "crash", "restart"):  # The next compaction would hide a gap in the log.
         steer.restart(node)
     steer.let_lead(node)
+    steer.observe("writes are acknowledged after a call of the node has failed")
 
 
-@fault_round(needs=["full_disk", "cut"], each=VICTIMS, sources="hashicorp/raft#612, go-dqlite#213", weight=2)
+@fault_round(
+    needs=["full_disk", "cut"],
+    each=VICTIMS,
+    sources=lambda victim: "hashicorp/raft#612, go-dqlite#213" if victim == "follower" else "go-dqlite#213",
+    weight=2,
+)
 def full_disk(steer: Steering, victim: str) -> None:
     """Fill a node's disk for a while, often during an election, and then make the majority depend on that node."""
     harm_disk(steer, victim, FullDisk)
@@ -63,6 +70,7 @@ def slow_disk(steer: Steering, victim: str) -> None:
     if victim == "leader" and steer.leader() == node:
         hang_disk(steer, node)
     steer.let_lead(node)
+    steer.observe("writes are acknowledged after an fsync of the node has stalled")
 
 
 def hang_disk(steer: Steering, node: str) -> None:
@@ -92,6 +100,7 @@ def kill_loop(steer: Steering) -> None:
         with steer.flooded(8):
             steer.cluster.restart(node)
             steer.wait_at_most(steer.rng.uniform(0, 0.5))
+    steer.observe("the node misses acknowledged writes before each start")
 
 
 @fault_round(
@@ -107,6 +116,7 @@ def damaged_file(steer: Steering, damage: Damage) -> None:
     steer.begin(DamagedFile(node := steer.rng.choice(steer.load.nodes), damage))
     steer.wait_for_writes()
     steer.cluster.restart(node)
+    steer.observe("writes are acknowledged without the damaged node, which then starts")
     cast = steer.cast(node)
     for away in (cast.far, cast.near) if steer.cluster.is_running(node) else ():
         steer.partition(away)

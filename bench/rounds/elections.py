@@ -2,6 +2,7 @@
 
 from bench.core.faults import Cut, Delay, Pause, PowerLoss, SlowDisk, Trigger
 from bench.core.operations import Transfer
+from bench.rounds.observations import highest_term, requests_to, unrefused_requests
 from bench.rounds.registry import fault_round
 from bench.rounds.steering import Steering
 from faults import cuts
@@ -17,10 +18,11 @@ def cut_at_vote(steer: Steering, candidates: list[str], voters: list[str]) -> No
         steer.begin(Cut(sources=tuple(candidates), targets=tuple(voters), both_ways=False, on=trap))
 
 
-@fault_round(needs=[*ELECTS, "pause", "crash"], sources="raft-java#57, camunda#5356, CCF#8094", weight=3)
+@fault_round(needs=[*ELECTS, "pause", "crash"], sources="raft-java#57, PySyncObj#84, CCF#8094", weight=3)
 def two_votes(steer: Steering, *, loses_power: bool = False) -> None:
     """Let a node vote, cut the winner off before its first append, restart the voter, and let a rival ask it."""
     leader, near, voters, far = steer.cast()
+    old_term = highest_term(steer, [leader])
     steer.partition(voters)  # With the shorter log, they can only vote.
     steer.wait_at_most(steer.election_s, steer.written(2))
     steer.wait_at_most(steer.election_s / 6)  # A voter's background sync would spring the trap.
@@ -42,6 +44,8 @@ def two_votes(steer: Steering, *, loses_power: bool = False) -> None:
         steer.crash(*voters)
     steer.cluster.network.cut(cuts.split(near, voters))
     steer.partition(near)
+    is_next_term = highest_term(steer, near) == old_term + 1
+    steer.observe("the first vote is in the term in which the rival will stand", is_next_term)
     steer.start(*voters, *far)
     second = steer.fail_over(*near)
     steer.wait_for_writes(30)
@@ -59,6 +63,7 @@ def unsynced_vote(steer: Steering) -> None:
 def late_vote(steer: Steering) -> None:
     """Hold the votes for a candidate until it has reached a later term, and the others have written without it."""
     _, near, voters, far = steer.cast()
+    old_term = highest_term(steer, near)
     network, votes = steer.cluster.network, cuts.one_way(voters, far)
     network.cut(cuts.split(near, voters))  # With the shorter log, they can only vote.
     steer.begin(*map(Pause, voters))
@@ -69,9 +74,12 @@ def late_vote(steer: Steering) -> None:
     steer.start(*voters)
     steer.wait_at_most(1.5 * steer.election_s)
     steer.partition(far)
+    vote_term = min(highest_term(steer, voters), highest_term(steer, far))
+    steer.observe("a voter enters the term of the candidate", vote_term > old_term)
     steer.start(*near)
     steer.wait_for_writes(on=near + voters)
     steer.wait_at_most(steer.election_s)
+    steer.observe("the candidate reaches a later term", highest_term(steer, far) > vote_term)
     network.heal(votes)
     steer.partition(near)
     steer.wait_for_writes(on=voters + far)
@@ -81,13 +89,14 @@ def late_vote(steer: Steering) -> None:
 def late_append(steer: Steering) -> None:
     """Hold appends or their responses while the leader loses its office and regains it, and then deliver them."""
     leader, near, _, far = steer.cast()
+    old_term = highest_term(steer, [leader])
     network, late = steer.cluster.network, near[1:] or far
     steer.partition([leader, *late])
     network.cut(held := cuts.one_way(*steer.rng.sample([[leader], late], 2)), Mode.HOLD)
     steer.load.burst(leader)
     steer.wait_at_most(steer.load.timeout_s)
     steer.partition([leader], late)
-    steer.wait_at_most(2 * steer.election_s, lambda: not steer.cluster.leads(leader))
+    has_stepped_down = steer.wait_at_most(2 * steer.election_s, lambda: not steer.cluster.leads(leader))
     if successor := near[1:] and [steer.fail_over(*near)]:  # With five nodes, the others can replace those entries.
         steer.partition(late)
         steer.wait_for_writes()
@@ -97,6 +106,8 @@ def late_append(steer: Steering) -> None:
     steer.partition(late, successor)
     steer.wait_for_victory([leader])
     steer.wait_for_writes(1)
+    was_deposed = has_stepped_down or successor or highest_term(steer, [leader]) > old_term
+    steer.observe("the leader loses its office and regains it", was_deposed)
     minority = [leader, *steer.others(leader, *late, *successor)][: len(near)]
     steer.partition(minority, late)  # Only the late messages can complete a majority.
     network.heal(held)
@@ -111,16 +122,26 @@ def term_changes_during_sync(steer: Steering) -> None:
     """Hold one fsync of a node through an election, so that the next term's messages wait behind it."""
     cast = steer.cast()
     node = steer.rng.choice((cast.leader, cast.followers[0]))
+    released_s = steer.cluster.now_s + 2 * steer.election_s
     with steer.cluster.inject(SlowDisk(node, round(2000 * steer.election_s))):
         steer.wait_at_most(steer.load.timeout_s, lambda: steer.cluster.injector.hits([node]))
     steer.partition([cast.leader])
-    steer.fail_over(cast.leader)
+
+    def has_election_begun() -> bool:
+        statuses = map(steer.cluster.status, steer.others(cast.leader, node))
+        return any(status and status.leader != cast.leader for status in statuses)
+
+    is_in_time = steer.wait_at_most(released_s - steer.cluster.now_s, has_election_begun)
+    steer.observe("an election begins while the fsync is held", is_in_time)
+    steer.wait_for_writes(1, steer.others(cast.leader))
 
 
 @fault_round(
     needs=ELECTS,
     each={"leader": ["deaf", "mute", "bridged"]},
-    sources="hashicorp/raft#503, valkey#3861, etcd#13527",
+    sources=lambda leader: {"deaf": "cockroach#92089, valkey#3861", "bridged": "Cloudflare's outage of 2020"}.get(
+        leader, ""
+    ),
     weight=lambda leader: 2 if leader == "deaf" else 1,
 )
 def half_dead(steer: Steering, leader: str) -> None:
@@ -129,6 +150,7 @@ def half_dead(steer: Steering, leader: str) -> None:
     alone, others = [cast.leader], steer.others(cast.leader)
     links = {"deaf": cuts.one_way(others, alone), "mute": cuts.one_way(alone, others)}
     steer.cluster.network.cut(links.get(leader) or cuts.split(alone, cast.far or cast.shared))
+    steer.observe("the node still leads when its links are cut", steer.cluster.leads(cast.leader))
     steer.wait_at_most(steer.election_s)
     steer.wait_for_writes(10)
 
@@ -139,14 +161,20 @@ def leader_without_majority(steer: Steering) -> None:
     leader, near, (follower, *_), _ = steer.cast()
     steer.partition(near[1:])
     steer.cluster.network.cut(cuts.split([leader], steer.others(*near, follower)), steer.mode)
+    steer.observe("the node still leads when its links are cut", steer.cluster.leads(leader))
     steer.wait_for_writes(on=steer.others(*near))
 
 
-@fault_round(needs=ELECTS, sources="etcd#12704, hashicorp/raft#487, Redis Sentinel's stuck failover", weight=2)
+@fault_round(
+    needs=ELECTS,
+    sources="etcd#12704 and hashicorp/raft#487 (with `transfer`), Redis Sentinel's stuck failover",
+    weight=2,
+)
 def interrupted_handover(steer: Steering) -> None:
     """Begin a transfer or a failover, cut off one of its parties, and later let the first leader lead again."""
     old, _, (new, *_), _ = steer.cast()
-    if steer.chance(0.7, "transfer", "delay"):
+    is_transfer = steer.chance(0.7, "transfer", "delay")
+    if is_transfer:
         steer.begin(Delay(targets=(new,), both_ways=False, latency_ms=60))
         steer.wait_for_writes()  # The successor now lags.
         steer.send(old, Transfer(new))
@@ -157,6 +185,7 @@ def interrupted_handover(steer: Steering) -> None:
         away = steer.wait_for_victory(steer.others(old))
     steer.partition([away])
     steer.cluster.network.heal(only=Delay)
+    steer.observe("a handover has begun", not is_transfer or unrefused_requests(steer, old))
     steer.wait_for_writes(on=steer.others(away))
     steer.partition()
     steer.let_lead(old)
@@ -168,6 +197,7 @@ def minority_dies(steer: Steering) -> None:
     for _ in steer.cast().near:
         steer.kill(old := steer.leader())
         steer.fail_over(old)
+    steer.observe("the remaining majority acknowledges a write")
 
 
 @fault_round(needs=["cut"], sources="Jepsen's partitions")
@@ -181,3 +211,6 @@ def flapping_network(steer: Steering) -> None:
     if ring := cuts.majorities_ring(nodes):
         steer.cluster.network.cut(ring, steer.mode)
         steer.wait_at_most(2 * steer.election_s)
+    requests = requests_to(steer, nodes, steer.since_s)
+    serving = {op.node for op in requests if op.ok}
+    steer.observe("several nodes serve while the cuts move", len(serving) > 1)

@@ -29,7 +29,9 @@ def random_schedule(steer: Steering) -> None:
     schedule = generate(steer.rng, len(steer.cluster.nodes), length_s=LENGTH_S)
     faults = tuple(filter(applies, (*schedule.faults, *_live_faults(steer.rng))))
     schedule = replace(schedule, faults=faults).stretched(steer.election_s / ELECTION_S)
+    has_written = steer.written(1)
     Nemesis(steer.cluster, Case(schedule=schedule, seed=steer.turn.seed)).play(start_nodes=False)
+    steer.observe("writes are acknowledged during a schedule with faults", faults and has_written())
 
 
 def _live_faults(rng: random.Random) -> Iterator[AnyFault]:

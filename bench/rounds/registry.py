@@ -9,7 +9,7 @@ from bench.checkers import some_fault_hit
 from bench.core.capabilities import STOPS
 from bench.core.case import Settings
 from bench.rounds.runner import play_alone
-from bench.rounds.steering import Steer
+from bench.rounds.steering import Steer, Steering
 from bench.scenarios.registry import SCENARIOS_ATTRIBUTE, Scenario, ScenarioBody, scenario, scenarios_of
 from faults.arguments import converts_arguments
 
@@ -35,7 +35,7 @@ class Round(Scenario):
 def fault_round(
     *,
     needs: Sequence[str] | Callable[..., Sequence[str]],
-    sources: str = "",
+    sources: str | Callable[..., str] = "",
     weight: int | Callable[..., int] = 1,
     nodes: int = 3,
     place: Place = "any",
@@ -44,15 +44,18 @@ def fault_round(
     """Declare a function of a `Steering` as a round, for clusters of at least `nodes`. Raises UserError.
 
     `needs` has its kinds of faults and other capabilities. `each` creates one round per combination of parameter
-    values, and `needs` and `weight` may be functions of those parameters. See `Round` for the other arguments.
+    values, and `needs`, `sources` and `weight` may be functions of those parameters. See `Round` for the other
+    arguments. The function states with `Steering.observe` how its state shows.
     """
 
     def as_round(it: Scenario) -> Round:
         assert isinstance(it.play, partial)
         restart = ["restart"] if place != "last" and {*STOPS} & {*it.needs} else []
-        fields = vars(it) | {"needs": (*it.needs, *restart, "workload"), "play": partial(play_alone, it.name, it.play)}
+        steer = partial(_steer, it.play, tuple(it.needs))
+        fields = vars(it) | {"needs": (*it.needs, *restart, "workload"), "play": partial(play_alone, it.name, steer)}
         share = weight(**it.play.keywords) if callable(weight) else weight
-        return Round(**fields, steer=it.play, sources=sources, weight=share, place=place)
+        bugs = sources(**it.play.keywords) if callable(sources) else sources
+        return Round(**fields, steer=steer, sources=bugs, weight=share, place=place)
 
     def mark(function: ScenarioBody) -> ScenarioBody:
         declare = partial(scenario, needs=needs, each=each, checks=[some_fault_hit], settings=SETTINGS)
@@ -61,3 +64,8 @@ def fault_round(
         return function
 
     return mark
+
+
+def _steer(function: Steer, needs: tuple[str, ...], steering: Steering) -> None:
+    steering.needs = needs
+    function(steering)

@@ -91,21 +91,25 @@ class RoundRunner:
         return 1 + self._start_s + 2 * self._steering.election_s + self._steering.load.final_reads_s
 
     def play(self, turn: Turn, steer: Steer) -> str:
-        """Play one round and heal its faults. Return why it did not reach its state, or ""."""
+        """Play one round and heal its faults. Return why it did not complete, or ""."""
         steering, missed = self._steering, ""
         self._backend.links.traffic(peer_links(self._backend.nodes))  # Earlier traffic is no hit of this round.
         steering.begin_turn(turn)
         self._cluster.annotate(f"the round {turn.name} begins")
         with self._backend.processes.supervised():
             try:
-                steer(steering)
+                with steering.watching_files():
+                    steer(steering)
             except WaitTimeoutError as error:
                 missed = error.problem
             except (NoSuchNodeError, UnsupportedError) as error:
                 missed = str(error)
             self._settle()
         seen = tuple(sorted(steering.points_seen))
-        self._backend.timeline.record(RoundEnded(self._cluster.now_s, steering.since_s, steering.turn, missed, seen))
+        observations = tuple(steering.observations.items())
+        self._backend.timeline.record(
+            RoundEnded(self._cluster.now_s, steering.since_s, steering.turn, missed, seen, observations, steering.needs)
+        )
         return missed
 
     def play_case(
@@ -189,7 +193,7 @@ class RoundRunner:
 
 
 def play_alone(name: str, steer: Steer, cluster: Cluster) -> None:
-    """Play one round until it reaches its state, and then the ending. Raises UserError if it never does."""
+    """Play one round until it completes, and then the ending. Raises UserError if it never does."""
     runner = RoundRunner(cluster, default_workload(cluster.backend), LoadSize())
     cluster.timeline.record(RoundsPlanned(cluster.now_s, 1))
     for attempt in range(TRIES_ALONE):

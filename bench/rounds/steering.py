@@ -1,4 +1,4 @@
-"""`Steering`, the steps of a round. A wait that times out ends the round, which has then not reached its state."""
+"""`Steering`, the steps of a round. A wait that times out ends the round, which has then not completed."""
 
 import contextlib
 import random
@@ -10,10 +10,11 @@ from typing import NamedTuple, TypeVar
 
 from bench.checkers.liveness import liveness_deadline_s
 from bench.cluster import Cluster
+from bench.core.backend import Watch
 from bench.core.capabilities import CAPABILITIES
 from bench.core.case import Turn
 from bench.core.errors import WaitTimeoutError
-from bench.core.faults import AnyFault, Crash, Cut, FailedFsync, FullDisk, Pause, PowerLoss, Stop
+from bench.core.faults import AnyFault, Crash, Cut, FailedFsync, FullDisk, Pause, PowerLoss, Stop, Trigger
 from bench.core.operations import Request
 from bench.core.phrases import counted
 from bench.core.timeline import Logged, select
@@ -22,6 +23,7 @@ from bench.scenarios.steps import send_in_background
 from bench.workloads import FUNCTIONS
 from faults import cuts
 from faults.arguments import converts_method_arguments
+from faults.disk.file_calls import FileCall
 from faults.errors import require_known
 from faults.links import Mode
 
@@ -72,6 +74,9 @@ class Steering:
         """Prepare the next round. Its seed decides all choices of `rng`, and what its cuts do to the traffic."""
         self.turn, self.since_s, self.rng = turn, self.cluster.now_s, random.Random(turn.seed)
         self.mode, self.points_seen = self.rng.choice(list(Mode)), set[str]()
+        self.needs: tuple[str, ...] = ()
+        self.observations: dict[str, bool] = {}
+        self._file_calls: list[tuple[float, str, FileCall]] = []
 
     @property
     def election_s(self) -> float:
@@ -84,6 +89,38 @@ class Steering:
         for need in needs:
             require_known("capability", need, (*CAPABILITIES, *FUNCTIONS))
         return self.rng.random() < probability and all(map(self.supports, needs))
+
+    # Observations
+
+    def observe(self, what: str, seen: object = True) -> None:
+        """Record whether a part of the round's state was `seen` in a status, a file call or a response.
+
+        The round continues either way. It reaches its state only if it observes something, and everything was seen.
+        Omit `seen` after a wait that has shown the state.
+
+            steer.observe("the old leader still claims to lead", steer.cluster.leads(old))
+        """
+        self.observations[what] = bool(seen) and self.observations.get(what, True)
+
+    def allow_miss(self, kind: str) -> None:
+        """Let this round reach its state although a kind of fault among its `needs` hits nothing."""
+        self.needs = tuple(need for need in self.needs if need != kind)
+
+    def file_calls(self, nodes: Collection[str], since_s: float = 0) -> list[FileCall]:
+        """Return the file calls of these nodes in this round since then. Empty without the capability `file_calls`."""
+        return [call for at_s, node, call in self._file_calls if at_s >= since_s and node in nodes]
+
+    def watching_files(self) -> contextlib.AbstractContextManager[None]:
+        """Collect `file_calls` during the block. The runner does this around each round."""
+
+        def collect(node: str, call: FileCall | str) -> bool:
+            if isinstance(call, FileCall):
+                self._file_calls.append((self.cluster.now_s, node, call))
+            return False
+
+        if not self.supports("file_calls"):
+            return contextlib.nullcontext()
+        return self.cluster.backend.watching(Watch(Trigger("*"), collect, lambda _: None), [])
 
     # Nodes
 
@@ -234,11 +271,16 @@ class Steering:
         self.read_back(*self.others(*cast.near))
 
     def let_lead(self, node: str) -> None:
-        """Give the node the longest log of a majority, so that only it can win the election, and read."""
+        """Give the node the longest log of a majority, so that only it can win the election, and read.
+
+        If the statuses then name another leader, the round has not reached its state.
+        """
         if (cast := self.cast(node)).leader != node:
             self.partition(cast.far)
             self.wait_for_writes()
             self.depend_on(cast)
+            if self.supports("leader") and not self.wait_at_most(self.load.timeout_s, lambda: self._has_won(node)):
+                self.observe("the chosen node leads", seen=False)
 
     def read_back(self, *nodes: str) -> None:
         """Read on the nodes the newest write. Those that this round has put at risk follow in the background."""

@@ -70,7 +70,7 @@ class Exploration(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_
             seed = ((trial.case.seed, trial.case.seed),)
             failures = tuple(Failure(seed, trial.case, kind.finding) for kind in trial.by_kind())
             coverage = trial.run.coverage if trial.run else Coverage()
-            hit = (*coverage.hit, *(f"round {it.turn.name}" for it in coverage.rounds if not it.missed))
+            hit = (*coverage.hit, *(f"round {turn.name}" for turn in coverage.reached))
             total |= (
                 cls(seed, failures, (), trial.virtual_s, trial.cpu_s, hit) if trial.is_decided else cls(unknown=seed)
             )
@@ -91,7 +91,8 @@ class Exploration(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_
             return f"too little was tested: no {listed(missing, 'or')} has hit; search for longer"
         enough = min(MIN_ROUNDS, (len(space.rounds) + 1) // 2)
         if sum(f"round {it.name}" in self.hit for it in space.rounds) < enough:
-            return f"too little was tested: VALID takes {enough} rounds that reach their state; search for longer"
+            advice = 'search for longer, or see "not tested"'
+            return f"too little was tested: VALID takes {enough} rounds that reach their state; {advice}"
         return ""
 
     @property

@@ -4,7 +4,8 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 
 import msgspec
 
-from bench.core.coverage import Coverage
+from bench.checkers.fault_coverage import NOT_REACHED
+from bench.core.coverage import Coverage, never_reached
 from bench.core.periods import round_of, shows_in_ending
 from bench.core.phrases import counted
 from bench.core.verdict import Verdict
@@ -29,8 +30,13 @@ FEATURES = {"cas": "compare-and-set", "delete": "deletions", "after_file_calls":
 class RoundRow(msgspec.Struct, frozen=True):
     round: str
     played: int
+    completed: int
+    """The times that none of its waits timed out."""
     reached: int
+    """The times that its own faults also hit, and its state was observed."""
     seconds: float
+    longest_gap_s: float
+    """The longest time without an acknowledged write. It has no verdict: many rounds leave no majority."""
     found: tuple[str, ...]
     sources: str
     """The public bugs of this kind."""
@@ -91,7 +97,7 @@ def summarise(search: Search, seconds: float) -> Summary:
     known = known_rounds(search.world.round_file)
     failed = (*search.stored, *search.smallest_trials().values())
     found = {(_only_round(trial), trial.finding.verdict) for trial in failed}
-    tried = {(it.turn.name, it.turn.point) for it in search.coverage.rounds if it.turn.point and not it.missed}
+    tried = {(turn.name, turn.point) for turn in search.coverage.reached if turn.point}
     return Summary(
         system=search.space.system,
         verdict=search.verdict,
@@ -141,7 +147,16 @@ def _row(known: Round, coverage: Coverage, violations: Collection[tuple[str, Ver
     played = [it for it in coverage.rounds if it.turn.name == known.name]
     found = tuple(verdict for verdict in Verdict if (known.name, verdict) in violations)
     seconds = round(sum(it.at_s - it.since_s for it in played), 1)
-    return RoundRow(known.name, len(played), sum(not it.missed for it in played), seconds, found, known.sources)
+    return RoundRow(
+        round=known.name,
+        played=len(played),
+        completed=sum(not ended.missed for ended in played),
+        reached=sum(turn.name == known.name for turn in coverage.reached),
+        seconds=seconds,
+        longest_gap_s=coverage.write_gaps_ms[known.name] / 1000,
+        found=found,
+        sources=known.sources,
+    )
 
 
 def _gaps(search: Search, rounds: Collection[Round]) -> Iterator[tuple[str, str]]:
@@ -162,7 +177,7 @@ def _gaps(search: Search, rounds: Collection[Round]) -> Iterator[tuple[str, str]
     yield from ((gap, why_not(need)) for need, gap in FEATURES.items() if why_not(need) and "put" not in space.without)
     udp = "delay, duplication and reordering of datagrams, " if system.udp_ports else ""
     yield f"{udp}duplication and reordering of messages within a TCP connection", "no live fault does that"
-    missed = {it.turn.name: it.missed for it in sorted(coverage.rounds, key=lambda it: not it.missed)}
+    missed = {turn.name: "" for turn in coverage.reached} | never_reached(coverage.results)
     chosen = {it.name: missed.get(it.name, not_reached) for it in space.rounds}
     for it in rounds:
         if why := chosen.get(it.name, why_not(it.name, it.family, *it.needs)):
@@ -183,8 +198,9 @@ def _skipped_checks(search: Search) -> Iterator[tuple[str, str]]:
     """Yield each check that a case with a verdict has skipped, with one reason and the number of such cases."""
     cases = counted(search.verdicts.total(), "case")
     for check, findings in search.skipped.items():
-        reason = findings[0].reason.partition(";")[0]
-        yield check, f"{reason} (in {len(findings)} of {cases})"
+        if findings[0].rule != NOT_REACHED:  # The table of rounds counts those.
+            reason = findings[0].reason.partition(";")[0]
+            yield check, f"{reason} (in {len(findings)} of {cases})"
 
 
 def _grouped(gaps: Iterable[tuple[str, str]]) -> dict[str, str]:

@@ -28,6 +28,7 @@ SETTINGS = Settings(
     start_s=0.05,
 )
 COMPACTING = replace(SETTINGS, snapshot_threshold=50, trailing_logs=20, snapshot_interval_s=0.3)
+NEVER_COMPACTING = replace(COMPACTING, snapshot_interval_s=600)
 SIZES, SEEDS = (3, 4, 5), range(10)
 SIMULATED = [name for name, it in ROUNDS.items() if {*NOT_SIMULATED, "perform"}.isdisjoint(it.needs)]
 IDLE = Path(__file__).with_name("idle.py")
@@ -89,6 +90,16 @@ def test_the_round_reaches_its_state_on_the_correct_node(name: str, nodes: int, 
     else:
         assert run.verdict is Verdict.VALID, run.decisive.reason
         assert [ended.missed for ended in run.coverage.rounds] == [""]
+        (result,) = run.coverage.results
+        assert result.ended.observations
+        if nodes == 3:  # In a larger cluster, another node than the chosen one may win an election.
+            assert bool(result.why_not_reached) == (name == "late_vote"), result  # Pre-vote prevents its state.
+
+
+def test_no_snapshot_is_observed_on_a_node_that_takes_none(tmp_path: Path) -> None:
+    case = Case(rounds=(Turn("tail_meets_snapshot"),), settings=NEVER_COMPACTING, left_out=("snapshot",))
+    (result,) = run_case(case, runs=tmp_path, world="simulated").coverage.results
+    assert result.why_not_reached == "completed, but it was not observed that the log is compacted"
 
 
 @pytest.mark.parametrize("name", long_except(SAMPLE, CONTROLS))

@@ -38,6 +38,28 @@ def harmless(steer):
     """Pause a follower."""
     steer.begin(Pause(steer.cast().followers[0]))
     steer.wait_for_writes()
+    steer.observe("the others serve")
+
+@fault_round(needs=["pause"], sources="mydb#2")
+def unseen(steer):
+    """Look for a state that is not there."""
+    harmless(steer)
+    steer.observe("all nodes lead", all(map(steer.cluster.leads, steer.cluster.nodes)))
+
+@fault_round(needs=["pause"])
+def blind(steer):
+    """Observe nothing."""
+    steer.begin(Pause(steer.cast().followers[0]))
+    steer.wait_for_writes()
+
+@fault_round(needs=["crash", "pause"])
+def too_late(steer):
+    """Pause a node that is down."""
+    node = steer.cast().followers[0]
+    steer.kill(node)
+    steer.begin(Pause(node))
+    steer.wait_for_writes()
+    steer.observe("the others serve")
 
 @fault_round(needs=["pause"])
 def hopeless(steer):
@@ -138,6 +160,27 @@ def test_the_ending_reads_unknown_writes_too_and_again_after_a_restart_of_all_no
 def test_a_case_in_which_no_round_with_a_fault_reaches_its_state_is_unknown(before: tuple[str], tmp_path: Path) -> None:
     run = play(case_of(*before, "hopeless"), tmp_path)
     assert (run.verdict, "no round reached its state" in run.decisive.reason) == (Verdict.UNKNOWN, True)
+
+
+def test_a_round_reaches_its_state_only_if_that_is_observed_and_its_own_fault_hits(tmp_path: Path) -> None:
+    run = play(case_of("harmless", "unseen", "blind", "too_late"), tmp_path)
+    assert run.verdict is Verdict.VALID
+    assert [turn.name for turn in run.coverage.reached] == ["harmless"]
+    not_tested = explain(run.stored).partition("not tested")[2]
+    assert "unseen: completed, but it was not observed that all nodes lead" in not_tested
+    assert "blind: completed, but the round states no observation" in not_tested
+    assert "too_late: its fault pause hit nothing" in not_tested
+
+
+@pytest.mark.parametrize(("name", "verdict"), [("unseen", Verdict.VALID), ("too_late", Verdict.UNKNOWN)])
+def test_a_case_needs_a_hit_of_a_rounds_own_fault_but_no_observation(
+    name: str, verdict: Verdict, tmp_path: Path
+) -> None:
+    assert play(case_of(name), tmp_path).verdict is verdict
+
+
+def test_each_round_has_its_own_gap_in_writes(life: Run) -> None:
+    assert life.coverage.write_gaps_ms["longer_log"] > life.coverage.write_gaps_ms["hopeless"] > 0
 
 
 def test_the_same_case_gives_the_same_run(tmp_path: Path) -> None:

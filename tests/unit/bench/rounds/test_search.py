@@ -44,6 +44,16 @@ def test_the_summary_has_a_row_for_each_chosen_round_and_names_the_others(tmp_pa
     assert "mydb#1" in next(tmp_path.rglob("summary-*.html")).read_text()
 
 
+def test_rounds_that_only_complete_earn_no_valid_and_their_bugs_are_not_tested(tmp_path: Path) -> None:
+    result = bench(tmp_path, f"{EXPLORE} --seeds 1 --rounds rounds.py,unseen --for 1ms")
+    summary = json.loads(result.stdout)["summary"]
+    assert summary["verdict"] == "UNKNOWN"
+    assert [(row["completed"], row["reached"]) for row in summary["rounds"]] == [(1, 0)]
+    for shown in (result.stderr, next(tmp_path.rglob("summary-*.html")).read_text()):
+        assert "not tested: mydb#2" in shown
+        assert f"{summary['rounds'][0]['longest_gap_s']:.1f} s" in shown
+
+
 def test_a_round_is_credited_once_it_has_failed_alone(tmp_path: Path) -> None:
     result = bench(tmp_path, f"{EXPLORE} --seeds 4 --flaw ack_on_append --rounds {FAILING}")
     output = json.loads(result.stdout)

@@ -12,7 +12,7 @@ import pytest
 
 from bench.commands.summary import summary_text
 from bench.core.case import Case, Turn
-from bench.core.coverage import Coverage
+from bench.core.coverage import Coverage, RoundResult
 from bench.core.timeline import RoundEnded
 from bench.core.verdict import Finding, Verdict
 from bench.rounds import ROUNDS
@@ -25,14 +25,16 @@ from bench.search.trial import PASSED, Trial
 from bench.search.worlds import Live
 
 ROUND, POINTS = "crash_while_serving[crash]", ("create log", "remove log")
+PLAYED = (
+    RoundEnded(2, 0, Turn(ROUND, 0, POINTS[0]), "", POINTS, (("the call came", True),)),
+    RoundEnded(5, 2, Turn(ROUND, 1, POINTS[1]), "no majority served", POINTS),
+)
 COVERAGE = Coverage(
     played=Counter(crash=3, pause=1),
     hit=Counter(crash=2),
     misses={"pause": "n1 was down"},
-    rounds=(
-        RoundEnded(2, 0, Turn(ROUND, 0, POINTS[0]), "", POINTS),
-        RoundEnded(5, 2, Turn(ROUND, 1, POINTS[1]), "no majority served", POINTS),
-    ),
+    rounds=PLAYED,
+    results=tuple(map(RoundResult, PLAYED)),
     acknowledged=50,
     longest_outage=(2.5, ROUND),
 )
