@@ -5,15 +5,22 @@ from pathlib import Path
 
 from bench.core.backend import UP_DEADLINE_S, Backend
 from bench.core.errors import DidNotStartError, WaitTimeoutError
+from bench.core.timeline import Remark
 from faults.nodes import HEALTHY
+
+REMARK_EVERY_S = 5.0
 
 
 def form_cluster(backend: Backend, reasons: Iterator[str], why_not_ready: Callable[[str], str], log: Path) -> None:
     """Wait until all nodes respond, and `System.form_cluster` yields no more `reasons`. Raises WaitTimeoutError."""
     why = "its nodes were slow to start"
+    remark_s = backend.now_s + REMARK_EVERY_S
 
     def is_formed() -> bool:
-        nonlocal why
+        nonlocal why, remark_s
+        if backend.now_s > remark_s:
+            remark_s = backend.now_s + REMARK_EVERY_S
+            backend.timeline.record(Remark(backend.now_s, f"the cluster has not started yet: {why}"))
         responding = [backend.processes.responds(node) for node in backend.nodes]
         return all(responding) and not (why := next(reasons, ""))
 

@@ -10,7 +10,7 @@ import math
 import traceback
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
@@ -32,7 +32,7 @@ from bench.core.faults import Fault
 from bench.core.operations import Outcome
 from bench.core.schedule import Admin
 from bench.core.steps import Wait
-from bench.core.timeline import PortTaken, ScenarioFailed, select
+from bench.core.timeline import PortTaken, Record, Remark, ScenarioFailed, select
 from bench.core.verdict import Check, Finding, Fingerprint, Verdict, Visibility, cite, combined, first_violation
 from bench.core.workload import Workload
 from bench.events import listing
@@ -223,10 +223,19 @@ def run_case(
             scenario = _with_rounds(scenario, case, known, budget)
             # Intercepting every write is slow and needs a restart, so only a case that asks for it fills a disk.
             cluster.backend.left_out = {*case.left_out, "full_disk"} - {*scenario.needs}
+        if budget and budget.progress:
+            cluster.timeline.listeners.append(partial(_show_slow_start, cluster, budget.progress / str(case.seed)))
         run = _run(scenario, cluster, recording, skipped)
         if budget and run.coverage.rounds:
             recording.store_case(run.as_played(case))
         return run
+
+
+def _show_slow_start(cluster: Cluster, progress: Path, record: Record) -> None:
+    """Put the reason for a slow start into the progress of a search, in place of a round's name."""
+    if isinstance(record, Remark) and not cluster.backend.has_been_ready:
+        with suppress(FileNotFoundError):  # The search may just have ended.
+            progress.write_text(f"no round ({record.words})")
 
 
 def _without_unmet_needs(case: Case, cluster: Cluster, world: str) -> tuple[Case, list[Finding]]:
