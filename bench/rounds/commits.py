@@ -40,7 +40,7 @@ def weakest_majority(steer: Steering, harm: str) -> None:
     if harm != "cut":
         steer.begin(*(SlowDisk(node, 150) if harm == "slow_disk" else FailedFsync(node) for node in cast.shared))
         steer.wait_at_most(steer.election_s, steer.written(3))  # A correct node stops at a failed fsync.
-        steer.allow_miss("crash")
+        steer.needs.discard("crash")
         steer.begin(*map(Crash, cast.shared) if harm == "failed_fsync" else [PowerLoss(tuple(cast.shared))])
         steer.cluster.injector.heal(cast.shared, lambda fault: isinstance(fault, SlowDisk))
     steer.depend_on(cast)
@@ -57,7 +57,7 @@ def leader_syncs_last(steer: Steering) -> None:
         has_written = steer.wait_at_most(2 * steer.election_s, steer.written(3))
         steer.begin(PowerLoss((cast.leader,)))
     steer.depend_on(cast.sharing_leader())
-    steer.observe("writes are acknowledged while the leader's disk is slow", has_written)
+    steer.observe("writes are acknowledged while the leader's disk is slow", bool(has_written))
 
 
 @fault_round(needs=["cut"], sources="Jepsen's random halves", weight=8, nodes=4)
@@ -71,7 +71,7 @@ def two_halves(steer: Steering) -> None:
         split_s = steer.cluster.now_s
         steer.wait_at_most(2 * steer.election_s)
         for side in (half, steer.others(*half)):
-            steer.observe("both halves get requests", requests_to(steer, side, split_s))
+            steer.observe("both halves get requests", bool(requests_to(steer, side, split_s)))
 
 
 @fault_round(needs=["power_loss"], sources="nats-server#7564, ZOOKEEPER-2003 (with --disk posix)", weight=6, nodes=1)
@@ -98,7 +98,7 @@ def lost_response(steer: Steering) -> None:
     steer.partition([old])
     new = steer.fail_over(old)
     steer.load.overwrite(new, keys)
-    steer.observe("the old leader leaves writes without a result", open_writes(steer, [old], cut_s))
+    steer.observe("the old leader leaves writes without a result", bool(open_writes(steer, [old], cut_s)))
     steer.partition()
     steer.wait_at_most(min(2 * steer.election_s, 10))  # The time for a hidden retry.
 

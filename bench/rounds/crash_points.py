@@ -77,7 +77,7 @@ def at_a_point(steer: Steering, node: str, fault: str, provoke: Provoke, prepare
     steer.observe("the fault begins at a file call of the node")
     if fault == "full_disk":
         steer.wait_at_most(0.5)
-        steer.allow_miss("crash")  # The node may have exited.
+        steer.needs.discard("crash")  # The node may have exited.
         steer.kill(node)
 
 

@@ -107,7 +107,7 @@ def late_append(steer: Steering) -> None:
     steer.wait_for_victory([leader])
     steer.wait_for_writes(1)
     was_deposed = has_stepped_down or successor or highest_term(steer, [leader]) > old_term
-    steer.observe("the leader loses its office and regains it", was_deposed)
+    steer.observe("the leader loses its office and regains it", bool(was_deposed))
     minority = [leader, *steer.others(leader, *late, *successor)][: len(near)]
     steer.partition(minority, late)  # Only the late messages can complete a majority.
     network.heal(held)
@@ -132,7 +132,7 @@ def term_changes_during_sync(steer: Steering) -> None:
         return any(status and status.leader != cast.leader for status in statuses)
 
     is_in_time = steer.wait_at_most(released_s - steer.cluster.now_s, has_election_begun)
-    steer.observe("an election begins while the fsync is held", is_in_time)
+    steer.observe("an election begins while the fsync is held", bool(is_in_time))
     steer.wait_for_writes(1, steer.others(cast.leader))
 
 
@@ -185,7 +185,7 @@ def interrupted_handover(steer: Steering) -> None:
         away = steer.wait_for_victory(steer.others(old))
     steer.partition([away])
     steer.cluster.network.heal(only=Delay)
-    steer.observe("a handover has begun", not is_transfer or unrefused_requests(steer, old))
+    steer.observe("a handover has begun", bool(not is_transfer or unrefused_requests(steer, old)))
     steer.wait_for_writes(on=steer.others(away))
     steer.partition()
     steer.let_lead(old)

@@ -27,7 +27,7 @@ def uncommitted_change(steer: Steering) -> None:
     steer.send(successor, Leave(cast.leader))
     steer.wait_at_most(steer.election_s)
     for leader in (cast.leader, successor):
-        steer.observe("both leaders take a change of members", unrefused_requests(steer, leader))
+        steer.observe("both leaders take a change of members", bool(unrefused_requests(steer, leader)))
     if steer.chance(0.5, "crash", "restart"):
         steer.restart(cast.leader)
 
@@ -83,7 +83,7 @@ def interrupted_operation(steer: Steering) -> None:
     node = steer.rng.choice(steer.load.nodes)
     steer.send(node, Perform(steer.rng.choice(steer.cluster.backend.operations)))
     steer.wait_at_most(steer.rng.uniform(0, 1) ** 3)
-    steer.observe("the node takes the operation", unrefused_requests(steer, node))
+    steer.observe("the node takes the operation", bool(unrefused_requests(steer, node)))
     if steer.chance(0.6, "crash", "restart"):
         steer.restart(node)
     steer.let_lead(node)

@@ -10,6 +10,8 @@ from bench.core.status import NodeStatus
 from bench.rounds.steering import Steering
 from faults.disk.file_calls import VARYING
 
+SLOW_WRITE_S = 0.75
+"""On a busy machine, a burst of writes can stay open for this long although the node is committing them."""
 COMPACTION_DELAY_S = 0.7
 """Many systems check only periodically whether a compaction is due."""
 
@@ -37,9 +39,10 @@ def reads_on(steer: Steering, nodes: Collection[str], since_s: float) -> list[Op
 
 
 def open_writes(steer: Steering, nodes: Collection[str], since_s: float) -> list[Operation]:
-    """Return the writes since then that these nodes have neither acknowledged nor refused."""
+    """Return the writes since then that these nodes have neither acknowledged nor refused in the usual time."""
+    overdue_s = steer.cluster.now_s - steer.load.timeout_s
     writes = [op for op in requests_to(steer, nodes, since_s) if op.request.access is Access.WRITE]
-    return [op for op in writes if op.outcome is Outcome.UNKNOWN]
+    return [op for op in writes if op.outcome is Outcome.UNKNOWN and op.invoked_s < overdue_s]
 
 
 def unrefused_requests(steer: Steering, node: str) -> list[Operation]:
@@ -56,6 +59,7 @@ def has_tail(steer: Steering, node: str, since_s: float) -> bool:
     status = status_of(steer, node)
     if status.last_index > status.commit_index > 0:
         return True
+    steer.wait_at_most(since_s + SLOW_WRITE_S - steer.cluster.now_s)
     has_synced = any(call.kind == "sync" for call in steer.file_calls([node], since_s))
     has_acknowledged = any(op.node == node and op.invoked_s >= since_s for op in steer.load.writes)
     return has_synced and not has_acknowledged and bool(open_writes(steer, [node], since_s))
@@ -81,13 +85,15 @@ class Compaction:
             self._files = self._new_files(self._nodes)
             return bool(self._files) or self._snapshot_index(self._nodes) > self._old_index
 
-        self._steer.observe("the log is compacted", self._steer.wait_at_most(COMPACTION_DELAY_S, is_compacted))
+        self._steer.observe("the log is compacted", bool(self._steer.wait_at_most(COMPACTION_DELAY_S, is_compacted)))
         self._since_s = self._steer.cluster.now_s
 
     def observe_on(self, node: str) -> None:
         """Observe that another node has got such a snapshot since `observe`: its index, or a file of the same kind."""
         has_snapshot = self._snapshot_index([node]) > self._old_index
-        self._steer.observe("the lagging node gets a snapshot", has_snapshot or self._files & self._new_files([node]))
+        self._steer.observe(
+            "the lagging node gets a snapshot", bool(has_snapshot or self._files & self._new_files([node]))
+        )
 
     def _snapshot_index(self, nodes: Collection[str]) -> int:
         if not self._steer.supports("snapshot_index"):

@@ -31,7 +31,7 @@ def random_schedule(steer: Steering) -> None:
     schedule = replace(schedule, faults=faults).stretched(steer.election_s / ELECTION_S)
     has_written = steer.written(1)
     Nemesis(steer.cluster, Case(schedule=schedule, seed=steer.turn.seed)).play(start_nodes=False)
-    steer.observe("writes are acknowledged during a schedule with faults", faults and has_written())
+    steer.observe("writes are acknowledged during a schedule with faults", bool(faults and has_written()))
 
 
 def _live_faults(rng: random.Random) -> Iterator[AnyFault]:

@@ -37,7 +37,7 @@ def old_leader_reads(steer: Steering, fault: str) -> None:
     replaced_s = steer.cluster.now_s
     steer.start(old)
     steer.read_back(old)
-    steer.observe("the old leader gets a read after a write of its successor", reads_on(steer, [old], replaced_s))
+    steer.observe("the old leader gets a read after a write of its successor", bool(reads_on(steer, [old], replaced_s)))
 
 
 @fault_round(needs=["delay", "pause", "leader"], sources="etcd#20418")
@@ -54,7 +54,7 @@ def late_heartbeats(steer: Steering) -> None:
     replaced_s = steer.cluster.now_s
     steer.start(old)
     steer.read_back(old)
-    steer.observe("the old leader gets a read after a write of its successor", reads_on(steer, [old], replaced_s))
+    steer.observe("the old leader gets a read after a write of its successor", bool(reads_on(steer, [old], replaced_s)))
 
 
 @fault_round(needs=["delay", "cut"], sources="etcd#7331, redisraft#22", weight=2)
@@ -92,7 +92,7 @@ def lagging_follower(steer: Steering, slow: str) -> None:
     healed_s = steer.cluster.now_s
     steer.partition()
     steer.wait_for_writes(40)
-    steer.observe("a follower that has missed writes gets reads", reads_on(steer, [node], healed_s))
+    steer.observe("a follower that has missed writes gets reads", bool(reads_on(steer, [node], healed_s)))
 
 
 @fault_round(needs=["cut", "leader"], sources="Vault's deposed node", place="first", weight=3)
@@ -127,4 +127,4 @@ def _observe_early_reads(steer: Steering, nodes: Collection[str], since_s: float
     """Observe a read on nodes that have acknowledged a write since then, but had not yet when it was sent."""
     first_s = min(op.completed_s for op in steer.load.writes if op.invoked_s >= since_s and op.node in nodes)
     early = [op for op in reads_on(steer, nodes, since_s) if op.invoked_s < first_s]
-    steer.observe("a read comes before the new leader's first write", early)
+    steer.observe("a read comes before the new leader's first write", bool(early))

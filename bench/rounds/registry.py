@@ -67,5 +67,5 @@ def fault_round(
 
 
 def _steer(function: Steer, needs: tuple[str, ...], steering: Steering) -> None:
-    steering.needs = needs
+    steering.needs = set(needs)
     function(steering)

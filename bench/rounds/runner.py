@@ -106,9 +106,10 @@ class RoundRunner:
                 missed = str(error)
             self._settle()
         seen = tuple(sorted(steering.points_seen))
+        needs = tuple(sorted(steering.needs))
         observations = tuple(steering.observations.items())
         self._backend.timeline.record(
-            RoundEnded(self._cluster.now_s, steering.since_s, steering.turn, missed, seen, observations, steering.needs)
+            RoundEnded(self._cluster.now_s, steering.since_s, steering.turn, missed, seen, observations, needs)
         )
         return missed
 

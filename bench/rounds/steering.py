@@ -74,7 +74,8 @@ class Steering:
         """Prepare the next round. Its seed decides all choices of `rng`, and what its cuts do to the traffic."""
         self.turn, self.since_s, self.rng = turn, self.cluster.now_s, random.Random(turn.seed)
         self.mode, self.points_seen = self.rng.choice(list(Mode)), set[str]()
-        self.needs: tuple[str, ...] = ()
+        self.needs: set[str] = set()
+        """The round's `needs`. The faults among them must hit, so discard one that may miss."""
         self.observations: dict[str, bool] = {}
         self._file_calls: list[tuple[float, str, FileCall]] = []
 
@@ -92,7 +93,7 @@ class Steering:
 
     # Observations
 
-    def observe(self, what: str, seen: object = True) -> None:
+    def observe(self, what: str, seen: bool = True) -> None:
         """Record whether a part of the round's state was `seen` in a status, a file call or a response.
 
         The round continues either way. It reaches its state only if it observes something, and everything was seen.
@@ -100,11 +101,7 @@ class Steering:
 
             steer.observe("the old leader still claims to lead", steer.cluster.leads(old))
         """
-        self.observations[what] = bool(seen) and self.observations.get(what, True)
-
-    def allow_miss(self, kind: str) -> None:
-        """Let this round reach its state although a kind of fault among its `needs` hits nothing."""
-        self.needs = tuple(need for need in self.needs if need != kind)
+        self.observations[what] = seen and self.observations.get(what, True)
 
     def file_calls(self, nodes: Collection[str], since_s: float = 0) -> list[FileCall]:
         """Return the file calls of these nodes in this round since then. Empty without the capability `file_calls`."""

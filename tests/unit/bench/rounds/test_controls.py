@@ -28,7 +28,6 @@ SETTINGS = Settings(
     start_s=0.05,
 )
 COMPACTING = replace(SETTINGS, snapshot_threshold=50, trailing_logs=20, snapshot_interval_s=0.3)
-NEVER_COMPACTING = replace(COMPACTING, snapshot_interval_s=600)
 SIZES, SEEDS = (3, 4, 5), range(10)
 SIMULATED = [name for name, it in ROUNDS.items() if {*NOT_SIMULATED, "perform"}.isdisjoint(it.needs)]
 IDLE = Path(__file__).with_name("idle.py")
@@ -96,8 +95,9 @@ def test_the_round_reaches_its_state_on_the_correct_node(name: str, nodes: int, 
             assert bool(result.why_not_reached) == (name == "late_vote"), result  # Pre-vote prevents its state.
 
 
-def test_no_snapshot_is_observed_on_a_node_that_takes_none(tmp_path: Path) -> None:
-    case = Case(rounds=(Turn("tail_meets_snapshot"),), settings=NEVER_COMPACTING, left_out=("snapshot",))
+def test_no_snapshot_is_observed_on_a_node_that_takes_none(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("bench.rounds.Steering.compact", lambda *_: None)
+    case = Case(rounds=(Turn("tail_meets_snapshot"),), settings=SETTINGS, left_out=("snapshot",))
     (result,) = run_case(case, runs=tmp_path, world="simulated").coverage.results
     assert result.why_not_reached == "completed, but it was not observed that the log is compacted"
 

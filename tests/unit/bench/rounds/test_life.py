@@ -18,7 +18,7 @@ from bench.core.workload import Workload
 from bench.report.terminal import explain
 from bench.rounds import ROUNDS
 from bench.rounds.registry import SETTINGS
-from bench.rounds.runner import RoundRunner
+from bench.rounds.runner import Budget, RoundRunner
 from bench.runs.checking import recheck
 from bench.runs.runner import Run, run_case
 from bench.search.selection import FAULTS
