@@ -15,12 +15,7 @@ from bench.core.errors import WaitTimeoutError
 from bench.core.operations import Join, Request
 from bench.core.phrases import listed
 from bench.core.status import NodeStatus, divergence, have_converged, lagging, leader_among
-from bench.core.timeline import (
-    BareMajority,
-    Converged,
-    EndingBegan,
-    Stall,
-)
+from bench.core.timeline import BareMajority, Converged, EndingBegan, Stall
 from bench.core.workload import OpGenerator, Rate, Workload, until_done
 from faults.nodes import NodeState
 
@@ -170,7 +165,8 @@ class FinalRequests:
         with ExitStack() as joins:
             corrected_s: dict[str, float] = {}
             while self._start_members() or self._misaddressed_members() or not has_converged(backend):
-                self._check_convergence_is_possible()
+                self._check_enough_members_run()
+                self._check_deadline()
                 for node in self._misaddressed_members():
                     # Repeat periodically: a delayed earlier request may undo this one.
                     if backend.now_s - corrected_s.get(node, -math.inf) >= REJOIN_INTERVAL_S:
@@ -178,6 +174,7 @@ class FinalRequests:
                         joins.enter_context(backend.requesting("leader", Join(node), self._deadline_s))
                 backend.poll_statuses()
                 backend.pass_time(backend.now_s + POLL_S)
+        self._check_enough_members_run()
         backend.poll_statuses(at_once=True)
 
     def _start_members(self) -> bool:
@@ -194,12 +191,15 @@ class FinalRequests:
             self._deadline_s = backend.deadline_s(self._timeout_s)
         return bool(members)
 
-    def _check_convergence_is_possible(self) -> None:
-        """Raise StallError after the deadline, or if too many nodes stay down for a wait to help."""
-        backend = self._backend
+    def _check_enough_members_run(self) -> None:
+        """Raise StallError if too many nodes stay down for a wait to help."""
         down = self._down()
-        if 2 * len(down) >= len(backend.nodes):
+        if 2 * len(down) >= len(self._backend.nodes):
             raise self._stall(f"{listed(down)} exited again after a restart", down)
+
+    def _check_deadline(self) -> None:
+        """Raise StallError after the deadline, with the reason why the members have not converged."""
+        backend = self._backend
         if backend.now_s < self._deadline_s:
             return
         statuses = _running_statuses(backend)
@@ -218,7 +218,7 @@ class FinalRequests:
         """Send each node a new write, all at once, and return whether one was acknowledged."""
         write = self._workload.write
         assert write is not None
-        requests = (write(self._began.name, str(next(self._backend.client_numbers))) for _ in nodes)
+        requests = (write(f"end-{next(self._backend.client_numbers)}", "kept") for _ in nodes)
         return self._run([until_done(request, lambda: False) for request in requests], nodes) > 0
 
     def _write_on_bare_majority(self, followers: Sequence[str], table: Obligations) -> None:

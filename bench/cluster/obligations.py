@@ -30,8 +30,8 @@ from bench.workloads.key_value import KEY_VALUE
 
 CHECK = "obligations_are_met"
 CLUSTER = "the cluster"
-FAILURES_OF_A_BROKEN_FUNCTION = 3
-REFUSALS_OF_A_BROKEN_FUNCTION = 20
+OWN_ERRORS_OF_A_BROKEN_FUNCTION = 3
+FAILURES_OF_A_BROKEN_FUNCTION = 20
 """A state machine often has a reason to refuse, as in a race of compare-and-sets."""
 NEARBY_S = 1.0
 """A node that serves another request this close to a failure was in service."""
@@ -132,7 +132,8 @@ class Obligations:
         has_fresh = any(op.ok and op.request.access is Access.FRESH_READ for op in self._reads)
         if unread or has_fresh or self._workload.read is None:
             return unread
-        return [self._workload.read(self._began.name)]
+        name = next((op.request.objects[0] for op in self._writes if op.ok), "end")
+        return [self._workload.read(name)]
 
     def awaits_write(self, node: str) -> bool:
         """Return whether the node has not been sent the new write, or has refused it although its equals accept."""
@@ -243,8 +244,9 @@ class Obligations:
         if refusals and not self._must_serve(refusals[-1]):
             return State.NOT_TESTED, "refuses or redirects reads that another node serves"
         state, detail = _unserved(unread, own)
-        if refusals and not any(op.ok and op.node == node for op in self._evidence.history):
-            detail += ", and served nothing before; if that is a witness, report it in `learners` of [status]"
+        served = (op for op in self._evidence.history if op.ok and op.node == node)
+        if refusals and not any(op.request.function == refusals[-1].request.function for op in served):
+            detail += ", nor any such read before; if that is a witness, report it in `learners` of [status]"
         return state, detail
 
     def _restart(self, node: str) -> Result:
@@ -269,6 +271,9 @@ class Obligations:
         is_learner = leader is not None and refused.node in leader.learners
         if refused.response.redirect_to or is_learner or "one_leader" in self._began.lacks:
             return False
+        recent = self._writes if refused in self._writes else self._reads
+        if any(op.response.redirect_to for op in recent):  # Then a follower in service would redirect too.
+            return True
         return followers_serve(refused, self._evidence, self.since_s)
 
 
@@ -322,9 +327,12 @@ def _is_broken(failures: Sequence[Operation], evidence: Evidence) -> bool:
 
     has_no_fault = not any(evidence.records(timeline.FaultBegan))
     errors = [op for op in failures if not op.is_final and not op.response.redirect_to]
-    unexplained = sum(has_no_fault or was_in_service(op) for op in errors)
-    refusals = sum(op.is_final for op in failures)
-    return unexplained >= FAILURES_OF_A_BROKEN_FUNCTION or refusals >= REFUSALS_OF_A_BROKEN_FUNCTION
+    unexplained = [op for op in errors if has_no_fault or was_in_service(op)]
+    # An error that other functions get too, such as "no leader", may come from a short election.
+    common = {op.reason for op in evidence.history if op.request.function != failures[0].request.function}
+    if sum(op.reason not in common for op in unexplained) >= OWN_ERRORS_OF_A_BROKEN_FUNCTION:
+        return True
+    return len(unexplained) + sum(op.is_final for op in failures) >= FAILURES_OF_A_BROKEN_FUNCTION
 
 
 def _round_rows(evidence: Evidence) -> Iterator[Row]:

@@ -363,11 +363,6 @@ class EndingBegan(Record, frozen=True):
     precedes_restart: bool = False
     """Whether a restart of all nodes, and another ending, are to follow."""
 
-    @property
-    def name(self) -> str:
-        """The name under which it writes, such as a key."""
-        return f"end-{self.first_client}"
-
 
 class BareMajority(Record, frozen=True):
     """The end of a pause, from `since_s` on, of all voters but these. A write meanwhile has needed each of them."""

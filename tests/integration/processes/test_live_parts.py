@@ -15,7 +15,7 @@ from bench.core.case import plan
 from bench.core.errors import NodeCrashedError, WaitTimeoutError
 from bench.core.faults import Trigger
 from bench.core.history import History
-from bench.core.operations import Join, Leave, Operation, Outcome, Request, Response
+from bench.core.operations import Join, Leave, Outcome, Request, Response
 from bench.core.timeline import Evicted, Exited, FileDamaged, Killed, Started, Timeline, Triggered, select
 from bench.live.disks import LiveDisks
 from bench.live.external_clients import ExternalClients
@@ -50,11 +50,12 @@ class OneNode:
         self.faults = ActiveFaults(["n1"], HEALTHY, lambda _: None)
         at = {name: ports.first_free(20_000) for name in ("client", "peer", "gossip")}
         layout = NodePlan("n1", at["client"], at["client"], at["client"], at["peer"], own, own / "trace", 0.0, {}, at)
-        self.node = LiveNode(layout, plan(1), self.system, self.timeline, self.faults, lambda: False)
+        self.node = LiveNode(layout, plan(1), self.system, self.timeline, self.faults, lambda: True)
         self.nodes = {"n1": self.node}
 
     def processes(self) -> LiveProcesses:
         backend = SimulatedBackend(plan(1))  # It supplies the plan, and starts no node.
+        backend.timeline = self.timeline
         membership, links = Membership(backend, joins_before_start=False), MagicMock(datagram_filters=lambda _: {})
         return LiveProcesses(self.nodes, links, membership, backend, logging.NullHandler())
 
@@ -142,8 +143,9 @@ def test_a_spare_may_start_only_after_a_leave_and_a_join_that_succeeds() -> None
 def test_a_request_to_remove_an_evicted_member_is_not_its_return() -> None:
     backend = MagicMock(now_s=2.0, timeline=Timeline(time.monotonic), with_clients=lambda _: ["n1", "n2"])
     membership, status = Membership(backend, joins_before_start=False), MagicMock(role="Leader", members=["n1"])
+    backend.roster().was_asked_to_leave.return_value = False
     membership.note(status)
-    backend.history.admin = {0: Operation(0, "n1", Leave("n2"), Response(Outcome.OK), 0.0, 1.0)}
+    backend.roster().was_asked_to_leave.return_value = True
     membership.note(status)
     assert [(it.node, it.is_back) for it in select(backend.timeline, Evicted)] == [("n2", False)]
 

@@ -151,7 +151,7 @@ def test_refused_reads_do_not_hide_a_lost_write(tmp_path: Path) -> None:
             put(cluster, f"k{number}", "1")
         switch(cluster, "n3", "patchy").touch()
 
-    run = run_toy(tmp_path, play)
+    run = run_toy(tmp_path, play, keys=TERMS + IMPATIENT)
     assert (run.verdict, run.decisive.objects) == (Verdict.INVALID, ("k9",)), explain(run.stored)
 
 

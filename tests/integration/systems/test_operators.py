@@ -92,21 +92,19 @@ def members(db): return ["n1"] if (db[1] / "evicted").exists() else ["n1", "n2"]
 
 
 @pytest.mark.usefixtures("toxiproxy")
-@pytest.mark.parametrize("is_back", [False, True])
-def test_an_eviction_is_a_note_of_a_failed_scenario(is_back: bool, tmp_path: Path) -> None:
+def test_an_eviction_is_a_note_of_a_failed_scenario(tmp_path: Path) -> None:
     def play(cluster: Cluster) -> None:
         (shared,) = tmp_path.glob("runs/*/*/shared")
         (shared / "evicted").touch()
         cluster.wait_until(lambda: any(select(cluster.timeline, Evicted)), "the leader has removed n2")
-        if is_back:
-            (shared / "evicted").unlink()
-            cluster.wait_until(lambda: any(it.is_back for it in select(cluster.timeline, Evicted)), "n2 is back")
+        (shared / "evicted").unlink()
+        cluster.wait_until(lambda: any(it.is_back for it in select(cluster.timeline, Evicted)), "n2 is back")
         raise AssertionError("a minority acknowledged a write")
 
     done = run(tmp_path, play, functions=EVICTING)
     assert done.verdict is Verdict.FAILED, explain(done.stored)
     *_, last = done.stored.evidence().records(Evicted)
-    assert last.is_back == is_back
+    assert last.is_back
     assert any(note.endswith(f"n2 {last.phrase}") for note in done.decisive.notes)
 
 

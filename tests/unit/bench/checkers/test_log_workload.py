@@ -19,7 +19,8 @@ from bench.workloads.log.requests import Append, Read
 
 Step = tuple[str, Request, Response]
 NODES = ("n1", "n2", "n3")
-MAX_REQUESTS = 1000
+MAX_PASSES = 4
+READS_PER_PASS = 40
 FAILED, UNKNOWN = Response(Outcome.FAILED, "no leader"), Response(Outcome.UNKNOWN, "timeout")
 
 
@@ -210,12 +211,11 @@ class Replicas:
         del self.entries[len(self.entries) - lost :]
         while not self.call("n1", Append(f"end-{len(self.history)}")).ok:
             pass
-        for node in self.readers:
-            for _ in range(MAX_REQUESTS // len(NODES)):
-                reads = LOG.unread(Evidence(tuple(self.history), {}, ()), [node], 0)
-                if not reads:
-                    break
-                self.call(node, reads[0])
+        for node, _ in itertools.product(self.readers, range(MAX_PASSES)):
+            for first in LOG.unread(Evidence(tuple(self.history), {}, ()), [node], 0):
+                read = first
+                for _ in range(READS_PER_PASS):
+                    read = read.next_read(self.call(node, read).response) or read
         return findings(self.history)
 
 
@@ -224,7 +224,7 @@ class Replicas:
 def test_correct_log_is_valid_and_read_on_every_node_that_serves(has_positions: bool, readers: list[str]) -> None:
     for seed in range(20):
         found = (log := Replicas(seed, has_positions=has_positions, readers=readers)).play()
-        assert len(log.history) < MAX_REQUESTS
+        assert not LOG.unread(Evidence(tuple(log.history), {}, ()), readers, 0)
         assert combined(found) is Verdict.VALID, found
         assert all(node in found[0].reason for node in readers)
 

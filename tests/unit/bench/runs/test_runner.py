@@ -181,18 +181,16 @@ def test_omitted_faults_are_listed_and_a_case_without_any_is_unknown(
 class FullDiskWorkers(SimulatedWorkers):
     """Workers that cannot write the history."""
 
-    def acknowledged(self) -> int:
-        raise OSError(errno.ENOSPC, "no space left for a history")
-
     def start(self, *, at_once: bool = False) -> None:
-        pass
+        raise OSError(errno.ENOSPC, "no space left for a history")
 
 
 class FullDiskBackend(SimulatedBackend):
     def workers(
         self, generators: Iterable[OpGenerator], nodes: Sequence[str], rate: Rate = FULL_SPEED, timeout_s: float = 0
     ) -> SimulatedWorkers:
-        workers = FullDiskWorkers(self.world, list(enumerate(generators)), nodes, rate=rate, resolve=self.resolve)
+        clients = [(next(self.client_numbers), generator) for generator in generators]
+        workers = FullDiskWorkers(self.world, clients, nodes, rate=rate, resolve=self.resolve)
         self.all_workers.append(workers)
         return workers
 
