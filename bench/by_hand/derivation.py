@@ -113,7 +113,7 @@ class _Derivation:
         self._singled_out: set[str] = set()
         """The nodes that differ from the others, because they have led or have had a fault of their own."""
         self._rivals: set[str] = set()
-        """Those of them that could have won the last election. Next time, such a part may name the leader."""
+        """The singled-out nodes that could have won the last election. Next time, their parts may name the leader."""
         self._has_clients = False
         self._is_replicating = True
         """Whether a write may not have reached every node. A new cluster replicates its configuration."""

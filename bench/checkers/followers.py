@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation
-from bench.core.timeline import FaultBegan, Started, Status, Stopped
+from bench.core.timeline import FaultBegan, RecoveryEnded, Started, Status, Stopped
 
 SIDE_BY_SIDE_S = 0.25
 """Two nodes that serve one object within this time do so side by side. A failover takes longer."""
@@ -17,7 +17,7 @@ def followers_serve(refused: Operation, evidence: Evidence, healed_s: float) -> 
     """Return whether nodes like that of `refused` serve such requests without leading.
 
     The description's `served_by` decides. Without it, the history does, but only from before the first fault and from
-    `healed_s` on. In between, a node may have led so briefly that no status shows it.
+    the endings, of which the last began at `healed_s`. In between, a node may have led without a status showing it.
     """
     if served_by := evidence.guarantees.get("served_by"):
         return served_by == "all"
@@ -27,18 +27,15 @@ def followers_serve(refused: Operation, evidence: Evidence, healed_s: float) -> 
         return True
     alike = (op for op in evidence.history if op.ok and roles.get(op.node) == roles.get(refused.node))
     served = [op for op in alike if (op.request.function, op.request.access) == kind]
-    first_fault_s = min(_first_disturbance_s(evidence), healed_s)
-    early = [op for op in served if op.completed_s < first_fault_s]
-    late = [op for op in served if op.invoked_s >= healed_s]
-    if leaders := leaders_between(evidence, healed_s, math.inf):
-        first_leaders = leaders_between(evidence, 0.0, first_fault_s)
-        served_early = bool(first_leaders) and any(op.node not in first_leaders for op in early)
-        return served_early or any(op.node not in leaders for op in late)
-    # The system reports no leader, although it may have one.
-    if any(len(gaps_s) >= 2 * len(roles) for gaps_s in _changes_of_node(early)):
-        return True
-    # After the last fault, one slow change of the node can be a failover.
-    return any(len(gaps_s) > 1 or gaps_s[0] < SIDE_BY_SIDE_S for gaps_s in _changes_of_node(late) if gaps_s)
+    endings = [(ended.since_s, ended.at_s) for ended in evidence.records(RecoveryEnded) if not ended.stall]
+    for since_s, until_s in (0.0, min(_first_disturbance_s(evidence), healed_s)), *endings, (healed_s, math.inf):
+        quiet = [op for op in served if since_s <= op.invoked_s and op.completed_s <= until_s]
+        if leaders := leaders_between(evidence, since_s, until_s):
+            if any(op.node not in leaders for op in quiet):
+                return True
+        elif _serve_side_by_side(quiet):
+            return True
+    return False
 
 
 def leaders_between(evidence: Evidence, since_s: float, until_s: float) -> set[str]:
@@ -58,12 +55,16 @@ def _first_disturbance_s(evidence: Evidence) -> float:
     return min([*faults_s, *requests_s], default=math.inf)
 
 
-def _changes_of_node(served: Sequence[Operation]) -> list[list[float]]:
-    """Return for each object the seconds between its successive operations, wherever their nodes differ."""
-    by_object: dict[tuple[str, ...], list[Operation]] = defaultdict(list)
+def _serve_side_by_side(served: Sequence[Operation]) -> bool:
+    """Return whether several nodes serve, in a system that reports no leader. One slow change may be a failover.
+
+    Reads count only for the same object, because each node may have its own. A write is retried under new names.
+    """
+    groups: dict[tuple[str, ...], list[Operation]] = defaultdict(list)
     for op in sorted(served, key=lambda op: op.invoked_s):
-        by_object[op.request.objects].append(op)
-    return [
-        [second.invoked_s - first.completed_s for first, second in itertools.pairwise(ops) if first.node != second.node]
-        for ops in by_object.values()
-    ]
+        groups[() if op.request.access is Access.WRITE else op.request.objects].append(op)
+    for ops in groups.values():
+        changes = [(first, second) for first, second in itertools.pairwise(ops) if first.node != second.node]
+        if len(changes) > 1 or any(second.invoked_s - first.completed_s < SIDE_BY_SIDE_S for first, second in changes):
+            return True
+    return False

@@ -12,7 +12,7 @@ from bench.checkers.liveness import liveness_deadline_s
 from bench.cluster.obligations import CLUSTER, Duty, Obligations, Row, State, summarize
 from bench.core.backend import RETRY_RATE, Backend
 from bench.core.errors import WaitTimeoutError
-from bench.core.operations import Join, Request
+from bench.core.operations import Join, Operation, Request
 from bench.core.phrases import listed
 from bench.core.status import NodeStatus, divergence, have_converged, lagging, leader_among
 from bench.core.timeline import BareMajority, Converged, EndingBegan, Stall
@@ -67,7 +67,9 @@ def new_ending(backend: Backend, workload: Workload, *, precedes_restart: bool =
     lacks = [need for need in OPTIONAL if not backend.supports(need)]
     if not all(map(backend.supports, workload.needs)):
         lacks.append("workload")
-    return EndingBegan(backend.now_s, workload.name, next(backend.client_numbers), tuple(lacks), precedes_restart)
+    functions = tuple(filter(backend.supports, dict.fromkeys(kind.function for kind in workload.request_types)))
+    first_client = next(backend.client_numbers)
+    return EndingBegan(backend.now_s, workload.name, first_client, tuple(lacks), precedes_restart, functions)
 
 
 class FinalRequests:
@@ -81,7 +83,8 @@ class FinalRequests:
         self._timeout_s = timeout_s or recovery_timeout_s(backend)
         self._deadline_s = backend.deadline_s(self._timeout_s)
         self._progress: set[object] = set()
-        """The distinct responses to reads, and the rows that were met. Each new one extends the deadline."""
+        """The reads that were served, and the rows that were met. Each new one extends the deadline."""
+        self._new_read_s = backend.now_s
         self._started: set[str] = set()
         self._serving: set[str] = set()
         """The nodes that have served a read since they last refused one."""
@@ -290,13 +293,22 @@ class FinalRequests:
                         return
                     self._serving.add(node)
                     have_served.add(node)
-                    self._progress.add((node, msgspec.json.encode([request, op.value])))
+                    if not self._goes_on_after(op):
+                        return
                     request = request.next_read(op.response)
 
         while have_served:  # One refusal must not hide what the node has under other keys.
             nodes = [node for node in sorted(have_served) for _ in range(min(length_hint(unsent[node]), MAX_READERS))]
             have_served.clear()
             self._run([read_until_refused(node) for node in nodes], nodes)
+
+    def _goes_on_after(self, read: Operation) -> bool:
+        """Note a served read, and return False once reads have only repeated themselves for a whole timeout."""
+        step = (read.node, msgspec.json.encode([read.request, self._workload.reads_consume and read.value]))
+        if step not in self._progress:
+            self._progress.add(step)
+            self._new_read_s = read.completed_s
+        return read.completed_s < self._new_read_s + self._timeout_s
 
     def _run(self, clients: Sequence[OpGenerator], nodes: Sequence[str]) -> int:
         """Run each client on its node until all have ended, and count the acknowledged writes."""
@@ -310,6 +322,6 @@ class FinalRequests:
             return 0
         workers = self._backend.workers(map(until_finished, clients), nodes, Rate(0))
         workers.start(at_once=True)
-        while not (workers.idle and len(finished) == len(clients)):  # Every request has a timeout, so this ends.
+        while not (workers.idle and len(finished) == len(clients)):
             self._backend.pass_time(self._backend.now_s + POLL_S / 10)
         return workers.acknowledged()

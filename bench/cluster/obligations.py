@@ -15,7 +15,7 @@ from functools import cached_property
 from typing import NamedTuple
 
 from bench.checkers.followers import followers_serve, leaders_between
-from bench.checkers.liveness import healed_s
+from bench.checkers.liveness import healed_s, service_recovers
 from bench.core import timeline
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Request
@@ -72,6 +72,7 @@ ADVICE = {
     Duty.FUNCTION: "nothing that depends on it was checked, so correct the client",
     Duty.ROUNDS: "if the system is only slow, raise --patience",
 }
+BY_DESIGN = 'if it never serves, list it in `learners` of [status], or add served_by = "leader"'
 REPORT_IT = "the ending should have done that, so please report this bug"
 
 
@@ -104,6 +105,10 @@ class Obligations:
         for node, standing in self.roster.items():
             if standing is not Standing.MEMBER:
                 rows.append(Row(node, Duty.RUNNING, State.NOT_TESTED, f"is {standing}"))
+        called = {op.request.function for op in self._evidence.history}
+        for function in self._began.functions:
+            if function not in called:
+                rows.append(Row(function, Duty.FUNCTION, State.NOT_TESTED, "no client called it"))
         return [*rows, *_function_rows(self._evidence, self.roster), *_round_rows(self._evidence)]
 
     @cached_property
@@ -246,7 +251,7 @@ class Obligations:
         state, detail = _unserved(unread, own)
         served = (op for op in self._evidence.history if op.ok and op.node == node)
         if refusals and not any(op.request.function == refusals[-1].request.function for op in served):
-            detail += ", nor any such read before; if that is a witness, report it in `learners` of [status]"
+            detail += ", nor any such read before; " + BY_DESIGN
         return state, detail
 
     def _restart(self, node: str) -> Result:
@@ -254,8 +259,10 @@ class Obligations:
             return State.NOT_TESTED, "only a run of rounds ends with that restart"
         if {"crash", "restart", "full_restart"}.intersection(self._began.lacks):
             return State.NOT_TESTED, "the description or --faults leaves that restart out"
+        if self._began.precedes_restart:
+            return State.NOT_TRIED, "did not get past the ending before that restart"
         announced = (began.at_s for began in self._evidence.records(EndingBegan) if began.precedes_restart)
-        if self._starts[node].at_s < max(announced, default=math.inf) or self._began.precedes_restart:
+        if self._starts[node].at_s < max(announced, default=math.inf):
             return State.NOT_TRIED, "was not restarted with all other nodes"
         return self._running(node)
 
@@ -381,8 +388,10 @@ def check_obligations(evidence: Evidence) -> list[Finding]:
     untried = [row for row in rows if row.state is State.NOT_TRIED]
     untested = [row for row in rows if row.state is State.NOT_TESTED]
     if ended.stall and (refused or untried):
-        # `service_recovers` reports this outage with its length. If it is by design, the rows remain unproven.
-        finding = Finding(CHECK, Verdict.UNKNOWN, f"the ending stalled, and {summarize(refused or untried)}")
+        if service_recovers(evidence).verdict is Verdict.OUTAGE:  # That finding has the row, and the outage's length.
+            return list(_not_tested(untested))
+        reason = f"{summarize(refused or untried)}; even if that is by design, it has left members unchecked"
+        finding = Finding(CHECK, Verdict.UNKNOWN, reason)
     elif refused:
         finding = Finding(CHECK, Verdict.OUTAGE, summarize(refused), ended.at_s, since_s=ended.since_s)
     elif untried:

@@ -362,6 +362,8 @@ class EndingBegan(Record, frozen=True):
     """The missing capabilities that bear on the obligations."""
     precedes_restart: bool = False
     """Whether a restart of all nodes, and another ending, are to follow."""
+    functions: tuple[str, ...] = ()
+    """The system's client functions for this kind of workload."""
 
 
 class BareMajority(Record, frozen=True):

@@ -46,8 +46,12 @@ class LiveNode:
         faults: ActiveFaults[str, NodeState],
         has_been_ready: Callable[[], bool],
     ) -> None:
-        self._cluster_plan, self._system, self._timeline = cluster_plan, system, timeline
-        self.name, self._faults, self._has_been_ready = plan.name, faults, has_been_ready
+        self._cluster_plan = cluster_plan
+        self._system = system
+        self._timeline = timeline
+        self.name = plan.name
+        self._faults = faults
+        self._has_been_ready = has_been_ready
         self.synced = SyncTracker(plan.data, cluster_plan.settings.disk or system.disk)
         self.watcher = FileWatcher(plan.data)
         self.plan = replace(plan, synced=self.synced, watcher=self.watcher)

@@ -2,13 +2,13 @@
 
 import random
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from bench.checkers.calls import as_calls, check_calls
 from bench.checkers.models import Model, as_model
 from bench.core.evidence import Evidence
-from bench.core.operations import Invoke, Request
+from bench.core.operations import Invoke, Operation, Request
 from bench.core.verdict import Check, Finding, Verdict
 from bench.core.workload import OpGenerator, Workload, each_served
 from faults.arguments import converts_arguments
@@ -42,11 +42,20 @@ def own_workload(names: Mapping[str, Any], where: str) -> Workload | None:
     if not (model is None or isinstance(model, Model) or (hasattr(model, "init") and hasattr(model, "step"))):
         raise UserError(f"{where}: the model lacks a method; define init(self) and step(self, state, call)")
     final_reads = names.get("final_reads", lambda _: ())
+    reads: dict[float, list[Request]] = {}
+
+    def reads_after(history: Sequence[Operation]) -> list[Request]:
+        """Call the user's function once for each ending, because it may choose at random."""
+        last_s = history[-1].invoked_s if history else 0.0
+        if last_s not in reads:
+            reads[last_s] = [_as_request(read, where) for read in final_reads(list(history))]
+        return reads[last_s]
+
     return Workload(
         name=OWN,
         generator=lambda client, rng: _requests(names["generator"], client, rng, where),
         needs=(),
-        unread=each_served(lambda history: [_as_request(read, where) for read in final_reads(list(history))]),
+        unread=each_served(reads_after),
         checks=(*([linearizable_as(model)] if model else ()), *([_as_check(check)] if check else ())),
     )
 

@@ -75,7 +75,7 @@ def test_an_exit_is_announced_once_and_a_kill_is_not(tmp_path: Path) -> None:
     [
         pytest.param({"n3": 503}, 1, "^n3 did not serve[^;]*$", id="one member is stuck"),
         pytest.param({"n2": 503, "n3": 503}, 3, "^n2 and n3 did not serve", id="both followers are stuck"),
-        pytest.param({"n2": 307, "n3": 503}, 0, "^n3 did not serve.*witness", id="it may be a witness"),
+        pytest.param({"n2": 307, "n3": 503}, 0, "^n3 did not serve.*learners", id="it may be a witness"),
         pytest.param({"n2": 503, "n3": 503}, 0, "", id="followers refuse by design"),
     ],
 )

@@ -36,11 +36,12 @@ def evidence() -> Evidence:
 
 
 def test_a_whole_ending_is_valid_and_lists_what_it_did_not_test(evidence: Evidence) -> None:
-    finding, not_tested = check_obligations(evidence)
+    finding, restart, functions = check_obligations(evidence)
 
     assert finding.verdict is Verdict.VALID
-    assert not_tested.verdict is Verdict.SKIPPED
-    assert "restart of all nodes" in not_tested.check
+    assert restart.verdict is functions.verdict is Verdict.SKIPPED
+    assert "restart of all nodes" in restart.check
+    assert "cas" in functions.reason
 
 
 @pytest.mark.parametrize("words", PARTS)
