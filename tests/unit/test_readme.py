@@ -15,7 +15,6 @@ from bench.runs import case_file
 from bench.systems import find_system
 from bench.workloads import WORKLOADS
 from tests.docs import PAGES, ROOT, commands, missing_lines, pages_with, write_files
-from tests.marks import long_except
 
 ALL_TEXT = "\n".join(text for page, text in PAGES.items() if "CHANGELOG" not in str(page))
 
@@ -56,7 +55,7 @@ def test_anchors_exist(page: str) -> None:
         assert anchor in [re.sub(r"[^\w -]", "", it).replace(" ", "-") for it in headings], link
 
 
-@pytest.mark.parametrize("page", long_except({*PAGES} - {"docs/tutorial.md"}, pages_with("run")))
+@pytest.mark.parametrize("page", pages_with("run"))
 def test_examples_print_what_is_shown(page: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     write_files(page, tmp_path)
