@@ -2,6 +2,7 @@
 
 import itertools
 import math
+from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import ExitStack
 from operator import length_hint
@@ -12,11 +13,11 @@ from bench.checkers.liveness import liveness_deadline_s
 from bench.cluster.obligations import CLUSTER, Duty, Obligations, Row, State, summarize
 from bench.core.backend import RETRY_RATE, Backend
 from bench.core.errors import WaitTimeoutError
-from bench.core.operations import Join, Operation, Request
+from bench.core.operations import Join, Request
 from bench.core.phrases import listed
 from bench.core.status import NodeStatus, divergence, have_converged, lagging, leader_among
 from bench.core.timeline import BareMajority, Converged, EndingBegan, Stall
-from bench.core.workload import OpGenerator, Rate, Workload, until_done
+from bench.core.workload import NextRead, OpGenerator, Rate, Workload, until_done
 from faults.nodes import NodeState
 
 POLL_S = 0.05
@@ -84,7 +85,8 @@ class FinalRequests:
         self._deadline_s = backend.deadline_s(self._timeout_s)
         self._progress: set[object] = set()
         """The reads that were served, and the rows that were met. Each new one extends the deadline."""
-        self._new_read_s = backend.now_s
+        self._readers: dict[str, int] = defaultdict(lambda: next(backend.client_numbers))
+        """The client that follows a log or queue on each node. A subscription may deliver only at its second poll."""
         self._started: set[str] = set()
         self._serving: set[str] = set()
         """The nodes that have served a read since they last refused one."""
@@ -257,7 +259,8 @@ class FinalRequests:
 
         A read without a response may have consumed anything, and so excuses a loss. A node that serves goes first.
         """
-        self._backend.disconnect_clients()
+        if CLUSTER not in subjects or not self._serving:  # Another consumer may hold messages.
+            self._backend.disconnect_clients()
         if CLUSTER in subjects:
             leader = self._backend.leader()
             nodes = sorted(self._serving.intersection(table.servers)) or table.servers
@@ -280,35 +283,43 @@ class FinalRequests:
 
     def _read(self, reads: Mapping[str, Sequence[Request]]) -> None:
         """Send each node its reads, unless it serves none."""
+        if self._workload.next_read is not None:
+            for node, requests in reads.items():
+                for request in requests:
+                    self._follow(node, request, self._workload.next_read)
+            return
         unsent = {node: iter(requests) for node, requests in reads.items() if requests}
         have_served = set(unsent)
 
         def read_until_refused(node: str) -> OpGenerator:
-            for first in unsent[node]:
-                request: Request | None = first
-                while request is not None:
-                    op = yield request
-                    if not op.ok:
-                        self._serving.discard(node)
-                        return
-                    self._serving.add(node)
-                    have_served.add(node)
-                    if not self._goes_on_after(op):
-                        return
-                    request = request.next_read(op.response)
+            for request in unsent[node]:
+                if not (yield request).ok:
+                    return
+                have_served.add(node)
+                self._progress.add((node, msgspec.json.encode(request)))
 
         while have_served:  # One refusal must not hide what the node has under other keys.
             nodes = [node for node in sorted(have_served) for _ in range(min(length_hint(unsent[node]), MAX_READERS))]
             have_served.clear()
             self._run([read_until_refused(node) for node in nodes], nodes)
 
-    def _goes_on_after(self, read: Operation) -> bool:
-        """Note a served read, and return False once reads have only repeated themselves for a whole timeout."""
-        step = (read.node, msgspec.json.encode([read.request, self._workload.reads_consume and read.value]))
-        if step not in self._progress:
-            self._progress.add(step)
-            self._new_read_s = read.completed_s
-        return read.completed_s < self._new_read_s + self._timeout_s
+    def _follow(self, node: str, request: Request | None, next_read: NextRead) -> None:
+        """Read on until the node has no more, refuses, or has only repeated itself for a whole timeout."""
+        backend = self._backend
+        until_s = backend.now_s + self._timeout_s
+        while request is not None and backend.now_s < until_s:
+            op = backend.call(self._readers[node], node, request)
+            if not op.ok:
+                self._serving.discard(node)
+                if self._workload.reads_consume:  # The connection may still hold a message.
+                    backend.disconnect_clients()
+                return
+            self._serving.add(node)
+            step = (node, msgspec.json.encode([request, self._workload.reads_consume and op.value]))
+            if step not in self._progress:
+                self._progress.add(step)
+                until_s = backend.now_s + self._timeout_s
+            request = next_read(op)
 
     def _run(self, clients: Sequence[OpGenerator], nodes: Sequence[str]) -> int:
         """Run each client on its node until all have ended, and count the acknowledged writes."""

@@ -90,10 +90,6 @@ class Request(
                 return msgspec.structs.replace(self, to=rename(to))
         return self
 
-    def next_read(self, response: Response) -> Request | None:
-        """Return the request that continues this final read on the same connection, such as that for the next page."""
-        return None
-
     def validate(self) -> None:
         """Raise UserError for arguments that some systems would reject or misread."""
         try:

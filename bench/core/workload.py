@@ -20,6 +20,7 @@ from bench.core.verdict import Check, Finding
 from faults.arguments import convert_fields, converts_arguments
 
 OpGenerator = Generator[Request, Operation, None]
+NextRead = Callable[[Operation], Request | None]
 Unread = Callable[[Evidence, Collection[str], float], Sequence[Request]]
 """A pure function of the evidence, some nodes and a time: see `Workload.unread`."""
 
@@ -39,6 +40,8 @@ class Workload:
     checks: tuple[Check, ...]
     final_checks: tuple[Check, ...] = ()
     """Further checks, which cannot decide without the final reads."""
+    next_read: NextRead | None = None
+    """Returns the read that continues a served one on the same connection, as in a log, or None at the end."""
     reads_consume: bool = False
     """Whether a read removes what it returns, as from a queue."""
     write: Callable[[str, str], Request] | None = None

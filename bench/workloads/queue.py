@@ -50,9 +50,6 @@ class Dequeue(Request, frozen=True, tag_field="ask", tag=str.lower, gc=False):
             raise ValueError("one message as text or bytes, or None if the queue is empty")
         return Response(Outcome.OK, result=result.decode(errors="replace") if isinstance(result, bytes) else result)
 
-    def next_read(self, response: Response) -> Request | None:
-        return None if response.result is None else self
-
 
 class Take(Dequeue, frozen=True, gc=False):
     """A request for a message that stays in the queue until it is confirmed. A client that disconnects abandons it."""
@@ -63,20 +60,12 @@ class Take(Dequeue, frozen=True, gc=False):
     def client_arguments(self) -> Iterable[Any]:
         return ()
 
-    def next_read(self, response: Response) -> Request | None:
-        if response.result is None:
-            return None
-        return Confirm(response.result) if self.then == "confirm" else Take()
-
 
 class Confirm(Enqueue, frozen=True, gc=False):
     """A request to remove a taken message. It proves no progress, because many protocols send no response to it."""
 
     function: ClassVar[str] = "confirm"
     access: ClassVar[Access] = Access.STALE_READ
-
-    def next_read(self, response: Response) -> Request | None:
-        return Take()
 
 
 class _Messages:
@@ -158,6 +147,14 @@ def _unread(dequeue: Dequeue, evidence: Evidence, nodes: Collection[str], since_
     return [dequeue] if (messages.unexplained() if has_waited else messages.missing()) else []
 
 
+def _next_read(dequeue: Dequeue, served: Operation) -> Request | None:
+    if isinstance(served.request, Confirm):
+        return dequeue
+    if served.value is None:
+        return None
+    return Confirm(served.value) if served.request == Take() else dequeue
+
+
 def no_message_is_lost(evidence: Evidence) -> Finding:
     """Check that each acknowledged message was dequeued, or was delivered until a client confirmed it."""
     check, messages = "no_message_is_lost", _Messages(evidence.history)
@@ -231,6 +228,7 @@ def _workload(dequeue: Dequeue, *more_needs: str) -> Workload:
         generator=partial(_generator, dequeue),
         needs=("enqueue", dequeue.function, *more_needs),
         unread=partial(_unread, dequeue),
+        next_read=partial(_next_read, dequeue),
         reads_consume=True,
         write=lambda name, text: Enqueue(f"{name}={text}"),
         checks=(no_message_is_unexpected, no_message_is_duplicated),

@@ -13,7 +13,7 @@ from random import Random
 from bench.core.evidence import Evidence
 from bench.core.verdict import Check, Finding
 from bench.core.workload import OpGenerator, Workload
-from bench.workloads.log.final_pass import acknowledged_entries_survive, unread_entries
+from bench.workloads.log.final_pass import acknowledged_entries_survive, next_page, unread_entries
 from bench.workloads.log.positions import entries_keep_their_positions, entries_were_appended
 from bench.workloads.log.requests import Append, Read, next_start
 
@@ -40,6 +40,7 @@ LOG = Workload(
     generator=_generator,
     needs=("append", "read"),
     unread=unread_entries,
+    next_read=next_page,
     write=lambda name, text: Append(f"{name}={text}"),
     checks=(entries_were_appended, entries_keep_their_positions),
     final_checks=(acknowledged_entries_survive,),

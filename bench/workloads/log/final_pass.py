@@ -72,6 +72,11 @@ def unread_entries(evidence: Evidence, nodes: Collection[str], since_s: float) -
     return [Read(start) for start in sorted({final.starts[node] for node in nodes})]
 
 
+def next_page(read: Operation) -> Read | None:
+    """Return the read that continues this one, or None if it has returned nothing."""
+    return Read(next_start(read)) if next_start(read) > start_of(read) else None
+
+
 def acknowledged_entries_survive(evidence: Evidence) -> Finding:
     """Check that the final pass returns every acknowledged entry. Reports UNKNOWN if no node has caught up."""
     appends = [op for ops in appends_by_value(evidence.history).values() for op in ops if op.ok]

@@ -31,10 +31,6 @@ class Read(Request, frozen=True, gc=False):
     def describe(self) -> str:
         return f"read from position {self.start}"
 
-    def next_read(self, response: Response) -> Request | None:
-        end = max((position + 1 for position, _ in response.result), default=0)
-        return Read(end) if end > self.start else None
-
     def response_to(self, result: Any, functions: Collection[str]) -> Response:
         try:
             entries = Request.response_to(self, result, functions).result

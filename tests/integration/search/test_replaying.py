@@ -125,7 +125,9 @@ def test_live_search_gives_up_if_no_cluster_starts(bench: Start, tmp_path: Path,
     description.write_text(FORGETFUL.read_text().replace("{python}", "false"))
     explore = bench("explore", "--world", "live", "--nodes", "2", "--system", description)
     output, _ = explore.communicate(timeout=100)
-    assert (explore.returncode, output.count("did not start"), "giving up" in output) == (2, 10, True), output
+    assert explore.returncode == 2, output
+    assert "did not start" in output
+    assert "giving up: the first 10 cases" in output
 
 
 def fewest_faults(runs: Path) -> float:

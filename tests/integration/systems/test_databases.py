@@ -73,7 +73,6 @@ def test_a_slow_disk_hits_a_system_that_syncs_once_a_second(tmp_path: Path) -> N
     assert run.verdict is Verdict.VALID, explain(run.stored)
 
 
-@pytest.mark.long
 def test_a_watch_of_etcd_is_read_as_a_log(tmp_path: Path) -> None:
     require("etcd")
     run = run_scenario(SCENARIOS["kill_leader"], runs=tmp_path, world="live", system="etcd@workload=log")

@@ -14,7 +14,7 @@ from bench.core.operations import Operation, Outcome, Request, Response
 from bench.core.verdict import Finding, Verdict, combined, first_violation
 from bench.core.workload import ClientState
 from bench.workloads.log import LOG
-from bench.workloads.log.final_pass import acknowledged_entries_survive
+from bench.workloads.log.final_pass import acknowledged_entries_survive, next_page
 from bench.workloads.log.requests import Append, Read
 
 Step = tuple[str, Request, Response]
@@ -215,7 +215,7 @@ class Replicas:
             for first in LOG.unread(Evidence(tuple(self.history), {}, ()), [node], 0):
                 read = first
                 for _ in range(READS_PER_PASS):
-                    read = read.next_read(self.call(node, read).response) or read
+                    read = next_page(self.call(node, read)) or read
         return findings(self.history)
 
 
