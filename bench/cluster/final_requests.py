@@ -68,7 +68,7 @@ def new_ending(backend: Backend, workload: Workload, *, precedes_restart: bool =
     lacks = [need for need in OPTIONAL if not backend.supports(need)]
     if not all(map(backend.supports, workload.needs)):
         lacks.append("workload")
-    functions = tuple(filter(backend.supports, dict.fromkeys(kind.function for kind in workload.request_types)))
+    functions = tuple(filter(backend.supports, dict.fromkeys(str(kind.function) for kind in workload.request_types)))
     first_client = next(backend.client_numbers)
     return EndingBegan(backend.now_s, workload.name, first_client, tuple(lacks), precedes_restart, functions)
 
