@@ -408,8 +408,9 @@ def recover(scenario: Scenario, cluster: Cluster, outcome: Finding) -> Finding:
     Nothing is left to recover if the cluster never started, or if an invariant or the time limit broke into a step.
     """
     backend = cluster.backend
-    has_started = backend.has_been_ready and backend.roster() and outcome.rule != NEVER_SERVED
-    if not has_started or backend.violation or outcome.rule == TIME_LIMIT:
+    if not backend.has_been_ready or backend.violation or outcome.rule in (TIME_LIMIT, NEVER_SERVED):
+        return outcome
+    if outcome.verdict is Verdict.UNKNOWN and not backend.roster():  # The error came before any node's start.
         return outcome
 
     def end(_: Cluster) -> None:
