@@ -33,7 +33,10 @@ def followers_serve(refused: Operation, evidence: Evidence, healed_s: float) -> 
         if leaders := leaders_between(evidence, since_s, until_s):
             if any(op.node not in leaders for op in quiet):
                 return True
-        elif _serve_side_by_side(quiet):
+        elif since_s == 0:  # The system reports no leader, and a new cluster may change it more than once.
+            if any(len(gaps_s) >= 2 * len(roles) for gaps_s in _changes_of_node(quiet)):
+                return True
+        elif any(len(gaps_s) > 1 or gaps_s[0] < SIDE_BY_SIDE_S for gaps_s in _changes_of_node(quiet) if gaps_s):
             return True
     return False
 
@@ -55,16 +58,15 @@ def _first_disturbance_s(evidence: Evidence) -> float:
     return min([*faults_s, *requests_s], default=math.inf)
 
 
-def _serve_side_by_side(served: Sequence[Operation]) -> bool:
-    """Return whether several nodes serve, in a system that reports no leader. One slow change may be a failover.
+def _changes_of_node(served: Sequence[Operation]) -> list[list[float]]:
+    """Return the seconds between successive operations whose nodes differ, in one list for each object.
 
-    Reads count only for the same object, because each node may have its own. A write is retried under new names.
+    Each node may own different objects. Writes share one list all the same, because they are retried under new names.
     """
     groups: dict[tuple[str, ...], list[Operation]] = defaultdict(list)
     for op in sorted(served, key=lambda op: op.invoked_s):
         groups[() if op.request.access is Access.WRITE else op.request.objects].append(op)
-    for ops in groups.values():
-        changes = [(first, second) for first, second in itertools.pairwise(ops) if first.node != second.node]
-        if len(changes) > 1 or any(second.invoked_s - first.completed_s < SIDE_BY_SIDE_S for first, second in changes):
-            return True
-    return False
+    return [
+        [second.invoked_s - first.completed_s for first, second in itertools.pairwise(ops) if first.node != second.node]
+        for ops in groups.values()
+    ]

@@ -223,7 +223,11 @@ class FinalRequests:
         """Send each node a new write, all at once, and return whether one was acknowledged."""
         write = self._workload.write
         assert write is not None
-        requests = (write(f"end-{next(self._backend.client_numbers)}", "kept") for _ in nodes)
+        names = [f"end-{next(self._backend.client_numbers)}" for _ in nodes]
+        if "one_leader" in self._began.lacks:  # With shards, only a name that goes to all nodes surely meets its owner.
+            requests = [write(names[0], name) for name in names]
+        else:
+            requests = [write(name, "kept") for name in names]
         return self._run([until_done(request, lambda: False) for request in requests], nodes) > 0
 
     def _write_on_bare_majority(self, followers: Sequence[str], table: Obligations) -> None:
