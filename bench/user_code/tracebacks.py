@@ -75,7 +75,7 @@ def user_traceback(error: BaseException) -> str:
 
 
 def _is_user_frame(frame: traceback.FrameSummary) -> bool:
-    if frame.filename in GLUE_FILES:
+    if frame.filename in GLUE_FILES or frame.filename.startswith("<frozen "):
         return False
     file = Path(frame.filename).resolve()
     if SCENARIOS_FOLDER in file.parents:
