@@ -124,7 +124,7 @@ def call(case: str, value: object, cluster: api.Cluster) -> object:
 
 
 def effect(case: str, value: object) -> str:
-    """Return all that the call returns, raises and records on a new cluster. `repr` tells a word from its enum."""
+    """Return the result, error and records of the call on a new cluster. `repr` distinguishes a word from an enum."""
     with SimulatedCluster(plan(3)) as cluster:
         try:
             result = call(case, value, cluster)
