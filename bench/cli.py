@@ -39,6 +39,8 @@ GROUPS = {
         "isolate": ("faults", "Cut a node off from all others."),
         "split": ("faults", "Partition the cluster into groups."),
         "cut": ("faults", "Cut the link between two nodes."),
+        "strand": ("faults", "Silence a link's open connections, and let new ones pass."),
+        "reset": ("faults", "Reset a link's open connections."),
         "delay": ("faults", "Add latency to links."),
         "limit": ("faults", "Limit a link's bandwidth."),
         "drop": ("faults", "Drop a share of a link's datagrams."),

@@ -5,8 +5,9 @@ one direction, and its state can be read back from the server.
 
 Effects on TCP
 --------------
-* *Blackhole* (`timeout` toxic) drops bytes while the connection looks healthy. A close still gets through. Healing
-  closes the connections, because a stream with a gap is unusable.
+* *Blackhole* drops packets (`network.firewall`). Nothing connects or closes through it, the kernel's timers fire, and
+  TCP retransmits after healing. A node without power is silent in the same way.
+* *Strand* drops only the packets of the connections that are open. *Reset* ends these connections.
 * *Refuse* (proxy disabled) closes connections and refuses new ones.
 * *Hold* (a `latency` of a year) delivers bytes after healing, unless the program has abandoned the connection by
   then, as etcd does after five seconds.
@@ -17,7 +18,7 @@ Effects on TCP
 Overlapping faults
 ------------------
 Overlapping faults end independently, and their effects combine: the strictest cut wins (refuse > blackhole > hold), the
-lowest limit wins, and latencies add up. Replacing a hold with a stricter cut discards the held bytes. A node stays
+lowest limit wins, and latencies add up. Replacing a hold with a refusal discards the held bytes. A node stays
 stopped until every fault that stops it has ended.
 
 Modules

@@ -40,6 +40,10 @@ class Link(NamedTuple):
     def __str__(self) -> str:
         return f"{self.source}->{self.target}"
 
+    @property
+    def reverse(self) -> Link:
+        return Link(self.target, self.source)
+
     def renamed(self, rename: Callable[[str], str]) -> Link:
         """Return the link with `rename` applied to each end that is a node."""
         return Link(*(end if end == CLIENT else rename(end) for end in self))
@@ -66,15 +70,22 @@ class Mode(StrEnum):
     """How a cut link treats its traffic."""
 
     BLACKHOLE = "blackhole"
-    """Traffic is dropped silently. Healing closes the link's connections."""
+    """Packets are dropped, as by a firewall. After healing, TCP retransmits on the connections that are still open."""
     REFUSE = "refuse"
     """Connections are closed and new ones refused."""
     HOLD = "hold"
-    """Traffic is held back, and delivered after healing: late, not lost."""
+    """A stalled proxy: it accepts connections and bytes, and delivers them at the moment of healing."""
 
 
 STRICTNESS = (None, Mode.HOLD, Mode.BLACKHOLE, Mode.REFUSE)
 """Cut modes, from least to most strict."""
+
+
+class PortCut(NamedTuple):
+    """A cut of one port of a link's target."""
+
+    port: str
+    mode: Mode
 
 
 @dataclass(frozen=True)
@@ -89,6 +100,9 @@ class LinkState:
     duplication: float = 0.0
     reordering: float = 0.0
     """Per-message probabilities. A TCP proxy sees no message boundaries, so live only datagrams are lost."""
+    port_cuts: tuple[PortCut, ...] = ()
+    stranded: bool = False
+    """Whether some connections are silent although new ones pass."""
 
     def __post_init__(self) -> None:
         convert_fields(self)
@@ -111,7 +125,13 @@ class LinkState:
             loss=_either(self.loss, other.loss),
             duplication=_either(self.duplication, other.duplication),
             reordering=_either(self.reordering, other.reordering),
+            port_cuts=self.port_cuts + other.port_cuts,
+            stranded=self.stranded or other.stranded,
         )
+
+    def on_port(self, name: str) -> LinkState:
+        """Return the state of the traffic to one port of the link's target."""
+        return sum((LinkState(cut=mode) for port, mode in self.port_cuts if port == name), self)
 
     @property
     def noisy(self) -> bool:
@@ -119,6 +139,9 @@ class LinkState:
 
     def __str__(self) -> str:
         parts = [f"cut ({self.cut})"] if self.cut else []
+        parts += [f"cut ({mode}) on the port {port}" for port, mode in self.port_cuts]
+        if self.stranded:
+            parts.append("stranded")
         if self.latency_ms or self.jitter_ms:
             parts.append(f"{self.latency_ms}ms" + (f"±{self.jitter_ms}ms" if self.jitter_ms else ""))
         if self.rate_kib_s is not None:

@@ -17,9 +17,10 @@ Counting. A message counts as sent once it is written to the socket or the conne
 (`node.dialling`) are not dialled.
 
 Hints. After a partition heals, the leader should not wait for its next heartbeat. The transport prompts the core to
-send a peer a message at once when a stable connection ends (as when a blackhole heals), or when the peer listens
+send a peer a message at once when a stable connection ends (as after a reset), or when the peer listens
 again. That message can be lost while healing is still in progress, so the end of the next connection is a hint too.
 Further short-lived connections, such as those to a dead node's proxy, give no hint, which prevents a loop.
+The heal of a blackhole ends no connection: an open one resumes at TCP's next retransmission.
 """
 
 from __future__ import annotations
@@ -54,7 +55,7 @@ CONNECT_TIMEOUT_S = 1.0
 RESPONSE_TIMEOUT_S = 5.0
 RETRY_S = 0.015
 IMMEDIATE_CLOSE_S = 0.1
-"""A connection that ends this soon without a response indicates a dead peer, rather than a healed blackhole."""
+"""A connection that ends this soon without a response indicates a dead peer, rather than a reset on the way."""
 LOST_REPORT_INTERVAL_S = 0.1
 """Limits the rate of a loop: reporting a lost peer triggers a probe, and a failed probe triggers another report."""
 RETRY_WINDOW_S = 2.0

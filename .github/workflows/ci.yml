@@ -30,3 +30,10 @@ jobs:
       - name: Long tests
         if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
         run: .venv/bin/pytest --long -m long
+      - name: Compare the links with the kernel
+        if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+        run: |
+          sudo apt-get update
+          sudo apt-get install --yes iproute2 nftables
+          sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
+          .venv/bin/python -m tools.network.compare --kernel

@@ -8,7 +8,7 @@ from dataclasses import replace
 from bench.checkers.fault_coverage import bypass_reason
 from bench.core.evidence import Evidence
 from bench.core.expected import Expected
-from bench.core.faults import DamagedFile, DiskLoss, Fault, PowerLoss, Stop
+from bench.core.faults import Cut, DamagedFile, DiskLoss, Fault, PowerLoss, Stop
 from bench.core.periods import Period, active_faults, fault_periods, last_right_s, likely_round
 from bench.core.phrases import links, listed
 from bench.core.timeline import (
@@ -16,6 +16,7 @@ from bench.core.timeline import (
     Evicted,
     Exited,
     Logged,
+    NoPacketDrops,
     Overloaded,
     PortTaken,
     RecoveryEnded,
@@ -25,7 +26,7 @@ from bench.core.timeline import (
     UnsyncedDataLost,
 )
 from bench.core.verdict import Finding, Verdict, distinct_violations
-from faults.links import Link
+from faults.links import Link, Mode
 
 AFTERMATH_S = 5.0
 """The time, times the patience, for which a fault or a log line counts as recent."""
@@ -34,6 +35,7 @@ HUNG_MARGIN_S = 2.0
 MAX_NOTES_OF_A_KIND, MAX_FAULT_NOTES = 3, 5
 TOGETHER_S = 0.2
 """Equal faults that end within this time share a note."""
+HOLD_NOTE = "this arose under a hold, which is a stalled proxy and not a partition: it accepts connections and bytes"
 INTERRUPTED = re.compile(r"\bEINTR\b|[Ii]nterrupted system call")
 
 
@@ -162,6 +164,12 @@ def _events(finding: Finding, evidence: Evidence, since_s: float, at_s: float) -
             yield template.format(last.at_s, last.node, last.phrase)
 
 
+def _arose_under_hold(finding: Finding, evidence: Evidence, at_s: float) -> bool:
+    since_s = causes_since_s(finding, evidence)
+    faults = [period.fault for period in fault_periods(evidence.timeline) if period.overlaps(since_s, at_s)]
+    return any(isinstance(fault, Cut) and fault.mode is Mode.HOLD for fault in faults)
+
+
 def _bench(finding: Finding, evidence: Evidence, at_s: float) -> Iterator[str]:
     # The bench notices its own failure only afterwards.
     failures = [it for it in evidence.records(BenchFailed) if it.at_s <= at_s + AFTERMATH_S]
@@ -171,6 +179,9 @@ def _bench(finding: Finding, evidence: Evidence, at_s: float) -> Iterator[str]:
         yield f"the machine had a load average of {loads[-1].load_per_core:.0f} per core; replay when it is idle"
     if bypass := bypass_reason(evidence):
         yield bypass
+    yield from (record.effect for record in evidence.records(NoPacketDrops))
+    if _arose_under_hold(finding, evidence, at_s):
+        yield HOLD_NOTE
     if INTERRUPTED.search(" ".join((finding.reason, *finding.details))):
         yield "the bench's interception may have caused that EINTR; install signal handlers with SA_RESTART"
     timeout_s = evidence.settings.client_timeout_s

@@ -10,7 +10,7 @@ from bench.checkers.availability import gaps_of
 from bench.checkers.majorities import majorities
 from bench.core.coverage import Coverage, RoundResult, never_reached
 from bench.core.evidence import Evidence
-from bench.core.faults import Fault, LinkFault, MessageFaults, Target
+from bench.core.faults import Fault, LinkFault, MessageFaults, Reset, Target
 from bench.core.faults.base import NODE, combined_hits
 from bench.core.faults.mechanisms import Hits
 from bench.core.operations import Access, Operation, Outcome
@@ -23,6 +23,7 @@ from bench.core.timeline import (
     FaultArmed,
     FaultBegan,
     FaultEnded,
+    NoPacketDrops,
     PortTaken,
     RoundEnded,
     Started,
@@ -34,6 +35,7 @@ from bench.core.verdict import Finding, Verdict
 from faults.links import CLIENT, Link
 
 MAX_LOSSES_SHOWN = 3
+REAL_PARTITIONS = "real partitions"
 NOT_REACHED = "not reached"
 """The `rule` of the finding for a round that never reached its state."""
 
@@ -80,6 +82,11 @@ def unreached_rounds(evidence: Evidence) -> list[Finding]:
     """Return a line under "not tested" for each round that was played, but never reached its state."""
     reasons = never_reached(round_results(evidence))
     return [Finding(f"the state of {name}", Verdict.SKIPPED, why, rule=NOT_REACHED) for name, why in reasons.items()]
+
+
+def without_packet_drops(evidence: Evidence) -> list[Finding]:
+    """Return a line under "not tested" if the machine has made the bench fall back to toxics."""
+    return [Finding(REAL_PARTITIONS, Verdict.SKIPPED, record.effect) for record in evidence.records(NoPacketDrops)]
 
 
 def round_results(evidence: Evidence) -> list[RoundResult]:
@@ -201,7 +208,9 @@ def _hits(evidence: Evidence) -> Iterator[tuple[FaultBegan | FaultArmed, Hits | 
         attempts_s[Link(CLIENT, node)].append(at_s)
     for began in evidence.records(FaultBegan):
         hits = combined_hits(ended.hits for ended in ends[began.number])
-        if isinstance(began.fault, LinkFault):
+        if isinstance(began.fault, Reset) and hits and not hits.amount:
+            hits = hits._replace(missed=f"{began.fault.phrase}, but had no open connection", by_chance=True)
+        elif isinstance(began.fault, LinkFault):
             if hits is None and ends[began.number]:  # Older runs counted each kind only until it hit.
                 continue
             periods = fault_periods([began, *ends[began.number]])
@@ -215,9 +224,11 @@ def _hits(evidence: Evidence) -> Iterator[tuple[FaultBegan | FaultArmed, Hits | 
 
 
 def _with_attempts(hits: Hits | None, attempts: int, faulty: str) -> Hits:
-    """Add the history's attempts on client links to the messages that nodes sent."""
+    """Add the history's attempts on client links where the link has not measured them, as when it refuses them."""
     if hits is None:
         return Hits(0, "message", f"{faulty} never healed, so its traffic was not counted", by_chance=True)
+    if hits.unit == "packet" or (hits.amount and hits.unit != "message"):
+        attempts = 0
     missed = "" if hits.amount + attempts else f"nothing was sent over {faulty} while it was faulty"
     return Hits(hits.amount + attempts, hits.unit, missed, by_chance=True)
 

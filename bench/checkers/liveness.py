@@ -20,6 +20,7 @@ from bench.checkers.availability import MAX_RETRY_DELAY_S, gaps_of
 from bench.checkers.circumstances import causes_since_s, is_announced, recent_faults, with_suggestion
 from bench.checkers.leaderships import Leadership, leaderships
 from bench.checkers.majorities import ROUND_TRIPS, Majority, majorities, small_latencies
+from bench.core.backoff import backoff_periods
 from bench.core.case import Settings
 from bench.core.evidence import Evidence
 from bench.core.expected import FAULT_KINDS, Expected
@@ -238,6 +239,7 @@ def _hindrances(evidence: Evidence) -> Iterator[Period]:
             continue
         if isinstance(period.fault, SLOWING) or CLIENT in period.nodes:
             yield period
+    yield from (period for period in backoff_periods(evidence.timeline) if CLIENT in period.nodes)
 
 
 def _unchecked(evidence: Evidence) -> tuple[str, ...]:

@@ -2,7 +2,7 @@
 
 A node is healthy while it is up and has no active fault or damaged file. Two nodes are connected while their links
 have no fault. A small latency does not count as a fault.
-An interval starts only after the delays from earlier faults have passed.
+An interval starts only after the delays from earlier faults, and TCP's backoff after them, have passed.
 
 Any node's configuration, even a down node's, may be the committed one, so the healthy nodes must be a majority of
 each. An interval lasts while a subset of its nodes remains such a majority. A membership
@@ -15,6 +15,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
+from bench.core.backoff import backoff_periods
 from bench.core.evidence import Evidence
 from bench.core.faults import Delay, Move, SlowDisk, Target
 from bench.core.periods import DECIMALS, Period, disturbances, fault_periods
@@ -109,7 +110,7 @@ def _events(evidence: Evidence) -> Iterator[Change | Members]:
     damaged = (Period(damage.at_s, math.inf, damage.node) for damage in evidence.records(FileDamaged))
     small = small_latencies(evidence)
     disturbed = (period for period in disturbances(evidence) if period not in small)
-    for period in (*disturbed, *damaged, *_startups(evidence), *_exits(evidence)):
+    for period in (*disturbed, *backoff_periods(evidence.timeline), *damaged, *_startups(evidence), *_exits(evidence)):
         yield Change(period.since_s, period.target, True, period.delay_s)
         if not isinstance(period.fault, Move):  # No record shows when a moved node is reachable again.
             yield Change(period.until_s, period.target, False)

@@ -3,6 +3,7 @@
 import contextlib
 import itertools
 import threading
+from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
@@ -13,7 +14,7 @@ import msgspec
 
 from bench.core.backend import Backend, Watch
 from bench.core.errors import WaitTimeoutError
-from bench.core.faults import AnyFault, DamagedFile, Fault, LinkFault, Stop, Target, Trigger
+from bench.core.faults import AnyFault, Cut, DamagedFile, Fault, LinkFault, Stop, Target, Trigger
 from bench.core.faults.base import ANY, ROLES, Handle
 from bench.core.faults.mechanisms import Hits, Mechanisms
 from bench.core.phrases import counted, listed
@@ -23,7 +24,7 @@ from bench.core.timeline import FaultArmed, FaultBegan, FaultEnded, ScenarioEnde
 from faults.disk.file_calls import FileCall
 from faults.errors import UserError
 from faults.keep_on_failure import KeepOnFailure
-from faults.links import CLIENT, Link
+from faults.links import CLIENT, Link, peer_links
 
 MAX_CALLS_SHOWN = 12
 
@@ -65,10 +66,13 @@ class Injector:
         """Return the faults whose trigger has not fired yet."""
         return [injection.fault for injection in self._injections if injection.fault.on and not _has_hit(injection)]
 
-    def hits(self, targets: Collection[Target]) -> int:
-        """Count the hits so far of the active faults on these nodes or links."""
-        each = (it.handle.hits([target for target in it.targets if target in targets]) for it in self.active())
-        return sum(hits.amount for hits in each if hits)
+    def hits(self, targets: Collection[Target]) -> Counter[str]:
+        """Return the hits so far of the active faults on these nodes or links, by unit. Empty if none has hit."""
+        amounts = Counter[str]()
+        for injection in self.active():
+            if hits := injection.handle.hits([target for target in injection.targets if target in targets]):
+                amounts[hits.unit] += hits.amount
+        return +amounts
 
     def block(self, fault: AnyFault, wait_s: float = 0.0) -> AbstractContextManager[tuple[Target, ...]]:
         """Return `during` for a user's ``with`` statement. Without that statement, `check_blocks` fails."""
@@ -110,7 +114,7 @@ class Injector:
         """Inject a fault until `heal`, and return its targets. There it replaces earlier such faults of its class."""
         injection = self._begin(fault, self._backend.resolve)
         for earlier in self.active():
-            if earlier.by_command and not fault.on and type(earlier.fault) is type(fault):
+            if earlier.by_command and not fault.on and fault.replaces(earlier.fault):
                 self._end(earlier, injection.targets)
         injection.by_command = True
         return injection.targets
@@ -157,14 +161,19 @@ class Injector:
         self._validate(targets)
         if not targets and resolve == backend.resolve:  # In a schedule, two roles may mean one node by chance.
             raise UserError(f"cannot arrange that {fault.phrase}: there are no such links; name other nodes")
+        mechanisms = Mechanisms(backend.processes, backend.disks, backend.links)
+        fault.check(mechanisms, targets)
         backend.timeline.record(FaultBegan(backend.now_s, number, cast("AnyFault", fault), targets, roles))
         try:
             if isinstance(fault, DamagedFile):
                 self._require_minority(str(*targets))
-            handle = fault.begin(Mechanisms(backend.processes, backend.disks, backend.links), targets)
+            handle = fault.begin(mechanisms, targets)
         except BaseException:
             backend.timeline.record(FaultEnded(backend.now_s, number, targets, Hits(0, "target")))
             raise
+        if fault.IS_INSTANT:
+            backend.timeline.record(FaultEnded(backend.now_s, number, targets, handle.hits(targets)))
+            return Injection(number, fault, targets, handle)
         return self._add(Injection(number, fault, targets, handle))
 
     def _add(self, injection: Injection) -> Injection:
@@ -178,6 +187,9 @@ class Injector:
         nodes = {name: resolve(name) for name in (*fault.named(), trigger.node or ANY) if name != ANY}
         named = [trigger.node] if trigger.node else list(fault.named())
         watched = set(backend.nodes if ANY in named or not named else map(nodes.__getitem__, named))
+
+        if isinstance(fault, Cut):  # A misspelt port must not wait for the trigger.
+            fault.check(Mechanisms(backend.processes, backend.disks, backend.links), peer_links(backend.nodes))
 
         def accepts(node: str, event: FileCall | str) -> bool:
             if isinstance(event, FileCall) and len(others) < MAX_CALLS_SHOWN:
@@ -209,10 +221,11 @@ class Injector:
     def _end(self, injection: Injection, targets: Collection[Target] | None) -> None:
         self.keep_on_failure.run_deferred()
         with self._lock:
+            is_active = injection in self._injections
             ending = tuple(target for target in injection.targets if targets is None or target in targets)
             injection.targets = tuple(target for target in injection.targets if target not in ending)
             self._injections = [other for other in self._injections if other.targets]
-        if ending:
+        if ending and is_active:
             hits = injection.handle.hits(ending)  # First, so that nothing after the fault counts.
             try:
                 injection.handle.end(ending)

@@ -5,7 +5,7 @@ from contextlib import AbstractContextManager
 
 from bench.cluster.injector import Injector
 from bench.core.backend import Backend
-from bench.core.faults import Bandwidth, Cut, Delay, Fault
+from bench.core.faults import Bandwidth, Cut, Delay, Fault, Reset, Strand
 from faults import cuts
 from faults.arguments import converts_method_arguments
 from faults.errors import UserError
@@ -23,9 +23,11 @@ class Network:
         self._backend = backend
         self._injector = injector
 
-    def cutting(self, links: Collection[Link], mode: Mode = Mode.BLACKHOLE) -> AbstractContextManager[object]:
-        """Cut the links until the block ends."""
-        return self._injector.block(Cut(links=tuple(sorted(links)), mode=mode))
+    def cutting(
+        self, links: Collection[Link], mode: Mode = Mode.BLACKHOLE, *, port: str = ""
+    ) -> AbstractContextManager[object]:
+        """Cut the links, or only one `port` of their targets, until the block ends."""
+        return self._injector.block(Cut(links=tuple(sorted(links)), mode=mode, port=port))
 
     def isolated(self, node: str, mode: Mode = Mode.BLACKHOLE) -> AbstractContextManager[object]:
         """Cut a node off from all other nodes until the block ends. Clients still reach it."""
@@ -46,9 +48,17 @@ class Network:
         """Limit the bandwidth of each link until the block ends."""
         return self._injector.block(Bandwidth(links=tuple(sorted(links)), rate_kib_s=rate_kib_s))
 
-    def cut(self, links: Collection[Link], mode: Mode = Mode.BLACKHOLE) -> None:
-        """Cut the links until `heal`, replacing an earlier `cut` of them."""
-        self._injector.begin(Cut(links=tuple(sorted(links)), mode=mode))
+    def stranded(self, links: Collection[Link], *, forever: bool = False) -> AbstractContextManager[object]:
+        """Silence the links' open connections while new ones pass. They deliver after the block, unless `forever`."""
+        return self._injector.block(Strand(links=tuple(sorted(links)), forever=forever))
+
+    def reset(self, links: Collection[Link]) -> None:
+        """Reset the links' open connections. During a cut, this loses the bytes that TCP would deliver after it."""
+        self._injector.begin(Reset(links=tuple(sorted(links))))
+
+    def cut(self, links: Collection[Link], mode: Mode = Mode.BLACKHOLE, *, port: str = "") -> None:
+        """Cut the links, or only one `port` of their targets, until `heal`. This replaces an earlier such `cut`."""
+        self._injector.begin(Cut(links=tuple(sorted(links)), mode=mode, port=port))
 
     def isolate(self, nodes: Collection[str], mode: Mode = Mode.BLACKHOLE) -> None:
         """Cut a node, or a group of nodes, off from all other nodes until `heal`. Clients still reach them."""
@@ -64,6 +74,10 @@ class Network:
     def address_map(self, *, recorded: bool = False) -> dict[Address, Address]:
         """Return `Cluster.client_address` for each node's own client address, for a library that discovers nodes."""
         return dict(self._backend.links.client_route(node, recorded=recorded) for node in self._backend.nodes)
+
+    def ports(self, node: str) -> list[str]:
+        """Return the names of the ports at which other nodes reach this one."""
+        return self._backend.links.ports(self._backend.resolve(node))
 
     def state(self) -> Mapping[Link, LinkState]:
         """Return the combined effect of the active faults on each link."""

@@ -11,12 +11,14 @@ from rich.table import Table
 from bench import PROGRAM
 from bench.commands.options import runs_folder, state_folder, system_option
 from bench.commands.output import console
+from bench.core.timeline import NoPacketDrops
 from bench.monitoring.prometheus import find_prometheus
 from bench.runs.manifest import code_digest
 from bench.systems import NAMES, find_system, versions_of
 from faults.errors import UserError
 from faults.install.download import installed_server
 from faults.install.go_build import UnavailableError
+from faults.network.borrowed import why_no_packet_drops
 from faults.processes import syscall_probe, wall_clock
 
 
@@ -34,7 +36,7 @@ def doctor_command(system: str | None) -> None:
     systems = map(_system, () if system else NAMES)
     for group, missing_colour in (
         (rows, "red"),
-        ([*systems, _probe("Prometheus", find_prometheus), _interceptor(), _clock()], "dim"),
+        ([*systems, _probe("Prometheus", find_prometheus), _partitions(), _interceptor(), _clock()], "dim"),
     ):
         for item, ok, detail in group:
             mark = "?" if detail.startswith("not checked") else "[green]ok[/]" if ok else f"[{missing_colour}]no[/]"
@@ -67,6 +69,12 @@ def _interceptor() -> tuple[str, bool, str]:
     """Probe the syscall interceptor. Disk faults need it, as do programs whose peer addresses are not configurable."""
     reason = syscall_probe.why_unavailable()
     return "syscall interceptor (seccomp)", reason is None, reason or "disk and link faults work for any program"
+
+
+def _partitions() -> tuple[str, bool, str]:
+    reason = why_no_packet_drops()
+    detail = NoPacketDrops(0, reason).effect if reason else "cuts and power losses drop packets"
+    return "real partitions", reason is None, detail
 
 
 def _clock() -> tuple[str, bool, str]:

@@ -24,8 +24,10 @@ from bench.core.faults import (
     PacketLoss,
     Pause,
     PowerLoss,
+    Reset,
     Shutdown,
     SlowDisk,
+    Strand,
     Trigger,
 )
 from bench.core.faults.base import ANY
@@ -36,8 +38,10 @@ from faults.disk.file_calls import KINDS
 from faults.errors import UserError
 from faults.links import CLIENT, Link, Mode
 
-HEALABLE = {"cut": Cut, "delay": Delay, "limit": Bandwidth, "drop": PacketLoss}
+HEALABLE = {"cut": Cut, "delay": Delay, "limit": Bandwidth, "drop": PacketLoss, "strand": Strand}
 ALL = "all"
+
+port_option = click.option("--port", metavar="NAME", default="", help="Cut only this port of the description.")
 
 
 def _set_trigger(context: click.Context, option: click.Parameter, value: str | None) -> None:
@@ -104,8 +108,8 @@ def stop_command(nodes: tuple[str, ...], name: str) -> None:
 def power_off_command(nodes: tuple[str, ...], name: str) -> None:
     """Simulate a simultaneous power loss on NODES.
 
-    The nodes are killed, and each of their files returns to its content at its last sync. `restart` starts a node
-    again.
+    The nodes are killed, and each of their files returns to its content at its last sync. Their peers and clients get
+    no packet from them, not even a close. `restart` starts a node again.
     """
     for loss in _inject(name, PowerLoss(tuple(_nodes_that_are_up(name, nodes))))["losses"]:
         click.echo(loss)
@@ -223,16 +227,16 @@ def clock_command(node: str, offset: int, name: str) -> None:
         click.echo(f"the wall clock of {_heal_node(name, node, ClockJump)} is right again")
 
 
-@cluster_command("isolate leader --mode hold", mode_option, *TRIGGERS)
+@cluster_command("isolate leader --mode hold", mode_option, port_option, *TRIGGERS)
 @click.argument("nodes", nargs=-1, required=True)
-def isolate_command(nodes: tuple[str, ...], mode: str, name: str) -> None:
+def isolate_command(nodes: tuple[str, ...], mode: str, port: str, name: str) -> None:
     """Cut NODES, as one group, off from all other nodes; clients still reach them."""
-    _inject(name, Cut(**_sides(name, [",".join(nodes)]), mode=Mode(mode)))
+    _inject(name, Cut(**_sides(name, [",".join(nodes)]), mode=Mode(mode), port=port))
 
 
-@cluster_command("split n1,n2 n3", mode_option, *TRIGGERS)
+@cluster_command("split n1,n2 n3", mode_option, port_option, *TRIGGERS)
 @click.argument("groups", nargs=-1, required=True)
-def split_command(groups: tuple[str, ...], mode: str, name: str) -> None:
+def split_command(groups: tuple[str, ...], mode: str, port: str, name: str) -> None:
     """Cut GROUPS of nodes (n1,n2 n3) off from one another. A node in no group still reaches all."""
     if len(groups) < 2:
         raise click.UsageError("a split has at least two groups, such as: n1,n2 n3")
@@ -240,22 +244,43 @@ def split_command(groups: tuple[str, ...], mode: str, name: str) -> None:
         links = cuts.split(*map(_names, groups))
     except ValueError as error:
         raise UserError(str(error)) from error
-    _inject(name, Cut(links=tuple(sorted(links)), mode=Mode(mode)))
+    _inject(name, Cut(links=tuple(sorted(links)), mode=Mode(mode), port=port))
 
 
 sides_argument = click.argument("sides", nargs=-1, required=True, metavar="A [B]")
 
 
-@cluster_command("cut n1 n2 --one-way --mode refuse", mode_option, *TRIGGERS)
+@cluster_command("cut n1 n2 --one-way --mode refuse", mode_option, port_option, *TRIGGERS)
 @sides_argument
 @click.option("--one-way", is_flag=True, help="Cut only the links from A to B.")
-def cut_command(sides: tuple[str, ...], one_way: bool, mode: str, name: str) -> None:
+def cut_command(sides: tuple[str, ...], one_way: bool, mode: str, port: str, name: str) -> None:
     """Cut the links between A and B, or between A and all other nodes.
 
     A side is a node, a group such as n1,n2, `all`, or `client`, which means all client connections. A new cut replaces
     an earlier one on the same link. Cuts and delays are independent, and can be healed separately.
     """
-    _inject(name, Cut(**_sides(name, sides, both_ways=not one_way), mode=Mode(mode)))
+    _inject(name, Cut(**_sides(name, sides, both_ways=not one_way), mode=Mode(mode), port=port))
+
+
+@cluster_command("strand leader n2 --forever", *TRIGGERS)
+@sides_argument
+@click.option("--forever", is_flag=True, help="Keep them silent even after `heal`; the nodes must give them up.")
+def strand_command(sides: tuple[str, ...], forever: bool, name: str) -> None:
+    """Silence the open connections between A and B, or between A and all other nodes.
+
+    New connections pass, as when a firewall has forgotten the old ones. These deliver again after `heal`.
+    """
+    _inject(name, Strand(**_sides(name, sides), forever=forever))
+
+
+@cluster_command("reset leader", *TRIGGERS)
+@sides_argument
+def reset_command(sides: tuple[str, ...], name: str) -> None:
+    """Reset the open connections between A and B, or between A and all other nodes.
+
+    The bytes on their way are lost. During a cut, the nodes see the reset only when it heals.
+    """
+    _inject(name, Reset(**_sides(name, sides)))
 
 
 # Unknown options are ignored, so that -5ms is refused as a negative duration and not as an unknown option.
@@ -317,7 +342,8 @@ def heal_command(sides: tuple[str, ...], only: str | None, name: str) -> None:
     lines = [f"healed: {', '.join(healed)}"] * bool(healed) + [f"cancelled: {it}" for it in response["cancelled"]]
     click.echo("\n".join(lines) or NOTHING_TO_HEAL)
     if response["affected"]:
-        click.echo(f"affected by the faults: {counted(response['affected'], response['counted'])} between nodes")
+        amounts = [counted(amount, unit) for unit, amount in response["affected"].items()]
+        click.echo(f"affected by the faults: {listed(amounts)}")
     for link, state in response["still_faulty"].items():
         click.echo(f"still on {link}: {state}")
 

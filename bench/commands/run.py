@@ -17,6 +17,7 @@ from rich.table import Table
 
 from bench import PROGRAM
 from bench.checkers import faults_hit
+from bench.checkers.fault_coverage import REAL_PARTITIONS
 from bench.commands.ci_output import Report, junit_option, reasons, stdout_for_json, writing_report
 from bench.commands.keep import keeping_runner
 from bench.commands.options import (
@@ -215,6 +216,8 @@ def _summary(report: Report) -> Iterator[str]:
     skipped = f", {verdicts[Verdict.SKIPPED]} SKIPPED" if verdicts[Verdict.SKIPPED] else ""
     yield f"{verdicts[Verdict.VALID]} of {verdicts.total()} VALID{skipped}; evidence in\n  {report.evidence}"
     yield from terminal.expected(sum((run.coverage.expected for run in report.runs), Counter[str]()))
+    fallbacks = {finding.reason for run in report.runs for finding in run.findings if finding.check == REAL_PARTITIONS}
+    yield from (f"note: {reason}" for reason in fallbacks)
     failed = [run for run in report.runs if run.verdict.exit_status]
     for title, group in itertools.groupby(
         failed[:MAX_LISTED], lambda it: f"{it.verdict:8} {it.name}: {it.decisive.reason}"

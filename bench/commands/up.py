@@ -38,7 +38,7 @@ from bench.control.command_log import record_last_state
 from bench.core.case import Plan, Settings, plan
 from bench.core.errors import WaitTimeoutError
 from bench.core.operations import Outcome
-from bench.core.timeline import Bypassed, select
+from bench.core.timeline import Bypassed, NoPacketDrops, select
 from bench.core.verdict import Visibility
 from bench.live.backend import LiveCluster
 from bench.live.capabilities import why_no_prometheus
@@ -253,7 +253,8 @@ def _first_write(cluster: LiveCluster) -> str | None:
 
 
 def _setup_problems(cluster: LiveCluster, writer: str) -> Iterator[str]:
-    """Check that the first write reaches another node, and that no traffic between nodes bypasses the links."""
+    """Check that cuts drop packets, that the first write reaches another node, and that nothing bypasses the links."""
+    yield from (record.effect for record in select(cluster.timeline, NoPacketDrops))
     others = [node for node in cluster.plan.members if node not in (writer, *cluster.backend.without_clients)]
     if others and cluster.backend.supports("put") and cluster.backend.supports("one_leader"):
         reader = cluster.client(others[0])

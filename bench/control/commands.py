@@ -277,7 +277,6 @@ class Commands:
             "bypassed": sorted(map(str, backend.links.scan_bypasses().intersection(healed))),
             "affected": affected,
             "cancelled": [f"{fault.phrase} {fault.on}" for fault in waiting],
-            "counted": backend.links.unit,
         }
 
     def down(self, by: str = "a control API client") -> dict[str, Any]:

@@ -136,7 +136,7 @@ class Backend(abc.ABC):
         """Seconds since the start of the run."""
 
     def deadline_s(self, timeout_s: float) -> float:
-        """Return the end of a wait for `timeout_s` that begins now, or once restarted nodes have had time to start."""
+        """Return the end of a wait for `timeout_s` that begins now, or once nodes and links have had time to return."""
         return self.now_s + timeout_s
 
     @abc.abstractmethod

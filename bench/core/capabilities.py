@@ -9,6 +9,10 @@ CAPABILITIES = {
     "restart": "a node keeps its state on a disk, and can start again",
     "pause": "a node is frozen",
     "cut": "a link carries nothing",
+    "packet_drops": "a cut or a power loss drops packets, so that TCP's own timers fire",
+    "port_cuts": "one port of a node is cut",
+    "strand": "open connections go silent, while new ones pass",
+    "reset": "open connections are reset",
     "delay": "a link has more latency",
     "bandwidth": "a link has less bandwidth",
     "slow_disk": "a node's fsyncs are delayed",
@@ -67,6 +71,9 @@ NEEDS_INTERCEPTOR = (
 """Capabilities for which a live node needs the syscall interceptor (`faults.syscalls.interceptor`)."""
 
 NOT_SIMULATED = {
+    "packet_drops": "simulated links carry messages, and have no TCP",
+    "strand": "simulated links carry messages, and have no TCP",
+    "port_cuts": "simulated nodes have no ports",
     "memory_limit": "simulated nodes share the memory of one process",
     "lost_files": "a simulated disk has no files",
     "snapshot_files": "a simulated disk has no files",

@@ -11,7 +11,7 @@ from faults.errors import UserError, require_known
 FAULT_KINDS = (
     *("crash", "crash_during_fsync", "shutdown", "pause", "cut", "delay", "bandwidth", "packet_loss", "power_loss"),
     *("failed_fsync", "full_disk", "slow_disk", "damaged_files", "disk_loss", "older_disk", "lost_files"),
-    *("memory_limit", "clock_jump"),
+    *("memory_limit", "clock_jump", "strand", "reset"),
 )
 """The values of `Fault.kind` on real processes."""
 

@@ -436,6 +436,16 @@ class BenchFailed(Record, frozen=True):
         return f"failed: {self.detail}"
 
 
+class NoPacketDrops(Record, frozen=True):
+    """The start of a cluster on a machine on which the bench cannot drop packets, and falls back to toxics."""
+
+    reason: str
+
+    @property
+    def effect(self) -> str:
+        return f"a blackhole is only a stalled proxy here, and a power loss closes connections: {self.reason}"
+
+
 class Overloaded(Record, frozen=True):
     load_per_core: float
 

@@ -7,6 +7,7 @@ import random
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import closing
 from dataclasses import replace
+from functools import partial
 from itertools import chain
 from pathlib import Path
 from typing import TypeVar
@@ -15,6 +16,7 @@ import msgspec
 
 from bench.cluster import Cluster
 from bench.core.backend import Backend, Watch, Workers
+from bench.core.backoff import backoff_end_s
 from bench.core.case import Plan
 from bench.core.errors import WaitTimeoutError
 from bench.core.evidence import Evidence
@@ -26,6 +28,7 @@ from bench.core.timeline import (
     Exited,
     FaultBegan,
     FaultEnded,
+    NoPacketDrops,
     Overloaded,
     Ready,
     Record,
@@ -55,7 +58,7 @@ from bench.live.workers import LiveWorkers, stop_all
 from bench.monitoring.prometheus import Prometheus
 from bench.systems.protocol import Connection, System
 from faults.links import Address, Link
-from faults.network.toxiproxy import ToxiproxyServer
+from faults.network.toxiproxy import servers_by_source
 from faults.processes.managed import allow_open_files
 from faults.unpatched import direct_loopback, time
 
@@ -84,6 +87,7 @@ class LiveBackend(Backend):
         """Problems of the bench itself to show to the user, such as a Toxiproxy restart."""
         self.prometheus: Prometheus | None = None
         self._restart_s = self._starting_until_s = self._load_noted_s = 0.0
+        self._backoff_until_s = 0.0
 
         self._nodes = nodes = dict[str, LiveNode]()
         """Empty until the cluster is opened, which assigns the ports."""
@@ -115,14 +119,16 @@ class LiveBackend(Backend):
                 self._nodes[name] = LiveNode(plan, self.plan, system, self.timeline, faults, self._has_been_ready)
             for name, version in first_versions(self.plan):
                 self.processes.set_version(name, version)
-            toxiproxy = ToxiproxyServer(self._toxiproxy_binary, ports.first_free(API_BASE), routes, files.toxiproxy_log)
-            exits.enter_context(self.links.opened(toxiproxy, routes))
+            api_address = partial(ports.first_free, API_BASE)
+            servers = servers_by_source(self._toxiproxy_binary, routes, api_address, files.toxiproxy_log)
+            exits.enter_context(self.links.opened(servers))
             exited_helpers = exits.enter_context(system.running_helpers(plans[self.nodes[0]]))
             exits.callback(stop_all, self.all_workers)
             exits.callback(self.processes.close)
-            exits.callback(toxiproxy.stop)
+            exits.callback(self.links.proxies.close)
             exits.callback(self._connections.close)
-            toxiproxy.start()
+            for server in servers.values():
+                server.start()
             self.links.proxies.sync_with_nodes()
             watchdog = Watchdog(lambda: chain(self._maintain(), exited_helpers()), self._on_failure, files.folder)
             exits.callback(watchdog.close)
@@ -226,6 +232,8 @@ class LiveBackend(Backend):
     def _on_record(self, record: Record) -> None:
         if isinstance(record, FaultBegan | FaultEnded | Started):
             self._statuses.note_change()
+        if isinstance(record, FaultEnded):
+            self._backoff_until_s = backoff_end_s(self.timeline)
         match record:
             case Started():
                 self._starting_until_s = record.at_s + self._restart_s
@@ -235,6 +243,8 @@ class LiveBackend(Backend):
                 log_warning(self._log, f"{record.node} {record.phrase}; last output: {last_lines(record.printed)}")
             case Bypassed():
                 log_warning(self._log, f"the bench {record.phrase}")
+            case NoPacketDrops():
+                self._warn(record.effect)
             case BenchFailed():
                 self._warn(record.detail)
 
@@ -278,7 +288,7 @@ class LiveBackend(Backend):
     # Time
 
     def deadline_s(self, timeout_s: float) -> float:
-        return max(self.now_s, self._starting_until_s) + timeout_s
+        return max(self.now_s, self._starting_until_s, self._backoff_until_s) + timeout_s
 
     def pass_time(self, until_s: float) -> None:
         time.sleep(max(0.0, until_s - self.now_s))

@@ -5,6 +5,7 @@ from bench.monitoring.prometheus import find_prometheus
 from bench.systems import find_system, versions_of
 from bench.workloads import FUNCTIONS
 from faults.errors import UserError
+from faults.network.borrowed import why_no_packet_drops
 from faults.processes import syscall_probe, wall_clock
 from faults.syscalls import seccomp
 
@@ -21,6 +22,8 @@ def why_unsupported_here(need: str, system: str) -> str | None:
     supported."""
     if need == "upgrades" and len(set(versions_of(system))) < 2:
         return "there is only one version; name two, as in --system etcd@3.5.17,etcd@3.6.14"
+    if need in ("packet_drops", "strand"):
+        return why_no_packet_drops()
     if need == "clock_jump":
         return wall_clock.why_unavailable()
     return UNSUPPORTED.get(need) or why_no_interceptor(need) or (why_no_prometheus() if need == "prometheus" else None)
@@ -35,7 +38,9 @@ def unsupported_live(system: str) -> frozenset[str]:
 def unsupported_here(system: str) -> frozenset[str]:
     """Return `unsupported_live`, plus the faults that this machine cannot inject."""
     return unsupported_live(system) | {
-        need for need in (*NEEDS_INTERCEPTOR, "clock_jump", "upgrades") if why_unsupported_here(need, system)
+        need
+        for need in (*NEEDS_INTERCEPTOR, "clock_jump", "upgrades", "packet_drops", "strand")
+        if why_unsupported_here(need, system)
     }
 
 

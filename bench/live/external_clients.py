@@ -8,6 +8,7 @@ timeline when their requests reach the node, and when it responds. It stores non
 import contextlib
 import itertools
 import re
+from collections import Counter
 from collections.abc import Iterator, Mapping
 from functools import partial
 
@@ -28,6 +29,8 @@ class ExternalClients:
     def __init__(self, history: History, timeline: Timeline, *, get_only_reads: bool) -> None:
         self.timeline = timeline
         self.numbers = itertools.count()
+        self.messages = Counter[Link]()
+        """The chunks of requests that have passed each link. Unlike the kernel's counters, they outlast a close."""
         self._history = history
         self._get_only_reads = get_only_reads
         self._relays: list[Relay] = []
@@ -72,6 +75,7 @@ class _Connection:
         """The first chunk of the response to the last request."""
 
     def on_request(self, chunk: bytes) -> None:
+        self._clients.messages[Link(CLIENT, self._node)] += 1
         if self._response:
             self._request = None
             self._response = b""

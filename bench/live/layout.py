@@ -37,7 +37,7 @@ def lay_out(
     dial: dict[str, dict[Address, Address]] = {node: {} for node in nodes}
     for link, name in [(each, name) for each in peer_links(nodes) for name in peer_ports[each.target]]:
         listen, upstream = ports.first_free(LINK_BASE), own[link.target][name]
-        routes.append(Route(link, listen, upstream, name if peer_ports[link.target][1:] else ""))
+        routes.append(Route(link, listen, upstream, name))
         dial[link.source][upstream] = listen
         if name == client_port[link.target]:  # A follower may forward requests to the address that its leader has.
             dial[link.source][public[link.target]] = listen

@@ -2,25 +2,25 @@
 
 import contextlib
 import random
-import threading
 from collections import Counter
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
 
-from bench.core.faults.mechanisms import CountTraffic, Links
-from bench.core.timeline import BenchFailed, Bypassed, Timeline
+from bench.core.faults.mechanisms import Hits, Links
+from bench.core.timeline import BenchFailed, Bypassed, NoPacketDrops, Timeline
 from bench.live.bypasses import Bypasses
 from bench.live.external_clients import ExternalClients
-from bench.live.message_counts import MessageCounts
 from bench.live.node import LiveNode
 from bench.systems.protocol import System
-from faults.links import CLIENT, UP, Address, Link, Route
+from faults.links import CLIENT, UP, Address, Link, LinkState, Mode
+from faults.network.borrowed import why_no_packet_drops
 from faults.network.proxies import ToxiproxyNetwork
 from faults.network.toxiproxy import ToxiproxyServer
 from faults.syscalls.interceptor import DatagramFilters
 
-FIRST_COUNT_S = 0.05
+MANY_CONNECTIONS = 30
+"""More than nodes that keep their connections need for a start."""
 STAY_BEHIND = "make the nodes advertise {public}, or give the client's library cluster.network.address_map()"
 
 
@@ -31,21 +31,25 @@ class LiveLinks(Links):
         self, nodes: Mapping[str, LiveNode], system: System, timeline: Timeline, seed: int, external: ExternalClients
     ) -> None:
         self._external = external
-        self._nodes, self._system, self._timeline, self.unit = nodes, system, timeline, system.traffic_unit
-        self._rng, self._dropped_bytes = random.Random(f"{seed}/datagrams"), Counter[Link]()
-        self._last_traffic: dict[Link, int] = {}
+        self._nodes = nodes
+        self._system = system
+        self._timeline = timeline
+        self._rng = random.Random(f"{seed}/datagrams")
+        self._dropped_datagrams = Counter[Link]()
         self._last_scan: Future[frozenset[Link]] | None = None
 
     @contextlib.contextmanager
-    def opened(self, server: ToxiproxyServer, routes: Sequence[Route]) -> Iterator[None]:
-        """Use this Toxiproxy until the block ends. The caller starts and stops it."""
-        self._server, self.bypasses = server, Bypasses(routes, self._system.udp_ports)
-        self.counts = MessageCounts(lambda node: self._nodes[node].messages_sent(), routes)
-        self.proxies = ToxiproxyNetwork(server, routes, self._on_restart, self._down, both_ways=self._system.both_ways)
+    def opened(self, servers: Mapping[str, ToxiproxyServer]) -> Iterator[None]:
+        """Use these servers until the block ends. The caller starts them, and closes `proxies`."""
+        if reason := why_no_packet_drops():
+            self._timeline.record(NoPacketDrops(self._timeline.clock(), reason))
+        self._servers = servers.values()
+        self.proxies = ToxiproxyNetwork(
+            servers, self._on_restart, self._down, both_ways=self._system.both_ways, drops_packets=reason is None
+        )
+        self.bypasses = Bypasses(self.proxies.routes, self._system.udp_ports)
         self.faults = self.proxies.faults
         with ThreadPoolExecutor(1, "bypasses") as self._scanner, contextlib.ExitStack() as end:
-            self._counters, self._closing = end.enter_context(ThreadPoolExecutor(4, "traffic")), threading.Event()
-            end.callback(self._closing.set)
             end.callback(self.wait_for_scan)
             yield
 
@@ -58,80 +62,79 @@ class LiveLinks(Links):
 
     def maintain(self) -> Iterator[str]:
         """Adjust the links to the nodes that run, and yield the failures of Toxiproxy. Call this periodically."""
-        self.proxies.sync_with_nodes()
-        if self._server.is_suspended():
+        self.proxies.maintain()
+        for link in sorted(self.proxies.leaks()):
+            yield f"bytes crossed a cut on a connection {link}; if a node sends with a TTL of 255, cut with mode hold"
+        if any(server.is_suspended() for server in self._servers):
             yield "links forwarded nothing: a signal suspended Toxiproxy; run this again"
-        if self._server.ran_out_of_files():
+        if next(iter(self._servers)).ran_out_of_files():  # All servers share one log.
             yield "Toxiproxy ran out of file descriptors, and links are dead; raise the limit with ulimit -n"
 
     def client_route(self, node: str, *, recorded: bool = False) -> tuple[Address, Address]:
         plan = self._nodes[node].plan
         return plan.listen, plan.proxy if recorded else plan.external
 
-    def traffic(self, links: Collection[Link]) -> Mapping[Link, int]:
-        if any(link.source == CLIENT for link in links):  # A fault counts its traffic when it begins and ends.
-            self._scan_client_links()
-        dropped, returned = self.dropped_bytes(links), self.proxies.returned_bytes(links)
-        traffic = {link: sent + dropped[link] + returned[link] for link, sent in self.counts.totals(links).items()}
-        self._last_traffic.update(traffic)
-        return traffic
+    def ports(self, node: str) -> list[str]:
+        return list(self._system.ports_of(node)[1])
 
-    def count_before_stop(self, node: str) -> None:
-        """Count the traffic of a node that is about to be paused or killed, unless faults must not wait for that."""
-        if not self.counts_in_background:
-            self.counts.read(node)
+    def startup_hint(self) -> str:
+        attempts = self.proxies.traffic(self.faults.states, "connection").total()
+        if attempts < MANY_CONNECTIONS:
+            return ""
+        limit = "a request that ends with a half-close loses its response in Toxiproxy (docs/limits.md)"
+        return f"the nodes dialled each other {attempts} times, and {limit}"
 
-    def count_from_now(self, links: Sequence[Link]) -> CountTraffic:
-        """Begin to count the `traffic` of links that have just become faulty.
+    def reset(self, links: Collection[Link]) -> int:
+        return self.proxies.reset(links)
 
-        In the background, the baseline is the last count before the fault, so the hits include the traffic since then.
-        A later baseline can miss everything: a leader that is cut off soon stops sending.
-        """
-        if not self.counts_in_background:
-            return super().count_from_now(links)
-        before = self._last_traffic.copy()
-        sent = dict.fromkeys(links, 0)
+    def strand(self, links: Collection[Link]) -> Callable[[Collection[Link]], None]:
+        return self.proxies.strand(links)
 
-        def count(some: Sequence[Link]) -> None:
-            for link, total in self.traffic(some).items():
-                sent[link] = max(sent[link], total - before.get(link, 0))
+    def powered_off(self, node: str) -> contextlib.AbstractContextManager[None]:
+        return self.proxies.powered_off(node, self._nodes[node].pids())
 
-        def count_until_hit() -> None:
-            pause_s = FIRST_COUNT_S
-            while UP not in map(self.faults.states.get, links):
-                count(links)
-                if any(sent.values()) or self._closing.wait(pause_s):
-                    return
-                pause_s *= 2
+    # Hits
 
-        def hits(some: Sequence[Link]) -> int:
-            if counting.done():
-                counting.result()  # Re-raises its error.
-            if not any(sent.values()):
-                count(some)
-            return sum(sent[link] for link in some)
+    def count_hits(self, links: Sequence[Link], effect: LinkState) -> Callable[[Sequence[Link]], Hits]:
+        port = next((name for name, _ in effect.port_cuts), "")
+        units = _units_of(effect.on_port(port))
+        before = {unit: self._traffic(links, unit, port) for unit in units}
+        has_clients = any(link.source == CLIENT for link in links)
+        if has_clients:
+            self._scan_client_links(also_watch=links)
 
-        counting = self._counters.submit(count_until_hit)
+        def hits(some: Sequence[Link]) -> Hits:
+            if has_clients:
+                self._scan_client_links()
+            for unit in units:
+                growth = self._traffic(links, unit, port) - before[unit]
+                if amount := sum(growth[link] for link in some):
+                    return Hits(amount, unit)
+            return Hits(0, units[0])
+
         return hits
 
-    # Datagrams
+    def _traffic(self, links: Sequence[Link], unit: str, port: str) -> Counter[Link]:
+        if unit == "message":
+            return self._external.messages.copy()
+        return self._dropped_datagrams.copy() if unit == "datagram" else self.proxies.traffic(links, unit, port)
 
-    def dropped_bytes(self, links: Collection[Link]) -> Mapping[Link, int]:
-        return {link: self._dropped_bytes[link] for link in links}
+    # Datagrams
 
     def datagram_filters(self, node: str) -> DatagramFilters:
         """Return the filters for the node's interceptor, which drops datagrams because Toxiproxy carries no UDP."""
         return {
-            address: partial(self._drops, Link(node, peer.name))
+            address: partial(self._drops, Link(node, peer.name), name)
             for peer in self._nodes.values()
             for name, address in peer.plan.ports.items()
             if peer.name != node and name in self._system.udp_ports
         }
 
-    def _drops(self, link: Link, length: int) -> bool:
-        state = self.faults.states[link]
+    def _drops(self, link: Link, port: str) -> bool:
+        state = self.faults.states[link].on_port(port)
         is_dropped = state.cut is not None or self._rng.random() < state.loss
-        self._dropped_bytes[link] += length * is_dropped
+        if is_dropped:
+            self._dropped_datagrams[link] += 1
         return is_dropped
 
     # Bypasses
@@ -147,7 +150,7 @@ class LiveLinks(Links):
 
     def scan_in_background(self) -> None:
         """Scan without delaying a scenario, which may be measuring the time of a recovery."""
-        is_busy = self.counts_in_background and self._last_scan and not self._last_scan.done()
+        is_busy = self.scans_rarely and self._last_scan and not self._last_scan.done()
         if any(node.pid for node in self._nodes.values()) and not is_busy:
             self.wait_for_scan()
             self._last_scan = self._scanner.submit(self.scan_bypasses)
@@ -157,9 +160,27 @@ class LiveLinks(Links):
         if self._last_scan is not None:
             self._last_scan.result()
 
-    def _scan_client_links(self) -> None:
+    def _scan_client_links(self, also_watch: Collection[Link] = ()) -> None:
         """Record the clients that have bypassed a faulty link, and watch the links that are faulty now."""
         links = {node.plan.listen: Link(CLIENT, name) for name, node in self._nodes.items()}
-        faulty = [address for address, link in links.items() if self.faults.states[link] != UP]
-        for address in sorted(self._system.watch_direct_clients(faulty, self._external.inodes())):
+        faulty = [address for address, link in links.items() if self.faults.states[link] != UP or link in also_watch]
+        for address in sorted(self._system.watch_direct_clients(faulty, self._is_relay)):
             self._timeline.record(Bypassed(self._timeline.clock(), links[address], f"TCP {address}; {STAY_BEHIND}"))
+
+    def _is_relay(self, inode: int) -> bool:
+        return self.proxies.has_borrowed(inode) or inode in self._external.inodes()
+
+
+def _units_of(effect: LinkState) -> list[str]:
+    """Return the counters that show whether an effect has met traffic. The first that has grown is reported."""
+    if effect.loss:
+        return ["datagram"]
+    if effect.stranded:
+        return ["packet"]
+    if effect.cut is Mode.REFUSE:
+        return ["connection", "packet", "datagram"]
+    if effect.cut is Mode.BLACKHOLE and why_no_packet_drops() is None:
+        return ["packet", "datagram"]
+    if effect.cut:
+        return ["byte", "connection", "datagram"]
+    return ["byte", "connection", "message"]  # A short connection can take its bytes with it before they are counted.

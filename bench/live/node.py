@@ -18,7 +18,6 @@ from bench.live.versions import Footprint
 from bench.systems.protocol import NodePlan, RunningNode, System
 from faults.active import ActiveFaults
 from faults.disk.power_loss import SyncTracker
-from faults.links import Address
 from faults.nodes import HEALTHY, NodeState
 from faults.processes import wall_clock
 from faults.processes.managed import STOP_DEADLINE_S, is_alive
@@ -26,7 +25,6 @@ from faults.syscalls.breakpoints import FileWatcher
 from faults.syscalls.interceptor import SyscallInterceptor
 from faults.unpatched import time
 
-MESSAGE_COUNT_ATTEMPTS = 5
 CLOCK_ATTEMPTS, CLOCK_RETRY_S = 5, 0.02
 DAEMON_HINT = ": it exited with status 0, as a daemon does; run it in the foreground"
 
@@ -142,13 +140,6 @@ class LiveNode:
         incarnation.dump_stacks()
         why, printed = self._system.why_not_ready(self.plan), incarnation.printed()
         return f"running, no response{why and f': {why}'}{printed and f'; last output: {last_lines(printed)}'}"
-
-    def messages_sent(self) -> Mapping[Address, int] | None:
-        """Return the node's message counts, or None if it is unresponsive. Retries in case the machine is busy."""
-        for _ in range(MESSAGE_COUNT_ATTEMPTS):
-            if self.state == "running" and (counts := self._system.messages_sent(self.plan)) is not None:
-                return counts
-        return None
 
     # Starting and stopping
 

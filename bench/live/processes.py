@@ -109,12 +109,11 @@ class LiveProcesses(Processes):
         return self._end(node, self[node].kill_or_reap) if self[node].incarnation else None
 
     def _end(self, node: str, stop: Callable[[], T]) -> T:
-        """Count the node's traffic and scan for bypasses while its connections are open, and then stop it."""
-        self._links.count_before_stop(node)
-        if self.is_closing or not self._links.counts_in_background:
+        """Scan for bypasses while the node's connections are open, and then stop it."""
+        if self.is_closing or not self._links.scans_rarely:
             self._links.scan_bypasses()
+        self._links.proxies.count_bytes()
         result = stop()
-        self._links.counts.end_incarnation(node)
         self._links.proxies.sync_with_nodes()
         return result
 
@@ -138,8 +137,6 @@ class LiveProcesses(Processes):
         self[node].enforce_on_disk(previous, state)
         if state.down:
             self._kill_or_reap(node)
-        elif state.paused and not previous.paused:
-            self._links.count_before_stop(node)
         self[node].enforce_on_process(previous, state)
         if not previous.may_start or (previous.may_stop_node and not state.may_stop_node):
             self.start(node)
@@ -156,8 +153,6 @@ class LiveProcesses(Processes):
             yield killed.is_set
 
     def halt(self, nodes: Collection[str], *, spare_helpers: bool = False) -> None:
-        for node in nodes:
-            self._links.count_before_stop(node)
         programs = [incarnation.process for node in nodes if (incarnation := self[node].incarnation)]
         (pause_all_but_helpers if spare_helpers else pause_all)(programs)
 

@@ -31,6 +31,8 @@ def form_cluster(backend: Backend, reasons: Iterator[str], why_not_ready: Callab
     except WaitTimeoutError:
         if silent := next((node for node in backend.nodes if not backend.processes.responds(node)), None):
             why = f"{silent} has not started: {why_not_ready(silent)}"
+        if hint := backend.links.startup_hint():
+            why += f"; {hint}"
         problem = f"the cluster was not ready after {UP_DEADLINE_S * backend.plan.settings.patience:g} s: {why}"
         raise WaitTimeoutError(f"{problem}; see {log}, or raise --patience") from None
 

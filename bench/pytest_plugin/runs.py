@@ -10,6 +10,7 @@ from typing import Self
 import msgspec
 import pytest
 
+from bench.checkers.fault_coverage import REAL_PARTITIONS
 from bench.cluster import Cluster
 from bench.commands.keep import keep_cluster
 from bench.commands.prerequisites import fetch_programs
@@ -244,6 +245,9 @@ def _report(item: pytest.Item, run: Run, *, may_fail: bool) -> None:
     """Fail the test on a violation, or if a part of the run crashed. A check that cannot decide only warns."""
     reporting.attach(item, run.folder, run.decisive)
     _report_or_discard(item.config, run)
+    for finding in run.findings:
+        if finding.check == REAL_PARTITIONS:
+            warnings.warn(finding.reason, stacklevel=1)
     unknown = (found for found in run.findings if found.verdict is Verdict.UNKNOWN)
     unfinished = any(found.check == checking.OUTCOME or found.rule == checking.CRASHED for found in unknown)
     if may_fail and (run.verdict.is_violation or unfinished):

@@ -28,6 +28,9 @@ def groups_of(nodes: Sequence[str], cut: Collection[Link]) -> tuple[tuple[str, .
 def link_label(state: LinkState, *, bypassed: bool = False) -> list[str]:
     """Return a short label for each of the link's faults, the cut first."""
     labels = [CUT_LABELS[state.cut]] if state.cut else []
+    labels += [f"{CUT_LABELS[mode]}:{port}" for port, mode in state.port_cuts]
+    if state.stranded:
+        labels.append("strand")
     if state.latency_ms or state.jitter_ms:
         labels.append(f"{state.latency_ms}{f'±{state.jitter_ms}' if state.jitter_ms else ''}ms")
     if state.rate_kib_s is not None:

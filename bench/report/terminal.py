@@ -9,6 +9,7 @@ from rich.filesize import decimal
 
 from bench import PROGRAM
 from bench.by_hand.as_test import write_steps
+from bench.checkers.fault_coverage import REAL_PARTITIONS
 from bench.cluster.obligations import obligations
 from bench.core.case import Case
 from bench.core.evidence import Evidence
@@ -248,7 +249,8 @@ def result_by_hand(run: StoredRun) -> list[str]:
         lines = ["VALID   no check found a violation in what has happened"]
     else:
         lines = findings(notable(stored.all), system=system_of(run.manifest))
-    lines += findings(stored.online)
+    fallback = [found for found in stored.offline if found.check == REAL_PARTITIONS]
+    lines += findings([*stored.online, *fallback])
     if (run.folder / CASE).exists():
         lines += ["to keep these steps as a test:", f"  {PROGRAM} show {run.id} --as-test > test_by_hand.py"]
     return lines

@@ -8,12 +8,12 @@ A round injects faults and waits for states. It asserts nothing: the checks of e
 * The other modules have the rounds, by topic.
 """
 
-from bench.rounds import commits, crash_points, disks, elections, logs, members, random_faults, reads
+from bench.rounds import commits, connections, crash_points, disks, elections, logs, members, random_faults, reads
 from bench.rounds.registry import Round, fault_round
 from bench.rounds.steering import Steering
 from bench.scenarios.registry import gather
 
-MODULES = (commits, reads, logs, elections, members, disks, crash_points, random_faults)
+MODULES = (commits, reads, logs, elections, connections, members, disks, crash_points, random_faults)
 ROUNDS = {name: it for module in MODULES for name, it in gather(module).items() if isinstance(it, Round)}
 
 __all__ = ["ROUNDS", "Round", "Steering", "fault_round"]

@@ -149,7 +149,12 @@ def half_dead(steer: Steering, leader: str) -> None:
     cast = steer.cast()
     alone, others = [cast.leader], steer.others(cast.leader)
     links = {"deaf": cuts.one_way(others, alone), "mute": cuts.one_way(alone, others)}
-    steer.cluster.network.cut(links.get(leader) or cuts.split(alone, cast.far or cast.shared))
+    if leader == "deaf" and steer.chance(0.7, "port_cuts"):
+        # A rule on its ports spares the connections that the leader opens, which a one-way cut would stall too.
+        for port in steer.cluster.network.ports(cast.leader):
+            steer.cluster.network.cut(links[leader], port=port)
+    else:
+        steer.cluster.network.cut(links.get(leader) or cuts.split(alone, cast.far or cast.shared))
     steer.observe("the node still leads when its links are cut", steer.cluster.leads(cast.leader))
     steer.wait_at_most(steer.election_s)
     steer.wait_for_writes(10)

@@ -57,7 +57,9 @@ def longer_log(steer: Steering) -> None:
 @fault_round(needs=["cut", "delay", "bandwidth", "leader"], sources="logcabin#44, canonical/raft#220, PySyncObj#169")
 def figure_8(steer: Steering) -> None:
     """Copy an old term's entries to a majority while a rival holds a later entry, and let the rival win (Raft §5.4)."""
-    cast, steer.mode = steer.cast(), Mode.BLACKHOLE
+    cast = steer.cast()
+    steer.mode = Mode.BLACKHOLE
+    steer.loses_bytes = True
     steer.partition(cast.shared)  # With the shorter log, they can only vote.
     steer.wait_at_most(steer.election_s / 4, steer.written(3))
     with steer.cluster.network.delayed(cuts.one_way(cast.far, cast.shared), 80):

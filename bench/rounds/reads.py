@@ -27,7 +27,7 @@ def old_leader_reads(steer: Steering, fault: str) -> None:
         steer.read_back(old)  # Some clients cannot connect to a node without a majority.
         if steer.chance(0.25, "clock_jump"):
             steer.begin(ClockJump(old, -30))
-        steer.mode = steer.rng.choice((Mode.BLACKHOLE, Mode.HOLD))
+        steer.mode = Mode.BLACKHOLE  # A refused connection would warn the leader.
         steer.partition([old])
     if fault == "pause":
         steer.begin(Pause(old))

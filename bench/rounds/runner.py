@@ -26,7 +26,6 @@ from bench.rounds.load import Load
 from bench.rounds.steering import Steer, Steering
 from bench.workloads import default_workload
 from faults.errors import UserError
-from faults.links import peer_links
 from faults.unpatched import time
 
 OVERHEAD_SHARE, CHECK_SHARE = 0.2, 0.05
@@ -60,7 +59,7 @@ class RoundRunner:
     def __init__(self, cluster: Cluster, workload: Workload, size: LoadSize) -> None:
         self._cluster, self._backend, self._workload = cluster, cluster.backend, workload
         self._steering = steering = Steering(cluster, load := Load(cluster.backend, workload, size))
-        self._backend.links.counts_in_background = True
+        self._backend.links.scans_rarely = True
         self._start_s, self._check_at_s = cluster.now_s, 0.0
         self.why_not_serving = ""
         """Why the cluster can play no further round, or ""."""
@@ -83,6 +82,8 @@ class RoundRunner:
         errors = Counter(op.reason or "no response" for op in failed)
         facts = [f"most common error: {error}" for error, _ in errors.most_common(1)]
         facts += [f"{node}: {status or 'no status'}" for node, status in self._backend.statuses().items()]
+        if hint := self._backend.links.startup_hint():
+            facts.append(hint)
         return "; ".join(facts)
 
     @property
@@ -93,7 +94,6 @@ class RoundRunner:
     def play(self, turn: Turn, steer: Steer) -> str:
         """Play one round and heal its faults. Return why it did not complete, or ""."""
         steering, missed = self._steering, ""
-        self._backend.links.traffic(peer_links(self._backend.nodes))  # Earlier traffic is no hit of this round.
         steering.begin_turn(turn)
         self._cluster.annotate(f"the round {turn.name} begins")
         with self._backend.processes.supervised():

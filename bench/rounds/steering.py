@@ -33,6 +33,11 @@ ANNOUNCED_OUTAGE_S = 4.0
 """The rest of a wait once a node has logged an outage that its description expects."""
 GUESSED_INTERVAL, LONG_INTERVAL = 200, 1000
 """The writes between two compactions if the description omits them, and the number that takes many clients."""
+CUTS = ((Mode.BLACKHOLE, True), (Mode.REFUSE, False), (Mode.BLACKHOLE, False))
+"""The mode of a round's partitions, and whether a reset loses the bytes that TCP would deliver after the heal.
+
+A hold is not among them: it keeps the kernel's timers from firing, which stalls correct nodes that rely on them.
+"""
 
 
 class Cast(NamedTuple):
@@ -73,7 +78,8 @@ class Steering:
     def begin_turn(self, turn: Turn) -> None:
         """Prepare the next round. Its seed decides all choices of `rng`, and what its cuts do to the traffic."""
         self.turn, self.since_s, self.rng = turn, self.cluster.now_s, random.Random(turn.seed)
-        self.mode, self.points_seen = self.rng.choice(list(Mode)), set[str]()
+        self.mode, self.loses_bytes = self.rng.choice(CUTS)
+        self.points_seen: set[str] = set()
         self.needs: set[str] = set()
         """The round's `needs`. The faults among them must hit, so discard one that may miss."""
         self.observations: dict[str, bool] = {}
@@ -161,6 +167,8 @@ class Steering:
         present = {link for link, state in network.state().items() if state.cut}
         if wanted - present:
             network.cut(wanted - present, self.mode)
+            if self.loses_bytes and self.mode is Mode.BLACKHOLE and all(map(self.supports, ("reset", "packet_drops"))):
+                network.reset(wanted - present)
         network.heal(present - wanted, Cut)
 
     def crash(self, *nodes: str) -> None:

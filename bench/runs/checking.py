@@ -26,7 +26,7 @@ from bench.checkers import (
 from bench.checkers.availability import too_few_successes
 from bench.checkers.circumstances import with_consequences, with_notes
 from bench.checkers.crashes import crashes
-from bench.checkers.fault_coverage import bypass_reason, unreached_rounds
+from bench.checkers.fault_coverage import bypass_reason, unreached_rounds, without_packet_drops
 from bench.checkers.unrecorded import unless_explained
 from bench.cluster.obligations import check_obligations
 from bench.core.errors import ViolationError
@@ -113,6 +113,7 @@ def check_all(checks: Iterable[Check], evidence: Evidence, run: RunCheck | None 
         *too_few_successes(evidence),
         *_other_workloads(evidence, checks),
         *(Finding(it.interface, Verdict.SKIPPED, it.effect) for it in evidence.records(NotFollowed)),
+        *without_packet_drops(evidence),
         *unreached_rounds(evidence),
     )
     if any(finding.check == liveness.CHECK and finding.verdict is Verdict.OUTAGE for finding in findings):

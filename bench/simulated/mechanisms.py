@@ -4,7 +4,7 @@ import contextlib
 import inspect
 import itertools
 import traceback
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
@@ -12,14 +12,14 @@ from pathlib import Path
 from bench.checkers.clocks import drift_is_bounded
 from bench.core.backend import Backend
 from bench.core.errors import UnsupportedError, ViolationError
-from bench.core.faults.mechanisms import Disks, Links, Processes
+from bench.core.faults.mechanisms import Disks, Hits, Links, Processes
 from bench.core.operations import Join, Outcome
 from bench.core.timeline import Exited, Killed, Started, Stopped
 from bench.simulated.disk import Content
 from bench.simulated.node import SimulatedNode
 from bench.simulated.process import Process
 from bench.simulated.world import VirtualWorld
-from faults.links import CLIENT, Address, Link
+from faults.links import CLIENT, Address, Link, LinkState
 from faults.nodes import DOWN, HEALTHY, NodeState
 from node.raft import Entry, Raft
 
@@ -30,8 +30,18 @@ class SimulatedLinks(Links):
     def __init__(self, world: VirtualWorld) -> None:
         self._network, self.faults = world.network, world.network.faults
 
-    def traffic(self, links: Collection[Link]) -> Mapping[Link, int]:
-        return {link: self._network.links[link].attempted for link in links if link.source != CLIENT}
+    def count_hits(self, links: Sequence[Link], effect: LinkState) -> Callable[[Sequence[Link]], Hits]:
+        simulated = self._network.links
+        before = {link: simulated[link].attempted for link in links if link.source != CLIENT}
+
+        def hits(some: Sequence[Link]) -> Hits:
+            return Hits(sum(simulated[link].attempted - before[link] for link in some if link in before), "message")
+
+        return hits
+
+    def reset(self, links: Collection[Link]) -> int:
+        self._network.reset(links)
+        return len(links)
 
     def client_route(self, node: str, *, recorded: bool = False) -> tuple[Address, Address]:
         raise UnsupportedError("simulated nodes have no ports")

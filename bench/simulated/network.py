@@ -1,7 +1,8 @@
 """A simulated network, with the live network's faults and some that a TCP proxy cannot inject.
 
-A link delivers messages in order. The cut modes match the live ones: *blackhole* and *refuse* drop new and in-flight
-messages, and *hold* delivers them after healing. Noise drops, duplicates or reorders single messages. As with
+A link delivers messages in order. *Blackhole* and *refuse* drop new and in-flight messages, and *hold* delivers them
+after healing. There is no TCP, so a blackhole differs from a live one (docs/partitions.md#in-the-simulator).
+Noise drops, duplicates or reorders single messages. As with
 `node.transport`, a node receives a `ConnectionChanged` when one of its outgoing connections closes.
 
 Peer links have the buffer limits of `node.transport`. Only faulty links enforce them, because only there do messages
@@ -274,6 +275,13 @@ class SimulatedNetwork:
         for link, simulated in self.links.items():
             if link.target == node:
                 simulated.reset()
+
+    def reset(self, links: Collection[Link]) -> None:
+        """Reset the connections of these links. That of a blackholed link is reset when it heals."""
+        uncut = [link for link in links if self.faults.states[link].cut is not Mode.BLACKHOLE]
+        for link in uncut:
+            self.links[link].reset()
+        self._on_change([link.target for link in uncut if link.source == CLIENT])
 
     def end_connections_to(self, node: str) -> None:
         """Reset the peers' connections to a node that has crashed."""

@@ -8,7 +8,7 @@ import contextlib
 import os
 import threading
 from collections import Counter
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
 
 from faults.links import Address
 from faults.network.sockets import connections
@@ -29,18 +29,18 @@ class DirectTraffic:
         self._excess = Counter[Connection]()
         """Its bytes between actions minus those during them."""
 
-    def watch(self, addresses: Collection[Address], relays: Collection[int]) -> set[Address]:
+    def watch(self, addresses: Collection[Address], is_relay: Callable[[int], bool]) -> set[Address]:
         """Watch these addresses from now on, and return those of the previous ones to which a client has sent.
 
-        The sockets with the inodes `relays` are no clients.
+        `is_relay` returns whether the socket with an inode is a part of a link, and thus no client.
         """
         with self._lock:
             self._look()
-            used = {address for address, inode in (+self._excess).keys() - self._of_actions if inode not in relays}
+            used = (+self._excess).keys() - self._of_actions
             self._watched = addresses
             self._sent = dict(connections(os.getpid(), addresses) if addresses else ())
             self._excess.clear()
-            return used
+        return {address for address, inode in used if not is_relay(inode)}
 
     @contextlib.contextmanager
     def action(self, address: Address) -> Iterator[None]:

@@ -13,7 +13,6 @@ from bench.systems.konsul_http import STATUS, UNREADABLE, StatusBody, build_requ
 from bench.systems.module import NodeProcess
 from bench.systems.protocol import NodePlan, System
 from bench.systems.sessions import HttpConnection, ThreadLocalSession
-from faults.links import Address
 from faults.network.http_client import HttpResponse
 
 MODULE = "node"
@@ -95,10 +94,6 @@ class KonsulSystem(System):
             return STATUS.decode(response.content)
         except (OSError, *UNREADABLE):
             return None
-
-    def messages_sent(self, node: NodePlan) -> Mapping[Address, int] | None:
-        body = self._read_status(node)
-        return None if body is None else {Address.parse(to): count for to, count in body.stats.messages_sent.items()}
 
     # Data files
 

@@ -140,7 +140,6 @@ class StatsBody(msgspec.Struct):
     term: int
     last_snapshot_index: int
     log_digest: str = ""
-    messages_sent: dict[str, int] = {}
 
 
 class StatusBody(msgspec.Struct):

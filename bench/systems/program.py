@@ -16,8 +16,6 @@ from pathlib import Path
 
 from bench.systems.log_files import LogFiles
 from bench.systems.protocol import NodePlan
-from faults.links import Address
-from faults.network.sockets import SentBytesCounter
 from faults.processes.managed import ManagedProcess, launch_program
 from faults.unpatched import time
 
@@ -31,8 +29,6 @@ PIPE_BYTES = 1 << 20
 """The pipe's capacity. A program that writes more between two polls has to wait."""
 BUSY_BYTES = 1 << 16
 """The amount of output after which the next poll follows at once."""
-COUNT_INTERVAL_S = 2.0
-"""The interval between counts of sent bytes. A connection that times out during a cut takes its counter with it."""
 
 
 class ProgramProcess:
@@ -60,8 +56,6 @@ class ProgramProcess:
         self._log_files = LogFiles(log_files, node.folder, self._output)
         self._pipe_lock = threading.Lock()
         self.name, self._stream = node.name, stream
-        self._listeners = tuple(node.dial.values())
-        self._sent = SentBytesCounter(self._listeners)
         self._log(f"runs as: {shlex.join(argv)}")
         interceptor = node.interceptor(node.dial, log_files)
         self._pipe, self._writer, pipe_path = _open_pipe()
@@ -76,12 +70,6 @@ class ProgramProcess:
     def dump_stacks(self) -> None:
         """Do nothing: there is no general way to dump a program's stacks without killing it."""
 
-    def sent(self) -> Mapping[Address, int]:
-        """Return the bytes sent to each link, plus one per connection attempt so that refused attempts count."""
-        sent, interceptor = self._sent.count(), self.process.interceptor
-        assert interceptor is not None
-        return {listener: sent.get(listener, 0) + interceptor.redirects[listener.port] for listener in self._listeners}
-
     def printed(self) -> str:
         """Return the tail of this incarnation's output."""
         self._forward_available()
@@ -93,14 +81,12 @@ class ProgramProcess:
         self._reader.join()
 
     def _forward_output(self) -> None:
-        pause_s, counted_s, output = 0.0, time.monotonic(), select.poll()
+        pause_s = 0.0
+        output = select.poll()
         output.register(self._pipe, select.POLLIN)
         while not self._exited.wait(pause_s):
             output.poll(1000 * self._idle_s)
             pause_s = 0 if self._forward_available() >= BUSY_BYTES else POLL_S
-            if time.monotonic() - counted_s >= COUNT_INTERVAL_S:
-                counted_s = time.monotonic()
-                self._sent.count()
         self._forward_available()
         with self._pipe_lock:
             self._pipe.close()

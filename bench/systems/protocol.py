@@ -152,8 +152,6 @@ class System(abc.ABC):
     """Whether a node may also send on connections that its peer opened."""
     joins_before_start = False
     """Whether a node cannot run before it is a member, and needs an empty disk each time that it becomes one."""
-    traffic_unit = "message"
-    """The unit of `messages_sent`."""
 
     def follows(self, setting: str) -> bool:
         """Return whether this field of `Settings` affects the nodes."""
@@ -238,10 +236,12 @@ class System(abc.ABC):
     def connect(self, node: NodePlan, peers: Mapping[str, NodePlan], timeout_s: float) -> Connection:
         """Connect to the node's client link. `peers` contains all nodes, for join requests."""
 
-    def watch_direct_clients(self, addresses: Collection[Address], relays: Collection[int]) -> Collection[Address]:
+    def watch_direct_clients(
+        self, addresses: Collection[Address], is_relay: Callable[[int], bool]
+    ) -> Collection[Address]:
         """Watch these `NodePlan.listen` from now on, and return the previous ones that a client has used directly.
 
-        `relays` has the inodes of the sockets that are a part of the client links.
+        `is_relay` returns whether the socket with an inode is a part of a client link.
         """
         return ()
 
@@ -261,10 +261,6 @@ class System(abc.ABC):
         Raises NoDigestError if the query fails.
         """
         return None
-
-    @abc.abstractmethod
-    def messages_sent(self, node: NodePlan) -> Mapping[Address, int] | None:
-        """Return this incarnation's send count per dialled address, refused attempts included, or None if unknown."""
 
     # Data files
 

@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 from bench.checkers.calls import violation
 from bench.checkers.liveness import Outage, first_unexpected, healed_s, settling_s
+from bench.core.backoff import backoff_end_s
 from bench.core.evidence import Evidence
 from bench.core.faults import ClockJump
 from bench.core.operations import Operation, Request
@@ -125,6 +126,7 @@ class _Ending(NamedTuple):
 
 def _endings(evidence: Evidence) -> Iterator[_Ending]:
     faults_s, wait_s = healed_s(evidence), settling_s(evidence.settings)
+    backoff_s = backoff_end_s(evidence.timeline)
     removed = {node for node, standing in Roster.of(evidence).items() if standing is Standing.REMOVED}
     for history in key_histories(evidence).values():
         if effects := [effect for effects in history.effects.values() for effect in effects]:
@@ -132,7 +134,7 @@ def _endings(evidence: Evidence) -> Iterator[_Ending]:
                 faults_s, *(it.write.completed_s if it.acknowledged else it.write.invoked_s for it in effects)
             )
             last = {op.node: op for op, _, _ in history.reads if op.invoked_s >= quiet_s and op.node not in removed}
-            is_overdue = bool(last) and all(op.invoked_s >= quiet_s + wait_s for op in last.values())
+            is_overdue = bool(last) and all(op.invoked_s >= max(quiet_s, backoff_s) + wait_s for op in last.values())
             yield _Ending(history, [last[node] for node in sorted(last)], quiet_s, is_overdue)
 
 

@@ -14,6 +14,7 @@ from typing import Any, ClassVar, Literal
 
 from bench.checkers.calls import violation
 from bench.checkers.liveness import healed_s, settling_s
+from bench.core.backoff import backoff_end_s
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Outcome, Request, Response
 from bench.core.phrases import counted, short, some_of, times
@@ -143,7 +144,7 @@ def _unread(dequeue: Dequeue, evidence: Evidence, nodes: Collection[str], since_
     # An unknown dequeue may have consumed a missing message, so the wait for that must not become an outage.
     wait_s = 0 if evidence.guarantees.get("delivery") == "at-most-once" else 0.8 * settling_s(evidence.settings)
     enqueued_s = max((op.completed_s for op in messages.missing() if op.ok), default=since_s)
-    has_waited = messages.empty[-1].invoked_s >= max(enqueued_s, since_s) + wait_s
+    has_waited = messages.empty[-1].invoked_s >= max(enqueued_s, since_s, backoff_end_s(evidence.timeline)) + wait_s
     return [dequeue] if (messages.unexplained() if has_waited else messages.missing()) else []
 
 
@@ -153,6 +154,11 @@ def _next_read(dequeue: Dequeue, served: Operation) -> Request | None:
     if served.value is None:
         return None
     return Confirm(served.value) if served.request == Take() else dequeue
+
+
+def _settled_s(empty_since_s: float, evidence: Evidence) -> float:
+    """Return the time until which a queue must stay empty for its missing messages to count as lost."""
+    return max(empty_since_s, backoff_end_s(evidence.timeline)) + settling_s(evidence.settings)
 
 
 def no_message_is_lost(evidence: Evidence) -> Finding:
@@ -174,7 +180,7 @@ def no_message_is_lost(evidence: Evidence) -> Finding:
         return Finding(check, Verdict.VALID, f"{count}, but {excuse}")
     if empty and len(missing) <= len(unknown):
         doubt = f"{excuse}; {MISTIMED if delivery == 'at-most-once' else ONE_STEP}"
-    elif not empty or empty[-1].invoked_s - empty[0].invoked_s < settling_s(evidence.settings):
+    elif not empty or empty[-1].invoked_s < _settled_s(empty[0].invoked_s, evidence):
         doubt = "the queue was not drained by the final reads"
     elif not (overdue := messages.overdue()):
         doubt = "each may still await its redelivery; shorten the system's timeout for that, or raise --patience"

@@ -1,7 +1,8 @@
 """Link faults on Toxiproxy, and the observation of sockets.
 
-`proxies` keeps each link's proxies in the state of its faults, which `toxics` translates into Toxiproxy's terms.
-`toxiproxy` runs the server, and `batched_http` sends it several calls at once. `listening` and `sockets` show which
-ports are open and what a process has sent. `http_client` sends the frequent requests to nodes. `relay` shows
-the traffic of connections as it passes.
+* `proxies` keeps the links in the state of their faults, by two mechanisms. `firewall` drops packets, on sockets that
+  it has `borrowed` from Toxiproxy. `toxics` delays, limits, holds and refuses with Toxiproxy's own features.
+* `toxiproxy` runs the servers, and `batched_http` sends them several calls at once.
+* `listening`, `sockets` and `traffic` show which ports are open, and what has been sent. `relay` shows the bytes.
+* `http_client` sends the frequent requests to nodes.
 """

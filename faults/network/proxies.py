@@ -1,126 +1,203 @@
-"""Link faults on Toxiproxy.
+"""The network of a live cluster: it turns the faults of links into firewall rules and toxics.
 
-A directed link is one proxy per port. Cutting A->B drops A's requests and the responses on the same connections, but
-nothing on connections that B opened. Some systems, such as etcd, also send on connections that the peer opened. For
-them (`both_ways`), a fault on A->B affects the bytes from A to B in both proxies.
+A directed link is one proxy per port of its target, and carries the connections that its source opens. A blackhole
+from A to B drops all packets from A to B, also those on connections that B opened. Toxics act on bytes: a hold of A->B
+stalls A's requests and their responses. Some systems, such as etcd, also send on connections that the peer opened. For
+them (`both_ways`), a toxic on A->B affects the bytes from A to B in both proxies.
 
-The desired state is kept here, so that an unresponsive Toxiproxy can be restarted with all active faults. The reported
-state is read back from Toxiproxy, which may have failed to apply a change.
+The desired state is kept here, so that an unresponsive Toxiproxy can be restarted with all active faults.
 """
 
 import contextlib
-from collections import defaultdict
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections import Counter
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import replace
-from functools import partial
 from typing import TypeVar
-
-from toxiproxy.proxy import Proxy
 
 from faults.active import ActiveFaults
 from faults.links import CLIENT, UP, Link, LinkState, Mode, Route
+from faults.network.borrowed import reset_on_exit
+from faults.network.firewall import Firewall, Rules
 from faults.network.listening import is_listening
-from faults.network.sockets import RECEIVED, connections
-from faults.network.toxics import (
-    CLEAR,
-    REFUSED,
-    ProxyChange,
-    Streams,
-    defer_while_cut,
-    duplex_streams,
-    is_silent,
-    new_cuts,
-    parse_link_state,
-    released_holds,
-    remaining_calls,
-    request_streams,
-)
+from faults.network.sockets import open_connections
+from faults.network.toxics import REFUSED, Streams, Toxics, duplex_streams, is_held, request_streams
 from faults.network.toxiproxy import ToxiproxyError, ToxiproxyServer
-from faults.unpatched import time
+from faults.network.traffic import ByteCounter
 
 T = TypeVar("T")
 
-DELIVERY_S = 0.05
-"""Time allowed for held bytes to drain. An idle machine needs under a millisecond."""
-
 
 class ToxiproxyNetwork:
-    """The proxies of a running server, kept in the state of the links' active `faults`.
+    """The proxies of running `servers`, one for each source of links, in the state of the links' active `faults`.
 
     Toxiproxy accepts connections to a dead node, but a real network refuses them. Links are therefore closed while
     their target does not listen (`sync_with_nodes`). `down` returns the nodes that have no process now.
     `on_restart` gets the reason whenever Toxiproxy had to be restarted.
+
+    Without `drops_packets`, a blackhole is a hold, and a power loss closes connections as a kill does. Thread-safe.
     """
 
     def __init__(
         self,
-        server: ToxiproxyServer,
-        routes: Collection[Route],
+        servers: Mapping[str, ToxiproxyServer],
         on_restart: Callable[[str], None],
         down: Callable[[], Iterable[str]] = tuple,
+        *,
         both_ways: bool = False,
+        drops_packets: bool = True,
     ) -> None:
-        self.faults = ActiveFaults([route.link for route in routes], UP, self._enforce)
-        self._server = server
-        self._routes = tuple(routes)
+        self.routes = [route for server in servers.values() for route in server.routes]
+        self.faults = ActiveFaults([route.link for route in self.routes], UP, lambda _: self._update())
+        self._servers = servers
         self._on_restart = on_restart
         self._get_down_nodes = down
         self._both_ways = both_ways
+        self._drops_packets = drops_packets
+        self._toxics = Toxics(servers)
+        self._firewall = Firewall(servers)
+        self._bytes = ByteCounter(servers)
+        self._connections = Counter[Route]()
+        """The attempts to connect, and the open connections that a fault has closed."""
+        self._by_port = {route.listen.port: route for route in self.routes}
         self._down = frozenset[str]()
         self._ended = frozenset[str]()
         """Nodes that have exited since the last update of the proxies."""
         self._closed = frozenset[Route]()
         """Routes whose target does not listen."""
-        self._discarded = frozenset[Route]()
-        """Closed routes that blackhole or hold traffic, and therefore point to the discard server."""
-        self._applied = self._streams()
-        self._returned: dict[Link, dict[object, int]] = defaultdict(dict)
+        self._unpowered = Counter[str]()
+        self._booting = frozenset[Route]()
+        """Closed routes whose target is back from a power loss. Disabling them would end half-open connections."""
+        self._is_applied = True
+        """False after an update that failed, as for lack of descriptors. The next poll repeats it."""
+
+    def close(self) -> None:
+        """Stop the servers for good."""
+        with self.faults.lock:
+            for server in self._servers.values():
+                server.stop()
+            self._firewall.clear()
 
     def state(self) -> Mapping[Link, LinkState]:
-        """Return each link's desired state if its proxies are as configured, else the state of one that differs.
-
-        Toxics that wait for a cut to end (`defer_while_cut`) count as applied, because the cut hides them.
-        """
+        """Return each link's desired state if its proxies are as configured, else the state of one that differs."""
         with self.faults.lock:
-            proxies = self._call_with_restart(self._server.proxies)
-            actual = {route: parse_link_state(proxies[route.name]) for route in self._routes}
-            return {
-                **self.faults.states,
-                **{route.link: new for route, new in actual.items() if new != self._applied[route].up},
-            }
+            # A restart replaces `_toxics`, so the retry must look it up again.
+            deviations = self._call_with_restart(lambda: self._toxics.deviations())
+            return {**self.faults.states, **deviations}
 
-    def returned_bytes(self, links: Collection[Link]) -> Mapping[Link, int]:
-        """Return counters of the bytes that nodes have sent on connections that their peers opened.
+    # Faults beside the states of links
 
-        No socket shows which peer that was. So they count only if `links` has all links of the node, and for the first.
+    @contextlib.contextmanager
+    def powered_off(self, node: str, pids: Iterable[int]) -> Iterator[None]:
+        """Drop all packets of a node during the block, and hide the death of its stopped processes `pids` for good."""
+        if not self._drops_packets:
+            yield
+            return
+        try:
+            with self.faults.lock:
+                self._unpowered[node] += 1
+                self._update()
+            reset_on_exit(pids)
+            yield
+        finally:
+            with self.faults.lock:
+                self._unpowered[node] -= 1
+                self._booting |= {route for route in self.routes if route.link.target == node}
+                if not self._is_stopped():
+                    self._update()
+
+    def strand(self, links: Collection[Link]) -> Callable[[Collection[Link]], None]:
+        """Silence the links' open connections, and return the function that lets those of some links deliver again."""
+
+        def release(some: Collection[Link]) -> None:
+            with self.faults.lock:
+                release_routes(self._routes_of(some))
+
+        with self.faults.lock:
+            release_routes = self._firewall.strand(self._routes_of(links))
+        return release
+
+    def reset(self, links: Collection[Link]) -> int:
+        """Reset the links' open connections, lose the bytes on their way, and return the number of connections."""
+        routes = self._routes_of(links)
+        with self.faults.lock:
+            if self._drops_packets:
+                count = self._firewall.reset(routes)
+                routes = list(filter(self._toxics.may_buffer, routes))
+            else:
+                count = self._open_connections(routes).total()
+            if routes:
+                self._call_with_restart(lambda: self._toxics.renew(routes))
+                self._update()
+        return count
+
+    # Measurements
+
+    def traffic(self, links: Collection[Link], unit: str, port: str = "") -> Counter[Link]:
+        """Return a counter for each link, or for one `port` of it. Only its growth during a fault has a meaning.
+
+        The `unit` is ``packet`` for dropped packets, ``byte`` for bytes that entered a proxy, or ``connection``.
         """
-        of_clients = {route.upstream for route in self._routes if route.link.source == CLIENT}
-        for node in {link.source for link in links} - {CLIENT} if self._both_ways else ():
-            own = sorted(link for link in self.faults.states if link.source == node)
-            if set(own) <= set(links) and (pid := self._server.pid):
-                ports = {route.upstream for route in self._routes if route.link.target == node} - of_clients
-                self._returned[own[0]].update(connections(pid, ports, RECEIVED))
-        return {link: sum(self._returned[link].copy().values()) for link in links}
+        own = self._routes_of(links, port)
+        reverse = [] if port else self._routes_of([link.reverse for link in links])
+        counts = Counter[Link]()
+        with self.faults.lock:
+            if unit == "packet":
+                self._firewall.count(own + reverse)
+                for route in {*own, *reverse}:
+                    counts[route.link if route in own else route.link.reverse] += self._firewall.dropped[route]
+            elif unit == "byte":
+                self._bytes.count(own + reverse)
+                for route in own:
+                    counts[route.link] += self._bytes.from_source[route]
+                for route in reverse if self._both_ways else ():
+                    counts[route.link.reverse] += self._bytes.from_target[route]
+            else:
+                for route in own:
+                    counts[route.link] += self._connections[route]
+        return counts
 
-    def _streams(self) -> dict[Route, Streams]:
-        """Return the desired state of both streams of each proxy."""
-        streams = {}
-        # Only datagrams are lost, and they do not pass the proxies.
-        states = {link: replace(state, loss=0.0) if state.loss else state for link, state in self.faults.states.items()}
-        for route in self._routes:
-            state, reverse = states[route.link], states.get(Link(route.link.target, route.link.source))
-            streams[route] = duplex_streams(state, reverse) if self._both_ways and reverse else request_streams(state)
-        return streams | {route: REFUSED for route in self._closed if not is_silent(streams[route])}
+    def count_bytes(self) -> None:
+        """Count the bytes that toxics have met so far. Call this before connections close, as before a kill."""
+        with self.faults.lock:
+            if routes := list(filter(self._toxics.may_buffer, self.routes)):
+                self._bytes.count(routes)
+
+    def leaks(self) -> set[Link]:
+        """Return the links on whose connections bytes have passed while their packets were to be dropped."""
+        return {route.link for route in self._firewall.leaks.copy()}
+
+    def has_borrowed(self, inode: int) -> bool:
+        """Return whether this socket is Toxiproxy's on a client link, although this process has had it open."""
+        with self.faults.lock:
+            return inode in self._firewall.client_inodes
+
+    def _routes_of(self, links: Collection[Link], port: str = "") -> list[Route]:
+        return [route for route in self.routes if route.link in links and port in ("", route.port_name)]
+
+    def _open_connections(self, routes: Collection[Route]) -> Counter[Route]:
+        by_port = {route.listen.port: route for route in routes}
+        ports = [connection.local_port for connection in open_connections()] if routes else []
+        return Counter(by_port[port] for port in ports if port in by_port)
+
+    # Following the nodes
+
+    def maintain(self) -> None:
+        """Follow the nodes, advance one-way cuts, and count traffic. Call this every 50 ms."""
+        with self.faults.lock:
+            self.sync_with_nodes()
+            self._firewall.maintain()
+            self._bytes.count_if_due(list(filter(self._toxics.may_buffer, self.routes)))
 
     def sync_with_nodes(self) -> None:
         """Close links to dead nodes, reopen links to nodes that listen again, and restart Toxiproxy if it died.
 
-        Call this periodically and whenever a process exits.
+        Call this whenever a process exits.
         """
         with self.faults.lock:
-            if self._server.has_crashed:
-                self._call_with_restart(self._server.proxies)
-            if not self._server.is_stopped and self._poll_nodes():
+            for server in self._servers.values():
+                if server.has_crashed:
+                    self._call_with_restart(server.proxies)
+            if not self._is_stopped() and (self._poll_nodes() or not self._is_applied):
                 self._call_with_restart(self._apply)
 
     def admits(self, port: int) -> bool:
@@ -129,11 +206,17 @@ class ToxiproxyNetwork:
         Running nodes open and close ports. Galera has a peer connect before the next poll. ZooKeeper listens for
         followers only while it leads, and they retry a refused connection but not a closed one.
         """
-        route = next(route for route in self._routes if route.listen.port == port)
+        route = self._by_port.get(port)
+        if route is None or route.link.source == CLIENT:
+            return True
+        self._connections[route] += 1
+        if self._firewall.rules.get(route):
+            return True
         if not is_listening(route.upstream):
-            return is_silent(self._applied[route]) or not is_listening(route.listen)
-        if self.faults.states[route.link].cut is not Mode.REFUSE and not is_listening(route.listen):
-            with contextlib.suppress(ToxiproxyError):  # The next poll reports it.
+            return is_held(self._toxics.applied[route]) or not is_listening(route.listen)
+        is_shut = route in self._firewall.rules or not is_listening(route.listen)
+        if is_shut and self._state_of(route).cut is not Mode.REFUSE:
+            with contextlib.suppress(ToxiproxyError, OSError):  # The next poll reports it.
                 self.sync_with_nodes()
         return True
 
@@ -143,6 +226,9 @@ class ToxiproxyNetwork:
             if any(route.link.target == node for route in self._closed):
                 self.sync_with_nodes()
 
+    def _is_stopped(self) -> bool:
+        return any(server.is_stopped for server in self._servers.values())
+
     def _poll_nodes(self) -> bool:
         """Record which nodes are down or not yet listening. Return whether that changed."""
         previous = self._down, self._closed
@@ -150,77 +236,79 @@ class ToxiproxyNetwork:
         self._ended |= self._down - previous[0]
         self._closed = frozenset(
             route
-            for route in self._routes
+            for route in self.routes
             if route.link.target in self._down or (route in self._closed and not is_listening(route.upstream))
+        )
+        self._booting = frozenset(
+            route for route in self._booting & self._closed if route.link.target not in self._down
         )
         return previous != (self._down, self._closed)
 
-    def _enforce(self, previous: Mapping[Link, LinkState]) -> None:
+    # From faults to rules and toxics
+
+    def _state_of(self, route: Route) -> LinkState:
+        return self.faults.states[route.link].on_port(route.port_name)
+
+    def _streams(self, route: Route) -> Streams:
+        """Return the desired state of the proxy's two streams."""
+        if any(self._unpowered[node] for node in route.link):
+            return request_streams(LinkState(cut=Mode.BLACKHOLE))
+        forward = self._state_of(route)
+        reverse = self.faults.states.get(route.link.reverse)
+        if reverse is None:
+            streams = request_streams(forward)
+        elif self._both_ways:
+            streams = duplex_streams(forward, reverse)
+        elif Mode.BLACKHOLE in (forward.cut, reverse.cut) and self._drops_packets:
+            streams = duplex_streams(forward, LinkState(cut=Mode.BLACKHOLE if reverse.cut is Mode.BLACKHOLE else None))
+        else:
+            streams = request_streams(forward)
+        if self._drops_packets:
+            return streams
+        return Streams(*(replace(state, cut=Mode.HOLD) if state.cut is Mode.BLACKHOLE else state for state in streams))
+
+    def _rules(self, wanted: Mapping[Route, Streams]) -> Rules:
+        rules = {}
+        for route, streams in wanted.items():
+            senders = [node for node, state in zip(route.link, streams, strict=True) if state.cut is Mode.BLACKHOLE]
+            is_refused = Mode.REFUSE in (streams.up.cut, self._toxics.applied[route].up.cut)
+            if senders or (route in self._booting and not is_refused):
+                rules[route] = frozenset(senders)
+        return rules
+
+    def _update(self) -> None:
+        self._is_applied = False
         self._poll_nodes()
         self._call_with_restart(self._apply)
+
+    def _apply(self) -> None:
+        """Apply the active faults. Drops begin first and end last, so nothing leaks when one cut replaces another."""
+        self._is_applied = False
+        wanted = {route: self._streams(route) for route in self.routes}
+        rules = self._rules(wanted)
+        self._firewall.add_rules(rules)
+        disabled = {route for route, streams in self._toxics.applied.items() if streams.up.cut is Mode.REFUSE}
+        refused = {route for route, streams in wanted.items() if streams.up.cut is Mode.REFUSE}
+        self._connections.update(self._open_connections(refused - disabled))
+        self._firewall.stand_in_for(disabled & rules.keys())
+        for route in self._closed - rules.keys():
+            if not is_held(wanted[route]):
+                wanted[route] = REFUSED
+        abandoned = [route for route in self.routes if route.link.source in self._ended]
+        self._toxics.apply(wanted, filtered=rules.keys(), closed=self._closed, abandoned=abandoned)
+        self._ended = frozenset()
+        self._firewall.keep_rules(rules)
+        self._is_applied = True
 
     def _call_with_restart(self, request: Callable[[], T]) -> T:
         """Make the request. On failure, restart Toxiproxy, restore the faults and retry once."""
         try:
             return request()
         except ToxiproxyError as error:
-            self._server.restart()
-            self._applied, self._discarded = dict.fromkeys(self._routes, CLEAR), frozenset()
+            self._firewall.clear()
+            for server in self._servers.values():
+                server.restart()
+            self._toxics = Toxics(self._servers, REFUSED)
             self._apply()
             self._on_restart(str(error).partition(": ")[0])
             return request()
-
-    def _apply(self) -> None:
-        wanted = self._streams()
-        self._renew(wanted)
-        streams = {route: defer_while_cut(self._applied[route], state) for route, state in wanted.items()}
-        self._release_held(streams)
-        if streams != self._applied and all(new == CLEAR for new in streams.values()):
-            # Fast path: a reset is three times faster than healing link by link.
-            self._server.reset()
-            self._applied = streams
-        changes = {
-            route: ProxyChange(_proxy(route), self._applied[route], new)
-            for route, new in streams.items()
-            if new != self._applied[route]
-        }
-        if cuts_now := new_cuts(changes.values()):
-            # Record the cuts first, so that they are healed even if this call is interrupted.
-            self._applied |= {route: change.wanted for route, change in changes.items()}
-            self._server.call_pipelined(cuts_now)
-        for route, change in changes.items():
-            for call in remaining_calls(*change):
-                self._server.call(call)
-            self._applied[route] = change.wanted
-
-    def _renew(self, wanted: Mapping[Route, Streams]) -> None:
-        """Recreate proxies that need a new upstream or that buffer bytes of dead connections.
-
-        Removing a toxic with such bytes can block Toxiproxy for five seconds.
-        """
-        discarded = frozenset(route for route in self._closed if wanted[route] != REFUSED)
-        stale = [
-            route
-            for route, previous in self._applied.items()
-            if previous != CLEAR
-            and previous.up.cut is not Mode.REFUSE
-            and (wanted[route].up.cut is Mode.REFUSE or route.link.source in self._ended)
-        ]
-        renewed = {*stale, *(discarded ^ self._discarded)}
-        if renewed:
-            redirected = {route: replace(route, via=self._server.discard_address) for route in discarded}
-            self._server.renew([redirected.get(route, route) for route in renewed])
-            self._applied |= dict.fromkeys(renewed, REFUSED)
-        self._discarded, self._ended = discarded, frozenset()
-
-    def _release_held(self, streams: Mapping[Route, Streams]) -> None:
-        """Release held bytes on all links before any other change."""
-        held = [(route, toxic) for route, new in streams.items() for toxic in released_holds(self._applied[route], new)]
-        for route, toxic in held:
-            self._server.call(partial(_proxy(route).destroy_toxic, toxic))
-        if held:
-            time.sleep(DELIVERY_S)
-
-
-def _proxy(route: Route) -> Proxy:
-    return Proxy(name=route.name, upstream="", listen="", enabled=True)

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from typing import Protocol
 
 from faults.links import LOCALHOST, Address
+from faults.network.borrowed import TcpSocket
 from faults.network.listening import BACKLOG
 
 CHUNK_BYTES = 1 << 16
@@ -43,10 +44,10 @@ class Relay:
         with contextlib.suppress(OSError):  # The listener was shut down.
             while True:
                 client, _ = self._listener.accept()
-                _start_thread(self._serve, client)
+                _start_thread(self._serve, TcpSocket(fileno=client.detach()))
 
-    def _serve(self, client: socket.socket) -> None:
-        with client, socket.socket() as server:
+    def _serve(self, client: TcpSocket) -> None:
+        with client, TcpSocket() as server:
             self.inodes.add(os.fstat(server.fileno()).st_ino)
             if server.connect_ex(self._upstream) != 0:
                 return  # The client sees a closed connection, as it would from Toxiproxy.
@@ -56,13 +57,18 @@ class Relay:
             responses.join()
 
 
-def _copy(source: socket.socket, target: socket.socket, observe: Callable[[bytes], None]) -> None:
+def _copy(source: socket.socket, target: TcpSocket, observe: Callable[[bytes], None]) -> None:
     """Forward bytes until either end closes or resets the connection, and then end its other direction too."""
     with contextlib.suppress(OSError):
-        target.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        while chunk := source.recv(CHUNK_BYTES):
-            observe(chunk)
-            target.sendall(chunk)
+        try:
+            target.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            while chunk := source.recv(CHUNK_BYTES):
+                observe(chunk)
+                target.sendall(chunk)
+        except ConnectionResetError:
+            target.reset_on_close()  # A FIN would be repeated, and reveal a power loss once the node is back.
+            target.shutdown(socket.SHUT_RD)
+            return
     with contextlib.suppress(OSError):
         target.shutdown(socket.SHUT_RDWR)
 

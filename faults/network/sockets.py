@@ -1,14 +1,14 @@
-"""The sockets of processes, and the kernel's counters of bytes sent (Linux, sock_diag(7)).
+"""The sockets of processes, and the kernel's counters and timers for them (Linux, sock_diag(7)).
 
 The counters show that a fault affected traffic even if the program exposes no metrics.
 """
 
 import contextlib
+import math
 import os
 import socket
 import struct
 import sys
-from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from ipaddress import ip_address
 from pathlib import Path
@@ -25,6 +25,10 @@ OPEN_STATES = 1 << 1 | 1 << 2 | 1 << 8
 TIME_WAIT = 1 << 6
 SOCKET = struct.Struct("=B3x2s2s16s16s28xI")
 """A socket's family, local and remote port, local and remote host, and inode."""
+TIMER = struct.Struct("=2xBxHH44xI")
+"""A socket's running timer, its local and remote port, and the timer's remaining milliseconds."""
+KEEPALIVE_TIMER = 2
+CLOSE_WAIT = 8
 TCP_INFO, ATTRIBUTES_OFFSET = 2, 72
 SENT, RECEIVED = 200, 128
 """The offsets of `tcpi_bytes_sent` (Linux 4.19 or newer) and `tcpi_bytes_received`."""
@@ -109,13 +113,13 @@ def open_sockets(pids: Iterable[int], protocols: Collection[str]) -> Iterator[tu
                     yield owner, local, remote if protocol == "TCP" and remote.port else None
 
 
-def connections(pid: int, to: Collection[Address], counter: int = SENT) -> Iterator[tuple[tuple[Address, int], int]]:
+def connections(pid: int, to: Collection[Address]) -> Iterator[tuple[tuple[Address, int], int]]:
     """Yield ((address, inode), bytes) for each open connection of a process to one of the addresses."""
     files = _open_files([pid])
     for message in _tcp_sockets(OPEN_STATES, WITH_TCP_INFO):
         if f"socket:[{_inode(message)}]" in files:
             for address in filter(_ends(message)[1].reaches, to):
-                yield (address, _inode(message)), _read_counter(message, counter)
+                yield (address, _inode(message)), _read_counter(message, SENT)
 
 
 def _open_files(pids: Iterable[int]) -> dict[str, int]:
@@ -129,29 +133,46 @@ def _open_files(pids: Iterable[int]) -> dict[str, int]:
     return owners
 
 
-class SentBytesCounter:
-    """A counter of bytes sent to `listeners`, which only one program may connect to."""
-
-    def __init__(self, listeners: Collection[Address]) -> None:
-        self._listeners = {listener.port: listener for listener in listeners}
-        self._connections: dict[bytes, tuple[Address, int]] = {}
-        """All connections seen so far, by socket cookie."""
-
-    def count(self) -> Mapping[Address, int]:
-        """Return the bytes sent per listener. Misses bytes sent between the last call and a connection's close."""
-        for message in _tcp_sockets(OPEN_STATES, WITH_TCP_INFO):
-            if listener := self._listeners.get(int.from_bytes(message[6:8])):
-                self._connections[message[44:52]] = (listener, _read_counter(message, SENT))
-        total: Counter[Address] = Counter()
-        for listener, sent in list(self._connections.values()):  # Another thread may be counting.
-            total[listener] += sent
-        return total
+def socket_inodes(pid: int) -> set[int]:
+    return {int(name[8:-1]) for name in _open_files([pid]) if name.startswith("socket:[")}
 
 
-def _tcp_sockets(states: int, extensions: int = 0) -> Iterator[bytes]:
+class Connection(NamedTuple):
+    """One end of a TCP connection over IPv4. A busy machine has thousands, so most of `message` is parsed on demand."""
+
+    inode: int
+    local_port: int
+    message: bytes
+
+    def remote_address(self) -> Address:
+        remote = _ends(self.message)[1]
+        return Address(remote.host, remote.port)
+
+    def bytes_received(self) -> int:
+        has_fin = self.message[1] == CLOSE_WAIT  # The kernel counts it as a byte.
+        return max(0, _read_counter(self.message, RECEIVED) - has_fin)
+
+
+def open_connections() -> Iterator[Connection]:
+    """Yield both ends of all open connections of this machine."""
+    for message in _tcp_sockets(OPEN_STATES, WITH_TCP_INFO, [socket.AF_INET]):
+        yield Connection(_inode(message), int.from_bytes(message[4:6]), message)
+
+
+def keepalives_due_s() -> dict[tuple[int, int], float]:
+    """Return the time until each TCP socket's next keepalive probe, or infinity, by its local and remote port."""
+    due_s = {}
+    for message in _tcp_sockets(~TIME_WAIT & 0xFFF):
+        timer, local_port, remote_port, expires_ms = TIMER.unpack_from(message)
+        ports = socket.ntohs(local_port), socket.ntohs(remote_port)
+        due_s[ports] = expires_ms / 1000 if timer == KEEPALIVE_TIMER else math.inf
+    return due_s
+
+
+def _tcp_sockets(states: int, extensions: int = 0, families: Iterable[int] = tuple(HOST_SLICE)) -> Iterator[bytes]:
     """Yield the kernel's message about each TCP socket in one of these states, or nothing if it lacks sock_diag."""
     with contextlib.suppress(OSError), socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, SOCK_DIAG) as kernel:
-        for family in (socket.AF_INET, socket.AF_INET6):
+        for family in families:
             request = struct.pack("=BBBxI48x", family, socket.IPPROTO_TCP, extensions, states)
             kernel.send(HEADER.pack(HEADER.size + len(request), BY_FAMILY, DUMP, 0, 0) + request)
             yield from _messages(kernel)

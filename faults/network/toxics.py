@@ -1,12 +1,20 @@
 """Translation of link states into Toxiproxy toxics. Written for Toxiproxy 2.13.0."""
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Set as AbstractSet
 from dataclasses import replace
 from functools import partial
 from itertools import zip_longest
 from typing import Any, NamedTuple
 
-from faults.links import UP, LinkState, Mode
+from toxiproxy.proxy import Proxy
+
+from faults.links import UP, Link, LinkState, Mode, Route
+from faults.network.toxiproxy import ToxiproxyServer
+from faults.unpatched import time
+
+DELIVERY_S = 0.05
+"""Time allowed for held bytes to drain. An idle machine needs under a millisecond."""
 
 
 class Streams(NamedTuple):
@@ -21,9 +29,20 @@ CLEAR = Streams(UP, UP)
 REFUSED = Streams(LinkState(cut=Mode.REFUSE), UP)
 
 
+Call = Callable[[], object]
+
+
+class ProxyChange(NamedTuple):
+    """A state transition of one proxy."""
+
+    proxy: Any
+    previous: Streams
+    wanted: Streams
+
+
 def request_streams(state: LinkState) -> Streams:
     """Return the streams of a request-response link. Responses are cut too, but not delayed or limited."""
-    return duplex_streams(state, LinkState(cut=state.cut))
+    return duplex_streams(state, LinkState(cut=state.cut) if state.cut else UP)
 
 
 def duplex_streams(forward: LinkState, reverse: LinkState) -> Streams:
@@ -33,9 +52,98 @@ def duplex_streams(forward: LinkState, reverse: LinkState) -> Streams:
     return Streams(forward, replace(reverse, cut=Mode.BLACKHOLE) if reverse.cut is Mode.REFUSE else reverse)
 
 
-def is_silent(streams: Streams) -> bool:
-    """Return whether either stream blackholes or holds traffic."""
-    return any(state.cut in CUTS for state in streams)
+def is_held(streams: Streams) -> bool:
+    return Mode.HOLD in (streams.up.cut, streams.down.cut)
+
+
+class Toxics:
+    """The toxics of `servers`, which are keyed by the source of their routes. Methods raise ToxiproxyError."""
+
+    def __init__(self, servers: Mapping[str, ToxiproxyServer], initial: Streams = CLEAR) -> None:
+        self.applied = {route: initial for server in servers.values() for route in server.routes}
+        self._servers = servers
+        self._discarded = frozenset[Route]()
+        """Routes that hold traffic while their target does not listen, and therefore point to the discard server."""
+
+    def may_buffer(self, route: Route) -> bool:
+        """Return whether a toxic of the route may have bytes that it has not delivered yet."""
+        streams = self.applied[route]
+        return streams != CLEAR and streams.up.cut is not Mode.REFUSE
+
+    def deviations(self) -> dict[Link, LinkState]:
+        """Read the proxies back, and return the state of those to which Toxiproxy has failed to apply a change."""
+        actual: dict[Route, LinkState] = {}
+        for server in self._servers.values():
+            proxies = server.proxies()
+            actual |= {route: parse_link_state(proxies[route.name]) for route in server.routes}
+        return {route.link: state for route, state in actual.items() if state != self.applied[route].up}
+
+    def renew(self, routes: Collection[Route]) -> None:
+        """Recreate these proxies, disabled and without toxics. That closes their connections."""
+        for server in self._servers.values():
+            if own := [route for route in server.routes if route in routes]:
+                discarded = self._discarded.intersection(own)
+                redirected = {route: replace(route, via=server.discard_address) for route in discarded}
+                server.renew([redirected.get(route, route) for route in own])
+                self.applied |= dict.fromkeys(own, REFUSED)
+
+    def apply(
+        self,
+        wanted: Mapping[Route, Streams],
+        *,
+        filtered: AbstractSet[Route],
+        closed: AbstractSet[Route],
+        abandoned: Collection[Route],
+    ) -> None:
+        """Change the proxies to the wanted state, but leave blackholes to the firewall.
+
+        The `filtered` routes keep their listener, because a new one would not be deaf. The targets of the `closed`
+        routes do not listen, and the sources of the `abandoned` ones have just exited.
+        """
+        discarded = {route for route in closed if is_held(wanted[route])}
+        redirected = (discarded ^ self._discarded) - filtered
+        self._discarded ^= redirected
+        # Removing a toxic that buffers bytes of a dead connection can block Toxiproxy for five seconds.
+        dead = {*abandoned, *(route for route in wanted if wanted[route].up.cut is Mode.REFUSE)}
+        self.renew(redirected.union(filter(self.may_buffer, dead - filtered)))
+        changes = {}
+        for route, previous in self.applied.items():
+            streams = defer_while_cut(previous, wanted[route])
+            if streams != previous and not (route in filtered and previous.up.cut is Mode.REFUSE):
+                changes[route] = ProxyChange(_proxy(route), previous, streams)
+        self._release_held(changes)
+        self._add_cuts(changes)
+        for server in self._servers.values():
+            self._finish(server, [changes[route] for route in server.routes if route in changes])
+
+    def _release_held(self, changes: Mapping[Route, ProxyChange]) -> None:
+        """Release held bytes on all links before any other change."""
+        has_released = False
+        for route, change in changes.items():
+            for toxic in released_holds(change.previous, change.wanted):
+                self._servers[route.link.source].call(partial(change.proxy.destroy_toxic, toxic))
+                has_released = True
+        if has_released:
+            time.sleep(DELIVERY_S)
+
+    def _add_cuts(self, changes: Mapping[Route, ProxyChange]) -> None:
+        # Record the cuts first, so that they are healed even if this call is interrupted.
+        self.applied |= {route: change.wanted for route, change in changes.items()}
+        for server in self._servers.values():
+            if calls := new_cuts(changes[route] for route in server.routes if route in changes):
+                server.call_pipelined(calls)
+
+    def _finish(self, server: ToxiproxyServer, changes: Collection[ProxyChange]) -> None:
+        if changes and all(self.applied[route] == CLEAR for route in server.routes):
+            server.reset()  # This is three times faster than healing link by link.
+            return
+        for change in changes:
+            for call in remaining_calls(*change):
+                server.call(call)
+
+
+def _proxy(route: Route) -> Proxy:
+    return Proxy(name=route.name, upstream="", listen="", enabled=True)
 
 
 def released_holds(previous: Streams, wanted: Streams) -> list[str]:
@@ -51,25 +159,22 @@ def released_holds(previous: Streams, wanted: Streams) -> list[str]:
 
 
 def defer_while_cut(previous: Streams, wanted: Streams) -> Streams:
-    """Return the state to apply now, deferring changes to delays and limits while a stream is cut.
+    """Return what toxics must do now, deferring changes to delays and limits while a stream is cut.
 
     Nothing passes anyway, and Toxiproxy is fragile then. Removing a toxic flushes it and its neighbour, which blocks
     for seconds behind a cut. If a connection closes meanwhile, Toxiproxy crashes when the next toxic is added.
     """
-    return Streams(
-        *(new if new.cut not in CUTS else replace(old, cut=new.cut) for old, new in zip(previous, wanted, strict=True))
-    )
-
-
-Call = Callable[[], object]
-
-
-class ProxyChange(NamedTuple):
-    """A state transition of one proxy."""
-
-    proxy: Any
-    previous: Streams
-    wanted: Streams
+    states = []
+    for old, new in zip(previous, wanted, strict=True):
+        if new.cut is Mode.BLACKHOLE:
+            states.append(old)
+        elif new.cut is Mode.HOLD:
+            states.append(replace(old, cut=Mode.HOLD))
+        elif new == UP:
+            states.append(UP)
+        else:
+            states.append(LinkState(new.cut, new.latency_ms, new.jitter_ms, new.rate_kib_s))
+    return Streams(*states)
 
 
 def new_cuts(changes: Iterable[ProxyChange]) -> list[Call]:
@@ -92,13 +197,11 @@ def remaining_calls(proxy: Any, previous: Streams, wanted: Streams) -> Iterator[
     """Yield the calls that remain after `released_holds` and `new_cuts`.
 
     A changed toxic is deleted and re-added, because an update in place corrupts the stream. Do not pipeline these
-    calls: Toxiproxy hangs if a toxic is removed microseconds after the blackhole in front of it.
+    calls: Toxiproxy hangs if a toxic is removed microseconds after the one in front of it.
     """
     old, new, cuts = _toxics(previous), _toxics(wanted), _cuts_of(wanted)
     for name in released_holds(previous, wanted):
         del old[name]
-    # Remove cuts first, upstream before downstream: removing a blackhole's first toxic closes the connection, and an
-    # immediate reconnect must find the upstream open.
     yield from (partial(proxy.destroy_toxic, name) for name, toxic in old.items() if new.get(name) != toxic)
     others = {name: toxic for name, toxic in new.items() if name not in cuts and old.get(name) != toxic}
     yield from (_add_call(proxy, name, toxic) for name, toxic in others.items())
@@ -111,26 +214,18 @@ def _add_call(proxy: Any, name: str, toxic: Mapping[str, Any]) -> Call:
 
 
 YEAR_MS = 365 * 86_400_000
-CUTS: dict[Mode | None, tuple[tuple[str, str, dict[str, int]], ...]] = {
-    Mode.BLACKHOLE: (("timeout", "blackhole", {"timeout": 0}),),
-    # Adding or removing a toxic flushes a chunk from the preceding toxic, so a no-op guard follows the hold.
-    Mode.HOLD: (
-        ("latency", "hold", {"latency": YEAR_MS, "jitter": 0}),
-        ("latency", "hold_guard", {"latency": 0, "jitter": 0}),
-    ),
-}
-"""The toxics of a cut, on each stream."""
+HOLD_MS = {"hold": YEAR_MS, "hold_guard": 0}
+"""The latency toxics of a hold. Adding or removing a toxic flushes a chunk from the one before it, hence the guard."""
 STREAMS = ("upstream", "downstream")
 
 
 def _cuts_of(streams: Streams) -> dict[str, dict[str, Any]]:
-    """Return the cut toxics by name, grouped by kind, upstream first."""
+    """Return the toxics of holds by name, grouped by kind, upstream first."""
     return {
-        f"{name}_{stream}": {"type": type, "stream": stream, "attributes": attributes}
-        for mode, toxics in CUTS.items()
-        for type, name, attributes in toxics
+        f"{name}_{stream}": {"type": "latency", "stream": stream, "attributes": {"latency": latency_ms, "jitter": 0}}
+        for name, latency_ms in HOLD_MS.items()
         for stream, state in zip(STREAMS, streams, strict=True)
-        if state.cut is mode
+        if state.cut is Mode.HOLD
     }
 
 
@@ -138,7 +233,6 @@ def _toxics(streams: Streams) -> dict[str, dict[str, Any]]:
     """Return the toxics of both streams by name, cuts first."""
     by_name = _cuts_of(streams)
     for stream, state in zip(STREAMS, streams, strict=True):
-        assert not state.noisy, "a TCP proxy cannot inject per-message noise"
         if state.latency_ms or state.jitter_ms:
             attributes = {"latency": state.latency_ms, "jitter": state.jitter_ms}
             by_name[f"delay_{stream}"] = {"type": "latency", "stream": stream, "attributes": attributes}
@@ -151,7 +245,7 @@ def _toxics(streams: Streams) -> dict[str, dict[str, Any]]:
 def parse_link_state(proxy: Mapping[str, Any]) -> LinkState:
     """Parse the upstream link state from Toxiproxy's description of a proxy."""
     toxics = {toxic["name"]: toxic["attributes"] for toxic in proxy["toxics"]}
-    cut = next((mode for mode in (Mode.BLACKHOLE, Mode.HOLD) if f"{mode}_upstream" in toxics), None)
+    cut = Mode.HOLD if "hold_upstream" in toxics else None
     return LinkState(
         cut=cut if proxy["enabled"] else Mode.REFUSE,
         latency_ms=toxics.get("delay_upstream", {}).get("latency", 0),

@@ -7,7 +7,7 @@ library also stores the server address on a class, so a lock guards each call.
 import threading
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass
-from functools import partial
+from functools import cached_property, partial
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -20,11 +20,14 @@ from faults.links import Address, Route
 from faults.network.batched_http import NO_RESPONSE, Requests
 from faults.network.listening import DiscardServer, is_listening
 from faults.network.sockets import open_sockets
+from faults.processes import proc
 from faults.processes.managed import ManagedProcess, launch_program
 from faults.processes.private_api import replace
 from faults.unpatched import time
 
 START_DEADLINE_S = 15.0
+ENVIRONMENT = {"LOG_LEVEL": "warn", "GODEBUG": "multipathtcp=0"}
+"""Go's listeners use Multipath TCP by default, whose sockets cannot be made deaf."""
 
 T = TypeVar("T")
 
@@ -54,7 +57,17 @@ class ToxiproxyServer:
 
     @property
     def pid(self) -> int | None:
-        return self._process.pid if self._process is not None else None
+        """The ID of the process while it runs."""
+        return self._process.pid if self._process is not None and self._process.alive else None
+
+    @cached_property
+    def routes_by_listener(self) -> dict[Address, Route]:
+        return {route.listen: route for route in self.routes}
+
+    @cached_property
+    def routes_by_upstream(self) -> dict[Address, Route]:
+        """The routes by the address that their proxy dials."""
+        return {route.via or route.upstream: route for route in self.routes}
 
     @property
     def has_crashed(self) -> bool:
@@ -77,11 +90,11 @@ class ToxiproxyServer:
         self._discard = self._discard or DiscardServer()
         return self._discard.address
 
-    def start(self) -> None:
+    def start(self, *, enabled: bool = True) -> None:
         argv = [str(self.binary), "-host", self.api.host, "-port", str(self.api.port)]
-        self._process = launch_program(argv, env={"LOG_LEVEL": "warn"}, output=self.log, name="toxiproxy")
+        self._process = launch_program(argv, env=ENVIRONMENT, output=self.log, name="toxiproxy")
         self._wait_until_listening(self._process)
-        self._populate(self.routes)
+        self._populate(self.routes, enabled=enabled)
         missing = {route.name for route in self.routes} - set(self.proxies())
         if missing:
             raise ToxiproxyError(f"Toxiproxy did not create {', '.join(sorted(missing))}; see {self.log}")
@@ -94,11 +107,11 @@ class ToxiproxyServer:
             self._discard.close()
 
     def restart(self) -> None:
-        """Start a new process with the same port and routes, and no toxics."""
+        """Start a new process with the same port and routes. Its proxies are disabled, so nothing crosses a cut."""
         if self.is_stopped:
             raise ToxiproxyError(f"Toxiproxy at {self.api} was stopped")
         self._kill()
-        self.start()
+        self.start(enabled=False)
 
     def _kill(self) -> None:
         if self._process is not None:
@@ -157,6 +170,11 @@ class ToxiproxyServer:
         ]
         self.call(lambda: APIConsumer.post("/populate", json=proxies))
 
+    def is_busy(self) -> bool:
+        """Return whether a thread of the process runs, or waits for a core."""
+        pid = self.pid
+        return pid is not None and any(proc.state(thread) == proc.RUNNABLE for thread in proc.threads(pid))
+
     def is_suspended(self) -> bool:
         """Return whether a signal such as SIGSTOP has suspended the process."""
         return self._process is not None and self._process.paused
@@ -178,3 +196,14 @@ class ToxiproxyServer:
 
     def _listens(self, process: ManagedProcess) -> bool:
         return any(local[1:] == self.api and not remote for _, local, remote in open_sockets([process.pid], ["TCP"]))
+
+
+def servers_by_source(
+    binary: Path, routes: Collection[Route], free_address: Callable[[], Address], log: Path
+) -> dict[str, ToxiproxyServer]:
+    """Return a server for the routes of each source, not yet started. `free_address` supplies their API addresses."""
+    servers = {}
+    for source in dict.fromkeys(route.link.source for route in routes):
+        own = [route for route in routes if route.link.source == source]
+        servers[source] = ToxiproxyServer(binary, free_address(), own, log)
+    return servers

@@ -55,8 +55,8 @@ MAX_SOCKADDR_BYTES = 110
 """sizeof(struct sockaddr_un)."""
 MESSAGE_HEADER, MAX_MESSAGES = struct.Struct("=QI52x"), 1024
 """A `struct mmsghdr`, which starts with the pointer to its address and that address's length."""
-DatagramFilters = Mapping[Address, Callable[[int], bool]]
-"""For each UDP port of a peer, a function that gets a datagram's length and returns whether to drop it."""
+DatagramFilters = Mapping[Address, Callable[[], bool]]
+"""For each UDP port of a peer, a function that returns whether to drop the next datagram."""
 
 
 def _install(bench: socket.socket, *, allocations: bool, datagrams: bool) -> None:
@@ -98,10 +98,8 @@ class SyscallInterceptor:
         self.fails_next = False
         """Whether the next fsync fails with EIO."""
         self.admits: Callable[[int], bool] = lambda port: True
-        """Called with the proxy's port before a redirected connection proceeds. False refuses it."""
+        """Called with the port of each TCP connection, after redirection, before it proceeds. False refuses it."""
         self.install_error: str | None = None
-        self.redirects: Counter[int] = Counter()
-        """The number of redirected connections, per proxy port."""
         self.destinations: set[Endpoint] = set()
         """The destinations of connections and datagrams, after redirection. Another thread may remove them."""
         self._dial = dict(dial)
@@ -214,7 +212,7 @@ class SyscallInterceptor:
         drops = next((it for address, it in self._datagram_filters.items() if destination.reaches(address)), None)
         if drops is None:
             return False
-        if drops(length):
+        if drops():
             seccomp.skip(listener, call, length)
         else:
             seccomp.respond(listener, call)
@@ -250,10 +248,8 @@ class SyscallInterceptor:
         is_tcp_connect = (call.name, protocol) == ("connect", "TCP")
         if is_tcp_connect and (redirected := redirect_sockaddr(sockaddr, self._dial)) != sockaddr:
             os.pwrite(memory, sockaddr := redirected, pointer)
-            port = int.from_bytes(redirected[2:4])
-            self.redirects[port] += 1
-            if not self.admits(port):
-                raise ConnectionRefusedError
+        if is_tcp_connect and not self.admits(int.from_bytes(sockaddr[2:4])):
+            raise ConnectionRefusedError
         if destination := parse_sockaddr(protocol, sockaddr, call.thread):
             self.destinations.add(destination)
 

@@ -12,6 +12,7 @@ from bench.live.ports import Ports
 from bench.monitoring.prometheus import find_prometheus
 from faults.errors import UserError
 from faults.install.download import find_server
+from faults.network.borrowed import why_no_packet_drops
 from faults.processes import syscall_probe
 from tests.integration.browser import started, tab_of
 from tests.integration.shell import Shell
@@ -59,6 +60,13 @@ def interceptor() -> None:
     """Skip the test if the syscall interceptor is unavailable."""
     reason = syscall_probe.why_unavailable()
     if reason is not None:
+        pytest.skip(reason)
+
+
+@pytest.fixture
+def packet_drops() -> None:
+    """Skip the test if the bench cannot drop packets here."""
+    if reason := why_no_packet_drops():
         pytest.skip(reason)
 
 

@@ -17,7 +17,7 @@ from bench.cli import cli
 from tests.docs import PAGES, ROOT
 
 PYPROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
-OWN = ("bench", "faults", "node", "tests")
+OWN = ("bench", "faults", "node", "tests", "tools")
 DISTRIBUTIONS = {"_pytest": "pytest", "nats": "nats-py", "toxiproxy": "toxiproxy-python"}
 """The distributions whose name is not that of their module."""
 

@@ -12,7 +12,7 @@ capability it needs, how it begins and ends, and how it is put into words.
 from typing import get_args
 
 from bench.core.faults.base import Fault, Target, Trigger
-from bench.core.faults.links import Bandwidth, Cut, Delay, LinkFault, MessageFaults, PacketLoss
+from bench.core.faults.links import Bandwidth, Cut, Delay, LinkFault, MessageFaults, PacketLoss, Reset, Strand
 from bench.core.faults.nodes import (
     ClockDrift,
     ClockJump,
@@ -49,6 +49,8 @@ AnyFault = (
     | Move
     | JoinAtWrongAddress
     | Cut
+    | Strand
+    | Reset
     | Delay
     | Bandwidth
     | PacketLoss
@@ -79,9 +81,11 @@ __all__ = [
     "PacketLoss",
     "Pause",
     "PowerLoss",
+    "Reset",
     "Shutdown",
     "SlowDisk",
     "Stop",
+    "Strand",
     "Target",
     "Trigger",
 ]

@@ -151,6 +151,9 @@ class Fault(Action, frozen=True, kw_only=True):
     on: Trigger | None = None
     """The event for which the fault waits from `at_s` on. It still ends at `at_s + for_s`."""
 
+    IS_INSTANT: ClassVar[bool] = False
+    """Whether the fault ends as soon as it has begun."""
+
     def __str__(self) -> str:
         until = f"from {self.at_s:g} to {self.at_s + self.for_s:g} s"
         return f"{until} {self.phrase} {self.on}" if self.on else super().__str__()
@@ -198,6 +201,13 @@ class Fault(Action, frozen=True, kw_only=True):
     def find_targets(self, nodes: Sequence[str], resolve: Callable[[str], str]) -> Sequence[Target]:
         """Return the nodes or links to disturb in a cluster of `nodes`. `resolve` turns a role into a node."""
         raise NotImplementedError
+
+    def replaces(self, earlier: "Fault") -> bool:
+        """Return whether this fault ends an earlier one on its targets, if both last until a heal."""
+        return type(earlier) is type(self)
+
+    def check(self, cluster: Mechanisms, targets: Sequence[Any]) -> None:
+        """Raise UserError if the fault cannot begin on these targets."""
 
     def begin(self, cluster: Mechanisms, targets: Sequence[Any]) -> Handle:
         """Disturb the targets, and return the handle that ends the fault."""

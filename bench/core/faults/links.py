@@ -8,16 +8,16 @@ import msgspec
 
 from bench.core import phrases
 from bench.core.faults.base import Fault, Handle, Milliseconds, Name
-from bench.core.faults.mechanisms import CountTraffic, Hits, Mechanisms, growth_of
+from bench.core.faults.mechanisms import Hits, Mechanisms
 from faults import cuts
-from faults.errors import UserError
-from faults.links import CLIENT, Link, LinkState, Mode, client_links, peer_links
+from faults.errors import UserError, require_known
+from faults.links import CLIENT, Link, LinkState, Mode, PortCut, client_links, peer_links
 
 Probability = Annotated[float, msgspec.Meta(ge=0, le=1)]
 
 
 class LinkFault(Fault, frozen=True):
-    """A fault on directed links. Its hits are the messages that nodes sent over them, delivered or not."""
+    """A fault on directed links. Its hits are measured at the links, such as the packets that it has dropped."""
 
     BEGAN: ClassVar[str]
     """The start of the fault in the words of an explanation, followed by "to n2" or "with n3"."""
@@ -27,16 +27,11 @@ class LinkFault(Fault, frozen=True):
         """The fault's share in the state of each link. The effects of overlapping faults add up."""
         raise NotImplementedError
 
-    def count_from_now(self, cluster: Mechanisms, links: Sequence[Link]) -> CountTraffic:
-        """Begin to count the traffic that the fault affects."""
-        return cluster.links.count_from_now(links)
-
     def begin(self, cluster: Mechanisms, targets: Sequence[Link]) -> Handle:
         effect = self.effect
+        hits = cluster.links.count_hits(targets, effect)  # First, because a node may send only once and then wait.
         cluster.links.faults.add(targets, effect)
-        sent = self.count_from_now(cluster, targets)
-        end = partial(cluster.links.faults.remove, effect=effect)
-        return Handle(end, lambda links: Hits(sent(links), cluster.links.unit))
+        return Handle(partial(cluster.links.faults.remove, effect=effect), hits)
 
 
 class OnLinks(LinkFault, frozen=True, kw_only=True):
@@ -86,16 +81,81 @@ class Cut(OnLinks, frozen=True, kw_only=True):
     """Links that carry nothing. `mode` says what becomes of their traffic."""
 
     mode: Mode = Mode.BLACKHOLE
+    port: str = ""
+    """The name of the only port to cut, as in the description's [ports]. By default, all are cut."""
 
     BEGAN: ClassVar[str] = "lost the links"
 
+    kind = "cut"
+
+    @property
+    def needs(self) -> tuple[str, ...]:
+        return ("port_cuts",) if self.port else ()
+
     @property
     def state(self) -> str:
-        return f"cut ({self.mode})"
+        return str(self.effect)
 
     @property
     def effect(self) -> LinkState:
-        return LinkState(cut=self.mode)
+        return LinkState(port_cuts=(PortCut(self.port, self.mode),)) if self.port else LinkState(cut=self.mode)
+
+    def replaces(self, earlier: Fault) -> bool:
+        return isinstance(earlier, Cut) and earlier.port == self.port
+
+    def check(self, cluster: Mechanisms, targets: Sequence[Link]) -> None:
+        if self.port and any(CLIENT in link for link in targets):
+            raise UserError(f"cannot cut the port {self.port!r} of a client link: it has only one; leave out the port")
+        if self.port:
+            ports = {port for link in targets for port in cluster.links.ports(link.target)}
+            require_known("port", self.port, sorted(ports))
+
+
+class Strand(OnLinks, frozen=True, kw_only=True):
+    """Open connections that go silent while new ones pass, as when a firewall or a NAT has forgotten them.
+
+    The connections of a link are those that its source has opened. They deliver again when the fault ends.
+    """
+
+    forever: bool = False
+    """Whether they stay silent even then, so that the nodes must give them up (`bench.core.backoff.ABANDON_S`)."""
+
+    NEEDS: ClassVar[tuple[str, ...]] = ("strand",)
+    BEGAN: ClassVar[str] = "had silent connections"
+
+    effect = LinkState(stranded=True)
+
+    @property
+    def state(self) -> str:
+        return "stranded for ever" if self.forever else "stranded"
+
+    def begin(self, cluster: Mechanisms, targets: Sequence[Link]) -> Handle:
+        handle = super().begin(cluster, targets)
+        release = cluster.links.strand(targets)
+
+        def end(links: Sequence[Link]) -> None:
+            if not self.forever:
+                release(links)
+            handle.end(links)
+
+        return Handle(end, handle.hits)
+
+
+class Reset(OnLinks, frozen=True, kw_only=True):
+    """A reset of the open connections, which loses the bytes on their way. It takes no time, and needs no heal.
+
+    On a blackholed link, the nodes see the reset only when that link heals.
+    """
+
+    NEEDS: ClassVar[tuple[str, ...]] = ("reset",)
+    BEGAN: ClassVar[str] = "lost the connections"
+    IS_INSTANT: ClassVar[bool] = True
+
+    state = "reset"
+
+    def begin(self, cluster: Mechanisms, targets: Sequence[Link]) -> Handle:
+        hits = Hits(cluster.links.reset(targets), "connection")
+        return Handle(lambda _: None, lambda _: hits)
 
 
 class Delay(OnLinks, frozen=True, kw_only=True):
@@ -155,9 +215,6 @@ class PacketLoss(OnLinks, frozen=True, kw_only=True):
     @property
     def effect(self) -> LinkState:
         return LinkState(loss=self.loss)
-
-    def count_from_now(self, cluster: Mechanisms, links: Sequence[Link]) -> CountTraffic:
-        return growth_of(cluster.links.dropped_bytes, links)
 
 
 class MessageFaults(LinkFault, frozen=True, kw_only=True):

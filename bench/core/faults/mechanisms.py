@@ -13,15 +13,6 @@ from faults.active import ActiveFaults
 from faults.links import Address, Link, LinkState
 from faults.nodes import DOWN, HEALTHY, Damage, NodeState
 
-CountTraffic = Callable[[Sequence[Link]], int]
-"""Returns the traffic on some of a fault's links since the fault began."""
-
-
-def growth_of(counters: Callable[[Sequence[Link]], Mapping[Link, int]], links: Sequence[Link]) -> CountTraffic:
-    """Read the counters of the links now, and return a function for their growth."""
-    before = counters(links)
-    return lambda some: sum(total - before[link] for link, total in counters(some).items())
-
 
 class Hits(NamedTuple):
     """The amount that a fault affected, such as 12 messages."""
@@ -170,22 +161,32 @@ class Links(abc.ABC):
     """The directed links between a cluster's nodes, and from its clients."""
 
     faults: ActiveFaults[Link, LinkState]
-    unit = "message"
-    """The unit of `traffic`."""
-    counts_in_background = False
-    """Whether faults must not wait for the counting of their traffic. Each is then counted only until it hits."""
-
-    def count_from_now(self, links: Sequence[Link]) -> CountTraffic:
-        """Begin to count the `traffic` of links that have just become faulty."""
-        return growth_of(self.traffic, links)
+    scans_rarely = False
+    """Whether faults must not wait for a scan for traffic that bypasses the links."""
 
     @abc.abstractmethod
-    def traffic(self, links: Collection[Link]) -> Mapping[Link, int]:
-        """Return for each link between nodes a counter that grows with each message sent, delivered or not."""
+    def count_hits(self, links: Sequence[Link], effect: LinkState) -> Callable[[Sequence[Link]], Hits]:
+        """Begin to measure the traffic that this effect meets. Return the function that reads it for some links."""
 
-    def dropped_bytes(self, links: Collection[Link]) -> Mapping[Link, int]:
-        """Return for each link the bytes of all datagrams that faults have dropped."""
+    @abc.abstractmethod
+    def reset(self, links: Collection[Link]) -> int:
+        """Reset the links' open connections, lose the bytes on their way, and return the number of connections."""
+
+    def strand(self, links: Collection[Link]) -> Callable[[Collection[Link]], None]:
+        """Silence the links' open connections, and return the function that lets those of some links deliver again."""
         raise NotImplementedError
+
+    def powered_off(self, node: str) -> AbstractContextManager[None]:
+        """Silence a node that is about to be killed, until the block ends."""
+        return nullcontext()
+
+    def startup_hint(self) -> str:
+        """Return a limit of the links that may be why a new cluster does not serve, or ""."""
+        return ""
+
+    def ports(self, node: str) -> list[str]:
+        """Return the names of the ports at which other nodes reach this one."""
+        return []
 
     @abc.abstractmethod
     def client_route(self, node: str, *, recorded: bool = False) -> tuple[Address, Address]:

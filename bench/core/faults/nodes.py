@@ -125,7 +125,10 @@ class Shutdown(Stop, frozen=True):
 
 
 class PowerLoss(Stop, frozen=True):
-    """A simultaneous kill of nodes that also discards their unsynced writes. Its hits are the lost bytes."""
+    """A simultaneous kill of nodes that also discards their unsynced writes. Its hits are the lost bytes.
+
+    Unlike a kill, it is silent: peers and clients keep their half-open connections, and their packets are dropped.
+    """
 
     nodes: Annotated[tuple[Name, ...], msgspec.Meta(min_length=1)]
 
@@ -142,7 +145,7 @@ class PowerLoss(Stop, frozen=True):
 
     @contextmanager
     def inject(self, cluster: Mechanisms, node: str) -> Iterator[CountHits]:
-        with super().inject(cluster, node):
+        with cluster.links.powered_off(node), super().inject(cluster, node):
             hits = cluster.disks.discard_unsynced(node)
             yield lambda: hits
 

@@ -2,12 +2,10 @@
 
 import contextlib
 import json
-import re
 import select
 import socket
 import uuid
 from base64 import b64decode, b64encode
-from collections import Counter
 from collections.abc import Iterator
 from http.client import HTTPException
 from typing import Any
@@ -22,7 +20,6 @@ Items = list[tuple[str, str | None, int | None]]
 
 NO_EFFECT = (3, 5, 6, 7, 9, 11, 12, 16)
 """gRPC codes of requests without effect. Not 8: etcd can return "database space exceeded" for an applied write."""
-SENT_METRIC = re.compile(r'^etcd_network_peer_sent_(?:bytes|failures)_total\{To="(\w+)"\} (\S+)$', re.MULTILINE)
 confirmed_terms: dict[str, int] = {}
 """The last term in which a node was confirmed as leader, by its folder."""
 watches = WeakKeyDictionary[HttpClient, dict[int, Iterator[Any]]]()
@@ -205,16 +202,6 @@ def digest(http: HttpClient, revision: int, fields: Fields) -> str | None:
     """Return the hash of the keys' history, or None after a compaction: members compact at different times."""
     result = send_to(fields["peer"], "/members/hashkv", {"revision": revision})
     return None if result.get("compact_revision", 0) > 0 else f"{result.get('hash', 0):08x}"
-
-
-def sent_bytes(http: HttpClient, fields: Fields) -> dict[str, int]:
-    """Return the bytes sent to each peer, mostly on streams that the peer opened. A failed send counts as one byte."""
-    metrics = http.request("GET", "/metrics").content.decode()
-    urls = {member["id"]: member["peerURLs"][0] for member in send_to(fields["peer"], "/members")}
-    sent: Counter[str] = Counter()
-    for member, number in SENT_METRIC.findall(metrics):
-        sent[urls.get(int(member, 16), "")] += int(float(number))
-    return sent
 
 
 def member_id(fields: Fields, target: Fields) -> int | None:

@@ -62,8 +62,6 @@ class DescribedSystem(System):
     `variants` select the `Release`. Raises UserError.
     """
 
-    traffic_unit = "byte"
-
     def __init__(self, description: Description, source: Path, variants: Sequence[str] = ()) -> None:
         self.roles = description.node_roles
         self.without_clients = description.without_clients
@@ -313,11 +311,13 @@ class DescribedSystem(System):
             return error.response
         return Response(Outcome.OK, result=target if isinstance(request, Transfer) else None)
 
-    def watch_direct_clients(self, addresses: Collection[Address], relays: Collection[int]) -> Collection[Address]:
+    def watch_direct_clients(
+        self, addresses: Collection[Address], is_relay: Callable[[int], bool]
+    ) -> Collection[Address]:
         for name, node in list(self._nodes.items()):
             if self._peers[name].listen in addresses:
                 node.close_idle_connections()  # Their heartbeats would look like a client.
-        return self._traffic.watch(addresses, relays)
+        return self._traffic.watch(addresses, is_relay)
 
     def examples(self, node: NodePlan) -> Sequence[str]:
         description, requests = self._description, (Put("greeting", "hello"), Get("greeting"))
@@ -339,20 +339,6 @@ class DescribedSystem(System):
                 raise NoDigestError(str(error)) from error
             return None if digest is None else str(digest)
         return None
-
-    def messages_sent(self, node: NodePlan) -> Mapping[Address, int] | None:
-        """Return the bytes sent per link. The kernel counts only on connections that the node opened."""
-        if (running := self._nodes.get(node.name)) is None:
-            return None
-        if "sent_bytes" in self._definition.functions:
-            with contextlib.suppress(CallError):  # The last counts remain a lower bound.
-                running.reported_bytes = running.invoke("sent_bytes")
-        sent = dict(running.sent())
-        for peer, count in running.reported_bytes.items():
-            name = next(self._statuses.nodes_in(peer), node.name)
-            if listener := node.dial.get(self._peers[name].peer):
-                sent[listener] = max(sent[listener], count)
-        return sent
 
     # Data files
 

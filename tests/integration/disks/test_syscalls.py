@@ -21,7 +21,7 @@ from faults.disk.data_loss import DataLoss
 from faults.disk.power_loss import SyncTracker
 from faults.links import Address, Link, LinkState, Mode, Route
 from faults.network.proxies import ToxiproxyNetwork
-from faults.network.toxiproxy import ToxiproxyServer
+from faults.network.toxiproxy import servers_by_source
 from faults.processes.managed import ManagedProcess, launch_program
 from faults.syscalls.interceptor import SyscallInterceptor
 from tests.integration.live import count_resources, has_exited
@@ -230,20 +230,22 @@ def proxied(toxiproxy: Path, tmp_path: Path, ports: Ports) -> Iterator[tuple[Tox
     """Proxy the links between a and b."""
     raft = {node: ports.first_free(BASE) for node in "ab"}
     routes = {link.source: Route(link, ports.first_free(BASE), raft[link.target]) for link in (AB, BA)}
-    server = ToxiproxyServer(toxiproxy, ports.first_free(BASE), list(routes.values()), tmp_path / "toxiproxy.log")
-    server.start()
-    yield ToxiproxyNetwork(server, list(routes.values()), lambda _: None), routes
-    server.stop()
+    servers = servers_by_source(toxiproxy, routes.values(), lambda: ports.first_free(BASE), tmp_path / "toxiproxy.log")
+    with contextlib.closing(ToxiproxyNetwork(servers, lambda _: None)) as network:
+        for server in servers.values():
+            server.start()
+        yield network, routes
 
 
 AB, BA = Link("a", "b"), Link("b", "a")
 ROUNDS = 10
 
 
-@pytest.mark.parametrize("mode", Mode)
+@pytest.mark.parametrize("mode", [Mode.REFUSE, Mode.HOLD])
 def test_one_way_cut_blocks_only_its_direction(
     proxied: tuple[ToxiproxyNetwork, dict[str, Route]], launcher: Launcher, mode: Mode
 ) -> None:
+    """A blackhole also drops the acknowledgements of the other direction, which then stalls."""
     network, routes = proxied
     with contextlib.ExitStack() as exits:
         received, sent = {}, {}

@@ -10,12 +10,15 @@ import subprocess
 import sys
 import threading
 import time
+from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 from typing import cast
+from unittest.mock import Mock
 
 import psutil
 import pytest
@@ -24,13 +27,14 @@ from bench.cluster.injector import Injector
 from bench.cluster.network import Network
 from bench.core.backend import Backend
 from bench.core.faults import Bandwidth, Cut, Delay
-from bench.core.faults.mechanisms import Hits, Links
+from bench.core.faults.mechanisms import Hits
 from bench.core.timeline import FaultBegan, FaultEnded, Record
+from bench.live.links import LiveLinks
 from bench.live.ports import Ports
 from bench.live.waiting import wait_until
 from faults.links import Address, Link, LinkState, Mode, Route
 from faults.network.proxies import ToxiproxyNetwork
-from faults.network.toxiproxy import ToxiproxyError, ToxiproxyServer
+from faults.network.toxiproxy import ToxiproxyError, ToxiproxyServer, servers_by_source
 
 LINK = Link("a", "b")
 SILENCE_S = 0.3
@@ -41,24 +45,22 @@ BASE = 21000
 class ProxiedNetwork(Network):
     """The network of a cluster that has proxies but no nodes. Its `state` is read back from Toxiproxy."""
 
-    def __init__(self, server: ToxiproxyServer, routes: Collection[Route], *, both_ways: bool = False) -> None:
+    def __init__(self, servers: Mapping[str, ToxiproxyServer], *, both_ways: bool = False) -> None:
         self.timeline: list[Record] = []
         self.restarts: list[str] = []
         self.down: list[str] = []
-        self.sent = 0
-        """The number of messages that each link has been given."""
-        self.proxies = ToxiproxyNetwork(server, routes, self.restarts.append, lambda: self.down, both_ways)
-        backend: SimpleNamespace = SimpleNamespace(
+        for server in servers.values():
+            server.start()
+        self.proxies = ToxiproxyNetwork(servers, self.restarts.append, lambda: self.down, both_ways=both_ways)
+        links = LiveLinks({}, system=Mock(), timeline=Mock(), seed=0, external=Mock(messages=Counter()))
+        links.proxies = self.proxies
+        links.faults = self.proxies.faults
+        backend = SimpleNamespace(
             nodes=("a", "b"),
             now_s=0.0,
             processes=None,
             disks=None,
-            links=SimpleNamespace(
-                faults=self.proxies.faults,
-                traffic=lambda links: dict.fromkeys(links, self.sent),
-                unit="message",
-                count_from_now=lambda links: Links.count_from_now(backend.links, links),
-            ),
+            links=links,
             timeline=SimpleNamespace(record=self.timeline.append),
             require=lambda *needs: None,
             resolve=str,
@@ -82,14 +84,14 @@ class ProxiedNetwork(Network):
 class EchoProxy:
     """A Toxiproxy with one link to an echo server, and optional extra routes."""
 
-    def __init__(self, toxiproxy: Path, folder: Path, ports: Ports, *others: Route) -> None:
+    def __init__(self, toxiproxy: Path, folder: Path, ports: Ports, *others: Route, both_ways: bool = False) -> None:
         self._echo = socket.create_server(("127.0.0.1", 0), backlog=1024)
         threading.Thread(target=self._serve, daemon=True).start()
         self.route = Route(LINK, ports.first_free(BASE), Address("127.0.0.1", self._echo.getsockname()[1]))
-        routes = [self.route, *others]
-        self.server = ToxiproxyServer(toxiproxy, ports.first_free(BASE), routes, folder / "toxiproxy.log")
-        self.server.start()
-        self.network = ProxiedNetwork(self.server, routes)
+        api_address = partial(ports.first_free, BASE)
+        servers = servers_by_source(toxiproxy, [self.route, *others], api_address, folder / "toxiproxy.log")
+        self.server = servers[LINK.source]
+        self.network = ProxiedNetwork(servers, both_ways=both_ways)
 
     def _serve(self) -> None:
         while True:
@@ -110,7 +112,7 @@ class EchoProxy:
         return connection
 
     def close(self) -> None:
-        self.server.stop()
+        self.network.proxies.close()
         self._echo.close()
 
 
@@ -133,16 +135,16 @@ def echoes(connection: socket.socket) -> bool:
     return connection.recv(1) == b"?"
 
 
-def test_blackhole_drops_data_and_healing_closes_the_connection(proxy: EchoProxy) -> None:
+def test_blackhole_drops_packets_and_tcp_retransmits_them_after_healing(proxy: EchoProxy) -> None:
     with proxy.connect() as connection:
         assert echoes(connection)
         with proxy.network.cutting([LINK], Mode.BLACKHOLE):
-            connection.sendall(b"lost")
+            connection.sendall(b"late")
             connection.settimeout(SILENCE_S)
             with pytest.raises(TimeoutError):
                 connection.recv(1)
         connection.settimeout(5)
-        assert connection.recv(1) == b"", "a connection that lost bytes must close"
+        assert connection.recv(4) == b"late"
     with proxy.connect() as connection:
         assert echoes(connection)
 
@@ -155,7 +157,7 @@ def test_interrupted_cut_can_be_healed(proxy: EchoProxy, monkeypatch: pytest.Mon
         raise KeyboardInterrupt
 
     monkeypatch.setattr(proxy.server, "call_pipelined", interrupted)
-    with pytest.raises(KeyboardInterrupt), proxy.network.cutting([LINK], Mode.BLACKHOLE):
+    with pytest.raises(KeyboardInterrupt), proxy.network.cutting([LINK], Mode.HOLD):
         pytest.fail("the block has not begun")
     proxy.network.heal()
     with proxy.connect() as connection:
@@ -200,10 +202,10 @@ def test_cut_shows_in_the_state_and_heals_on_exception(proxy: EchoProxy, mode: M
 def test_cut_affects_one_direction_of_a_shared_connection(
     mode: Mode, toxiproxy: Path, tmp_path: Path, ports: Ports
 ) -> None:
-    """b responds on a connection that a opened. Cutting b -> a must not affect a -> b."""
+    """b responds on a connection that a opened. Cutting b -> a stops only the response, until it heals."""
     back = Route(Link("b", "a"), ports.first_free(BASE + 50), Address("127.0.0.1", 9))
-    with contextlib.closing(EchoProxy(toxiproxy, tmp_path, ports, back)) as proxy:
-        network = ProxiedNetwork(proxy.server, [proxy.route, back], both_ways=True)
+    with contextlib.closing(EchoProxy(toxiproxy, tmp_path, ports, back, both_ways=True)) as proxy:
+        network = proxy.network
         with proxy.connect() as connection:
             assert echoes(connection)
             with network.cutting([back.link], mode):
@@ -213,21 +215,20 @@ def test_cut_affects_one_direction_of_a_shared_connection(
                 with pytest.raises(TimeoutError):
                     connection.recv(1)
             connection.settimeout(5)
-            assert connection.recv(5) == (b"heard" if mode is Mode.HOLD else b"")
+            assert connection.recv(5) == b"heard"
 
 
-def test_bytes_on_a_connection_that_the_peer_opened_count_only_for_all_links_of_their_sender(
+def test_bytes_on_a_connection_that_the_peer_opened_count_for_the_link_to_that_peer(
     toxiproxy: Path, tmp_path: Path, ports: Ports
 ) -> None:
-    backs = [Route(Link("b", peer), ports.first_free(BASE + 50), Address("127.0.0.1", 9)) for peer in "ac"]
-    links = [route.link for route in backs]
-    with contextlib.closing(EchoProxy(toxiproxy, tmp_path, ports, *backs)) as proxy, proxy.connect() as connection:
-        network = ProxiedNetwork(proxy.server, [proxy.route, *backs], both_ways=True)
+    to_a, to_c = (Route(Link("b", peer), ports.first_free(BASE + 50), Address("127.0.0.1", 9)) for peer in "ac")
+    proxy = EchoProxy(toxiproxy, tmp_path, ports, to_a, to_c, both_ways=True)
+    with contextlib.closing(proxy), proxy.connect() as connection:
         assert echoes(connection)
-        assert sum(network.proxies.returned_bytes(links[:1]).values()) == 0
-        with network.cutting(links):
+        with proxy.network.cutting([to_a.link, to_c.link], Mode.HOLD):
             connection.sendall(b"heard")
-            wait_until(lambda: sum(network.proxies.returned_bytes(links).values()) == len(b"?heard"), "the echo counts")
+            assert wait_until(lambda: proxy.network.injector.hits([to_a.link]), "the echo counts") == {"byte": 5}
+            assert not proxy.network.injector.hits([to_c.link])
 
 
 @pytest.mark.parametrize("mode", list(Mode))
@@ -242,28 +243,34 @@ def test_a_link_heals_while_another_stays_faulty(mode: Mode, toxiproxy: Path, tm
             assert echoes(connection)
 
 
-def test_heal_reports_messages_attempted_during_the_fault(proxy: EchoProxy) -> None:
+def test_heal_reports_the_bytes_sent_during_each_fault(proxy: EchoProxy) -> None:
     """Healing a healthy link reports nothing."""
     network = proxy.network
     network.heal()
-    network.sent += 1
-    network.cut([LINK], Mode.HOLD)
-    network.sent += 2
-    network.delay([LINK], 10)
-    network.sent += 4
-    network.heal()
+    with proxy.connect() as connection:
+        assert echoes(connection)
+        network.cut([LINK], Mode.HOLD)
+        connection.sendall(bytes(2))
+        wait_until(lambda: network.injector.hits([LINK]), "the bytes are held")
+        network.delay([LINK], 10)
+        connection.sendall(bytes(4))
+        wait_until(lambda: network.injector.hits([LINK])["byte"] > 2, "more bytes are held")
+        network.heal()
     assert network.events() == ["+Cut", "+Delay", "-Cut", "-Delay"]
-    ended = [(it.targets, it.hits) for it in network.timeline if isinstance(it, FaultEnded)]
-    assert ended == [((LINK,), Hits(6, "message")), ((LINK,), Hits(4, "message"))]
+    ended = [(record.targets, record.hits) for record in network.timeline if isinstance(record, FaultEnded)]
+    assert ended == [((LINK,), Hits(6, "byte")), ((LINK,), Hits(4, "byte"))]
 
 
-def test_attempted_messages_can_be_counted_during_a_fault(proxy: EchoProxy) -> None:
-    assert proxy.network.injector.hits([LINK]) == 0
-    proxy.network.cut([LINK], Mode.HOLD)
-    proxy.network.sent += 6
-    assert proxy.network.injector.hits([LINK]) == 6
-    proxy.network.heal()
-    assert proxy.network.injector.hits([LINK]) == 0
+@pytest.mark.parametrize(("mode", "unit"), [(Mode.BLACKHOLE, "packet"), (Mode.HOLD, "byte")])
+def test_hits_can_be_counted_during_a_fault(proxy: EchoProxy, mode: Mode, unit: str) -> None:
+    hits = partial(proxy.network.injector.hits, [LINK])
+    with proxy.connect() as connection:
+        assert echoes(connection)
+        with proxy.network.cutting([LINK], mode):
+            assert not hits()
+            connection.sendall(b"?")
+            assert list(wait_until(hits, "the cut hits")) == [unit]
+        assert not hits()
 
 
 def test_faults_of_different_kinds_combine(proxy: EchoProxy) -> None:
@@ -332,7 +339,7 @@ def test_overlapping_link_faults_end_independently(shared: EchoProxy, first: str
     assert shared.server.pid == server, "Toxiproxy had to be restarted"
 
 
-@pytest.mark.parametrize("kind", ["delay", "limit", Mode.HOLD])
+@pytest.mark.parametrize("kind", ["delay", "limit", Mode.HOLD, Mode.BLACKHOLE])
 def test_held_data_survives_other_faults(kind: str, proxy: EchoProxy) -> None:
     with proxy.connect() as connection:
         assert echoes(connection)
@@ -350,20 +357,6 @@ def test_held_data_survives_other_faults(kind: str, proxy: EchoProxy) -> None:
         while len(received) < len(b"so late"):
             received += connection.recv(7)
         assert received == b"so late"
-
-
-def test_blackhole_drops_held_data(proxy: EchoProxy) -> None:
-    with proxy.connect() as connection:
-        assert echoes(connection)
-        with proxy.network.cutting([LINK], Mode.HOLD):
-            connection.sendall(b"lost")
-            with proxy.network.cutting([LINK], Mode.BLACKHOLE):
-                pass
-            assert connection.recv(1) == b""
-            again = proxy.connect()
-            again.sendall(b"late")
-        with again:
-            assert again.recv(4) == b"late"
 
 
 def test_delay_changed_during_a_cut_applies_after_it(proxy: EchoProxy) -> None:
@@ -402,9 +395,10 @@ def test_delayed_link_can_refuse_and_heal_with_data_in_flight(
     both_ways: bool, toxiproxy: Path, tmp_path: Path, ports: Ports
 ) -> None:
     back = Route(Link("b", "a"), ports.first_free(BASE + 50), Address("127.0.0.1", 9))
-    with contextlib.closing(EchoProxy(toxiproxy, tmp_path, ports, back)) as proxy, proxy.connect() as connection:
+    proxy = EchoProxy(toxiproxy, tmp_path, ports, back, both_ways=both_ways)
+    with contextlib.closing(proxy), proxy.connect() as connection:
         links = [LINK, back.link]
-        network = ProxiedNetwork(proxy.server, [proxy.route, back], both_ways=both_ways)
+        network = proxy.network
         with network.delayed(links, 2000):
             connection.settimeout(0.1)
             for _ in range(CHUNKS):
@@ -427,8 +421,7 @@ def test_delay_can_change_after_the_receiver_dies(
     node = socket.create_server(("127.0.0.1", 0))
     route = Route(LINK, ports.first_free(BASE), Address("127.0.0.1", node.getsockname()[1]))
     server = ToxiproxyServer(toxiproxy, ports.first_free(BASE), [route], tmp_path / "toxiproxy.log")
-    server.start()
-    network = ProxiedNetwork(server, [route])
+    network = ProxiedNetwork({LINK.source: server})
     network.delay([LINK], faults.latency_ms)
     with socket.create_connection(route.listen) as connection:
         accepted, _ = node.accept()
@@ -444,7 +437,7 @@ def test_delay_can_change_after_the_receiver_dies(
         assert network.state() == {LINK: faults}
         network.delay([LINK], 5)
         network.heal()
-    server.stop()
+    network.proxies.close()
     assert network.restarts == []
 
 
@@ -506,16 +499,32 @@ def test_opening_the_links_to_a_node_waits_for_a_poll_that_is_under_way(
         may_open.set()
 
 
-@pytest.mark.parametrize("mode", [Mode.BLACKHOLE, Mode.HOLD])
+@pytest.mark.parametrize("dies_first", [True, False])
+def test_blackhole_hides_that_the_node_is_down(proxy: EchoProxy, dies_first: bool) -> None:
+    if dies_first:
+        proxy.network.down.append("b")
+        proxy.network.proxies.sync_with_nodes()
+    with proxy.network.cutting([LINK], Mode.BLACKHOLE):
+        for down in (["b"], []):
+            proxy.network.down[:] = down
+            proxy.network.proxies.sync_with_nodes()
+            with pytest.raises(TimeoutError):
+                socket.create_connection(proxy.route.listen, SILENCE_S)
+        assert proxy.network.state() == {LINK: LinkState(cut=Mode.BLACKHOLE)}
+    with proxy.connect() as connection:
+        assert echoes(connection)
+    assert proxy.network.restarts == []
+
+
 @pytest.mark.parametrize("first", ["the cut", "the death"])
-def test_silent_cut_hides_that_the_node_is_down(proxy: EchoProxy, mode: Mode, first: str) -> None:
+def test_hold_hides_that_the_node_is_down(proxy: EchoProxy, first: str) -> None:
     def die() -> None:
         proxy.network.down.append("b")
         proxy.network.proxies.sync_with_nodes()
 
     if first == "the death":
         die()
-    with proxy.network.cutting([LINK], mode):
+    with proxy.network.cutting([LINK], Mode.HOLD):
         if first == "the cut":
             die()
         with proxy.connect() as connection:
@@ -530,10 +539,10 @@ def test_silent_cut_hides_that_the_node_is_down(proxy: EchoProxy, mode: Mode, fi
         late.settimeout(SILENCE_S)
         with pytest.raises(TimeoutError):
             late.recv(1)
-        assert proxy.network.state() == {LINK: LinkState(cut=mode)}
+        assert proxy.network.state() == {LINK: LinkState(cut=Mode.HOLD)}
     with late:
         late.settimeout(5)
-        assert late.recv(1) == (b"?" if mode is Mode.HOLD else b"")
+        assert late.recv(1) == b"?"
     with proxy.connect() as connection:
         assert echoes(connection)
     assert proxy.network.restarts == []
@@ -544,18 +553,20 @@ def test_unknown_node_error_lists_the_known_nodes(proxy: EchoProxy) -> None:
         proxy.network.cut([Link("a", "z")])
 
 
-@pytest.mark.parametrize("end", ["kill", "suspend"])
-def test_unresponsive_toxiproxy_restarts_with_its_faults(proxy: EchoProxy, end: str) -> None:
+@pytest.mark.parametrize(("end", "mode"), [("kill", Mode.HOLD), ("suspend", Mode.HOLD), ("kill", Mode.BLACKHOLE)])
+def test_unresponsive_toxiproxy_restarts_with_its_faults(proxy: EchoProxy, end: str, mode: Mode) -> None:
     proxy.network.delay([LINK], 10)
-    proxy.network.cut([LINK], Mode.HOLD)
+    proxy.network.cut([LINK], mode)
     former = proxy.server.pid
     process = psutil.Process(former)
     getattr(process, end)()
     deadline = time.monotonic() + 10
     while is_running(process):
         assert time.monotonic() < deadline, "the signal was not delivered"
-    assert proxy.network.state() == {LINK: LinkState(cut=Mode.HOLD, latency_ms=10)}
+    assert proxy.network.state() == {LINK: LinkState(cut=mode, latency_ms=10)}
     assert proxy.server.pid != former
+    with pytest.raises(TimeoutError), socket.create_connection(proxy.route.listen, SILENCE_S) as connection:
+        echoes(connection)
     proxy.network.heal()
     with proxy.connect() as connection:
         assert echoes(connection)
@@ -602,10 +613,10 @@ def test_toxiproxy_wedged_by_a_paused_node_is_replaced(
         sink.send_signal(signal.SIGSTOP)
         fill(full)
         wedged = proxy.server.pid
-        proxy.network.cut([stuck.link], Mode.BLACKHOLE)
+        proxy.network.cut([stuck.link], Mode.HOLD)
         assert proxy.server.pid != wedged, "the test failed to wedge Toxiproxy"
         sink.kill()
-        assert proxy.network.state() == {LINK: LinkState(latency_ms=10), stuck.link: LinkState(cut=Mode.BLACKHOLE)}
+        assert proxy.network.state() == {LINK: LinkState(latency_ms=10), stuck.link: LinkState(cut=Mode.HOLD)}
         proxy.network.heal()
         with proxy.connect() as connection:
             assert echoes(connection)
@@ -656,13 +667,10 @@ def test_a_port_that_a_running_node_has_closed_refuses_unless_its_link_is_silent
     node = socket.create_server(("127.0.0.1", 0))
     route = Route(LINK, ports.first_free(BASE), Address(*node.getsockname()))
     server = ToxiproxyServer(toxiproxy, ports.first_free(BASE), [route], tmp_path / "toxiproxy.log")
-    server.start()
-    try:
-        network = ProxiedNetwork(server, [route])
+    network = ProxiedNetwork({LINK.source: server})
+    with contextlib.closing(network.proxies):
         with node:
             assert network.proxies.admits(route.listen.port)
         assert not network.proxies.admits(route.listen.port)
         network.cut([LINK], Mode.BLACKHOLE)
         assert network.proxies.admits(route.listen.port)
-    finally:
-        server.stop()

@@ -55,6 +55,8 @@ def hold(cluster: Cluster) -> None:
 
 
 def lost_response(cluster: Cluster) -> None:
+    # No connection opens during a one-way cut, but an open one still delivers a request.
+    cluster.wait_until(lambda: cluster.client("n2").get("a").ok, "n2 is connected to n1")
     with cluster.inject(Cut(sources=("n1",), both_ways=False)):
         cluster.client("n2").put("a", "old")
         read(cluster, "n1", "a")

@@ -158,7 +158,8 @@ def test_bypass_is_detected_on_heal_or_node_exit(bypassing: LiveCluster, end: st
 
 def test_bypassing_messages_do_not_count_as_affected_by_the_fault(bypassing: LiveCluster) -> None:
     make_leader(bypassing, "cy")
-    with bypassing.network.cutting([Link("cy", "bo")]):
+    # A blackhole would hit: it also drops cy's packets on the connection that bo has opened.
+    with bypassing.network.cutting([Link("cy", "bo")], Mode.HOLD):
         write(bypassing, "heard", among=["cy", "ada"])
     (healed,) = select(bypassing.timeline, FaultEnded)
-    assert healed.hits == Hits(0, "message")
+    assert healed.hits == Hits(0, "byte")

@@ -33,12 +33,12 @@ from bench.core.workload import OpGenerator
 from bench.live.backend import LiveCluster
 from bench.live.waiting import wait_until
 from bench.scenarios.steps import add_member, read_back, write
-from bench.systems.protocol import NodePlan
 from bench.workloads.key_value.durability import acknowledged_writes_survive
 from bench.workloads.key_value.generators import distinct_writes
 from bench.workloads.key_value.requests import Freshness, Get, Put
 from faults.links import CLIENT, UP, Address, Link, peer_links
 from faults.network.toxiproxy import ToxiproxyError
+from faults.nodes import NodeState
 from faults.processes import syscall_probe
 from faults.processes.managed import launch
 from tests.integration.live import leadership_of, under_one_leader, unopened
@@ -91,7 +91,7 @@ def test_everything_listens_only_on_loopback(cluster: LiveCluster) -> None:
     assert [c for c in listening if not ipaddress.ip_address(c.laddr.ip).is_loopback] == []
 
 
-def test_message_counts_survive_kill_and_pause_of_the_sender(cluster: LiveCluster) -> None:
+def test_hits_of_a_cut_survive_kill_and_pause_of_the_sender(cluster: LiveCluster) -> None:
     leader = cluster.wait_for_leader()
     target, *others = sorted(cluster.nodes, key=lambda node: node == leader)
     for silence in (cluster.restart, cluster.pause):
@@ -101,9 +101,9 @@ def test_message_counts_survive_kill_and_pause_of_the_sender(cluster: LiveCluste
     with cluster.network.cutting([Link(CLIENT, target)]):
         cluster.resume(writer)
     heals = cluster.backend.recording.evidence().records(FaultEnded)
-    restarted, paused, of_clients = (it.hits.amount for it in heals if it.hits and it.hits.unit == "message")
+    restarted, paused, of_clients = (it.hits.amount for it in heals if it.hits and it.hits.unit == "packet")
     assert min(restarted, paused) > 0
-    assert of_clients == 0, "clients' operations are in the history, not here"
+    assert of_clients == 0, "no client has used that link"
 
 
 def test_wiped_node_catches_up(cluster: LiveCluster) -> None:
@@ -344,12 +344,13 @@ def test_node_that_dies_while_being_paused_restarts_on_heal(
     pid = cluster.backend.processes[node].pid
     assert pid is not None
 
-    def dies(_: NodePlan) -> None:
-        """Kill the node when its message counts are read, just before the pause."""
-        os.kill(pid, signal.SIGKILL)
+    def dies(_: NodeState, state: NodeState) -> None:
+        """Kill the node just before the pause."""
+        if state.paused:
+            os.kill(pid, signal.SIGKILL)
 
     with monkeypatch.context() as patch:
-        patch.setattr(cluster.backend.system, "messages_sent", dies)
+        patch.setattr(cluster.backend.processes[node], "enforce_on_disk", dies)
         with cluster.inject(Pause(node)):
             assert cluster.backend.processes[node].state == "down"
     cluster.wait_until_converged()
@@ -433,7 +434,7 @@ def forkserver() -> None:
 def test_leaving_the_block_leaves_no_process(tmp_path: Path, toxiproxy: Path) -> None:
     before = forked()
     with unopened(plan(2), tmp_path, toxiproxy) as cluster, cluster:
-        assert len(forked() - before) == 6, "two nodes and Toxiproxy, each with its keeper"
+        assert len(forked() - before) == 10, "two nodes, a Toxiproxy for each and for clients, and their keepers"
     assert forked() <= before
 
 
@@ -473,16 +474,19 @@ def test_leftover_clients_and_faults_end_with_the_cluster(tmp_path: Path, toxipr
 # Bench failures
 
 
+def last_toxiproxy() -> psutil.Process:
+    servers = [child for child in psutil.Process().children(recursive=True) if "toxiproxy" in child.name()]
+    return max(servers, key=psutil.Process.create_time)
+
+
 def test_a_suspended_toxiproxy_makes_the_run_unknown(cluster: LiveCluster) -> None:
-    (server,) = (child for child in psutil.Process().children(recursive=True) if "toxiproxy" in child.name())
-    server.suspend()
+    last_toxiproxy().suspend()
     cluster.wait_until(lambda: "suspended Toxiproxy" in str(cluster.timeline), "the bench has noticed")
     assert no_bench_failure(Evidence((), {}, tuple(cluster.timeline))).verdict is Verdict.UNKNOWN
 
 
 def test_dead_toxiproxy_is_restarted_and_reported_without_a_link_change(cluster: LiveCluster) -> None:
-    (server,) = (child for child in psutil.Process().children(recursive=True) if "toxiproxy" in child.name())
-    server.kill()
+    last_toxiproxy().kill()
     cluster.wait_until(lambda: cluster.backend.warnings, "the bench has noticed")
     restarts = [
         record for record in select(cluster.timeline, BenchFailed) if "Toxiproxy was restarted" in record.detail

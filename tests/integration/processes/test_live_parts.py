@@ -14,6 +14,7 @@ from bench.core.backend import Watch
 from bench.core.case import plan
 from bench.core.errors import NodeCrashedError, WaitTimeoutError
 from bench.core.faults import Trigger
+from bench.core.faults.mechanisms import Hits
 from bench.core.history import History
 from bench.core.operations import Join, Leave, Outcome, Request, Response
 from bench.core.timeline import Evicted, Exited, FileDamaged, Killed, Started, Timeline, Triggered, select
@@ -115,10 +116,11 @@ def test_links_drop_and_count_datagrams_only_during_a_cut(one: OneNode) -> None:
     links, link = LiveLinks(one.nodes, one.system, one.timeline, seed=0, external=external), Link("n2", "n1")
     links.faults = ActiveFaults([link], UP, lambda _: None)
     (drops,) = links.datagram_filters("n2").values()
+    hits = links.count_hits([link], LinkState(loss=1.0))
     with links.faults.applied([link], LinkState(cut=Mode.BLACKHOLE)):
-        assert drops(100)
-    assert not drops(10)
-    assert links.dropped_bytes([link]) == {link: 100}
+        assert drops()
+    assert not drops()
+    assert hits([link]) == Hits(1, "datagram")
 
 
 def test_a_trigger_fires_once(one: OneNode) -> None:

@@ -11,6 +11,7 @@ from bench.report.terminal import explain
 from bench.rounds import ROUNDS
 from bench.runs.runner import Run, run_case
 from tests.integration.live import TOYS
+from tests.integration.search import test_connection_rounds as connections
 from tests.integration.toys.raft import BUGS
 from tests.marks import long_except
 from tests.unit.bench.rounds import test_controls as simulated
@@ -46,6 +47,7 @@ CONTROLS = {
     "leader_syncs_last": Control("leader_does_not_sync"),
     "late_vote": Control("late_vote_counts"),
     "half_dead[deaf]": Control("deaf_leader_stays", Verdict.OUTAGE),
+    "leader_without_majority": Control("deaf_leader_stays", Verdict.OUTAGE, nodes=4, pre_votes="yes"),
     "minority_dies": Control("quorum_too_large", Verdict.OUTAGE, nodes=5),
     "removed_and_back": Control("removal_is_permanent", Verdict.OUTAGE, pre_votes="yes"),
     "rolling_upgrade": Control("new_format"),
@@ -97,7 +99,8 @@ def test_the_corrected_toy_passes(name: str, tmp_path: Path) -> None:
 
 
 def test_every_family_of_rounds_has_a_control() -> None:
-    assert {ROUNDS[name].family for name in (*CONTROLS, *simulated.CONTROLS)} == {it.family for it in ROUNDS.values()}
+    controlled = (*CONTROLS, *connections.CONTROLS, *simulated.CONTROLS)
+    assert {ROUNDS[name].family for name in controlled} == {ROUNDS[name].family for name in ROUNDS}
 
 
 def test_every_bug_of_the_toy_is_a_control() -> None:

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from faults.links import LinkState, Mode
-from faults.network.toxics import CLEAR, ProxyChange, new_cuts, remaining_calls, request_streams
+from faults.network.toxics import CLEAR, REFUSED, ProxyChange, new_cuts, remaining_calls, request_streams
 
-BLACKHOLE, HOLD = (request_streams(LinkState(cut=mode)) for mode in (Mode.BLACKHOLE, Mode.HOLD))
+HOLD = request_streams(LinkState(cut=Mode.HOLD))
 
 
 class Proxy:
@@ -18,21 +18,21 @@ class Proxy:
     def add_toxic(self, name: str, **_: object) -> None:
         self.calls.append(f"{self.name} + {name}")
 
-    def destroy_toxic(self, name: str) -> None:
-        self.calls.append(f"{self.name} - {name}")
+    def enable(self) -> None:
+        self.calls.append(f"{self.name} enabled")
 
 
 def test_cuts_are_interleaved_across_proxies() -> None:
     calls: list[str] = []
-    for call in new_cuts([ProxyChange(Proxy(name, calls), CLEAR, BLACKHOLE) for name in "ab"]):
+    for call in new_cuts([ProxyChange(Proxy(name, calls), CLEAR, HOLD) for name in "ab"]):
         call()
-    up, down = "blackhole_upstream", "blackhole_downstream"
-    assert calls == [f"a + {up}", f"b + {up}", f"a + {down}", f"b + {down}"]
+    up, down = "hold_upstream", "hold_downstream"
+    assert calls[:4] == [f"a + {up}", f"b + {up}", f"a + {down}", f"b + {down}"]
 
 
 def test_new_cut_is_added_before_old_cut_is_removed() -> None:
     calls: list[str] = []
-    change = ProxyChange(Proxy("a", calls), BLACKHOLE, HOLD)
+    change = ProxyChange(Proxy("a", calls), REFUSED, HOLD)
     for call in (*new_cuts([change]), *remaining_calls(*change)):
         call()
-    assert calls.index("a + hold_upstream") < calls.index("a - blackhole_upstream")
+    assert calls.index("a + hold_upstream") < calls.index("a enabled")

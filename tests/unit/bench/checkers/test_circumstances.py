@@ -11,7 +11,7 @@ from bench.checkers import (
     no_bench_failure,
     one_leader_at_a_time,
 )
-from bench.checkers.circumstances import with_notes
+from bench.checkers.circumstances import HOLD_NOTE, with_notes
 from bench.checkers.liveness import Outage, first_unexpected
 from bench.cluster import Cluster
 from bench.core.case import Turn
@@ -108,7 +108,26 @@ def test_active_faults_of_one_kind_each_have_a_note() -> None:
     older = active(Cut(links=links("n2->n3"), mode=Mode.BLACKHOLE), 18)
     newer = active(Cut(links=links("n1->n2"), mode=Mode.HOLD), 19)
     both = "while n1->n2 was cut (hold); while n2->n3 was cut (blackhole)"
-    assert notes(Verdict.OUTAGE, *ended, *older, *newer) == both
+    assert notes(Verdict.OUTAGE, *ended, *older, *newer) == f"{both}; {HOLD_NOTE}"
+
+
+@pytest.mark.parametrize(
+    ("mode", "since_s", "until_s", "has_note"),
+    [
+        (Mode.HOLD, 19, 25, True),
+        (Mode.HOLD, 17, 19, True),
+        (Mode.HOLD, 1, 2, False),
+        (Mode.HOLD, 21, 25, False),
+        (Mode.BLACKHOLE, 19, 25, False),
+        (Mode.REFUSE, 19, 25, False),
+    ],
+)
+def test_a_violation_during_or_just_after_a_hold_says_that_this_is_no_partition(
+    mode: Mode, since_s: float, until_s: float, has_note: bool
+) -> None:
+    cut = active(Cut(links=links("n1->n2"), mode=mode), since_s, until_s)
+    for verdict in Verdict:
+        assert ("not a partition" in notes(verdict, *cut)) is (has_note and verdict.is_violation)
 
 
 def test_a_write_that_is_missed_much_later_has_the_faults_of_its_own_time() -> None:

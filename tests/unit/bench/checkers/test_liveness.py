@@ -60,7 +60,7 @@ from bench.simulated.backend import SimulatedCluster
 from bench.simulated.observer import Observer
 from bench.workloads.key_value.generators import distinct_writes
 from bench.workloads.key_value.requests import Freshness, Get, Put
-from faults.links import CLIENT, Link, peer_links
+from faults.links import CLIENT, Link, Mode, peer_links
 from node.flaws import Parts, load
 from node.raft import Raft
 from tests.unit.bench.cases import play_and_recover
@@ -625,3 +625,25 @@ def test_node_killed_in_the_instant_of_its_start_is_down(
     restarts = [kind(at_s, node) for kind, at_s in steps for node in ("n2", "n3")]
     timeline = (*(Started(0.0, node) for node in THREE), *restarts, OVER)
     assert healthy_majority_is_available(Evidence((), up(n2=starts, n3=starts), timeline)).verdict is verdict
+
+
+# TCP's backoff
+
+LIVE = Ready(0.0, startup_s=0.0)
+
+
+@pytest.mark.parametrize(
+    ("mode", "elected_s", "verdict"),
+    [(Mode.BLACKHOLE, 26.0, Verdict.VALID), (Mode.BLACKHOLE, 28.0, Verdict.OUTAGE), (Mode.HOLD, 26.0, Verdict.OUTAGE)],
+)
+def test_the_deadline_for_a_leader_begins_after_the_backoff(mode: Mode, elected_s: float, verdict: Verdict) -> None:
+    """After a blackhole from 1 s to 9 s, the links may be silent until 17 s."""
+    cut = active(Cut(links=PAIRS, mode=mode), 1.0, 9.0)
+    assert check(timeline=[LIVE, *cut], traces=up(n1=leads(elected_s, None))).verdict is verdict
+
+
+@pytest.mark.parametrize(("served_s", "verdict"), [(25, Verdict.VALID), (29, Verdict.OUTAGE)])
+def test_the_deadline_for_a_write_begins_after_the_backoff_of_client_links(served_s: int, verdict: Verdict) -> None:
+    cut = active(Cut(links=tuple(Link(CLIENT, node) for node in THREE)), 1.0, 9.0)
+    lost = [operation(at_s, PUT, node=node) for at_s in range(2, served_s) for node in THREE]
+    assert check(*lost, operation(served_s, PUT, OK), timeline=[LIVE, *cut], traces=LED).verdict is verdict

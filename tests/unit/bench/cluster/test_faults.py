@@ -39,6 +39,9 @@ EXAMPLES: list[AnyFault] = [
     faults.JoinAtWrongAddress("n2"),
     faults.Cut(sources=("leader",)),
     faults.Cut(links=(Link("n1", "n2"),)),
+    faults.Cut(sources=("n1",), port="peer"),
+    faults.Strand(sources=("n1",), forever=True),
+    faults.Reset(sources=("leader",)),
     faults.Delay(targets=("n2",), latency_ms=40, jitter_ms=5),
     faults.Bandwidth(sources=("n1",), rate_kib_s=16),
     faults.PacketLoss(sources=("n1",), loss=0.3),
@@ -84,7 +87,7 @@ def test_fault_begins_and_ends_in_the_simulator_or_is_refused(fault: AnyFault) -
         began_s = cluster.now_s
         with cluster.run_clients(), cluster.inject(fault) as targets:
             backend.pass_time(cluster.now_s + 0.5)
-            ended_s = cluster.now_s
+            ended_s = began_s if fault.IS_INSTANT else cluster.now_s
         assert targets
         periods = [(it.fault, it.target, it.since_s, it.until_s) for it in fault_periods(cluster.timeline)]
         assert periods == [(fault, target, began_s, ended_s) for target in targets]

@@ -22,6 +22,7 @@ from bench.core.faults import (
     MessageFaults,
     Move,
     Pause,
+    Reset,
     SlowDisk,
 )
 from bench.core.faults.mechanisms import Hits
@@ -122,6 +123,27 @@ def test_held_messages_survive_other_faults() -> None:
         assert wire.arrived == []
     wire.send()
     assert wire.arrived == [1, 2, 3, 4]
+
+
+@pytest.mark.parametrize("fault", [Cut(links=(LINK,), mode=Mode.HOLD), Delay(links=(LINK,), latency_ms=5000)])
+@pytest.mark.parametrize(("link", "arrived"), [(LINK, [2]), (BACK, [1, 2])])
+def test_reset_loses_only_the_messages_that_are_on_its_link(fault: AnyFault, link: Link, arrived: list[int]) -> None:
+    wire = Wire()
+    with wire.cluster.inject(fault):
+        wire.send(1)
+        wire.network.reset([link])
+        wire.send(2)
+    wire.cluster.backend.pass_time(10)
+    assert wire.arrived == arrived
+
+
+def test_reset_ends_at_once_and_only_once() -> None:
+    wire = Wire()
+    with wire.cluster.inject(Reset(links=(LINK,))):
+        wire.send(1)
+        assert wire.arrived == [1]
+        assert not wire.cluster.injector.active()
+    assert list(select(wire.cluster.timeline, FaultEnded)) == [FaultEnded(0, 0, (LINK,), Hits(1, "connection"))]
 
 
 def test_blackhole_drops_held_messages() -> None:

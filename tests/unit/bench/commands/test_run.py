@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 import json
+import re
 from pathlib import Path
 
 import pytest
@@ -151,7 +152,7 @@ def test_unsupported_flaw_skips_scenario_with_reason(tmp_path: Path, monkeypatch
     monkeypatch.setitem(NOT_SIMULATED, "flaws", "nobody knows how to break it")
     result = CliRunner().invoke(cli, ["run", "kill_leader", "--world", "simulated", "--flaw", "forget_vote"])
     assert result.exit_code == 0
-    assert "SKIPPED    0.0 s  kill_leader; flaws: nobody knows how to break it" in result.output
+    assert re.search(r"SKIPPED +[\d.]+ s  kill_leader; flaws: nobody knows how to break it", result.output)
 
 
 def test_list_groups_families_unless_all_is_given() -> None:

@@ -17,7 +17,9 @@ from bench.core.faults import (
     NoMemory,
     PacketLoss,
     PowerLoss,
+    Reset,
     Shutdown,
+    Strand,
 )
 from bench.core.operations import Join
 from bench.core.schedule import Admin, AnyAction, Schedule
@@ -61,7 +63,7 @@ def test_generated_faults_are_sorted_and_cover_every_kind() -> None:
         faults = generate(random.Random(seed), 5).faults
         kinds |= {type(fault) for fault in faults}
         assert [fault.at_s for fault in faults] == sorted(fault.at_s for fault in faults)
-    only_in_rounds = {ClockJump, DamagedFile, FailedFsync, PacketLoss, PowerLoss, Shutdown}
+    only_in_rounds = {ClockJump, DamagedFile, FailedFsync, PacketLoss, PowerLoss, Reset, Shutdown, Strand}
     only_by_hand = {DiskLoss, NoMemory}
     assert kinds == set(get_args(AnyAction)) - only_in_rounds - only_by_hand
 

@@ -132,19 +132,18 @@ def test_bypass_is_a_note_on_a_failure(error: Exception, verdict: Verdict, tmp_p
     assert any("n1->n2 was bypassed" in note for note in run.findings[0].notes)
 
 
-def test_heal_reports_bypassed_links_and_affected_messages(
+def test_heal_reports_bypassed_links_and_affected_traffic(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     response = {
         "links": ["ada->bo", "cy->bo"],
         "still_faulty": {},
         "bypassed": ["cy->bo"],
-        "affected": 1,
+        "affected": {"packet": 1, "byte": 20},
         "cancelled": [],
-        "counted": "message",
     }
     monkeypatch.setattr("bench.commands.faults.send_command", lambda *_, **__: response)
     assert CliRunner().invoke(cli, ["heal"]).output.splitlines() == [
         "healed: ada->bo, cy->bo (bypassed)",
-        "affected by the faults: 1 message between nodes",
+        "affected by the faults: 1 packet and 20 bytes",
     ]

@@ -217,3 +217,11 @@ def test_refusing_and_healing_a_blackhole_close_client_connections() -> None:
         with cutting(wire.network, [client], mode):
             pass
     assert wire.broken == [(), ("a",), ("a",), (), (), ()]
+
+
+def test_a_reset_closes_client_connections_but_crosses_no_blackhole() -> None:
+    wire = Wire()
+    with cutting(wire.network, [Link(CLIENT, "a")], Mode.BLACKHOLE):
+        wire.network.reset([Link(CLIENT, "a"), Link(CLIENT, "b")])
+        assert wire.broken[-1] == ("b",)
+    assert wire.broken[-1] == ("a",)

@@ -336,5 +336,3 @@ def test_missing_or_invalid_status_is_none(stub_server: tuple[Address, list[byte
     for reply in (b"", b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}"):
         replies.append(reply)
         assert KonsulSystem().status(node) is None
-        replies.append(reply)
-        assert KonsulSystem().messages_sent(node) is None

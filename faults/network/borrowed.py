@@ -1,0 +1,189 @@
+"""The TCP sockets of a descendant process, duplicated into this one with pidfd_getfd(2).
+
+An option that is set on a duplicate also applies to the original, and the connection stays open until both are closed.
+"""
+
+import contextlib
+import ctypes
+import errno
+import functools
+import os
+import signal
+import socket
+import struct
+from collections.abc import Callable, Iterable, Iterator
+from pathlib import Path
+from typing import NamedTuple
+
+from faults.links import LOCALHOST, Address
+from faults.processes.managed import launch
+from faults.unpatched import time
+
+PIDFD_GETFD = 438
+IP_MINTTL = 21
+SO_MEMINFO = 55
+SO_COOKIE = 57
+MAX_TTL = 255
+SOCKADDR_BYTES = 16
+ESTABLISHED = 1
+LISTEN = 10
+TCP_INFO = struct.Struct("=B23xI16xI4xI96xII")
+"""The fields of `TcpInfo` in the kernel's `struct tcp_info`."""
+MEMINFO = struct.Struct("=32xI")
+"""SK_MEMINFO_DROPS."""
+PROBE_S = 0.1
+
+# Unlike CDLL, PyDLL keeps the GIL. Regaining it from busy clients for each socket made a heal take 130 ms.
+_LIBC = ctypes.PyDLL(None, use_errno=True)
+
+
+class TcpInfo(NamedTuple):
+    state: int
+    unaccepted: int
+    """For a listener, the connections that wait to be accepted."""
+    sent_ms_ago: int
+    """The time since data was last sent, or else since the connection opened."""
+    received_ms_ago: int
+    segments_received: int
+    segments_sent: int
+    """Both count only segments with data."""
+
+
+class TcpSocket(socket.socket):
+    """A socket with the Linux options that link faults need."""
+
+    @property
+    def cookie(self) -> bytes:
+        """The kernel's unique ID of the socket, which all its duplicates share."""
+        return self.getsockopt(socket.SOL_SOCKET, SO_COOKIE, 8)
+
+    def local_address(self) -> Address:
+        return self._address(_LIBC.getsockname)
+
+    def remote_address(self) -> Address:
+        """Return the IPv4 address of the other end, whose port is 0 if the socket is not connected."""
+        return self._address(_LIBC.getpeername)
+
+    def _address(self, query: Callable[..., int]) -> Address:
+        sockaddr = ctypes.create_string_buffer(SOCKADDR_BYTES)
+        query(self.fileno(), sockaddr, ctypes.byref(ctypes.c_int(SOCKADDR_BYTES)))
+        return Address(socket.inet_ntoa(sockaddr.raw[4:8]), int.from_bytes(sockaddr.raw[2:4]))
+
+    def info(self) -> TcpInfo:
+        return TcpInfo(*TCP_INFO.unpack(self.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, TCP_INFO.size)))
+
+    def dropped_packets(self) -> int:
+        (dropped,) = MEMINFO.unpack(self.getsockopt(socket.SOL_SOCKET, SO_MEMINFO, MEMINFO.size))
+        return int(dropped)
+
+    def set_deaf(self, is_deaf: bool) -> None:
+        """Make the kernel drop all incoming packets before TCP sees them, by requiring the highest TTL (RFC 5082)."""
+        self.setsockopt(socket.IPPROTO_IP, IP_MINTTL, MAX_TTL if is_deaf else 0)
+
+    def set_keepalive(self, idle_s: int | None) -> None:
+        """Probe the other end after this idle time, or never."""
+        if idle_s is not None:
+            self.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, idle_s)
+        self.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, idle_s is not None)
+
+    def reset_on_close(self) -> None:
+        """Make the last close send one RST, instead of a FIN that is repeated until it arrives."""
+        self.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+
+    def reset(self) -> None:
+        """Discard the connection's buffers and send an RST now, by connecting to AF_UNSPEC (connect(2))."""
+        unspecified = bytes(SOCKADDR_BYTES)
+        if _LIBC.connect(self.fileno(), unspecified, len(unspecified)) != 0:
+            raise OSError(ctypes.get_errno(), "cannot reset a connection")
+
+    def close(self) -> None:
+        if self.fileno() >= 0:
+            _LIBC.close(self.detach())
+
+
+def borrow_sockets(pid: int) -> Iterator[TcpSocket]:
+    """Yield a duplicate of each TCP socket of a process. The caller closes them.
+
+    Raises OSError if the kernel forbids that, or if this process has no descriptors left.
+    """
+    try:
+        yield from _borrow_sockets(pid)
+    except (ProcessLookupError, FileNotFoundError):
+        pass
+    except PermissionError:
+        if not _is_exiting(pid):
+            raise
+
+
+def _is_exiting(pid: int) -> bool:
+    """Return whether a process has released its memory. From then on, only root may list its descriptors."""
+    try:
+        return Path(f"/proc/{pid}/statm").read_text().startswith("0 ")
+    except (ProcessLookupError, FileNotFoundError):
+        return True
+
+
+def _borrow_sockets(pid: int) -> Iterator[TcpSocket]:
+    with contextlib.ExitStack() as end:
+        process = os.pidfd_open(pid)
+        end.callback(_LIBC.close, process)
+        for name in os.listdir(f"/proc/{pid}/fd"):  # noqa: PTH208
+            duplicate = _LIBC.syscall(PIDFD_GETFD, process, int(name), 0)
+            if duplicate >= 0:
+                yield from _if_tcp(duplicate)
+            elif (code := ctypes.get_errno()) != errno.EBADF:  # The process may just have closed it.
+                raise OSError(code, os.strerror(code))
+
+
+def _if_tcp(descriptor: int) -> Iterator[TcpSocket]:
+    try:
+        borrowed = TcpSocket(fileno=descriptor)
+    except OSError:
+        _LIBC.close(descriptor)
+        return
+    if borrowed.type == socket.SOCK_STREAM and borrowed.family in (socket.AF_INET, socket.AF_INET6):
+        yield borrowed
+    else:
+        borrowed.close()
+
+
+def reset_on_exit(pids: Iterable[int]) -> None:
+    """Apply `TcpSocket.reset_on_close` to all sockets of these processes. Raises OSError.
+
+    Skips a process that has forbidden access to itself (PR_SET_DUMPABLE). Its peers get a FIN once packets pass again.
+    """
+    for pid in pids:
+        with contextlib.suppress(PermissionError):
+            for borrowed in borrow_sockets(pid):
+                with borrowed:
+                    borrowed.reset_on_close()
+
+
+@functools.cache
+def why_no_packet_drops() -> str | None:
+    """Return why sockets of other processes cannot be made deaf here, or None. Probes once, with a real process."""
+    child = launch(signal.pause, (), name="probe")
+    try:
+        for borrowed in borrow_sockets(child.pid):
+            borrowed.close()
+    except (OSError, AttributeError) as error:  # A Python that was built for an old kernel lacks os.pidfd_open.
+        advice = "in Docker, add --cap-add SYS_PTRACE; elsewhere, use Linux 5.6 with kernel.yama.ptrace_scope below 2"
+        return f"pidfd_getfd is not available ({error}); {advice}"
+    finally:
+        child.kill()
+    if not _deaf_listener_drops():
+        return "IP_MINTTL drops no packet here; use a Linux kernel with net.ipv4.ip_default_ttl below 255"
+    return None
+
+
+def _deaf_listener_drops() -> bool:
+    with contextlib.suppress(OSError), TcpSocket() as listener, socket.socket() as client:
+        listener.set_deaf(True)
+        listener.bind((LOCALHOST, 0))
+        listener.listen()
+        client.setblocking(False)
+        client.connect_ex(listener.getsockname())
+        if not listener.dropped_packets():  # Loopback delivers at once, unless the kernel is busy.
+            time.sleep(PROBE_S)
+        return listener.dropped_packets() > 0
+    return False

@@ -1,0 +1,384 @@
+"""Real packet loss without privileges, on Toxiproxy's own sockets.
+
+    source node <--> [ socket | Toxiproxy | socket ] <--> target node
+
+A *deaf* socket drops every packet that its node sends (`TcpSocket.set_deaf`). That node gets no acknowledgement, so its
+kernel retransmits, blocks and times out as behind a firewall. A deaf listener drops attempts to connect.
+
+The firewall keeps a duplicate of each affected connection's sockets. Toxiproxy can then neither pass on a close, nor
+drop a socket that is still deaf. tools/network compares the result with nftables.
+"""
+
+import math
+import os
+import socket
+from collections import Counter, defaultdict
+from collections.abc import Callable, Collection, Iterable, Mapping
+from dataclasses import dataclass
+
+from faults.links import CLIENT, Route
+from faults.network.borrowed import ESTABLISHED, LISTEN, TcpInfo, TcpSocket, borrow_sockets
+from faults.network.sockets import keepalives_due_s
+from faults.network.toxiproxy import ToxiproxyError, ToxiproxyServer
+from faults.unpatched import time
+
+Rules = Mapping[Route, frozenset[str]]
+"""The routes that take no new connection, each with the ends whose packets are also dropped on open connections."""
+
+STALL_S = 0.2
+"""Under a one-way cut, the other direction delivers until it misses its acknowledgements: TCP's shortest timeout."""
+SETTLE_S = 0.5
+"""The longest wait for Toxiproxy to finish opening connections. It takes a millisecond, unless the target is stuck."""
+BUSY_SETTLE_S = 3.0
+"""The same while Toxiproxy runs or waits for a core."""
+SETTLE_POLL_S = 0.0005
+RESCAN_S = 1.0
+"""After a change, the pauses between scans double up to this. Scans end this long after the last rule."""
+TICK_S = 0.02
+"""The error of the kernel's timestamps, which count in ticks of up to 10 ms."""
+
+
+@dataclass(eq=False)
+class _End:
+    """A proxy's socket of one connection."""
+
+    socket: TcpSocket
+    route: Route
+    node: str
+    """The node at its other end."""
+    ports: tuple[int, int]
+    """The node's port and the proxy's."""
+    deaf_since_s: float = math.inf
+    segments_heard: int = 0
+    """The segments of data that it had received by then."""
+    stalls_s: float | None = None
+    """The time at which it becomes deaf under a cut of the other direction."""
+    strands: int = 0
+    is_reset: bool = False
+    """Whether an RST waits for the cut to heal."""
+
+    @property
+    def faces_source(self) -> bool:
+        return self.node == self.route.link.source
+
+
+class Firewall:
+    """The packet filter of `servers`, which are keyed by the source of their routes. Not thread-safe.
+
+    Each source needs its own server, because only the process shows which link a socket to a target belongs to.
+    """
+
+    def __init__(self, servers: Mapping[str, ToxiproxyServer]) -> None:
+        self.rules: Rules = {}
+        self.dropped = Counter[Route]()
+        """The packets dropped so far, as of the last `count` or `maintain`."""
+        self.leaks: set[Route] = set()
+        """The routes on which bytes have passed although their packets were to be dropped."""
+        self.client_inodes: set[int] = set()
+        """The sockets of client links that have been duplicated into this process."""
+        self._servers = servers
+        self._held: dict[bytes, _End] = {}
+        self._stand_ins: dict[Route, TcpSocket] = {}
+        self._counted: dict[bytes, int] = {}
+        """The kernel's count of dropped packets for each listener and held socket, as of the last look."""
+        self._since_s: dict[tuple[Route, str], float] = {}
+        """The time since which a rule has dropped each sender's packets."""
+        self._changed_s: dict[str, float] = {}
+        self._next_scan_s: dict[str, float] = {}
+
+    # Cuts
+
+    def add_rules(self, rules: Rules) -> None:
+        """Drop what these rules say, in addition to the present ones. Nothing that is sent afterwards passes."""
+        merged = {route: senders | self.rules.get(route, senders) for route, senders in rules.items()}
+        changed = [route for route in merged if merged[route] != self.rules.get(route)]
+        self.rules = {**self.rules, **merged}
+        self._note_change(changed)  # If the rest fails, `maintain` catches up.
+        self._hold_connections([route for route in changed if merged[route]])
+        for route, senders in merged.items():
+            for sender in senders:
+                self._since_s.setdefault((route, sender), time.monotonic())
+
+    def keep_rules(self, rules: Rules) -> None:
+        """Stop dropping whatever these rules, which have been added, do not drop."""
+        changed = [route for route in self.rules if self.rules[route] != rules.get(route)]
+        self.rules = rules
+        self._since_s = {key: since_s for key, since_s in self._since_s.items() if key[1] in rules.get(key[0], ())}
+        self._note_change(changed)
+        try:
+            for source in _sources(changed):
+                self._scan(source)  # Listeners come first, because a node that gets an RST reconnects at once.
+        finally:
+            self._release()
+
+    def stand_in_for(self, routes: Collection[Route]) -> None:
+        """Run a deaf listener for exactly these routes, whose proxies are disabled. Raises ToxiproxyError.
+
+        Enabling a proxy instead would let connections pass until its new listener is deaf.
+        """
+        for route in self._stand_ins.keys() - routes:
+            with self._stand_ins.pop(route) as listener:
+                self._count_drops(route, listener)
+                del self._counted[listener.cookie]
+                listener.shutdown(socket.SHUT_RDWR)  # A fork of this process would keep the port from Toxiproxy.
+        for route in routes - self._stand_ins.keys():
+            if not self._servers[route.link.source].is_stopped:
+                self._stand_ins[route] = _deaf_listener(route)
+                self._count_drops(route, self._stand_ins[route])
+
+    # Faults of open connections
+
+    def strand(self, routes: Collection[Route]) -> Callable[[Collection[Route]], None]:
+        """Drop all packets of the connections that are open now. Return the function that ends that on some routes."""
+        stranded = self._hold_connections(routes)
+        for end in stranded:
+            end.strands += 1
+            _deafen(end)
+
+        def release(some: Collection[Route]) -> None:
+            for end in stranded:
+                if end.route in some:
+                    end.strands -= 1
+            self._release()
+
+        return release
+
+    def reset(self, routes: Collection[Route]) -> int:
+        """Reset the open connections, and return their number. An RST does not cross a cut, but waits for its heal."""
+        ends = [end for end in self._hold_connections(routes) if not end.is_reset]
+        for end in ends:
+            end.is_reset = True
+        self._release()
+        return sum(end.faces_source for end in ends)
+
+    # Upkeep
+
+    def count(self, routes: Iterable[Route]) -> None:
+        """Bring `dropped` and `leaks` up to date for these routes."""
+        for source in _sources(route for route in routes if route in self.rules):
+            self._scan(source)
+        for route, listener in self._stand_ins.items():
+            self._count_drops(route, listener)
+        for end in self._held.values():
+            self._inspect(end)
+
+    def maintain(self) -> None:
+        """Stall the other direction of one-way cuts, and catch late connections. Call this every 50 ms."""
+        self._release()  # A fault that failed to begin may have left sockets behind.
+        now_s = time.monotonic()
+        for source, due_s in list(self._next_scan_s.items()):
+            if due_s <= now_s:
+                is_quiet = self._scan(source)
+                age_s = now_s - self._changed_s[source]
+                self._next_scan_s[source] = now_s + min(age_s, RESCAN_S)
+                if is_quiet and age_s > RESCAN_S and source not in _sources(self.rules):
+                    del self._next_scan_s[source]
+        for end in self._held.values():
+            self._inspect(end)
+        self._stall_other_directions()
+
+    def clear(self) -> None:
+        """Close all duplicates and forget the rules. The sockets stay deaf, so the servers must stop too."""
+        self.rules = {}
+        self._since_s.clear()
+        self._next_scan_s.clear()
+        self.stand_in_for([])
+        for end in self._held.values():
+            with end.socket:
+                end.socket.reset_on_close()
+        self._held.clear()
+        self._counted.clear()
+
+    def _note_change(self, routes: Iterable[Route]) -> None:
+        for source in _sources(routes):
+            self._changed_s[source] = time.monotonic()
+            self._next_scan_s[source] = time.monotonic() + TICK_S
+
+    # Finding sockets
+
+    def _hold_connections(self, routes: Collection[Route]) -> list[_End]:
+        """Hold the sockets of all connections on these routes, including those that Toxiproxy is just opening."""
+        began_s = time.monotonic()
+        # Toxiproxy can accept a connection after a scan has listed its sockets, so one quiet scan proves nothing.
+        quiet_scans = dict.fromkeys(_sources(routes), 0)
+        while unsettled := [source for source, count in quiet_scans.items() if count < 2]:
+            waited_s = time.monotonic() - began_s
+            is_stuck = waited_s > SETTLE_S and not any(self._servers[source].is_busy() for source in unsettled)
+            for source in unsettled:
+                is_quiet = self._scan(source, routes)
+                quiet_scans[source] = quiet_scans[source] + 1 if is_quiet else 0
+            if is_stuck or waited_s > BUSY_SETTLE_S:
+                break  # `maintain` finds the rest, and reports a leak if any bytes have passed by then.
+            if 0 in quiet_scans.values():
+                time.sleep(SETTLE_POLL_S)
+        return [end for end in self._held.values() if end.route in routes]
+
+    def _scan(self, source: str, holding: Collection[Route] = ()) -> bool:
+        """Apply the rules to a server's sockets, and also hold the connections of the routes `holding`.
+
+        Returns False if the server may be in the middle of opening a connection on one of those. Without `holding`,
+        returns False if any connection waits to be accepted, since it may have inherited deafness.
+        """
+        server = self._servers[source]
+        seen: dict[tuple[Route, str], list[TcpInfo]] = defaultdict(list)
+        is_accepting = False
+        pid = server.pid
+        for borrowed in borrow_sockets(pid) if pid else ():
+            with borrowed:
+                if source == CLIENT:
+                    self.client_inodes.add(os.fstat(borrowed.fileno()).st_ino)
+                info = borrowed.info()
+                if info.state == LISTEN:
+                    route = self._filter_listener(server, borrowed)
+                    if route in holding or not holding:
+                        is_accepting |= borrowed.info().unaccepted > 0
+                elif end := self._held.get(borrowed.cookie) or _identify(server, borrowed):
+                    seen[end.route, end.node].append(info)
+                    self._filter_connection(end, hold=end.route in holding)
+        sides = ((seen[route, source], seen[route, route.link.target]) for route in holding)
+        return not is_accepting and not any(_may_be_dialling(server, *side) for side in sides)
+
+    def _filter_listener(self, server: ToxiproxyServer, listener: TcpSocket) -> Route | None:
+        route = server.routes_by_listener.get(listener.local_address())
+        if route is not None:
+            self._count_drops(route, listener)
+            listener.set_deaf(route in self.rules)
+        return route
+
+    def _filter_connection(self, end: _End, *, hold: bool) -> None:
+        senders = self.rules.get(end.route, ())
+        if end.socket.cookie not in self._held:
+            if end.node not in senders:
+                end.socket.set_deaf(False)  # A connection that opens just as a cut begins inherits from its listener.
+            if not (senders or hold):
+                return
+            end.socket = TcpSocket(fileno=end.socket.detach())
+            end.socket.set_keepalive(None)  # Toxiproxy's own probes would reveal a dead peer.
+            self._held[end.socket.cookie] = end
+            self._count_drops(end.route, end.socket)
+        if end.node in senders and math.isinf(end.deaf_since_s):
+            _deafen(end)
+            if _received_s(end.socket) > self._since_s.get((end.route, end.node), math.inf) + TICK_S:
+                self.leaks.add(end.route)
+
+    # Held sockets
+
+    def _count_drops(self, route: Route, of: TcpSocket) -> None:
+        total = of.dropped_packets()
+        self.dropped[route] += total - self._counted.get(of.cookie, total)
+        self._counted[of.cookie] = total
+
+    def _inspect(self, end: _End) -> None:
+        self._count_drops(end.route, end.socket)
+        # Each sign alone misleads: a segment can be on its way into TCP, and ticks lag on a busy virtual machine.
+        has_more = end.socket.info().segments_received > end.segments_heard
+        if has_more and _received_s(end.socket) > end.deaf_since_s + TICK_S:
+            self.leaks.add(end.route)
+
+    def _stall_other_directions(self) -> None:
+        """Deafen each socket whose node would by now miss an acknowledgement, of data or of a keepalive probe."""
+        hearing = [end for end in self._held.values() if math.isinf(end.deaf_since_s)]
+        due_s = keepalives_due_s() if any(end.stalls_s is None for end in hearing) else {}
+        now_s = time.monotonic()
+        for end in hearing:
+            cut_s = min(self._since_s.get((end.route, node), now_s) for node in end.route.link)
+            if end.stalls_s is None:
+                probe_s = now_s + due_s.get(end.ports, math.inf)
+                end.stalls_s = max(cut_s + STALL_S, probe_s - STALL_S)
+            if (received_s := _received_s(end.socket)) > cut_s:
+                end.stalls_s = min(end.stalls_s, received_s + STALL_S)
+            if end.stalls_s <= now_s:
+                _deafen(end)
+
+    def _release(self) -> None:
+        """Give back the sockets that no rule and no strand needs any more."""
+        uncut = [end for end in self._held.values() if not self.rules.get(end.route)]
+        released = [end for end in uncut if end.is_reset or not end.strands]
+        _relay_half_open([end for end in released if not end.is_reset])
+        for end in released:
+            self._inspect(end)
+            if end.is_reset:
+                end.socket.reset()
+        for end in released:
+            with end.socket:
+                end.socket.set_deaf(False)
+                del self._held[end.socket.cookie]
+                del self._counted[end.socket.cookie]
+
+
+def _sources(routes: Iterable[Route]) -> set[str]:
+    return {route.link.source for route in routes}
+
+
+def _deaf_listener(route: Route) -> TcpSocket:
+    listener = TcpSocket()
+    try:
+        listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        listener.set_deaf(True)
+        listener.bind(route.listen)
+        listener.listen()
+    except OSError as error:
+        listener.close()
+        raise ToxiproxyError(f"cannot listen on {route.listen} for {route.name}: {error.strerror}") from error
+    return listener
+
+
+def _deafen(end: _End) -> None:
+    if math.isinf(end.deaf_since_s):
+        end.socket.set_deaf(True)
+        end.deaf_since_s = time.monotonic()
+        end.segments_heard = end.socket.info().segments_received
+
+
+def _identify(server: ToxiproxyServer, borrowed: TcpSocket) -> _End | None:
+    """Return the socket's place in a route, or None if it is unconnected or serves Toxiproxy's API."""
+    local = borrowed.local_address()
+    remote = borrowed.remote_address()
+    if not remote.port:
+        return None
+    if route := server.routes_by_listener.get(local):
+        return _End(borrowed, route, route.link.source, (remote.port, local.port))
+    if route := server.routes_by_upstream.get(remote):
+        return _End(borrowed, route, route.link.target, (remote.port, local.port))
+    return None
+
+
+def _may_be_dialling(server: ToxiproxyServer, to_source: list[TcpInfo], to_target: list[TcpInfo]) -> bool:
+    """Return whether a proxy may have accepted a connection for which it has not yet reached the target."""
+    unanswered = [info for info in to_source if info.segments_sent == 0]
+    if not any(info.sent_ms_ago < 1000 * BUSY_SETTLE_S for info in unanswered):
+        return False
+    if len(to_source) != len(to_target) or any(info.state != ESTABLISHED for info in to_source + to_target):
+        return True
+    # The numbers are also equal if Toxiproxy has closed just one socket of another connection so far.
+    silent = [info for info in to_target if info.segments_received == 0]
+    return len(unanswered) > len(silent) and server.is_busy()
+
+
+def _received_s(connection: TcpSocket) -> float:
+    """Return the time at which the connection last received data."""
+    now_s = time.monotonic()
+    info = connection.info()
+    return now_s - info.received_ms_ago / 1000 if info.segments_received else -math.inf
+
+
+def _relay_half_open(ends: Collection[_End]) -> None:
+    """Let a node learn that its peer has lost their connection in the way that it would without a proxy.
+
+    The proxy's kernel acknowledges the node's keepalive probes, so the proxy must probe the peer as soon. If the peer
+    then responds with an RST, Toxiproxy would pass that on as an orderly close.
+    """
+    due_s = keepalives_due_s() if ends else {}
+    # Toxiproxy does not show which two sockets form a connection, so all those of the other side count.
+    probes_s: dict[tuple[Route, bool], list[float]] = {(end.route, end.faces_source): [] for end in ends}
+    for end in ends:
+        if end.ports in due_s:
+            probes_s[end.route, end.faces_source].append(due_s[end.ports])
+    for end in ends:
+        opposite_s = probes_s.get((end.route, not end.faces_source))
+        # If both nodes have lost the connection, only a probe makes Toxiproxy close its sockets.
+        probe_s = min(opposite_s or [0.0])
+        if end.ports in due_s and opposite_s == []:
+            end.socket.reset_on_close()
+        elif end.ports not in due_s and probe_s < math.inf:
+            end.socket.set_keepalive(max(1, math.ceil(probe_s)))

@@ -1,0 +1,56 @@
+"""The bytes that nodes have sent into proxies, according to the kernel's counters for Toxiproxy's sockets."""
+
+from collections import Counter
+from collections.abc import Collection, Mapping
+
+from faults.links import Route
+from faults.network.sockets import open_connections, socket_inodes
+from faults.network.toxiproxy import ToxiproxyServer
+from faults.unpatched import time
+
+MAX_PAUSE_S = 0.5
+
+
+class ByteCounter:
+    """The bytes that the proxies of `servers` have received from each end. Not thread-safe.
+
+    A connection takes its counter with it when it closes, so the totals can be too low, but never too high.
+    """
+
+    def __init__(self, servers: Mapping[str, ToxiproxyServer]) -> None:
+        self.from_source = Counter[Route]()
+        self.from_target = Counter[Route]()
+        self._servers = servers
+        self._counted: dict[int, int] = {}
+        """The bytes of each open connection as of its last count, by inode."""
+        self._watched: Collection[Route] = ()
+        self._watched_since_s = 0.0
+        self._due_s = 0.0
+
+    def count(self, routes: Collection[Route]) -> None:
+        """Bring the totals of these routes up to date."""
+        connections = {connection.inode: connection for connection in open_connections()}
+        self._counted = {inode: counted for inode, counted in self._counted.items() if inode in connections}
+        for source in {route.link.source for route in routes}:
+            server = self._servers[source]
+            by_port = {route.listen.port: route for route in server.routes}
+            for inode in connections.keys() & socket_inodes(server.pid) if server.pid else ():
+                connection = connections[inode]
+                received = connection.bytes_received()
+                growth = received - self._counted.get(inode, 0)
+                self._counted[inode] = received
+                if route := by_port.get(connection.local_port):
+                    self.from_source[route] += growth
+                elif route := server.routes_by_upstream.get(connection.remote_address()):
+                    self.from_target[route] += growth
+
+    def count_if_due(self, routes: Collection[Route]) -> None:
+        """Count these routes at growing intervals, to see the connections that close during a fault."""
+        now_s = time.monotonic()
+        if routes != self._watched:
+            self._watched = routes
+            self._watched_since_s = now_s
+            self._due_s = now_s
+        if routes and self._due_s <= now_s:
+            self.count(routes)
+            self._due_s = now_s + min(now_s - self._watched_since_s, MAX_PAUSE_S)

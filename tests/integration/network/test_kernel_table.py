@@ -1,0 +1,45 @@
+"""Programs see the bench's faults as those of a real kernel. `python -m tools.network.compare --record` records it."""
+
+from pathlib import Path
+
+import pytest
+
+from faults.network.borrowed import why_no_packet_drops
+from tools.network.compare import observe_bench, read_table, report, without_figures
+from tools.network.observations import OBSERVATIONS
+
+QUICK = [name for name, observation in OBSERVATIONS.items() if observation.is_quick]
+SLOW = [name for name in OBSERVATIONS if name not in QUICK]
+
+
+def results_of(names: list[str], toxiproxy: Path) -> dict[str, str]:
+    if reason := why_no_packet_drops():
+        pytest.skip(reason)
+    return {name: without_figures(result) for name, result in observe_bench(names, toxiproxy).items()}
+
+
+def test_the_table_has_every_observation() -> None:
+    assert list(read_table()) == list(OBSERVATIONS)
+
+
+@pytest.mark.timeout(300)
+def test_the_quick_rows_agree_with_the_kernel(toxiproxy: Path) -> None:
+    """The rows mostly wait, so one test plays them side by side."""
+    kernel = read_table()
+    assert results_of(QUICK, toxiproxy) == {name: kernel[name] for name in QUICK}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("name", SLOW)
+def test_a_row_differs_from_the_kernel_exactly_if_that_is_known(name: str, toxiproxy: Path) -> None:
+    result = results_of([name], toxiproxy)[name]
+    if OBSERVATIONS[name].known_difference:
+        assert result != read_table()[name]
+    else:
+        assert result == read_table()[name]
+
+
+def test_only_an_unknown_difference_fails_the_comparison() -> None:
+    kernel = read_table()
+    assert report(kernel, {"cut: blocking connect": "ETIMEDOUT (3.1 s)", "no fault: peer resets": "EOF"})
+    assert not report(kernel, {"cut: blocking connect": "connected"})

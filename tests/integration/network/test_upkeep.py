@@ -1,0 +1,87 @@
+"""The network returns to the state of its active faults after a failure of its own."""
+
+import errno
+import os
+import signal
+import socket
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+from unittest import mock
+
+import pytest
+
+from bench.live.waiting import wait_until
+from faults.network.borrowed import borrow_sockets, why_no_packet_drops
+from faults.network.sockets import open_sockets
+from tools.network.bench_world import BenchWorld
+
+NO_DESCRIPTORS = OSError(errno.EMFILE, "Too many open files")
+
+
+@pytest.fixture
+def world(toxiproxy: Path) -> Iterator[BenchWorld]:
+    if reason := why_no_packet_drops():
+        pytest.skip(reason)
+    with BenchWorld(toxiproxy) as opened:
+        opened.start("a")
+        opened.start("b")
+        opened.establish()
+        yield opened
+
+
+def test_a_heal_without_descriptors_is_completed_later(world: BenchWorld) -> None:
+    world.cut()
+    exhausted = mock.patch("os.pidfd_open", side_effect=NO_DESCRIPTORS)
+    with world.network.faults.lock, exhausted, pytest.raises(OSError, match="open files"):
+        world.heal()
+    world.a.send()
+    assert world.b.receive(10).startswith("data")
+    world.establish()
+
+
+def test_a_power_loss_that_fails_to_begin_leaves_no_cut(world: BenchWorld) -> None:
+    pid = world.b.pid()
+    exhausted = mock.patch("os.pidfd_open", side_effect=NO_DESCRIPTORS)
+    with world.network.faults.lock, exhausted, pytest.raises(OSError, match="open files"):
+        world.power_off("b")
+    os.kill(pid, signal.SIGCONT)
+    world.cut()  # The next change must not bring the power loss back.
+    world.heal()
+    world.establish()
+
+
+def test_toxiproxy_closes_a_connection_that_both_nodes_lost_in_a_cut(world: BenchWorld) -> None:
+    pid = world.servers["a"].pid
+    assert pid is not None
+
+    def is_closed() -> bool:
+        remotes = [remote for _, _, remote in open_sockets([pid], ["TCP"]) if remote]
+        return not any(remote.reaches(world.addresses["b"]) for remote in remotes)
+
+    world.cut()
+    world.a.reset()
+    world.b.reset()
+    assert not is_closed()
+    world.heal()
+    wait_until(is_closed, "Toxiproxy closes the connection", 10)
+
+
+def test_bytes_that_pass_a_cut_are_reported(world: BenchWorld) -> None:
+    route = world.routes["a"]
+    with socket.create_connection(route.listen) as connection:
+        connection.setsockopt(socket.IPPROTO_IP, socket.IP_TTL, 255)
+        world.cut()
+
+        def is_reported() -> bool:
+            connection.sendall(b"x")
+            return world.network.leaks() == {route.link}
+
+        wait_until(is_reported, "the leak is reported", 10)
+
+
+def test_a_zombie_has_no_sockets() -> None:
+    """Only root may list the descriptors of a zombie."""
+    with subprocess.Popen(["true"]) as child:
+        os.waitid(os.P_PID, child.pid, os.WEXITED | os.WNOWAIT)
+        assert list(borrow_sockets(child.pid)) == []

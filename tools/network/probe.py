@@ -1,0 +1,147 @@
+"""The program of one host. It listens, and makes the socket calls that arrive on a Unix socket as lines of JSON.
+
+It runs as `python probe.py CONTROL HOST PORT`, and imports only the standard library.
+"""
+
+import errno
+import json
+import os
+import select
+import socket
+import struct
+import sys
+import time
+
+SILENCE_S = 2.0
+"""The default wait, after which a call reports silence."""
+FLOOD_BYTES = 200_000_000
+CHUNK_BYTES = 1 << 16
+NOTABLE_S = 0.09
+
+
+class Probe:
+    """A listener and the latest connection. A remote call that fails returns the name of its errno, or "silence"."""
+
+    def __init__(self, host: str, port: int) -> None:
+        self._host = host
+        self._listener = socket.create_server((host, port))
+        self._connection = socket.socket()
+
+    def pid(self) -> int:
+        return os.getpid()
+
+    def connect(self, host: str, port: int, wait_s: float | None) -> str:
+        """Connect without blocking. If `wait_s` is None, block until the kernel gives up after one repeated SYN."""
+        self._use(socket.socket())
+        self._connection.bind((self._host, 0))
+        if wait_s is None:
+            self._connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_SYNCNT, 1)
+            self._connection.connect((host, port))
+            return "connected"
+        self._connection.setblocking(False)
+        code = self._connection.connect_ex((host, port))
+        if code != errno.EINPROGRESS:
+            return f"{errno.errorcode.get(code, 'connected')} without EINPROGRESS"
+        return self.finish_connect(wait_s)
+
+    def finish_connect(self, wait_s: float) -> str:
+        if not self._is_writable(wait_s):
+            return "silence"
+        code = self._connection.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
+        return errno.errorcode.get(code, "connected")
+
+    def accept(self, wait_s: float = 1.0) -> str:
+        self._listener.settimeout(wait_s)
+        connection, _ = self._listener.accept()
+        self._use(connection)
+        return "accepted"
+
+    def send(self, *, count: int = 1, pause_s: float = 0.0, size: int = 1) -> None:
+        self._connection.settimeout(60)
+        for _ in range(count):
+            self._connection.sendall(bytes(size))
+            time.sleep(pause_s)
+
+    def receive(self, wait_s: float = SILENCE_S) -> str:
+        self._connection.settimeout(wait_s)
+        return "data" if self._connection.recv(CHUNK_BYTES) else "EOF"
+
+    def count_bytes(self, wait_s: float = 0.5, enough: int = FLOOD_BYTES) -> int:
+        """Read until EOF, a silence or `enough` bytes, and return their number."""
+        total = 0
+        while total < enough and select.select([self._connection], [], [], wait_s)[0]:
+            data = self._connection.recv(CHUNK_BYTES)
+            if not data:
+                break
+            total += len(data)
+        return total
+
+    def flood(self) -> str:
+        """Send until the connection blocks for a second."""
+        total = 0
+        self._connection.setblocking(False)
+        while total < FLOOD_BYTES:
+            if not self._is_writable(1):
+                return f"blocks ({total / 1e6:.2f} MB)"
+            total += self._connection.send(bytes(CHUNK_BYTES))
+        return "never blocks"
+
+    def set_keepalive(self) -> None:
+        """Give the connection up after 4 s without a response to probes."""
+        self._connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, 1)
+        self._connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, 1)
+        self._connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, 3)
+        self._connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+
+    def set_user_timeout(self) -> None:
+        """Give the connection up after 2 s without an acknowledgement of data."""
+        self._connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, 2000)
+
+    def close(self) -> None:
+        self._connection.close()
+
+    def reset(self) -> None:
+        self._connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        self._connection.close()
+
+    def half_close(self) -> None:
+        self._connection.shutdown(socket.SHUT_WR)
+
+    def peer(self) -> list[str | int]:
+        return list(self._connection.getpeername())
+
+    def _use(self, connection: socket.socket) -> None:
+        self._connection.close()
+        self._connection = connection
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+
+    def _is_writable(self, wait_s: float) -> bool:
+        _, writable, _ = select.select([], [self._connection], [], wait_s)
+        return bool(writable)
+
+
+def respond(probe: Probe, request: str) -> object:
+    """Make one call. A result in words also gets the time that it took, in parentheses."""
+    name, arguments, keywords = json.loads(request)
+    began_s = time.monotonic()
+    try:
+        result = getattr(probe, name)(*arguments, **keywords)
+    except OSError as error:
+        result = errno.errorcode[error.errno] if error.errno else "silence"
+    took_s = time.monotonic() - began_s
+    if isinstance(result, str) and result != "silence" and took_s > NOTABLE_S:
+        return f"{result} ({took_s:.1f} s)"
+    return result
+
+
+def main(control_path: str, host: str, port: str) -> None:
+    probe = Probe(host, int(port))
+    with socket.socket(socket.AF_UNIX) as control:
+        control.connect(control_path)
+        for request in control.makefile():
+            response = json.dumps(respond(probe, request))
+            control.sendall(f"{response}\n".encode())
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])
