@@ -7,11 +7,12 @@ from msgspec.structs import replace
 
 from bench.cluster.nemesis import Nemesis
 from bench.core.case import Case
-from bench.core.faults import AnyFault, ClockJump, FailedFsync, Fault, PacketLoss, PowerLoss, Shutdown, Stop
+from bench.core.faults import AnyFault, ClockJump, Cut, FailedFsync, Fault, PacketLoss, PowerLoss, Shutdown, Stop
 from bench.core.schedule import Admin, AnyAction
 from bench.rounds.registry import fault_round
 from bench.rounds.steering import Steering
 from bench.scenarios.random_schedules import generate
+from faults.links import Mode
 
 LENGTH_S, ELECTION_S = 6.0, 1.5
 """The length of a schedule, and the failover time for which its patterns are written."""
@@ -27,11 +28,19 @@ def random_schedule(steer: Steering) -> None:
         return is_undone and all(map(steer.supports, needs))
 
     schedule = generate(steer.rng, len(steer.cluster.nodes), length_s=LENGTH_S)
-    faults = tuple(filter(applies, (*schedule.faults, *_live_faults(steer.rng))))
+    drawn = (*schedule.faults, *_live_faults(steer.rng))
+    faults = tuple(_without_hold(action) for action in drawn if applies(action))
     schedule = replace(schedule, faults=faults).stretched(steer.election_s / ELECTION_S)
     has_written = steer.written(1)
     Nemesis(steer.cluster, Case(schedule=schedule, seed=steer.turn.seed)).play(start_nodes=False)
     steer.observe("writes are acknowledged during a schedule with faults", bool(faults and has_written()))
+
+
+def _without_hold(action: AnyAction) -> AnyAction:
+    """Turn a hold into a blackhole, whose bytes are late too. A long hold stalls nodes that rely on TCP's timers."""
+    if isinstance(action, Cut) and action.mode is Mode.HOLD:
+        return replace(action, mode=Mode.BLACKHOLE)
+    return action
 
 
 def _live_faults(rng: random.Random) -> Iterator[AnyFault]:
