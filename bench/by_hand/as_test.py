@@ -181,11 +181,11 @@ class _Writer:
         fields = _changed_fields(fault)
         if isinstance(fault, OnLinks) and fault.links:
             fields["links"] = self._links(fault.links)
-        if isinstance(fault, Cut) and fields.keys() <= {"links", "mode"}:
+        if isinstance(fault, Cut) and fields.keys() <= {"links", "mode", "port"}:
             return _call("cluster.network.cut", fields.pop("links"), **fields)
-        if isinstance(fault, Cut) and fields.keys() <= {"sources", "mode"}:
+        if isinstance(fault, Cut) and fields.keys() <= {"sources", "mode", "port"}:
             side = fault.sources if len(fault.sources) > 1 else fault.sources[0]
-            return _call("cluster.network.isolate", side, mode=fields.get("mode"))
+            return _call("cluster.network.isolate", side, mode=fields.get("mode"), port=fields.get("port"))
         if type(fault) in VERBS and len(fields) == 1:
             return _call(f"cluster.{VERBS[type(fault)]}", *fields.values())
         nodes = [fields.pop(name) for name in fault.NAMES if isinstance(fault, NodeFault)]

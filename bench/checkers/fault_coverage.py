@@ -216,21 +216,24 @@ def _hits(evidence: Evidence) -> Iterator[tuple[FaultBegan | FaultArmed, Hits | 
             periods = fault_periods([began, *ends[began.number]])
             times_s = ((attempts_s[period.target], period) for period in periods)
             attempts = sum(bisect_left(each, it.until_s) - bisect_left(each, it.since_s) for each, it in times_s)
-            hits = _with_attempts(hits, attempts, links(it for it in began.targets if isinstance(it, Link)))
+            hits = _with_attempts(hits, attempts, began)
         yield began, hits
     for armed in evidence.records(FaultArmed):
         if ends[armed.number] and (hits := ends[armed.number][-1].hits) and hits.missed:
             yield armed, hits
 
 
-def _with_attempts(hits: Hits | None, attempts: int, faulty: str) -> Hits:
+def _with_attempts(hits: Hits | None, attempts: int, began: FaultBegan) -> Hits:
     """Add the history's attempts on client links where the link has not measured them, as when it refuses them."""
+    faulty = links(target for target in began.targets if isinstance(target, Link))
     if hits is None:
         return Hits(0, "message", f"{faulty} never healed, so its traffic was not counted", by_chance=True)
     if hits.unit == "packet" or (hits.amount and hits.unit != "message"):
         attempts = 0
-    missed = "" if hits.amount + attempts else f"nothing was sent over {faulty} while it was faulty"
-    return Hits(hits.amount + attempts, hits.unit, missed, by_chance=True)
+    if hits.amount + attempts:
+        return Hits(hits.amount + attempts, hits.unit, by_chance=True)
+    missed = f"nothing was sent over {faulty} while it was {began.fault.state}, from {began.at_s:.4f}"
+    return Hits(0, hits.unit, missed, by_chance=True)
 
 
 def duplicated_writes(evidence: Evidence) -> Callable[[Operation], bool]:

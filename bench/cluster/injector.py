@@ -66,11 +66,12 @@ class Injector:
         """Return the faults whose trigger has not fired yet."""
         return [injection.fault for injection in self._injections if injection.fault.on and not _has_hit(injection)]
 
-    def hits(self, targets: Collection[Target]) -> Counter[str]:
+    def hits(self, targets: Collection[Target], kind: type[Fault] = Fault) -> Counter[str]:
         """Return the hits so far of the active faults on these nodes or links, by unit. Empty if none has hit."""
         amounts = Counter[str]()
         for injection in self.active():
-            if hits := injection.handle.hits([target for target in injection.targets if target in targets]):
+            own = [target for target in injection.targets if target in targets]
+            if isinstance(injection.fault, kind) and (hits := injection.handle.hits(own)):
                 amounts[hits.unit] += hits.amount
         return +amounts
 

@@ -17,6 +17,7 @@ class Network:
     """`Cluster.network`: each method is short for `Cluster.inject` or `Cluster.begin` with a link fault.
 
     `links` are directed; `faults.cuts` builds common sets of them. `mode` says what a cut does to the traffic.
+    With `port`, a cut affects only the connections to that port of the description.
     """
 
     def __init__(self, backend: Backend, injector: Injector) -> None:
@@ -26,19 +27,21 @@ class Network:
     def cutting(
         self, links: Collection[Link], mode: Mode = Mode.BLACKHOLE, *, port: str = ""
     ) -> AbstractContextManager[object]:
-        """Cut the links, or only one `port` of their targets, until the block ends."""
+        """Cut the links until the block ends."""
         return self._injector.block(Cut(links=tuple(sorted(links)), mode=mode, port=port))
 
-    def isolated(self, node: str, mode: Mode = Mode.BLACKHOLE) -> AbstractContextManager[object]:
+    def isolated(self, node: str, mode: Mode = Mode.BLACKHOLE, *, port: str = "") -> AbstractContextManager[object]:
         """Cut a node off from all other nodes until the block ends. Clients still reach it."""
-        return self.cutting(cuts.isolate(self._backend.resolve(node), self._backend.nodes), mode)
+        return self.cutting(cuts.isolate(self._backend.resolve(node), self._backend.nodes), mode, port=port)
 
-    def partitioned(self, *groups: Collection[str], mode: Mode = Mode.BLACKHOLE) -> AbstractContextManager[object]:
+    def partitioned(
+        self, *groups: Collection[str], mode: Mode = Mode.BLACKHOLE, port: str = ""
+    ) -> AbstractContextManager[object]:
         """Cut the groups of nodes off from one another until the block ends."""
         if sum(map(bool, groups)) < 2:
             raise UserError("a partition needs two groups of nodes; write it as partitioned(['n1'], ['n2', 'n3'])")
         resolved = [[self._backend.resolve(node) for node in group] for group in groups]
-        return self.cutting(cuts.split(*resolved), mode)
+        return self.cutting(cuts.split(*resolved), mode, port=port)
 
     def delayed(self, links: Collection[Link], latency_ms: int, jitter_ms: int = 0) -> AbstractContextManager[object]:
         """Add latency to the links until the block ends."""
@@ -52,17 +55,21 @@ class Network:
         """Silence the links' open connections while new ones pass. They deliver after the block, unless `forever`."""
         return self._injector.block(Strand(links=tuple(sorted(links)), forever=forever))
 
+    def strand(self, links: Collection[Link], *, forever: bool = False) -> None:
+        """Silence the links' open connections while new ones pass. They deliver after `heal`, unless `forever`."""
+        self._injector.begin(Strand(links=tuple(sorted(links)), forever=forever))
+
     def reset(self, links: Collection[Link]) -> None:
         """Reset the links' open connections. During a cut, this loses the bytes that TCP would deliver after it."""
         self._injector.begin(Reset(links=tuple(sorted(links))))
 
     def cut(self, links: Collection[Link], mode: Mode = Mode.BLACKHOLE, *, port: str = "") -> None:
-        """Cut the links, or only one `port` of their targets, until `heal`. This replaces an earlier such `cut`."""
+        """Cut the links until `heal`. This replaces an earlier `cut` of them with the same `port`."""
         self._injector.begin(Cut(links=tuple(sorted(links)), mode=mode, port=port))
 
-    def isolate(self, nodes: Collection[str], mode: Mode = Mode.BLACKHOLE) -> None:
+    def isolate(self, nodes: Collection[str], mode: Mode = Mode.BLACKHOLE, *, port: str = "") -> None:
         """Cut a node, or a group of nodes, off from all other nodes until `heal`. Clients still reach them."""
-        self._injector.begin(Cut(sources=tuple(nodes), mode=mode))
+        self._injector.begin(Cut(sources=tuple(nodes), mode=mode, port=port))
 
     def heal(self, links: Collection[Link] | None = None, only: type[Fault] = Fault) -> None:
         """End the faults on `links` (default: all), even those of open blocks. `only` selects one class of them."""

@@ -1,6 +1,6 @@
 """Commands that inject and heal faults of processes, links and disks."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 import click
@@ -41,7 +41,20 @@ from faults.links import CLIENT, Link, Mode
 HEALABLE = {"cut": Cut, "delay": Delay, "limit": Bandwidth, "drop": PacketLoss, "strand": Strand}
 ALL = "all"
 
-port_option = click.option("--port", metavar="NAME", default="", help="Cut only this port of the description.")
+
+def _one_port(context: click.Context, option: click.Parameter, names: tuple[str, ...]) -> str:
+    if len(names) > 1 or "" in names:
+        raise click.BadParameter("name one port; for several, repeat the command")
+    return names[0] if names else ""
+
+
+port_option = click.option(
+    "--port",
+    metavar="NAME",
+    multiple=True,
+    callback=_one_port,
+    help="Cut only the other nodes' connections to this port of the description.",
+)
 
 
 def _set_trigger(context: click.Context, option: click.Parameter, value: str | None) -> None:
@@ -77,6 +90,11 @@ def _inject(cluster: str, fault: AnyFault) -> dict[str, Any]:
     else:
         click.echo(f"{listed(targets)} {'are' if targets[1:] else 'is'} {fault.state}")
     return response
+
+
+def _print_hits(amounts: Mapping[str, int]) -> None:
+    if amounts:
+        click.echo(f"affected by the faults: {listed([counted(amount, unit) for unit, amount in amounts.items()])}")
 
 
 def _heal_node(cluster: str, node: str, kind: type[Fault]) -> str:
@@ -257,7 +275,7 @@ def cut_command(sides: tuple[str, ...], one_way: bool, mode: str, port: str, nam
     """Cut the links between A and B, or between A and all other nodes.
 
     A side is a node, a group such as n1,n2, `all`, or `client`, which means all client connections. A new cut replaces
-    an earlier one on the same link. Cuts and delays are independent, and can be healed separately.
+    an earlier one of the same link and port. Cuts and delays are independent, and can be healed separately.
     """
     _inject(name, Cut(**_sides(name, sides, both_ways=not one_way), mode=Mode(mode), port=port))
 
@@ -280,7 +298,7 @@ def reset_command(sides: tuple[str, ...], name: str) -> None:
 
     The bytes on their way are lost. During a cut, the nodes see the reset only when it heals.
     """
-    _inject(name, Reset(**_sides(name, sides)))
+    _print_hits(_inject(name, Reset(**_sides(name, sides)))["affected"])
 
 
 # Unknown options are ignored, so that -5ms is refused as a negative duration and not as an unknown option.
@@ -341,9 +359,9 @@ def heal_command(sides: tuple[str, ...], only: str | None, name: str) -> None:
     healed = [f"{link}{' (bypassed)' * (link in response['bypassed'])}" for link in response["links"]]
     lines = [f"healed: {', '.join(healed)}"] * bool(healed) + [f"cancelled: {it}" for it in response["cancelled"]]
     click.echo("\n".join(lines) or NOTHING_TO_HEAL)
-    if response["affected"]:
-        amounts = [counted(amount, unit) for unit, amount in response["affected"].items()]
-        click.echo(f"affected by the faults: {listed(amounts)}")
+    _print_hits(response["affected"])
+    if silent := response["still_silent"]:
+        click.echo(f"the stranded connections stay silent until a node gives them up, or a reset: {', '.join(silent)}")
     for link, state in response["still_faulty"].items():
         click.echo(f"still on {link}: {state}")
 

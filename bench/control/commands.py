@@ -21,13 +21,14 @@ from bench.core.faults import (
     PowerLoss,
     Shutdown,
     Stop,
+    Strand,
     Target,
 )
 from bench.core.faults.links import OnLinks
 from bench.core.operations import AdminRequest, Invoke, Join, Leave, Operation, Outcome, TakeSnapshot, Transfer
 from bench.core.phrases import describe_blockers
 from bench.core.status import NodeStatus, leader_among, members_of
-from bench.core.timeline import FileDamaged, Triggered, UnsyncedDataLost, select
+from bench.core.timeline import FaultEnded, FileDamaged, Triggered, UnsyncedDataLost, select
 from bench.live.backend import LiveCluster
 from bench.report.link_matrix import groups_of, link_label
 from bench.workloads.key_value.requests import Delete, Freshness, Get, Put, not_served
@@ -157,7 +158,9 @@ class Commands:
             commands.append(steps.Inject(_on_targets(fault, targets)))
         losses = [f"{it.node} {it.phrase}" for it in select(cluster.timeline[first_record:], UnsyncedDataLost)]
         damaged = "".join(f"{it.node} {it.phrase}" for it in select(cluster.timeline[first_record:], FileDamaged))
-        return {"targets": list(map(str, targets)), "losses": losses, "damaged": damaged}
+        ends = select(cluster.timeline[first_record:], FaultEnded) if fault.IS_INSTANT else ()
+        affected = {end.hits.unit: end.hits.amount for end in ends if end.hits}
+        return {"targets": list(map(str, targets)), "losses": losses, "damaged": damaged, "affected": affected}
 
     def resume(self, node: str | None = None) -> dict[str, Any]:
         """End the pause of a node, or of all nodes."""
@@ -261,7 +264,13 @@ class Commands:
                 commands.append(steps.Heal(node, only=only))
             return {"node": node}
         before = cluster.network.state()
-        affected = cluster.injector.hits(links or before.keys())
+        affected = cluster.injector.hits(links or before.keys(), kind)
+        lasting = {
+            link
+            for injection in cluster.injector.active()
+            if isinstance(injection.fault, Strand) and injection.fault.forever
+            for link in injection.targets
+        }
         waiting = [] if links else [fault for fault in cluster.injector.waiting() if isinstance(fault, kind)]
         with recording_commands(cluster) as commands:
             cluster.injector.heal(cluster.nodes, waiting.__contains__)
@@ -274,6 +283,7 @@ class Commands:
         return {
             "links": list(map(str, healed)),
             "still_faulty": {str(link): str(after[link]) for link in healed if after[link] != UP},
+            "still_silent": [str(link) for link in healed if link in lasting and not after[link].stranded],
             "bypassed": sorted(map(str, backend.links.scan_bypasses().intersection(healed))),
             "affected": affected,
             "cancelled": [f"{fault.phrase} {fault.on}" for fault in waiting],

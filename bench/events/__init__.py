@@ -170,6 +170,10 @@ def _of_fault(record: FaultBegan | FaultEnded, began: FaultBegan) -> Iterator[Ev
     """Yield the start or end of a fault, unless the stops and starts of its nodes show it."""
     fault, hits = began.fault, record.hits if isinstance(record, FaultEnded) else None
     text = f"was {'' if record is began else 'no longer '}{fault.state}"
+    if fault.IS_INSTANT:  # One event shows it. Only the record of its end has the hits.
+        if record is began:
+            return
+        text = f"was {fault.state}"
     text += f"; that had affected {phrases.counted(hits.amount, hits.unit)}" if hits and hits.unit != NODE else ""
     if isinstance(fault, LinkFault):
         links = phrases.links(link for link in record.targets if isinstance(link, Link))

@@ -1,5 +1,6 @@
 """`strand`, `reset` and `cut --port` from the command line, and in everything that shows or repeats a run."""
 
+import re
 import socket
 from collections.abc import Iterator
 from pathlib import Path
@@ -53,10 +54,12 @@ def test_strand_silences_an_open_connection_and_reset_ends_it(terminal: Terminal
         assert old.response() == "first new late"
 
         bench(terminal, "strand n1 --forever")
-        bench(terminal, "heal")
+        assert "the stranded connections stay silent" in bench(terminal, "heal")
         old.request("lost")
         assert old.is_silent()
-        assert bench(terminal, "reset n1") == "reset: n1->n2, n2->n1"
+        assert re.fullmatch(
+            r"reset: n1->n2, n2->n1\saffected by the faults: \d+ connections?", bench(terminal, "reset n1")
+        )
         assert old.response() == "ConnectionResetError"
     assert terminal.status()["links"] == {}
     assert call(n1, "last", "bulk") == "first new late last"
@@ -65,6 +68,8 @@ def test_strand_silences_an_open_connection_and_reset_ends_it(terminal: Terminal
 def test_cuts_of_ports_add_up_and_spare_the_other_ports(terminal: Terminal) -> None:
     n1 = start_messengers(terminal)
     assert "bulk" in bench(terminal, "cut n1 n2 --port bluk", 2)
+    for ports in ("--port ''", "--port bulk --port gossip"):
+        assert "name one port" in bench(terminal, f"cut n1 n2 {ports}", 2)
     assert terminal.status()["links"] == {}
 
     bench(terminal, "cut n1 n2 --port bulk")

@@ -63,9 +63,10 @@ def test_a_connection_that_is_stranded_for_ever_stays_silent_until_a_reset(tmp_p
         with Session(n1, "bulk") as busy, Session(n1, "bulk") as idle:
             busy.call("first")
             idle.call("second")
-            with cluster.network.stranded(PEERS, forever=True):
-                busy.request("lost")
-                cluster.wait_until_faults_hit()
+            cluster.network.strand(PEERS, forever=True)
+            busy.request("lost")
+            cluster.wait_until_faults_hit()
+            cluster.network.heal()
             idle.request("lost")
             assert idle.is_silent()
             cluster.network.reset(PEERS)
@@ -116,7 +117,7 @@ def test_a_cut_of_one_port_spares_the_others(mode: Mode, tmp_path: Path) -> None
         with Session(n1, "bulk") as bulk, Session(n1, "control") as control:
             bulk.call("first")
             control.call("second")
-            with cluster.network.cutting(PEERS, mode, port="bulk"):
+            with cluster.network.isolated("n1", mode, port="bulk"):
                 bulk.request("cut")
                 cluster.wait_until_faults_hit()
                 call(n1, "datagram", "gossip")
@@ -131,7 +132,7 @@ def test_a_cut_of_a_udp_port_drops_only_datagrams(tmp_path: Path) -> None:
     def play(cluster: Cluster) -> None:
         n1 = cluster.client_address("n1")
         n2 = cluster.client_address("n2")
-        with cluster.network.cutting(PEERS, port="gossip"):
+        with cluster.network.partitioned(["n1"], ["n2"], port="gossip"):
             call(n1, "lost", "gossip")
             call(n1, "stream", "bulk")
         call(n1, "healed", "gossip")
@@ -241,4 +242,4 @@ def test_a_delay_that_an_idle_socket_does_not_meet_has_missed(tmp_path: Path) ->
                 call(cluster.client_address("n2"))
 
     run = run_messengers(play, tmp_path)
-    assert "nothing was sent over client->n1" in finding_of(run, "faults_hit").reason
+    assert "nothing was sent over client->n1 while it was delayed" in finding_of(run, "faults_hit").reason
