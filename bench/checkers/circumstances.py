@@ -128,7 +128,9 @@ def _faults(finding: Finding, evidence: Evidence, since_s: float, at_s: float) -
         targets = [*dict.fromkeys(it.target for it in alike if it.until_s >= until_s)]
         subject = links(sorted(it for it in targets if isinstance(it, Link))) or listed(sorted(map(str, targets)))
         state, gap_s = f"{subject} {'were' if targets[1:] else 'was'} {fault.state}", began_s - period.until_s
-        if gap_s < 0:
+        if fault.IS_INSTANT:
+            notes.setdefault(fault.kind, f"at {period.since_s:.4f} {state}")
+        elif gap_s < 0:
             if notes.setdefault(fault.kind, note := f"while {state}") != note and period.until_s >= at_s:
                 notes[note] = note
         elif not isinstance(fault, Stop):

@@ -140,7 +140,7 @@ def first_unexpected(outages: Iterable[Outage], evidence: Evidence, otherwise: F
         own = [it for it in own if it[1].until_s >= causes_since_s(finding, evidence)]
         recent.sort(key=lambda it: (it not in own, it[1].until_s < interval[1], it[0].kind == "cut"))
         small = small_latencies(evidence)
-        recent.sort(key=lambda pair: pair[1] in small)
+        recent.sort(key=lambda pair: pair[1] in small or pair[0].IS_INSTANT)
         faults = [fault.kind for fault, _ in recent]
         entries = (it for it in evidence.expected or () if it.outage == "any" or lasted_s <= (it.outage or 0))
         spans = {"service": interval, "restart": (given_up_s, given_up_s) if given_up_s else interval}

@@ -26,6 +26,7 @@ from bench.core.faults import (
     FullDisk,
     Pause,
     PowerLoss,
+    Reset,
 )
 from bench.core.operations import Operation, Outcome, Response
 from bench.core.timeline import (
@@ -128,6 +129,10 @@ def test_a_violation_during_or_just_after_a_hold_says_that_this_is_no_partition(
     cut = active(Cut(links=links("n1->n2"), mode=mode), since_s, until_s)
     for verdict in Verdict:
         assert ("not a partition" in notes(verdict, *cut)) is (has_note and verdict.is_violation)
+
+
+def test_a_reset_is_noted_as_an_event() -> None:
+    assert notes(Verdict.OUTAGE, *active(Reset(links=links("n1->n2")), 19, 19)) == "at 19.0000 n1->n2 was reset"
 
 
 def test_a_write_that_is_missed_much_later_has_the_faults_of_its_own_time() -> None:

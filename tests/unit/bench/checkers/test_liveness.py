@@ -30,6 +30,7 @@ from bench.core.faults import (
     Move,
     NoMemory,
     Pause,
+    Reset,
     SlowDisk,
 )
 from bench.core.operations import Operation, Outcome, Request, Response, Try
@@ -471,6 +472,12 @@ def test_the_others_must_serve_while_a_disk_hangs(node: str, rule: str) -> None:
 def test_a_small_latency_is_not_suggested_as_the_cause() -> None:
     faults = *active(Delay(links=PAIRS, latency_ms=1), 0.5), *active(Pause("n3"), 1)
     assert [entry.fault for entry in suggested(check_history(requests(), *faults))] == ["pause"]
+
+
+def test_a_reset_during_a_cut_is_not_suggested_as_the_cause() -> None:
+    links = (Link("n3", "n1"),)
+    faults = *active(Cut(links=links), 0.5), *active(Reset(links=links), 1, 1)
+    assert [entry.fault for entry in suggested(check_history(requests(), *faults))] == ["cut"]
 
 
 def hang_disk(cluster: SimulatedCluster, leader: str) -> None:
