@@ -5,18 +5,17 @@ stay silent for as long again as the cut lasted: for 11.7 s after a cut of 15 s.
 """
 
 import math
-from collections.abc import Iterable, Iterator, Sequence
+from bisect import bisect
+from collections.abc import Iterator, Sequence
 
-from bench.core.faults import Cut, Fault, PowerLoss, Reset, Strand, Target
+from bench.core.faults import Cut, PowerLoss, Reset, Strand, Target
 from bench.core.periods import Period, fault_periods
-from bench.core.timeline import NoPacketDrops, Ready, Record, select
-from faults.links import Mode
+from bench.core.timeline import NoPacketDrops, Ready, Record, RoundEnded, select
+from faults.links import CLIENT, Link, Mode
 
 MAX_BACKOFF_S = 120.0
 ABANDON_S = 70.0
 """The time within which a node must give up a connection that stays silent. Timeouts of 60 s are common."""
-SHORT_GAP = 0.1
-"""A gap between two faults ends the silence only if it is longer than this share of the first one."""
 
 
 def backoff_periods(timeline: Sequence[Record]) -> list[Period]:
@@ -25,7 +24,8 @@ def backoff_periods(timeline: Sequence[Record]) -> list[Period]:
     if not is_live or any(select(timeline, NoPacketDrops)):
         return []
     periods = fault_periods(timeline)
-    return [*_retransmissions(periods), *_lasting_strands(periods)]
+    round_ends_s = [ended.at_s for ended in select(timeline, RoundEnded)]
+    return [*_retransmissions(periods, round_ends_s), *_lasting_strands(periods)]
 
 
 def backoff_end_s(timeline: Sequence[Record]) -> float:
@@ -33,24 +33,45 @@ def backoff_end_s(timeline: Sequence[Record]) -> float:
     return max((period.until_s for period in backoff_periods(timeline)), default=0.0)
 
 
-def _drops_packets(fault: Fault | None) -> bool:
-    # A refusal in one direction drops the packets of the connections that were opened in the other.
-    return isinstance(fault, PowerLoss | Strand) or (isinstance(fault, Cut) and fault.mode is not Mode.HOLD)
-
-
-def _retransmissions(periods: Iterable[Period]) -> Iterator[Period]:
-    previous: dict[Target, Period] = {}
-    silent_since_s: dict[Target, float] = {}
+def _with_dropped_packets(periods: Sequence[Period]) -> Iterator[Period]:
+    """Yield the periods of the faults that drop packets. One that has not ended has no backoff yet."""
+    refusals = {(period.target, period.until_s) for period in periods if _is_cut(period, Mode.REFUSE)}
     for period in periods:
-        if not _drops_packets(period.fault) or math.isinf(period.until_s):
-            continue
-        last = previous.get(period.target)
-        if last is None or period.since_s - last.until_s > SHORT_GAP * (last.until_s - last.since_s):
-            silent_since_s[period.target] = period.since_s
-        if last is None or period.until_s > last.until_s:
-            previous[period.target] = period
-        backoff_s = min(period.until_s - silent_since_s[period.target], MAX_BACKOFF_S)
-        yield period._replace(since_s=period.until_s, until_s=period.until_s + backoff_s)
+        target = period.target
+        if _is_cut(period, Mode.REFUSE) and isinstance(target, Link):
+            # A refusal in one direction drops the packets of the connections that were opened in the other.
+            drops = CLIENT not in target and (target.reverse, period.until_s) not in refusals
+        else:
+            drops = isinstance(period.fault, PowerLoss | Strand) or _is_cut(period, Mode.BLACKHOLE)
+        if drops and math.isfinite(period.until_s):
+            yield period
+
+
+def _is_cut(period: Period, mode: Mode) -> bool:
+    return isinstance(period.fault, Cut) and period.fault.mode is mode
+
+
+def _retransmissions(periods: Sequence[Period], round_ends_s: Sequence[float]) -> Iterator[Period]:
+    """Yield each fault's backoff. Faults add up if no retransmission need fall into the gap between them.
+
+    They do not add up across rounds, because a round ends only when every node is back.
+    """
+    silences: dict[Target, Period] = {}
+    for period in _with_dropped_packets(periods):
+        since_s = period.since_s
+        until_s = period.until_s
+        if last := silences.get(period.target):
+            is_same_round = bisect(round_ends_s, last.since_s) == bisect(round_ends_s, period.since_s)
+            if is_same_round and period.since_s <= _backoff(last).until_s:
+                since_s = last.since_s
+                until_s = max(until_s, last.until_s)
+        silences[period.target] = period._replace(since_s=since_s, until_s=until_s)
+        yield _backoff(silences[period.target])
+
+
+def _backoff(silence: Period) -> Period:
+    backoff_s = min(silence.until_s - silence.since_s, MAX_BACKOFF_S)
+    return silence._replace(since_s=silence.until_s, until_s=silence.until_s + backoff_s)
 
 
 def _lasting_strands(periods: Sequence[Period]) -> Iterator[Period]:

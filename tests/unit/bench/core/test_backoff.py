@@ -3,9 +3,10 @@
 import pytest
 
 from bench.core.backoff import ABANDON_S, MAX_BACKOFF_S, backoff_end_s, backoff_periods
+from bench.core.case import Turn
 from bench.core.faults import AnyFault, Crash, Cut, Delay, PowerLoss, Reset, Strand, Target
-from bench.core.timeline import NoPacketDrops, Ready, Record
-from faults.links import Link, Mode
+from bench.core.timeline import NoPacketDrops, Ready, Record, RoundEnded
+from faults.links import CLIENT, Link, Mode
 from tests.unit.bench.records import active, in_order
 
 LINK = Link("n1", "n2")
@@ -55,12 +56,21 @@ def test_the_backoff_has_a_limit() -> None:
 
 @pytest.mark.parametrize(
     ("link", "since_s", "backoff_s"),
-    [(LINK, 15, 20), (LINK, 20.5, 20), (LINK, 25, 5), (OTHER, 20, 10)],
-    ids=["overlap", "short gap", "long gap", "another link"],
+    [(LINK, 15, 30), (LINK, 29, 30), (LINK, 35, 5), (OTHER, 20, 20)],
+    ids=["overlap", "gap within the backoff", "longer gap", "another link"],
 )
 def test_cuts_of_one_link_add_up_unless_a_long_gap_separates_them(link: Link, since_s: float, backoff_s: float) -> None:
-    timeline = live(*active(CUT, 10, 20), *active(Cut(links=(link,)), since_s, 30))
-    assert backoff_end_s(timeline) == 30 + backoff_s
+    timeline = live(*active(CUT, 10, 20), *active(Cut(links=(link,)), since_s, 40))
+    assert backoff_end_s(timeline) == 40 + backoff_s
+
+
+def test_cuts_of_different_rounds_do_not_add_up() -> None:
+    assert backoff_end_s(live(*active(CUT, 10, 20), RoundEnded(24, 0, Turn("first")), *active(CUT, 25, 35))) == 45
+
+
+@pytest.mark.parametrize("links", [(LINK, LINK.reverse), (Link(CLIENT, "n1"),)])
+def test_a_refusal_that_leaves_no_connection_has_no_backoff(links: tuple[Link, ...]) -> None:
+    assert backoff_periods(live(*active(Cut(links=links, mode=Mode.REFUSE), 10, 25))) == []
 
 
 def test_a_short_cut_within_a_long_one_makes_no_gap() -> None:
