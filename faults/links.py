@@ -82,7 +82,7 @@ STRICTNESS = (None, Mode.HOLD, Mode.BLACKHOLE, Mode.REFUSE)
 
 
 class PortCut(NamedTuple):
-    """A cut of one port of a link's target."""
+    """A cut of the connections to one port of a link's target, in both their directions."""
 
     port: str
     mode: Mode
@@ -129,9 +129,13 @@ class LinkState:
             stranded=self.stranded or other.stranded,
         )
 
+    def cut_of_port(self, name: str) -> LinkState:
+        """Return the effect of the `port_cuts` alone on one port of the link's target."""
+        return sum((LinkState(cut=mode) for port, mode in self.port_cuts if port == name), UP)
+
     def on_port(self, name: str) -> LinkState:
         """Return the state of the traffic to one port of the link's target."""
-        return sum((LinkState(cut=mode) for port, mode in self.port_cuts if port == name), self)
+        return self + self.cut_of_port(name) if self.port_cuts else self
 
     @property
     def noisy(self) -> bool:

@@ -27,7 +27,7 @@ MAX_TTL = 255
 SOCKADDR_BYTES = 16
 ESTABLISHED = 1
 LISTEN = 10
-TCP_INFO = struct.Struct("=B23xI16xI4xI96xII")
+TCP_INFO = struct.Struct("=BxB21xI16xI4xI44xI48xII")
 """The fields of `TcpInfo` in the kernel's `struct tcp_info`."""
 MEMINFO = struct.Struct("=32xI")
 """SK_MEMINFO_DROPS."""
@@ -39,14 +39,17 @@ _LIBC = ctypes.PyDLL(None, use_errno=True)
 
 class TcpInfo(NamedTuple):
     state: int
-    unaccepted: int
-    """For a listener, the connections that wait to be accepted."""
+    timeouts: int
+    """The retransmission timeouts in a row. Each doubles the pause before the next."""
+    pending: int
+    """The segments that wait for an acknowledgement. For a listener, the connections that wait to be accepted."""
     sent_ms_ago: int
     """The time since data was last sent, or else since the connection opened."""
     received_ms_ago: int
+    retransmissions: int
     segments_received: int
     segments_sent: int
-    """Both count only segments with data."""
+    """Both count only segments with data, including retransmitted ones."""
 
 
 class TcpSocket(socket.socket):

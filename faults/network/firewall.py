@@ -49,8 +49,8 @@ class _End:
     ports: tuple[int, int]
     """The node's port and the proxy's."""
     deaf_since_s: float = math.inf
-    segments_heard: int = 0
-    """The segments of data that it had received by then."""
+    counters_then: TcpInfo | None = None
+    """Its counters when it became deaf."""
     stalls_s: float | None = None
     """The time at which it becomes deaf under a cut of the other direction."""
     strands: int = 0
@@ -162,6 +162,19 @@ class Firewall:
         for end in self._held.values():
             self._inspect(end)
 
+    def retransmitting(self, routes: Collection[Route]) -> set[Route]:
+        """Return those of the routes on which a socket hears again, but still waits for its next retransmission."""
+        found = set()
+        for source in _sources(routes):
+            server = self._servers[source]
+            pid = server.pid
+            for borrowed in borrow_sockets(pid) if pid else ():
+                with borrowed:
+                    is_waiting = borrowed.cookie not in self._held and borrowed.info().timeouts > 0
+                    if is_waiting and (end := _identify(server, borrowed)):
+                        found.add(end.route)
+        return found.intersection(routes)
+
     def maintain(self) -> None:
         """Stall the other direction of one-way cuts, and catch late connections. Call this every 50 ms."""
         self._release()  # A fault that failed to begin may have left sockets behind.
@@ -231,7 +244,7 @@ class Firewall:
                 if info.state == LISTEN:
                     route = self._filter_listener(server, borrowed)
                     if route in holding or not holding:
-                        is_accepting |= borrowed.info().unaccepted > 0
+                        is_accepting |= borrowed.info().pending > 0
                 elif end := self._held.get(borrowed.cookie) or _identify(server, borrowed):
                     seen[end.route, end.node].append(info)
                     self._filter_connection(end, hold=end.route in holding)
@@ -264,14 +277,23 @@ class Firewall:
     # Held sockets
 
     def _count_drops(self, route: Route, of: TcpSocket) -> None:
-        total = of.dropped_packets()
-        self.dropped[route] += total - self._counted.get(of.cookie, total)
-        self._counted[of.cookie] = total
+        self._count_up_to(route, of.cookie, of.dropped_packets())
+
+    def _count_up_to(self, route: Route, cookie: bytes, total: int) -> None:
+        counted = self._counted.setdefault(cookie, total)
+        if total > counted:
+            self.dropped[route] += total - counted
+            self._counted[cookie] = total
 
     def _inspect(self, end: _End) -> None:
-        self._count_drops(end.route, end.socket)
+        """Count a deaf socket's dropped packets, and note if it has received data all the same."""
+        if end.counters_then is None:
+            return
+        dropped = end.socket.dropped_packets()
+        counters = end.socket.info()
+        self._count_up_to(end.route, end.socket.cookie, dropped - _old_acknowledgements(end.counters_then, counters))
         # Each sign alone misleads: a segment can be on its way into TCP, and ticks lag on a busy virtual machine.
-        has_more = end.socket.info().segments_received > end.segments_heard
+        has_more = counters.segments_received > end.counters_then.segments_received
         if has_more and _received_s(end.socket) > end.deaf_since_s + TICK_S:
             self.leaks.add(end.route)
 
@@ -327,7 +349,18 @@ def _deafen(end: _End) -> None:
     if math.isinf(end.deaf_since_s):
         end.socket.set_deaf(True)
         end.deaf_since_s = time.monotonic()
-        end.segments_heard = end.socket.info().segments_received
+        end.counters_then = end.socket.info()
+
+
+def _old_acknowledgements(then: TcpInfo, now: TcpInfo) -> int:
+    """Return how many of a deaf socket's dropped packets may only acknowledge data from before the fault.
+
+    A node delays its acknowledgement by 40 ms, and repeats it for each retransmission. If these packets counted as
+    hits, every cut that follows a request would hit, even on a link that is idle from then on.
+    """
+    repeated = now.retransmissions - then.retransmissions
+    has_sent_more = now.segments_sent - then.segments_sent > repeated
+    return 1 + repeated if then.pending and not has_sent_more else 0
 
 
 def _identify(server: ToxiproxyServer, borrowed: TcpSocket) -> _End | None:

@@ -20,11 +20,12 @@ from faults.network.borrowed import reset_on_exit
 from faults.network.firewall import Firewall, Rules
 from faults.network.listening import is_listening
 from faults.network.sockets import open_connections
-from faults.network.toxics import REFUSED, Streams, Toxics, duplex_streams, is_held, request_streams
+from faults.network.toxics import REFUSED, Streams, Toxics, adds_cut, duplex_streams, is_held
 from faults.network.toxiproxy import ToxiproxyError, ToxiproxyServer
 from faults.network.traffic import ByteCounter
 
 T = TypeVar("T")
+BLACKHOLED = LinkState(cut=Mode.BLACKHOLE)
 
 
 class ToxiproxyNetwork:
@@ -67,8 +68,10 @@ class ToxiproxyNetwork:
         self._unpowered = Counter[str]()
         self._booting = frozenset[Route]()
         """Closed routes whose target is back from a power loss. Disabling them would end half-open connections."""
+        self._backed_up = frozenset[Route]()
+        """Healed routes that keep their toxics until TCP delivers again. A removal would block, and then lose bytes."""
         self._is_applied = True
-        """False after an update that failed, as for lack of descriptors. The next poll repeats it."""
+        """False after an update that must wait, or failed for lack of descriptors. The next poll repeats it."""
 
     def close(self) -> None:
         """Stop the servers for good."""
@@ -252,20 +255,25 @@ class ToxiproxyNetwork:
     def _streams(self, route: Route) -> Streams:
         """Return the desired state of the proxy's two streams."""
         if any(self._unpowered[node] for node in route.link):
-            return request_streams(LinkState(cut=Mode.BLACKHOLE))
-        forward = self._state_of(route)
-        reverse = self.faults.states.get(route.link.reverse)
-        if reverse is None:
-            streams = request_streams(forward)
-        elif self._both_ways:
-            streams = duplex_streams(forward, reverse)
-        elif Mode.BLACKHOLE in (forward.cut, reverse.cut) and self._drops_packets:
-            streams = duplex_streams(forward, LinkState(cut=Mode.BLACKHOLE if reverse.cut is Mode.BLACKHOLE else None))
-        else:
-            streams = request_streams(forward)
+            return Streams(BLACKHOLED, BLACKHOLED)
+        link_state = self.faults.states[route.link]
+        returning = self._returning_state(route)
+        if link_state.port_cuts:
+            returning += link_state.cut_of_port(route.port_name)
+        streams = duplex_streams(self._state_of(route), returning)
         if self._drops_packets:
             return streams
         return Streams(*(replace(state, cut=Mode.HOLD) if state.cut is Mode.BLACKHOLE else state for state in streams))
+
+    def _returning_state(self, route: Route) -> LinkState:
+        """Return the state of the bytes that the route's target sends on its connections."""
+        forward = self.faults.states[route.link]
+        reverse = self.faults.states.get(route.link.reverse)
+        if reverse is not None and self._both_ways:
+            return reverse
+        if reverse is not None and self._drops_packets and Mode.BLACKHOLE in (forward.cut, reverse.cut):
+            return BLACKHOLED if reverse.cut is Mode.BLACKHOLE else UP
+        return LinkState(cut=forward.cut) if forward.cut else UP  # Responses are cut too, but not delayed or limited.
 
     def _rules(self, wanted: Mapping[Route, Streams]) -> Rules:
         rules = {}
@@ -282,11 +290,22 @@ class ToxiproxyNetwork:
         self._call_with_restart(self._apply)
 
     def _apply(self) -> None:
-        """Apply the active faults. Drops begin first and end last, so nothing leaks when one cut replaces another."""
+        """Apply the active faults, or as much of them as Toxiproxy can take now."""
         self._is_applied = False
+        self._apply_once()
+        if self._backed_up:  # Its sockets hear again now, and most have nothing to wait for.
+            self._apply_once()
+        self._is_applied = not self._backed_up
+
+    def _apply_once(self) -> None:
+        """Change rules and toxics. Drops begin first and end last, so nothing leaks when one cut replaces another."""
         wanted = {route: self._streams(route) for route in self.routes}
         rules = self._rules(wanted)
         self._firewall.add_rules(rules)
+        self._backed_up = self._find_backed_up(rules)
+        for route in self._backed_up:
+            if not adds_cut(self._toxics.applied[route], wanted[route]):
+                wanted[route] = self._toxics.applied[route]
         disabled = {route for route, streams in self._toxics.applied.items() if streams.up.cut is Mode.REFUSE}
         refused = {route for route, streams in wanted.items() if streams.up.cut is Mode.REFUSE}
         self._connections.update(self._open_connections(refused - disabled))
@@ -298,7 +317,12 @@ class ToxiproxyNetwork:
         self._toxics.apply(wanted, filtered=rules.keys(), closed=self._closed, abandoned=abandoned)
         self._ended = frozenset()
         self._firewall.keep_rules(rules)
-        self._is_applied = True
+
+    def _find_backed_up(self, rules: Rules) -> frozenset[Route]:
+        """Return the routes with toxics whose drops these rules end, or that still wait for a retransmission."""
+        healing = {route for route, senders in self._firewall.rules.items() if senders.difference(rules.get(route, ()))}
+        waiting = self._firewall.retransmitting(self._backed_up)
+        return frozenset(filter(self._toxics.may_buffer, healing | waiting))
 
     def _call_with_restart(self, request: Callable[[], T]) -> T:
         """Make the request. On failure, restart Toxiproxy, restore the faults and retry once."""

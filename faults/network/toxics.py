@@ -40,11 +40,6 @@ class ProxyChange(NamedTuple):
     wanted: Streams
 
 
-def request_streams(state: LinkState) -> Streams:
-    """Return the streams of a request-response link. Responses are cut too, but not delayed or limited."""
-    return duplex_streams(state, LinkState(cut=state.cut) if state.cut else UP)
-
-
 def duplex_streams(forward: LinkState, reverse: LinkState) -> Streams:
     """Return the streams of a proxy that carries a link and its reverse. A refused reverse becomes a blackhole."""
     if forward.cut is Mode.REFUSE:
@@ -54,6 +49,12 @@ def duplex_streams(forward: LinkState, reverse: LinkState) -> Streams:
 
 def is_held(streams: Streams) -> bool:
     return Mode.HOLD in (streams.up.cut, streams.down.cut)
+
+
+def adds_cut(previous: Streams, wanted: Streams) -> bool:
+    """Return whether a stream begins to hold or to refuse."""
+    changes = zip(previous, wanted, strict=True)
+    return any(new.cut in (Mode.HOLD, Mode.REFUSE) and new.cut is not old.cut for old, new in changes)
 
 
 class Toxics:

@@ -1,4 +1,4 @@
-"""The network returns to the state of its active faults after a failure of its own."""
+"""The network keeps the state of its active faults, in corner cases and after a failure of its own."""
 
 import errno
 import os
@@ -6,15 +6,19 @@ import signal
 import socket
 import subprocess
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from unittest import mock
 
 import pytest
 
 from bench.live.waiting import wait_until
+from faults.links import UP, LinkState, Mode, PortCut
 from faults.network.borrowed import borrow_sockets, why_no_packet_drops
+from faults.network.proxies import BLACKHOLED
 from faults.network.sockets import open_sockets
 from tools.network.bench_world import BenchWorld
+from tools.network.world import A_TO_B, BOTH_WAYS
 
 NO_DESCRIPTORS = OSError(errno.EMFILE, "Too many open files")
 
@@ -85,3 +89,39 @@ def test_a_zombie_has_no_sockets() -> None:
     with subprocess.Popen(["true"]) as child:
         os.waitid(os.P_PID, child.pid, os.WEXITED | os.WNOWAIT)
         assert list(borrow_sockets(child.pid)) == []
+
+
+@pytest.mark.parametrize("fault", [LinkState(latency_ms=500), LinkState(cut=Mode.HOLD)], ids=str)
+def test_megabytes_in_a_toxic_arrive_whole_if_it_ends_together_with_a_cut(fault: LinkState, world: BenchWorld) -> None:
+    """Toxiproxy blocks, and then loses bytes, if it must flush a toxic into a socket that cannot send."""
+    size = 8_000_000
+    faults = world.network.faults
+    faults.add(BOTH_WAYS, fault)
+    world.a.send(size=size)
+    faults.add(BOTH_WAYS, BLACKHOLED)
+    early = world.b.count_bytes(1)
+    with ThreadPoolExecutor(1) as receiver:
+        late = receiver.submit(world.b.count_bytes, 30, size - early)
+        faults.remove(BOTH_WAYS, fault)
+        faults.remove(BOTH_WAYS, BLACKHOLED)
+    assert early + late.result() == size
+    wait_until(lambda: set(world.network.state().values()) == {UP}, "the toxics are gone", 10)
+
+
+def test_the_late_acknowledgement_of_a_response_is_no_hit(world: BenchWorld) -> None:
+    for _ in range(20):  # The kernel delays acknowledgements only after a few exchanges.
+        for sender, receiver in ((world.a, world.b), (world.b, world.a)):
+            sender.send()
+            assert receiver.receive(10).startswith("data")
+    world.cut()
+    assert world.a.receive(1) == "silence"
+    assert world.network.traffic(BOTH_WAYS, "packet").total() == 0
+    world.a.send()
+    wait_until(lambda: world.network.traffic(BOTH_WAYS, "packet").total(), "the new request is a hit", 10)
+
+
+def test_a_cut_of_a_port_silences_the_target_too(world: BenchWorld) -> None:
+    port = world.routes["a"].port_name
+    world.network.faults.add([A_TO_B], LinkState(port_cuts=(PortCut(port, Mode.BLACKHOLE),)))
+    world.b.send()
+    assert world.a.receive(0.3) == "silence"

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from faults.links import LinkState, Mode
-from faults.network.toxics import CLEAR, REFUSED, ProxyChange, new_cuts, remaining_calls, request_streams
+from faults.network.toxics import CLEAR, REFUSED, ProxyChange, Streams, new_cuts, remaining_calls
 
-HOLD = request_streams(LinkState(cut=Mode.HOLD))
+HOLD = Streams(LinkState(cut=Mode.HOLD), LinkState(cut=Mode.HOLD))
 
 
 class Proxy:
