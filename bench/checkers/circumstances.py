@@ -9,7 +9,7 @@ from bench.checkers.fault_coverage import bypass_reason
 from bench.core.evidence import Evidence
 from bench.core.expected import Expected
 from bench.core.faults import Cut, DamagedFile, DiskLoss, Fault, PowerLoss, Stop
-from bench.core.periods import Period, active_faults, fault_periods, last_right_s, likely_round
+from bench.core.periods import Period, active_faults, fault_periods, last_right_s, likely_round, with_lasting_strands
 from bench.core.phrases import links, listed
 from bench.core.timeline import (
     BenchFailed,
@@ -48,7 +48,8 @@ def recent_faults(
 ) -> list[tuple[Fault, Period]]:
     """Return the faults of these nodes, or of all, that were active in the interval or just before. Latest first."""
     since_s -= aftermath_s(evidence) + evidence.restart_s
-    periods = (it for it in fault_periods(evidence.timeline) if it.since_s <= until_s and since_s <= it.until_s)
+    effective = with_lasting_strands(fault_periods(evidence.timeline))
+    periods = (period for period in effective if period.since_s <= until_s and since_s <= period.until_s)
     own = [(it.fault, it) for it in periods if it.fault and (not nodes or {*nodes} & {*it.nodes})]
     return sorted(own, key=lambda pair: (-min(pair[1].until_s, until_s), -pair[1].since_s))
 

@@ -8,8 +8,8 @@ import math
 from bisect import bisect
 from collections.abc import Iterator, Sequence
 
-from bench.core.faults import Cut, PowerLoss, Reset, Strand, Target
-from bench.core.periods import Period, fault_periods
+from bench.core.faults import Cut, PowerLoss, Strand, Target
+from bench.core.periods import Period, fault_periods, with_lasting_strands
 from bench.core.timeline import NoPacketDrops, Ready, Record, RoundEnded, select
 from faults.links import CLIENT, Link, Mode
 
@@ -75,10 +75,7 @@ def _backoff(silence: Period) -> Period:
 
 
 def _lasting_strands(periods: Sequence[Period]) -> Iterator[Period]:
-    resets = [period for period in periods if isinstance(period.fault, Reset)]
-    for period in periods:
-        if isinstance(period.fault, Strand) and period.fault.forever:
-            later = (reset for reset in resets if reset.target == period.target and reset.since_s > period.since_s)
-            until_s = min([period.since_s + ABANDON_S, *(reset.since_s for reset in later)])
-            if period.until_s < until_s:
-                yield period._replace(since_s=period.until_s, until_s=until_s)
+    for period, effective in zip(periods, with_lasting_strands(periods), strict=True):
+        until_s = min(effective.until_s, period.since_s + ABANDON_S)
+        if period.until_s < until_s:
+            yield period._replace(since_s=period.until_s, until_s=until_s)

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from bench.core import phrases
 from bench.core.evidence import Evidence
-from bench.core.faults import Fault, Stop, Target
+from bench.core.faults import Fault, Reset, Stop, Strand, Target
 from bench.core.faults.mechanisms import Hits
 from bench.core.timeline import FaultBegan, FaultEnded, Record, RoundEnded, ScenarioFailed, Started, Stopped
 from bench.core.verdict import Finding, Visibility
@@ -59,6 +59,17 @@ def fault_periods(timeline: Iterable[Record]) -> list[Period]:
             for key in periods.keys() & {(record.number, target) for target in record.targets}:
                 periods[key] = periods[key]._replace(until_s=record.at_s, hits=record.hits)
     return list(periods.values())
+
+
+def with_lasting_strands(periods: Sequence[Period]) -> Iterator[Period]:
+    """Yield the periods, but let that of a strand for ever last until its link is reset. A heal does not end it."""
+    resets = [period for period in periods if isinstance(period.fault, Reset)]
+    for period in periods:
+        if isinstance(period.fault, Strand) and period.fault.forever:
+            later = (reset for reset in resets if reset.target == period.target and reset.since_s > period.since_s)
+            yield period._replace(until_s=min((reset.since_s for reset in later), default=math.inf))
+        else:
+            yield period
 
 
 def down_periods(evidence: Evidence) -> Iterator[Period]:

@@ -27,6 +27,7 @@ from bench.core.faults import (
     Pause,
     PowerLoss,
     Reset,
+    Strand,
 )
 from bench.core.operations import Operation, Outcome, Response
 from bench.core.timeline import (
@@ -133,6 +134,12 @@ def test_a_violation_during_or_just_after_a_hold_says_that_this_is_no_partition(
 
 def test_a_reset_is_noted_as_an_event() -> None:
     assert notes(Verdict.OUTAGE, *active(Reset(links=links("n1->n2")), 19, 19)) == "at 19.0000 n1->n2 was reset"
+
+
+def test_a_strand_for_ever_is_noted_until_its_link_is_reset() -> None:
+    strand = active(Strand(links=links("n1->n2"), forever=True), 1, 2)
+    assert notes(Verdict.OUTAGE, *strand) == "while n1->n2 was stranded for ever"
+    assert notes(Verdict.OUTAGE, *strand, *active(Reset(links=links("n1->n2")), 3, 3)) == ""
 
 
 def test_a_write_that_is_missed_much_later_has_the_faults_of_its_own_time() -> None:
