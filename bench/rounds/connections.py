@@ -37,7 +37,7 @@ def power_cycle(steer: Steering) -> None:
     steer.observe("the node takes part again")
 
 
-@fault_round(needs=["strand", "reset"], sources="hashicorp/raft's requests without a deadline", weight=3)
+@fault_round(needs=["strand", "reset"], sources="etcd#18052, hashicorp/raft's requests without a deadline", weight=3)
 def forgotten_connections(steer: Steering) -> None:
     """Silence a follower's open connections for ever, as when a firewall forgets them. Both ends must dial again."""
     node = steer.cast().followers[0]
