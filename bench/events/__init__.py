@@ -14,7 +14,7 @@ import msgspec
 
 from bench.core import phrases, timeline
 from bench.core.evidence import Evidence, TraceRecord
-from bench.core.faults import Cut, DiskLoss, LinkFault, PowerLoss, Stop
+from bench.core.faults import Cut, DiskLoss, Fault, LinkFault, PowerLoss, Stop, Strand
 from bench.core.faults.base import NODE
 from bench.core.operations import Access, Operation, Outcome
 from bench.core.timeline import FaultBegan, FaultEnded, NodeRecord, Record, select
@@ -169,17 +169,20 @@ def of_timeline(records: Iterable[Record], faults: Mapping[int, FaultBegan] | No
 def _of_fault(record: FaultBegan | FaultEnded, began: FaultBegan) -> Iterator[Event]:
     """Yield the start or end of a fault, unless the stops and starts of its nodes show it."""
     fault, hits = began.fault, record.hits if isinstance(record, FaultEnded) else None
-    text = f"was {'' if record is began else 'no longer '}{fault.state}"
-    if fault.IS_INSTANT:  # One event shows it. Only the record of its end has the hits.
-        if record is began:
-            return
-        text = f"was {fault.state}"
+    if fault.IS_INSTANT and record is began:
+        return  # One event shows it, and only the record of its end has the hits.
+    text = f"was {'' if record is began or _is_irreversible(fault) else 'no longer '}{fault.state}"
     text += f"; that had affected {phrases.counted(hits.amount, hits.unit)}" if hits and hits.unit != NODE else ""
     if isinstance(fault, LinkFault):
         links = phrases.links(link for link in record.targets if isinstance(link, Link))
         yield Event(record.at_s, ("links",), f"{links} {'were' if record.targets[1:] else 'was'}{text[3:]}")
     elif not isinstance(fault, Stop) or (record is began and isinstance(fault, PowerLoss | DiskLoss)):
         yield Event(record.at_s, tuple(map(str, record.targets)), text, Kind.FAULT if record is began else Kind.HEALED)
+
+
+def _is_irreversible(fault: Fault) -> bool:
+    """Return whether the end of the fault restores nothing."""
+    return fault.IS_INSTANT or (isinstance(fault, Strand) and fault.forever)
 
 
 # Events for explanations, which need the context of other records
@@ -301,14 +304,17 @@ def _update_links(
     """Apply the records of one instant to the links' `active` faults. Return the changed links by phrase and kind."""
     before: dict[Link, set[type[LinkFault]]] = {}
     was_cut = set()
+    changed: dict[tuple[str, Kind], set[Link]] = defaultdict(set)
     for record in records:
         for link in (target for target in record.targets if isinstance(target, Link) and CLIENT not in target):
             before.setdefault(link, set(active[link].values()))
             if isinstance(record, FaultBegan) and isinstance(record.fault, LinkFault):
-                active[link][record.number] = type(record.fault)
+                if _is_irreversible(record.fault):
+                    changed[record.fault.BEGAN, Kind.FAULT].add(link)
+                else:
+                    active[link][record.number] = type(record.fault)
             elif active[link].pop(record.number, None) is Cut:
                 was_cut.add(link)
-    changed: dict[tuple[str, Kind], set[Link]] = defaultdict(set)
     for link, earlier in before.items():
         now = set(active[link].values())
         for kind in now - earlier:

@@ -12,6 +12,8 @@ from bench.core.faults import (
     Cut,
     Delay,
     Pause,
+    Reset,
+    Strand,
 )
 from bench.core.operations import Leave, Operation, Outcome, Response
 from bench.core.timeline import (
@@ -231,6 +233,13 @@ def test_instant_cut_loses_messages_in_flight() -> None:
 def test_healed_delay_is_not_reported_as_a_cut() -> None:
     events = list(map(str, of_faults(active(Delay(links=links("n1->n2"), latency_ms=9), 1, 2))))
     assert events == ["n1 had slow links to n2", "n1 regained healthy links to n2"]
+
+
+def test_no_link_recovers_at_the_end_of_a_reset_or_of_a_strand_for_ever() -> None:
+    strand = active(Strand(links=links("n1->n2"), forever=True), 1, 2)
+    reset = active(Reset(links=links("n1->n2")), 3, 3.001)
+    events = list(map(str, of_faults(in_order(*strand, *reset))))
+    assert events == ["n1 had silent connections to n2", "n1 lost the connections to n2"]
 
 
 def test_rewording_a_finding_leaves_the_events_of_its_explanation_unchanged() -> None:
