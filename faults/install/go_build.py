@@ -193,6 +193,8 @@ def run(
     finally:
         timer.cancel()
         _kill(child)
+        if child.stdout:
+            child.stdout.close()
     last = next(filter(None, reversed(lines)), "no output")
     if child.returncode == -signal.SIGKILL:
         raise UnavailableError(f"{program} was killed (the time limit is {timeout_s:g} s); last output: {last}")

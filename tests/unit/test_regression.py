@@ -74,7 +74,8 @@ def test_a_seeded_bug_has_its_recorded_fingerprint_and_explanation(file: Path, c
 @pytest.mark.long
 def test_the_evidence_of_stored_runs_gets_its_recorded_verdict(tmp_path: Path) -> None:
     with tarfile.open(DATA / "runs.tar.xz") as archive:
-        archive.extractall(tmp_path, filter="data")
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Debian 12's Python has no filters.
+        archive.extractall(tmp_path)
     runs = store.runs_in(tmp_path).runs
     assert len(runs) == 198
     removed = {"totals_add_up", "retried_writes_take_effect_once"}  # The other checks must reach their verdicts.
