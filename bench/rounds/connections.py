@@ -10,6 +10,8 @@ from faults.links import Mode
 
 LONG_CUT_S = 6.0
 """Longer than the 5 s after which many nodes give up a connection, and dial again."""
+ACKNOWLEDGED_S = 0.3
+"""The time for the last requests to complete, and for TCP's delayed acknowledgements, which take up to 0.2 s."""
 
 
 @fault_round(needs=["cut", "packet_drops"], sources="kvrocks#1170, barge#2", weight=2)
@@ -27,10 +29,12 @@ def long_cut(steer: Steering) -> None:
 
 @fault_round(needs=["power_loss", "packet_drops"], sources="kvrocks#284, flux-core#4086", weight=3)
 def power_cycle(steer: Steering) -> None:
-    """Cut the power of one node, which leaves its peers with half-open connections. It must then serve again."""
+    """Cut the power of an idle node, which leaves half-open connections on its peers. It must then serve again."""
     cast = steer.cast()
     node = steer.rng.choice((cast.leader, *cast.followers))
-    steer.begin(PowerLoss((node,)))
+    with steer.load.paused():  # A peer with unacknowledged bytes would repeat them, and get a reset after the restart.
+        steer.wait_at_most(ACKNOWLEDGED_S)
+        steer.begin(PowerLoss((node,)))
     steer.wait_for_writes(on=steer.others(node))
     steer.start(node)
     steer.wait_until(_takes_part(steer, node), f"{node} takes part again")

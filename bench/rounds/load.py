@@ -38,12 +38,14 @@ class Load:
         self._newest_by_node: dict[str, str] = {}
         self._retired: dict[str, float] = {}
         self._to_review: dict[str, Iterator[str]] = {}
+        self._slow: list[Workers] = []
         self._fast: list[Workers] = []
         self.nodes = backend.with_clients(backend.nodes)
         self.writes: list[Operation] = []
         """The acknowledged writes, in order."""
         self._only_reads = False
         self.timeout_s = backend.plan.settings.client_timeout_s
+        backend.timeline.listeners.append(self._on_record)
 
     @property
     def final_reads_s(self) -> float:
@@ -51,11 +53,12 @@ class Load:
         return self._latency_s * len(self._retired) * len(self.nodes) / 4
 
     def start_slow_clients(self) -> None:
-        self._backend.timeline.listeners.append(self._on_record)
         for node in self.nodes:
-            self._start([self._workload_client(), self._writes(), self._reads(node)], [node], SLOW_RATE)
+            clients = [self._workload_client(), self._writes(), self._reads(node)]
+            self._slow.append(self._start(clients, [node], SLOW_RATE))
         if not self._workload.read:  # Only the workload's own clients can then read.
-            self._start([self._workload_client() for _ in self.nodes], self.nodes, WORKLOAD_RATE)
+            clients = [self._workload_client() for _ in self.nodes]
+            self._slow.append(self._start(clients, self.nodes, WORKLOAD_RATE))
 
     def follow_latency(self) -> None:
         """Start the fast clients, or replace them if the latency has changed. Short timeouts add to an overload."""
@@ -79,6 +82,18 @@ class Load:
         """Leave only the slow clients until the next `follow_latency`, at the latest when the round ends."""
         while self._fast:
             self._fast.pop().stop()
+
+    @contextlib.contextmanager
+    def paused(self) -> Iterator[None]:
+        """Send no new request during the block."""
+        self.stop_fast_clients()
+        while self._slow:
+            self._slow.pop().stop()
+        try:
+            yield
+        finally:
+            self.start_slow_clients()
+            self.follow_latency()
 
     @contextlib.contextmanager
     def only_reading(self) -> Iterator[None]:

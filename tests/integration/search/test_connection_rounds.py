@@ -31,7 +31,7 @@ CONTROLS = {
     "power_cycle": Control("one_connection"),
     "forgotten_connections": Control("no_deadline"),
     "late_connections": Control("late_close", served_by="leader"),
-    "reset_connections": Control("reset_is_failure", Verdict.INVALID, served_by="leader", turns=4),
+    "reset_connections": Control("reset_is_failure", Verdict.INVALID, served_by="leader", turns=6),
     "one_port_dies": Control("trusts_heartbeats", Verdict.INVALID),
 }
 NAMES = long_except({"one_port_dies"}, CONTROLS)

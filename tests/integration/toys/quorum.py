@@ -24,7 +24,7 @@ BUGS = {
     "one_connection": "refuses a peer whose previous connection is still open",
     "no_deadline": "waits for a peer's response for ever",
     "late_close": "ends a peer's session when an earlier connection of that peer closes",
-    "reset_is_failure": "reports a write as failed if a connection is reset",
+    "reset_is_failure": "reports its pending writes as failed if a connection is reset",
     "trusts_heartbeats": "serves reads without a quorum while heartbeats arrive",
 }
 HOST = "127.0.0.1"
@@ -88,6 +88,8 @@ class Peer(threading.Thread):
                 self.disconnect()
                 if bug == "reset_is_failure" and isinstance(error, ConnectionResetError):
                     responses.put(error)
+                    while not self.outbox.empty():
+                        self.outbox.get()[1].put(error)
 
     def call(self, entry: Entry) -> Entry | None:
         """Return the peer's entry after the merge, or None if the peer has no session for this node."""
