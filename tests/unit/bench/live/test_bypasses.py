@@ -138,6 +138,7 @@ def test_heal_reports_bypassed_links_and_affected_traffic(
     response = {
         "links": ["ada->bo", "cy->bo"],
         "still_faulty": {},
+        "still_silent": [],
         "bypassed": ["cy->bo"],
         "affected": {"packet": 1, "byte": 20},
         "cancelled": [],

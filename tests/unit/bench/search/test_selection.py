@@ -55,7 +55,8 @@ def test_ten_short_searches_play_every_round_that_applies(first_seed: int) -> No
     space = space_of()
     cases = [space.case_of(first_seed + 1000 * search + seed) for search in range(10) for seed in range(8)]
     played = {turn.name for case in cases for turn in (*case.rounds[:15], case.rounds[-1])}
-    assert played == {name for name, it in ROUNDS.items() if it.weight and space.without.isdisjoint(it.needs)}
+    applicable = {name for name, known in ROUNDS.items() if known.weight and space.without.isdisjoint(known.needs)}
+    assert played == applicable - {"forgotten_connections"}  # etcd's description lists it as unsupported.
 
 
 @pytest.mark.parametrize("first_seed", [0, 1234])
