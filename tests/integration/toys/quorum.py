@@ -165,6 +165,8 @@ def serve(key: str, value: str | None) -> tuple[int, str]:
             entry = Entry(key, entry.version + 1, value)
         merge_on_majority(entry)
     except ConnectionResetError:
+        if value is not None:  # The write still takes effect, whichever of its two requests was reset.
+            store.merge(Entry(key, store.merge(Entry(key)).version + 1, value))
         return 409, "connection reset"
     except queue.Empty:
         has_heartbeats = time.monotonic() - Heartbeat.received_s < TIMEOUT_S / 2
