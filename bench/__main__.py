@@ -23,9 +23,9 @@ def main() -> None:
             file=sys.stderr,
         )
         sys.exit(2)
-    from bench import cli
+    from bench.commands.main import main
 
-    cli.main()
+    main()
 
 
 if __name__ == "__main__":

@@ -23,7 +23,8 @@ stopped until every fault that stops it has ended.
 
 Modules
 -------
+* `kinds`: the faults, one class each. Start here to add one.
 * The model, which the simulator shares: `links`, `cuts`, `nodes`, `active`, `keep_on_failure`.
 * The mechanisms, a package each: `network`, `processes`, `syscalls`, `disk`.
-* Support: `install`, `arguments`, `errors`, `unpatched`.
+* Support: `install`, `arguments`, `errors`, `phrases`, `unpatched`.
 """

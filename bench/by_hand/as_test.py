@@ -16,14 +16,14 @@ from bench import scenarios
 from bench.by_hand.parts import renamed
 from bench.by_hand.player import RETRIED
 from bench.core import steps
-from bench.core.faults import AnyFault, Crash, Cut, NodeFault, Pause, PowerLoss, Shutdown
-from bench.core.faults.links import OnLinks
 from bench.core.history import as_declared
 from bench.core.operations import Request
 from bench.core.steps import Step
 from bench.workloads import request_types
 from bench.workloads.key_value.requests import Delete, Freshness, Get, Put
 from faults.errors import printable
+from faults.kinds import AnyFault, Crash, Cut, NodeFault, Pause, PowerLoss, Shutdown
+from faults.kinds.links import OnLinks
 from faults.links import Link
 
 WIDTH = 120

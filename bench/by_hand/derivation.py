@@ -10,13 +10,13 @@ from bench.by_hand.parts import Parts, renamed
 from bench.core import steps
 from bench.core.case import Plan
 from bench.core.evidence import Evidence
-from bench.core.faults import Cut, Pause, Target
-from bench.core.faults.links import OnLinks
 from bench.core.operations import Access
 from bench.core.periods import Period, disturbances
 from bench.core.steps import Command, Step
 from bench.core.timeline import Commanded, FaultArmed, FaultEnded, Started, Status, Stopped
 from faults import cuts
+from faults.kinds import Cut, Pause, Target
+from faults.kinds.links import OnLinks
 from faults.links import CLIENT, Link
 
 TYPING_S = 0.5

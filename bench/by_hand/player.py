@@ -6,7 +6,6 @@ from bench.by_hand.parts import renamed
 from bench.cluster import Cluster
 from bench.core import steps
 from bench.core.backend import Workers
-from bench.core.faults import FAULTS, Fault
 from bench.core.history import as_declared
 from bench.core.steps import Step
 from bench.core.workload import Rate
@@ -22,6 +21,7 @@ from bench.scenarios import (
 )
 from bench.workloads import request_types
 from bench.workloads.key_value.requests import Get, Put
+from faults.kinds import FAULTS, Fault
 
 RETRIED: dict[str, Callable[[Cluster, str], None]] = {
     "join": add_member,

@@ -8,9 +8,7 @@ from dataclasses import replace
 from bench.checkers.fault_coverage import bypass_reason
 from bench.core.evidence import Evidence
 from bench.core.expected import Expected
-from bench.core.faults import Cut, DamagedFile, DiskLoss, Fault, PowerLoss, Stop
 from bench.core.periods import Period, active_faults, fault_periods, last_right_s, likely_round, with_lasting_strands
-from bench.core.phrases import links, listed
 from bench.core.timeline import (
     BenchFailed,
     Evicted,
@@ -26,7 +24,9 @@ from bench.core.timeline import (
     UnsyncedDataLost,
 )
 from bench.core.verdict import Finding, Verdict, distinct_violations
+from faults.kinds import Cut, DamagedFile, DiskLoss, Fault, PowerLoss, Stop
 from faults.links import Link, Mode
+from faults.phrases import describe_links, listed
 
 AFTERMATH_S = 5.0
 """The time, times the patience, for which a fault or a log line counts as recent."""
@@ -127,7 +127,8 @@ def _faults(finding: Finding, evidence: Evidence, since_s: float, at_s: float) -
         until_s = min(period.until_s, at_s) - TOGETHER_S
         alike = (it for _, it in recent if it.state == fault.state and it.since_s <= period.until_s)
         targets = [*dict.fromkeys(it.target for it in alike if it.until_s >= until_s)]
-        subject = links(sorted(it for it in targets if isinstance(it, Link))) or listed(sorted(map(str, targets)))
+        links = sorted(it for it in targets if isinstance(it, Link))
+        subject = describe_links(links) or listed(sorted(map(str, targets)))
         state, gap_s = f"{subject} {'were' if targets[1:] else 'was'} {fault.state}", began_s - period.until_s
         if fault.IS_INSTANT:
             notes.setdefault(fault.kind, f"at {period.since_s:.4f} {state}")

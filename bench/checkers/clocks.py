@@ -8,8 +8,8 @@ import math
 from collections.abc import Collection
 
 from bench.core.evidence import Evidence
-from bench.core.faults import ClockDrift
 from bench.core.periods import fault_periods
+from faults.kinds import ClockDrift
 
 MAX_RATIO = 1.1
 """The largest ratio of two clock rates that the bundled node tolerates (`node.raft.settings`)."""

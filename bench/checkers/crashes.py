@@ -12,12 +12,12 @@ from bench.checkers.circumstances import aftermath_s, is_announced, recent_fault
 from bench.checkers.logs import ERROR, MEMORY_BUGS, LogPatterns, error_pattern, readable
 from bench.core.evidence import Evidence
 from bench.core.expected import FAULT_KINDS, Expected
-from bench.core.faults import DamagedFile, DiskLoss, FailedFsync, FullDisk, NoMemory
 from bench.core.periods import fault_periods
 from bench.core.phrases import counted
 from bench.core.roster import Roster
 from bench.core.timeline import Exit, Logged, PortTaken, ShutDown, Started, Stopped
 from bench.core.verdict import Finding, Verdict, passed
+from faults.kinds import DamagedFile, DiskLoss, FailedFsync, FullDisk, NoMemory
 
 CHECK = "no_node_crashes"
 SIGNALS = {-4: "SIGILL", -6: "SIGABRT", -7: "SIGBUS", -8: "SIGFPE", -9: "SIGKILL", -11: "SIGSEGV"}

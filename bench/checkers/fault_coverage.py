@@ -10,12 +10,9 @@ from bench.checkers.availability import gaps_of
 from bench.checkers.majorities import majorities
 from bench.core.coverage import Coverage, RoundResult, never_reached
 from bench.core.evidence import Evidence
-from bench.core.faults import Fault, LinkFault, MessageFaults, Reset, Target
-from bench.core.faults.base import NODE, combined_hits
-from bench.core.faults.mechanisms import Hits
 from bench.core.operations import Access, Operation, Outcome
 from bench.core.periods import Period, fault_periods
-from bench.core.phrases import counted, links, listed
+from bench.core.phrases import counted
 from bench.core.timeline import (
     BenchFailed,
     Bypassed,
@@ -32,7 +29,11 @@ from bench.core.timeline import (
     VersionSet,
 )
 from bench.core.verdict import Finding, Verdict
+from faults.kinds import Fault, LinkFault, MessageFaults, Reset, Target
+from faults.kinds.base import NODE, combined_hits
+from faults.kinds.mechanisms import Hits
 from faults.links import CLIENT, Link
+from faults.phrases import describe_links, listed
 
 MAX_LOSSES_SHOWN = 3
 REAL_PARTITIONS = "real partitions"
@@ -225,7 +226,7 @@ def _hits(evidence: Evidence) -> Iterator[tuple[FaultBegan | FaultArmed, Hits | 
 
 def _with_attempts(hits: Hits | None, attempts: int, began: FaultBegan) -> Hits:
     """Add the history's attempts on client links where the link has not measured them, as when it refuses them."""
-    faulty = links(target for target in began.targets if isinstance(target, Link))
+    faulty = describe_links(target for target in began.targets if isinstance(target, Link))
     if hits is None:
         return Hits(0, "message", f"{faulty} never healed, so its traffic was not counted", by_chance=True)
     if hits.unit == "packet" or (hits.amount and hits.unit != "message"):

@@ -24,13 +24,14 @@ from bench.core.backoff import backoff_periods
 from bench.core.case import Settings
 from bench.core.evidence import Evidence
 from bench.core.expected import FAULT_KINDS, Expected
-from bench.core.faults import Bandwidth, ClockDrift, ClockJump, Delay, MessageFaults, PacketLoss, SlowDisk
 from bench.core.operations import Access, Operation
 from bench.core.periods import Period, fault_periods
-from bench.core.phrases import counted, in_term, listed
+from bench.core.phrases import counted, in_term
 from bench.core.timeline import FaultEnded, RecoveryEnded, Remedy, Started, Status
 from bench.core.verdict import Finding, Verdict, cite, passed
+from faults.kinds import Bandwidth, ClockDrift, ClockJump, Delay, MessageFaults, PacketLoss, SlowDisk
 from faults.links import CLIENT
+from faults.phrases import listed
 
 CHECK, RECOVERY = "healthy_majority_is_available", "service_recovers"
 DEADLINE_TIMEOUTS = 10

@@ -17,9 +17,9 @@ from typing import NamedTuple
 
 from bench.core.backoff import backoff_periods
 from bench.core.evidence import Evidence
-from bench.core.faults import Delay, Move, SlowDisk, Target
 from bench.core.periods import DECIMALS, Period, disturbances, fault_periods
 from bench.core.timeline import Exited, FileDamaged, Ready, ShutDown, Started, Status
+from faults.kinds import Delay, Move, SlowDisk, Target
 from faults.links import Link
 
 Nodes = frozenset[str]

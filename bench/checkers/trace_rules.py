@@ -27,7 +27,7 @@ from bench.checkers.trace_state import (
     configuration_after,
 )
 from bench.core.evidence import TraceRecord
-from bench.core.phrases import listed
+from faults.phrases import listed
 
 NEXT_ROLES: Mapping[str, frozenset[str]] = {
     FOLLOWER: frozenset((PRE_CANDIDATE, CANDIDATE)),

@@ -7,7 +7,7 @@ A scenario touches no process, socket, thread or clock, so the same code runs on
 * Every argument is converted to its type, or refused with a UserError (`faults.arguments`).
 * Every wait has a condition and a deadline, which ``--patience`` multiplies. On timeout, `WaitTimeoutError` reports the
   condition and the last statuses.
-* Faults are the classes of `bench.core.faults`. They can overlap and end independently.
+* Faults are the classes of `faults.kinds`. They can overlap and end independently.
 * Using a capability that the cluster lacks (`bench.core.capabilities`) raises `UnsupportedError`.
 """
 
@@ -31,7 +31,15 @@ from bench.cluster.recovery import Recovery
 from bench.core.backend import UP_DEADLINE_S, Backend, Monitor, Workers
 from bench.core.capabilities import CAPABILITIES
 from bench.core.errors import DidNotStartError, NoSuchNodeError, WaitTimeoutError
-from bench.core.faults import (
+from bench.core.operations import Access, Invoke, Operation, Request
+from bench.core.phrases import describe_blockers
+from bench.core.status import NodeStatus, elected_leader
+from bench.core.timeline import FileDamaged, Remark, select
+from bench.core.workload import FULL_SPEED, OpGenerator, Rate
+from bench.workloads import FUNCTIONS, default_workload, find_workload, make_generator, needs_of
+from faults.arguments import converts_method_arguments
+from faults.errors import UserError, require_known
+from faults.kinds import (
     AnyFault,
     ClockJump,
     Crash,
@@ -47,15 +55,7 @@ from bench.core.faults import (
     Target,
     Trigger,
 )
-from bench.core.faults.base import ROLES, Seconds
-from bench.core.operations import Access, Invoke, Operation, Request
-from bench.core.phrases import describe_blockers
-from bench.core.status import NodeStatus, elected_leader
-from bench.core.timeline import FileDamaged, Remark, select
-from bench.core.workload import FULL_SPEED, OpGenerator, Rate
-from bench.workloads import FUNCTIONS, default_workload, find_workload, make_generator, needs_of
-from faults.arguments import converts_method_arguments
-from faults.errors import UserError, require_known
+from faults.kinds.base import ROLES, Seconds
 from faults.links import CLIENT, UP, Address, Link
 
 T = TypeVar("T")

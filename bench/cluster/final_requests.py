@@ -14,11 +14,11 @@ from bench.cluster.obligations import CLUSTER, Duty, Obligations, Row, State, su
 from bench.core.backend import RETRY_RATE, Backend
 from bench.core.errors import WaitTimeoutError
 from bench.core.operations import Join, Request
-from bench.core.phrases import listed
 from bench.core.status import NodeStatus, divergence, have_converged, lagging, leader_among
 from bench.core.timeline import BareMajority, Converged, EndingBegan, Stall
 from bench.core.workload import NextRead, OpGenerator, Rate, Workload, until_done
 from faults.nodes import NodeState
+from faults.phrases import listed
 
 POLL_S = 0.05
 REJOIN_INTERVAL_S = 1.0

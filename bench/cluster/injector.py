@@ -14,17 +14,18 @@ import msgspec
 
 from bench.core.backend import Backend, Watch
 from bench.core.errors import WaitTimeoutError
-from bench.core.faults import AnyFault, Cut, DamagedFile, Fault, LinkFault, Stop, Target, Trigger
-from bench.core.faults.base import ANY, ROLES, Handle
-from bench.core.faults.mechanisms import Hits, Mechanisms
-from bench.core.phrases import counted, listed
+from bench.core.phrases import counted
 from bench.core.roster import Standing
 from bench.core.status import members_of
 from bench.core.timeline import FaultArmed, FaultBegan, FaultEnded, ScenarioEnded, ScenarioFailed
 from faults.disk.file_calls import FileCall
 from faults.errors import UserError
 from faults.keep_on_failure import KeepOnFailure
+from faults.kinds import AnyFault, Cut, DamagedFile, Fault, LinkFault, Stop, Target, Trigger
+from faults.kinds.base import ANY, ROLES, Handle
+from faults.kinds.mechanisms import Hits, Mechanisms
 from faults.links import CLIENT, Link, peer_links
+from faults.phrases import listed
 
 MAX_CALLS_SHOWN = 12
 

@@ -15,13 +15,13 @@ import msgspec
 
 from bench.cluster.cluster import Cluster
 from bench.core.case import Case
-from bench.core.faults import Crash, DamagedFile
-from bench.core.faults.base import ROLES
 from bench.core.operations import Access
-from bench.core.phrases import describe_target
 from bench.core.schedule import Admin, AnyAction, Clients
 from bench.core.workload import Rate
 from bench.workloads import find_workload, make_generator
+from faults.kinds import Crash, DamagedFile
+from faults.kinds.base import ROLES
+from faults.phrases import describe_target
 
 PAUSE_S = 0.25
 """Default pause between a response and the next request: about ten operations a second from three clients."""

@@ -5,10 +5,10 @@ from contextlib import AbstractContextManager
 
 from bench.cluster.injector import Injector
 from bench.core.backend import Backend
-from bench.core.faults import Bandwidth, Cut, Delay, Fault, Reset, Strand
 from faults import cuts
 from faults.arguments import converts_method_arguments
 from faults.errors import UserError
+from faults.kinds import Bandwidth, Cut, Delay, Fault, Reset, Strand
 from faults.links import Address, Link, LinkState, Mode
 
 

@@ -20,13 +20,14 @@ from bench.core import timeline
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Request
 from bench.core.periods import down_periods
-from bench.core.phrases import counted, describe_request, listed
+from bench.core.phrases import counted, describe_request
 from bench.core.roster import Roster, Standing
 from bench.core.timeline import EndingBegan, RecoveryEnded
 from bench.core.verdict import Finding, Verdict
 from bench.core.workload import Workload, each_served
 from bench.workloads import WORKLOADS
 from bench.workloads.key_value import KEY_VALUE
+from faults.phrases import listed
 
 CHECK = "obligations_are_met"
 CLUSTER = "the cluster"

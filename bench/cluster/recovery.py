@@ -10,12 +10,12 @@ from bench.checkers.majorities import majorities
 from bench.cluster.final_requests import POLL_S, FinalRequests, StallError, new_ending, recovery_timeout_s
 from bench.cluster.injector import Injector
 from bench.core.backend import Backend
-from bench.core.faults import Crash, DamagedFile
 from bench.core.timeline import FaultBegan, RecoveryEnded, Remark, Remedy, Stall, Started, Stopped, select
+from bench.core.user_code.timeouts import TimeLimitError
 from bench.core.verdict import Verdict
 from bench.core.workload import OpGenerator, Rate, Workload
-from bench.user_code.timeouts import TimeLimitError
 from bench.workloads import default_workload
+from faults.kinds import Crash, DamagedFile
 
 LONGER = 3
 """The second wait, as a multiple of the first."""

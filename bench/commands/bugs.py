@@ -8,10 +8,10 @@ from rich.table import Table
 
 from bench import PROGRAM
 from bench.commands.output import console, print_lines
-from bench.corpus import BUGS, THIRD_PARTY_BUGS
 from bench.report import terminal
 from bench.report.explain import explain_case
 from bench.runs import case_file
+from bench.scenarios.known_bugs import BUGS, THIRD_PARTY_BUGS
 from bench.search.trial import detect, run_trial
 from faults.errors import require_known
 

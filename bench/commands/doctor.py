@@ -12,7 +12,7 @@ from bench import PROGRAM
 from bench.commands.options import runs_folder, state_folder, system_option
 from bench.commands.output import console
 from bench.core.timeline import NoPacketDrops
-from bench.monitoring.prometheus import find_prometheus
+from bench.live.monitoring.prometheus import find_prometheus
 from bench.runs.manifest import code_digest
 from bench.systems import NAMES, find_system, versions_of
 from faults.errors import UserError

@@ -8,7 +8,12 @@ import msgspec
 
 from bench.commands.options import Milliseconds, cluster_command, mode_option
 from bench.control.client import send_command
-from bench.core.faults import (
+from bench.core.phrases import counted
+from bench.systems import absolute_name
+from faults import cuts
+from faults.disk.file_calls import KINDS
+from faults.errors import UserError
+from faults.kinds import (
     AnyFault,
     Bandwidth,
     ClockJump,
@@ -30,13 +35,9 @@ from bench.core.faults import (
     Strand,
     Trigger,
 )
-from bench.core.faults.base import ANY
-from bench.core.phrases import counted, listed
-from bench.systems import absolute_name
-from faults import cuts
-from faults.disk.file_calls import KINDS
-from faults.errors import UserError
+from faults.kinds.base import ANY
 from faults.links import CLIENT, Link, Mode
+from faults.phrases import listed
 
 HEALABLE = {"cut": Cut, "delay": Delay, "limit": Bandwidth, "drop": PacketLoss, "strand": Strand}
 ALL = "all"

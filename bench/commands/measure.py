@@ -15,8 +15,8 @@ from bench.commands.options import profile_option, refuse, runs_folder
 from bench.commands.output import console
 from bench.commands.prerequisites import fetch_programs
 from bench.core.case import plan
-from bench.measure.experiments import FAULTS, MEASUREMENTS, sample_interleaved
-from bench.measure.results import Series, svg
+from bench.report.benchmarks import Series, svg
+from bench.runs.benchmarks import FAULTS, MEASUREMENTS, sample_interleaved
 from bench.runs.manifest import this_machine
 from bench.systems import BUILT_IN, find_system
 

@@ -14,7 +14,7 @@ from bench import PROGRAM
 from bench.control import registry
 from bench.core.case import PROFILES
 from bench.core.verdict import Visibility
-from bench.corpus import BUGS
+from bench.scenarios.known_bugs import BUGS
 from bench.systems import BUILT_IN, CANNOT_SIMULATE, NAMES, find_system, with_workload
 from faults.disk.data_loss import DiskModel
 from faults.errors import UserError, require_known, require_utf8

@@ -29,12 +29,12 @@ from bench.core.case import Case
 from bench.core.periods import round_of, shows_in_ending
 from bench.core.phrases import counted
 from bench.core.verdict import Verdict, Visibility, worst
-from bench.corpus import THIRD_PARTY_BUGS
 from bench.report import terminal
 from bench.report.run_view import view_of
 from bench.runs import case_file
 from bench.runs.runner import LEFT_OUT, Run, run_scenario
 from bench.runs.scenario_files import select_scenarios
+from bench.scenarios.known_bugs import THIRD_PARTY_BUGS
 from bench.search.trial import Trial
 from bench.search.worlds import Live, Simulated, World
 from faults.disk.data_loss import DiskModel

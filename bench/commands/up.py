@@ -42,7 +42,7 @@ from bench.core.timeline import Bypassed, NoPacketDrops, select
 from bench.core.verdict import Visibility
 from bench.live.backend import LiveCluster
 from bench.live.capabilities import why_no_prometheus
-from bench.monitoring.files import MAX_SPEEDUP
+from bench.live.monitoring.files import MAX_SPEEDUP
 from bench.report.terminal import result_by_hand, storage_summary
 from bench.runs import by_hand, store
 from bench.runs.checking import checks_for_scenario, name_of, recheck

@@ -10,7 +10,15 @@ from bench.control.background import BackgroundWorkload
 from bench.control.command_log import recording_commands
 from bench.control.event_feed import EventFeed
 from bench.core import phrases, steps
-from bench.core.faults import (
+from bench.core.operations import AdminRequest, Invoke, Join, Leave, Operation, Outcome, TakeSnapshot, Transfer
+from bench.core.phrases import describe_blockers
+from bench.core.status import NodeStatus, leader_among, members_of
+from bench.core.timeline import FaultEnded, FileDamaged, Triggered, UnsyncedDataLost, select
+from bench.live.backend import LiveCluster
+from bench.report.link_matrix import groups_of, link_label
+from bench.workloads.key_value.requests import Delete, Freshness, Get, Put, not_served
+from faults.errors import require_known
+from faults.kinds import (
     FAULTS,
     AnyFault,
     DamagedFile,
@@ -24,15 +32,7 @@ from bench.core.faults import (
     Strand,
     Target,
 )
-from bench.core.faults.links import OnLinks
-from bench.core.operations import AdminRequest, Invoke, Join, Leave, Operation, Outcome, TakeSnapshot, Transfer
-from bench.core.phrases import describe_blockers
-from bench.core.status import NodeStatus, leader_among, members_of
-from bench.core.timeline import FaultEnded, FileDamaged, Triggered, UnsyncedDataLost, select
-from bench.live.backend import LiveCluster
-from bench.report.link_matrix import groups_of, link_label
-from bench.workloads.key_value.requests import Delete, Freshness, Get, Put, not_served
-from faults.errors import require_known
+from faults.kinds.links import OnLinks
 from faults.links import UP, Link
 
 NAMES = (

@@ -15,8 +15,6 @@ from typing import Protocol, TypeVar, runtime_checkable
 from bench.core.case import Plan
 from bench.core.errors import NoSuchNodeError, UnsupportedError, ViolationError
 from bench.core.evidence import Evidence
-from bench.core.faults.base import ANY, ROLES, Trigger
-from bench.core.faults.mechanisms import Disks, Links, Processes
 from bench.core.history import History, HistoryRecord
 from bench.core.operations import Operation, Request
 from bench.core.phrases import Blockers, no_node_has_role
@@ -25,6 +23,8 @@ from bench.core.status import UNKNOWN_ROLE, NodeStatus, leader_among
 from bench.core.timeline import Record, Timeline
 from bench.core.workload import FULL_SPEED, OpGenerator, Rate, Workload, until_done
 from faults.disk.file_calls import FileCall
+from faults.kinds.base import ANY, ROLES, Trigger
+from faults.kinds.mechanisms import Disks, Links, Processes
 from faults.links import CLIENT
 
 T = TypeVar("T")
@@ -53,7 +53,7 @@ class Workers(Protocol):
 
 
 class Monitor(Protocol):
-    """A Prometheus server that evaluates the rules in `bench/monitoring`."""
+    """A Prometheus server that evaluates the rules in `bench/live/monitoring`."""
 
     def fires(self, name: str) -> bool:
         """Return whether the named alert is firing for any node."""

@@ -12,14 +12,14 @@ from typing import Annotated, NamedTuple, get_args
 import msgspec
 
 from bench.core.encodings import decode
-from bench.core.faults import Damage
-from bench.core.faults.base import Name
 from bench.core.operations import AdminRequest
 from bench.core.schedule import MAX_NODES, AnyAction, Schedule
 from bench.core.steps import Inject, Step
 from faults.arguments import convert_fields
 from faults.disk.data_loss import DiskModel
 from faults.errors import UserError
+from faults.kinds import Damage
+from faults.kinds.base import Name
 from faults.links import Mode
 
 VERSION = 1

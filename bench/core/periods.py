@@ -5,13 +5,13 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
-from bench.core import phrases
 from bench.core.evidence import Evidence
-from bench.core.faults import Fault, Reset, Stop, Strand, Target
-from bench.core.faults.mechanisms import Hits
 from bench.core.timeline import FaultBegan, FaultEnded, Record, RoundEnded, ScenarioFailed, Started, Stopped
 from bench.core.verdict import Finding, Visibility
+from faults.kinds import Fault, Reset, Stop, Strand, Target
+from faults.kinds.mechanisms import Hits
 from faults.links import Link
+from faults.phrases import describe_links, listed
 
 LATE_PROOF_S = 1.0
 """Statuses are polled, so they can show a violation this long after it."""
@@ -113,8 +113,8 @@ def active_faults(evidence: Evidence, at_s: float) -> list[str]:
 
 def describe_state(targets: Sequence[Target], state: str) -> str:
     """Return a clause such as "n1 and n2 are paused"."""
-    links = phrases.links(target for target in targets if isinstance(target, Link))
-    return f"{links or phrases.listed(sorted(map(str, targets)))} {'are' if targets[1:] else 'is'} {state}"
+    links = describe_links(target for target in targets if isinstance(target, Link))
+    return f"{links or listed(sorted(map(str, targets)))} {'are' if targets[1:] else 'is'} {state}"
 
 
 def shows_in_ending(finding: Finding, rounds: Sequence[RoundEnded]) -> bool:

@@ -1,12 +1,13 @@
-"""Short descriptions of requests, operations, nodes and links, for display."""
+"""Short descriptions of requests, operations and the state of nodes, for display."""
 
 import math
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from bench.core.operations import Access, Operation, Outcome, Request, Response
 from faults.links import Link
+from faults.phrases import listed
 
 SLOW_S = 0.05
 """Operations that take at least this long are shown with their latency."""
@@ -53,17 +54,6 @@ def outcome(response: Response, *, with_result: bool = False) -> str:
     text = ", ".join(f"{name} = {item}" for name, item in result.items()) if isinstance(result, dict) else str(result)
     at_index = f", at index {response.modify_index}" if response.modify_index is not None else ""
     return f"ok{f', {short(text)}' if text else ''}{at_index}"
-
-
-def links(directed: Iterable[Link]) -> str:
-    """Join link names, merging opposite directions: ``n1<->n2, n3->n1``."""
-    merged: dict[Link, str] = {}
-    for link in directed:
-        if (back := Link(link.target, link.source)) in merged:
-            merged[back] = f"{back.source}<->{back.target}"
-        else:
-            merged[link] = str(link)
-    return ", ".join(merged.values())
 
 
 def short(value: str) -> str:
@@ -113,16 +103,6 @@ def describe_blockers(blockers: Blockers) -> str:
     return ", ".join(f"{listed(nodes)} {'are' if nodes[1:] else 'is'} {labels}" for labels, nodes in groups.items())
 
 
-def listed(names: Sequence[str], conjunction: str = "and") -> str:
-    """Join names as in ``n1, n2 and n3``."""
-    *head, last = names
-    return f"{', '.join(head)} {conjunction} {last}" if head else last
-
-
 def some_of(names: Sequence[str]) -> str:
     """Return the first three names, and the number of the others."""
     return ", ".join(names[:3]) + (f" and {len(names) - 3} more" if names[3:] else "")
-
-
-def describe_target(name: str) -> str:
-    return {"leader": "the leader", "follower": "a follower", "any": "any node"}.get(name, name)

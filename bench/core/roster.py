@@ -10,9 +10,9 @@ from enum import StrEnum
 from msgspec.structs import replace
 
 from bench.core.evidence import Evidence
-from bench.core.faults import DiskLoss, MessageFaults
 from bench.core.operations import NO_RESPONSE, Access, Join, Leave, Operation, Outcome, removals
 from bench.core.timeline import FaultBegan, FileDamaged, HeldBack, Record, Started, Status, select
+from faults.kinds import DiskLoss, MessageFaults
 
 
 class Standing(StrEnum):

@@ -3,7 +3,7 @@
 A fault is an interval, not a pair of actions. Any subset of a schedule's faults is therefore a schedule that ends fully
 healed, which shrinking relies on. If kill and restart were separate, dropping the restart would leave the node down.
 
-A schedule lists the faults of `bench.core.faults`, and the actions of clients and operators that this module defines.
+A schedule lists the faults of `faults.kinds`, and the actions of clients and operators that this module defines.
 Either can name a role instead of a node. The nemesis resolves it when the action starts.
 """
 
@@ -14,12 +14,13 @@ from typing import Annotated, ClassVar
 
 import msgspec
 
-from bench.core.faults import AnyFault, Fault
-from bench.core.faults.base import ANY, ROLES, Action, Name, Seconds
 from bench.core.operations import AdminRequest, Join, Leave, Transfer
-from bench.core.phrases import describe_request, describe_target
+from bench.core.phrases import describe_request
 from faults.errors import UserError
+from faults.kinds import AnyFault, Fault
+from faults.kinds.base import ANY, ROLES, Action, Name, Seconds
 from faults.links import CLIENT
+from faults.phrases import describe_target
 
 VERSION = 1
 MAX_FAULTS = 10_000

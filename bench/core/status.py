@@ -4,8 +4,9 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
-from bench.core.phrases import in_term, listed
+from bench.core.phrases import in_term
 from bench.core.timeline import Status
+from faults.phrases import listed
 
 UNKNOWN_ROLE = "Unknown"
 """Placeholder for a node that does not report its role."""

@@ -8,10 +8,10 @@ from typing import Annotated, Literal
 
 import msgspec
 
-from bench.core.faults import FAULTS, AnyFault
-from bench.core.faults.base import Name, Seconds
 from bench.core.operations import AdminRequest, Invoke
 from faults.errors import require_known
+from faults.kinds import FAULTS, AnyFault
+from faults.kinds.base import Name, Seconds
 from faults.links import Link
 
 Part = Annotated[str, msgspec.Meta(pattern="^(old_|new_)?(leader|follower)(_[0-9]+)?\\Z")]

@@ -12,11 +12,12 @@ import msgspec
 
 from bench.core import phrases
 from bench.core.case import Turn
-from bench.core.faults import AnyFault, Target, Trigger
-from bench.core.faults.mechanisms import Hits
 from bench.core.steps import Command
 from faults.disk.data_loss import DataLoss, DiskModel
+from faults.kinds import AnyFault, Target, Trigger
+from faults.kinds.mechanisms import Hits
 from faults.links import Link
+from faults.phrases import listed
 
 
 class Record(msgspec.Struct, frozen=True, tag_field="event", tag=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -181,7 +182,7 @@ class VersionRan(NodeRecord, frozen=True):
 
     @property
     def phrase(self) -> str:
-        changes = f"a change in {phrases.listed(self.changes)}" if self.changes else ""
+        changes = f"a change in {listed(self.changes)}" if self.changes else ""
         return f"ran {self.system} with {changes or 'the same program, environment and files as before'}"
 
 
@@ -322,7 +323,7 @@ class Converged(Record, frozen=True):
 
     @property
     def phrase(self) -> str:
-        return f"saw {phrases.listed(self.nodes or ['nobody'])} converge"
+        return f"saw {listed(self.nodes or ['nobody'])} converge"
 
 
 class Logged(NodeRecord, frozen=True):
@@ -374,7 +375,7 @@ class BareMajority(Record, frozen=True):
 
     @property
     def phrase(self) -> str:
-        return f"had paused all but {phrases.listed(self.nodes)} for one write"
+        return f"had paused all but {listed(self.nodes)} for one write"
 
 
 class Stall(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

@@ -46,6 +46,7 @@ from bench.live.layout import API_BASE, lay_out
 from bench.live.links import LiveLinks
 from bench.live.log import ErrorScanner, last_lines, log_warning, merged_log_handler
 from bench.live.membership import Membership
+from bench.live.monitoring.prometheus import Prometheus
 from bench.live.node import LiveNode
 from bench.live.ports import Ports
 from bench.live.processes import LiveProcesses
@@ -55,7 +56,6 @@ from bench.live.versions import first_versions
 from bench.live.waiting import wait_until
 from bench.live.watchdog import Watchdog
 from bench.live.workers import LiveWorkers, stop_all
-from bench.monitoring.prometheus import Prometheus
 from bench.systems.protocol import Connection, System
 from faults.links import Address, Link
 from faults.network.toxiproxy import servers_by_source

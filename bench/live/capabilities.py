@@ -1,7 +1,7 @@
 """The capabilities that live clusters lack: always, on this machine, or for a given system."""
 
 from bench.core.capabilities import CAPABILITIES, NEEDS_INTERCEPTOR
-from bench.monitoring.prometheus import find_prometheus
+from bench.live.monitoring.prometheus import find_prometheus
 from bench.systems import find_system, versions_of
 from bench.workloads import FUNCTIONS
 from faults.errors import UserError

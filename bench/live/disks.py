@@ -6,7 +6,6 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 
 from bench.core.case import Plan
-from bench.core.faults.mechanisms import Disks, Hits
 from bench.core.operations import Access, Operation
 from bench.core.timeline import FileDamaged, NotFollowed, Timeline, UnsyncedDataLost, select
 from bench.live.node import LiveNode
@@ -14,6 +13,7 @@ from bench.systems.protocol import System
 from faults.disk.damage import damage_file
 from faults.disk.data_loss import DataLoss
 from faults.disk.folder_trees import walk
+from faults.kinds.mechanisms import Disks, Hits
 from faults.nodes import Damage
 from faults.processes import managed
 

@@ -7,12 +7,12 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
 
-from bench.core.faults.mechanisms import Hits, Links
 from bench.core.timeline import BenchFailed, Bypassed, NoPacketDrops, Timeline
 from bench.live.bypasses import Bypasses
 from bench.live.external_clients import ExternalClients
 from bench.live.node import LiveNode
 from bench.systems.protocol import System
+from faults.kinds.mechanisms import Hits, Links
 from faults.links import CLIENT, UP, Address, Link, LinkState, Mode
 from faults.network.borrowed import why_no_packet_drops
 from faults.network.proxies import ToxiproxyNetwork

@@ -11,8 +11,6 @@ from typing import Literal, TypeVar
 from bench.checkers.crashes import is_crash
 from bench.core.backend import Backend, Watch
 from bench.core.errors import ClusterStoppedError, NodeCrashedError
-from bench.core.faults.base import Trigger
-from bench.core.faults.mechanisms import Processes
 from bench.core.timeline import Exited, HeldBack, VersionSet
 from bench.live.links import LiveLinks
 from bench.live.log import last_lines
@@ -22,6 +20,8 @@ from bench.live.triggers import Triggers
 from bench.live.versions import fetch_version
 from bench.systems.protocol import NodePlan, RunningNode
 from faults.disk import sparse_files
+from faults.kinds.base import Trigger
+from faults.kinds.mechanisms import Processes
 from faults.nodes import DOWN, NodeState
 from faults.processes.managed import pause_all, pause_all_but_helpers
 

@@ -1,6 +1,8 @@
-"""The work behind the fixtures of `bench.entry_points.plugin`. docs/pytest.md is the manual.
+"""Clusters as pytest fixtures. docs/pytest.md is the manual.
 
-`options` reads the configuration, `runs` starts and checks clusters, and `reporting` shows results.
+* `plugin`: the fixtures and hooks. `options`: their configuration.
+* `runs`: starts and checks the clusters of a test. `reporting`: shows the results.
+* `name_clashes`: detects a project's module that hides one of the bench's packages.
 """
 
-pytest_plugins = ["bench.entry_points.plugin"]
+pytest_plugins = ["bench.pytest_plugin.plugin"]

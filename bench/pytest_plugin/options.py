@@ -9,7 +9,7 @@ import pytest
 
 from bench.commands.options import runs_path
 from bench.core.case import PROFILES
-from bench.corpus import BUGS
+from bench.scenarios.known_bugs import BUGS
 from bench.search.seeds import parse_seeds
 from bench.systems import BUILT_IN, absolute_name
 from faults.errors import UserError, require_known

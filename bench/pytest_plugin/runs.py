@@ -18,13 +18,13 @@ from bench.core.capabilities import CAPABILITIES
 from bench.core.case import PROFILES, Settings
 from bench.core.errors import UnsupportedError
 from bench.core.verdict import Check, Finding, Verdict, first_violation
-from bench.corpus import BUGS
 from bench.pytest_plugin import reporting
 from bench.pytest_plugin.options import NO_FLAW, OPTIONS
 from bench.report.writer import try_write_report
 from bench.runs import case_file, checking, runner, store
 from bench.runs.runner import Run
 from bench.scenarios import Scenario
+from bench.scenarios.known_bugs import BUGS
 from bench.scenarios.registry import validate
 from bench.systems import BUILT_IN, find_system, forkserver, is_same_system, is_shipped, with_workload
 from faults.arguments import convert

@@ -15,14 +15,14 @@ from dataclasses import dataclass, replace
 
 from bench.checkers.circumstances import causes_since_s
 from bench.core import phrases
+from bench.core.events import Event, Kind, of_black_box, of_faults, of_operators
 from bench.core.evidence import Evidence, TraceRecord
-from bench.core.faults import Pause
 from bench.core.operations import Operation, Outcome
 from bench.core.periods import DECIMALS, disturbances
 from bench.core.phrases import counted, describe_request, times
 from bench.core.timeline import Logged
 from bench.core.verdict import Finding, Verdict
-from bench.events import Event, Kind, of_black_box, of_faults, of_operators
+from faults.kinds import Pause
 
 WIDTH = 100
 MAX_LINES_PER_EVENT = 4

@@ -14,10 +14,10 @@ import msgspec
 
 from bench.checkers.availability import gaps_of
 from bench.core import phrases
+from bench.core.event_listing import MAX_LISTED
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome
 from bench.core.verdict import Cited, Finding
-from bench.events.listing import MAX_LISTED
 from bench.report.shapes import Column, Group, Lane, Level, Span
 
 MAX_OWN_LANES = 8

@@ -8,10 +8,10 @@ from typing import NamedTuple
 from bench.checkers.liveness import RECOVERY
 from bench.core.case import Case
 from bench.core.errors import ViolationError
+from bench.core.events import Event, Kind, of_states, of_traces
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.timeline import Exited, Started
 from bench.core.verdict import Finding, Verdict, Visibility, first_violation
-from bench.events import Event, Kind, of_states, of_traces
 from bench.report.causes import Explanation, black_box_causes, select_causes
 from bench.runs.in_memory import play
 from bench.runs.manifest import Manifest

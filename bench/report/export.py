@@ -10,9 +10,9 @@ from msgspec import structs, to_builtins
 
 from bench import PROGRAM, __version__
 from bench.core.case import Case
+from bench.core.events import of_operators, of_timeline
 from bench.core.timeline import RoundEnded, StateDigest
 from bench.core.verdict import Finding, first_violation
-from bench.events import of_operators, of_timeline
 from bench.report import page, terminal
 from bench.report.redaction import redact, redact_source
 from bench.report.run_view import RunView, view_of

@@ -7,13 +7,13 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from bench.checkers import leaderships
+from bench.core.events import phrase
 from bench.core.evidence import Evidence, TraceRecord
-from bench.core.faults import Cut, Fault, Pause, Target
 from bench.core.periods import describe_state, disturbances, fault_periods
 from bench.core.status import UNKNOWN_ROLE
 from bench.core.timeline import Exited, ShutDown, Status, VersionSet
-from bench.events import phrase
 from bench.report.shapes import Group, Lane, Mark, Message, Span, Step
+from faults.kinds import Cut, Fault, Pause, Target
 
 COMMIT_BUCKETS = 400
 FAULT_STYLES: Mapping[type, str] = {type(None): "down", Pause: "pause", Cut: "cut"}

@@ -21,13 +21,13 @@ from bench.cluster.obligations import Duty, Row, obligations
 from bench.core import periods
 from bench.core.timeline import RoundEnded
 from bench.core.verdict import Finding, Verdict, by_precedence, distinct_violations, first_violation
-from bench.corpus import BUGS
 from bench.report import terminal
 from bench.report.drawing import svg
 from bench.report.run_view import RunView
 from bench.report.shapes import Group
 from bench.runs import checking
 from bench.runs.store import RunState
+from bench.scenarios.known_bugs import BUGS
 from bench.simulated import invariants
 from bench.simulated.flaws import about
 

@@ -11,10 +11,11 @@ from bench import PROGRAM
 from bench.by_hand.as_test import write_steps
 from bench.checkers.fault_coverage import REAL_PARTITIONS
 from bench.cluster.obligations import obligations
+from bench.core import event_listing
 from bench.core.case import Case
 from bench.core.evidence import Evidence
 from bench.core.periods import active_faults
-from bench.core.phrases import counted, listed, times
+from bench.core.phrases import counted, times
 from bench.core.timeline import RoundEnded
 from bench.core.verdict import (
     Finding,
@@ -25,13 +26,13 @@ from bench.core.verdict import (
     distinct_violations,
     first_violation,
 )
-from bench.events import listing
 from bench.report.causes import Explanation, black_box_causes
 from bench.report.log_excerpts import log_excerpts
 from bench.rounds import ROUNDS
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.store import CASE, RunState, StoredRun
 from bench.systems import BUILT_IN
+from faults.phrases import listed
 
 DEFAULT_PROFILE = "low-latency"
 """The default profile of `run`; suggested commands omit it."""
@@ -55,7 +56,7 @@ def explain(run: StoredRun, *, whole: bool = False) -> str:
     if system and first and first.at_s and not whole:
         events = black_box_causes(first, evidence, first.at_s).lines()
     else:
-        events = listing.lines(evidence)
+        events = event_listing.lines(evidence)
     sections = {
         title: findings(shown, evidence, system),
         "obligations since the last fault": _obligations(evidence) if whole else [],

@@ -1,10 +1,10 @@
 """Rounds that test whether an acknowledged write was really committed, and took effect once."""
 
-from bench.core.faults import Crash, DiskLoss, FailedFsync, PowerLoss, SlowDisk
 from bench.rounds.observations import open_writes, requests_to
 from bench.rounds.registry import fault_round
 from bench.rounds.steering import Steering
 from faults import cuts
+from faults.kinds import Crash, DiskLoss, FailedFsync, PowerLoss, SlowDisk
 
 
 @fault_round(needs=[], sources="Galera's lost updates", weight=8, nodes=1, place="first")

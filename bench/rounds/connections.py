@@ -2,10 +2,10 @@
 
 from collections.abc import Callable
 
-from bench.core.faults import Cut, PowerLoss, Reset, Strand
 from bench.rounds.registry import fault_round
 from bench.rounds.steering import Steering
 from faults import cuts
+from faults.kinds import Cut, PowerLoss, Reset, Strand
 from faults.links import Mode
 
 LONG_CUT_S = 6.0

@@ -15,11 +15,11 @@ from msgspec.structs import replace
 
 from bench.core.backend import Watch
 from bench.core.errors import WaitTimeoutError
-from bench.core.faults import AnyFault, Crash, FullDisk, PowerLoss, Trigger
 from bench.rounds.observations import Compaction
 from bench.rounds.registry import fault_round
 from bench.rounds.steering import Steering
 from faults.disk.file_calls import FileCall
+from faults.kinds import AnyFault, Crash, FullDisk, PowerLoss, Trigger
 from faults.links import Mode
 
 FAULTS: dict[str, Callable[[str], AnyFault]] = {

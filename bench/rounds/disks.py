@@ -1,9 +1,9 @@
 """Rounds in which a disk tears a write, stalls, fills up, fails, or damages a file."""
 
 from bench.checkers.liveness import liveness_deadline_s
-from bench.core.faults import Damage, DamagedFile, FailedFsync, FullDisk, PowerLoss, SlowDisk, Trigger
 from bench.rounds.registry import fault_round
 from bench.rounds.steering import Steering
+from faults.kinds import Damage, DamagedFile, FailedFsync, FullDisk, PowerLoss, SlowDisk, Trigger
 
 VICTIMS = {"victim": ["leader", "follower"]}
 MAX_LATENCY_MS = 600_000

@@ -1,11 +1,11 @@
 """Rounds that disturb elections: lost votes, late messages, and leaders that are only half dead."""
 
-from bench.core.faults import Cut, Delay, Pause, PowerLoss, SlowDisk, Trigger
 from bench.core.operations import Transfer
 from bench.rounds.observations import highest_term, requests_to, unrefused_requests
 from bench.rounds.registry import fault_round
 from bench.rounds.steering import Steering
 from faults import cuts
+from faults.kinds import Cut, Delay, Pause, PowerLoss, SlowDisk, Trigger
 from faults.links import Mode
 
 ELECTS = ("cut", "leader", "one_leader")

@@ -1,10 +1,10 @@
 """Rounds in which an operator changes, restarts or upgrades the members."""
 
-from bench.core.faults import Crash, Shutdown
 from bench.core.operations import Join, Leave, Perform, Request
 from bench.rounds.observations import Compaction, unrefused_requests
 from bench.rounds.registry import fault_round
 from bench.rounds.steering import Steering
+from faults.kinds import Crash, Shutdown
 from faults.links import Mode
 
 

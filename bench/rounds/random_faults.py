@@ -7,11 +7,11 @@ from msgspec.structs import replace
 
 from bench.cluster.nemesis import Nemesis
 from bench.core.case import Case
-from bench.core.faults import AnyFault, ClockJump, Cut, FailedFsync, Fault, PacketLoss, PowerLoss, Shutdown, Stop
 from bench.core.schedule import Admin, AnyAction
 from bench.rounds.registry import fault_round
 from bench.rounds.steering import Steering
 from bench.scenarios.random_schedules import generate
+from faults.kinds import AnyFault, ClockJump, Cut, FailedFsync, Fault, PacketLoss, PowerLoss, Shutdown, Stop
 from faults.links import Mode
 
 LENGTH_S, ELECTION_S = 6.0, 1.5

@@ -3,12 +3,12 @@
 import contextlib
 from collections.abc import Collection
 
-from bench.core.faults import Bandwidth, ClockJump, Delay, Pause, SlowDisk
 from bench.rounds.observations import (
     reads_on,
 )
 from bench.rounds.registry import fault_round
 from bench.rounds.steering import Steering
+from faults.kinds import Bandwidth, ClockJump, Delay, Pause, SlowDisk
 from faults.links import Mode, peer_links
 
 

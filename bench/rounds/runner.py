@@ -16,9 +16,7 @@ from bench.cluster import Cluster
 from bench.cluster.recovery import Recovery
 from bench.core.case import Case, LoadSize, Turn
 from bench.core.errors import NoSuchNodeError, UnsupportedError, WaitTimeoutError
-from bench.core.faults import DamagedFile, Target
 from bench.core.operations import Access
-from bench.core.phrases import listed
 from bench.core.timeline import RoundEnded, RoundsPlanned, RoundsStopped
 from bench.core.verdict import Finding, Verdict
 from bench.core.workload import Workload
@@ -26,6 +24,8 @@ from bench.rounds.load import Load
 from bench.rounds.steering import Steer, Steering
 from bench.workloads import default_workload
 from faults.errors import UserError
+from faults.kinds import DamagedFile, Target
+from faults.phrases import listed
 from faults.unpatched import time
 
 OVERHEAD_SHARE, CHECK_SHARE = 0.2, 0.05

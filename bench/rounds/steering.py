@@ -14,7 +14,6 @@ from bench.core.backend import Watch
 from bench.core.capabilities import CAPABILITIES
 from bench.core.case import Turn
 from bench.core.errors import WaitTimeoutError
-from bench.core.faults import AnyFault, Crash, Cut, FailedFsync, FullDisk, Pause, PowerLoss, Stop, Trigger
 from bench.core.operations import Request
 from bench.core.phrases import counted
 from bench.core.timeline import Logged, select
@@ -25,6 +24,7 @@ from faults import cuts
 from faults.arguments import converts_method_arguments
 from faults.disk.file_calls import FileCall
 from faults.errors import require_known
+from faults.kinds import AnyFault, Crash, Cut, FailedFsync, FullDisk, Pause, PowerLoss, Stop, Trigger
 from faults.links import Mode
 
 T = TypeVar("T")

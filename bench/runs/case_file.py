@@ -5,9 +5,9 @@ from pathlib import Path
 from bench.core.case import Case
 from bench.core.steps import SetVersion
 from bench.core.verdict import Visibility
-from bench.corpus import BUGS
 from bench.runs import by_hand, store
 from bench.runs.manifest import RunKind
+from bench.scenarios.known_bugs import BUGS
 from bench.systems import find_system, is_path, is_shipped, versions_of
 from bench.workloads import WORKLOADS
 from bench.workloads.own import OWN

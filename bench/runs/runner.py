@@ -25,17 +25,18 @@ from bench.checkers.fault_coverage import coverage_of
 from bench.cluster import Cluster
 from bench.cluster.nemesis import Nemesis
 from bench.cluster.recovery import Recovery
+from bench.core import event_listing
 from bench.core.case import Case
 from bench.core.coverage import Coverage
 from bench.core.errors import DidNotStartError, NodeCrashedError, UnsupportedError, ViolationError, WaitTimeoutError
-from bench.core.faults import Fault
 from bench.core.operations import Outcome
 from bench.core.schedule import Admin
 from bench.core.steps import Wait
 from bench.core.timeline import PortTaken, Record, Remark, ScenarioFailed, select
+from bench.core.user_code.timeouts import TimeLimitError, time_limit
+from bench.core.user_code.tracebacks import error_details, headline, line_of, user_traceback
 from bench.core.verdict import Check, Finding, Fingerprint, Verdict, Visibility, cite, combined, first_violation
 from bench.core.workload import Workload
-from bench.events import listing
 from bench.live.backend import LiveCluster
 from bench.rounds import Round
 from bench.rounds.runner import Budget, NeverServedError, RoundRunner
@@ -48,12 +49,11 @@ from bench.scenarios import SCENARIOS
 from bench.scenarios.registry import LIMIT_S, Scenario
 from bench.simulated.backend import SimulatedCluster, observer_for
 from bench.systems import BUILT_IN, find_system
-from bench.user_code.timeouts import TimeLimitError, time_limit
-from bench.user_code.tracebacks import error_details, headline, line_of, user_traceback
 from bench.workloads import find_workload, needs_of
 from faults.disk.data_loss import DiskModel
 from faults.errors import DISK_FULL_ERRNOS, UserError
 from faults.install.download import find_server
+from faults.kinds import Fault
 from faults.processes.signals import preserving_interrupt
 
 START_STOP_LIMIT_S = 120.0
@@ -433,7 +433,7 @@ def _collect(cluster: Cluster, recording: Recording) -> str | None:
     evidence = cluster.backend.evidence()
     for node, trace in evidence.traces.items():
         recording.trace(node, trace)
-    recording.log.write_text("".join(f"{line}\n" for line in listing.log(evidence, cluster.backend.world.log)))
+    recording.log.write_text("".join(f"{line}\n" for line in event_listing.log(evidence, cluster.backend.world.log)))
     return cluster.backend.world.run_digest.digest()
 
 
@@ -504,7 +504,7 @@ def _violation(cluster: Cluster, error: ViolationError) -> Finding:
     pending = [op for op in cluster.history if math.isinf(op.completed_s)][-MAX_PENDING_SHOWN:]
     details = (
         *finding.details,
-        *(f"acknowledged: {listing.line(op).strip()}" for op in acknowledged),
-        *(f"under way: {listing.line(op).strip()}" for op in pending),
+        *(f"acknowledged: {event_listing.line(op).strip()}" for op in acknowledged),
+        *(f"under way: {event_listing.line(op).strip()}" for op in pending),
     )
     return replace(finding, details=details, operations=cite([*acknowledged, *pending]))

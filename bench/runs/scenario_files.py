@@ -6,11 +6,11 @@ from pathlib import Path
 
 from bench import PROGRAM
 from bench.core.capabilities import CAPABILITIES
+from bench.core.user_code.loading import execute_file
 from bench.rounds import ROUNDS, Round
 from bench.scenarios import SCENARIOS
 from bench.scenarios.registry import Scenario, find, gather
 from bench.systems.protocol import System
-from bench.user_code.loading import execute_file
 from bench.workloads import FUNCTIONS
 from faults.errors import UserError
 

@@ -40,7 +40,6 @@ import msgspec
 from bench import PROGRAM
 from bench.core.case import Case
 from bench.core.evidence import BUNDLED_GUARANTEES, Evidence, TraceRecord
-from bench.core.faults.base import Name
 from bench.core.history import HistoryRecord
 from bench.core.timeline import AnyRecord, Record
 from bench.core.verdict import Finding, combined
@@ -48,6 +47,7 @@ from bench.runs.manifest import FORMAT, Manifest
 from bench.systems import BUILT_IN
 from bench.workloads import parse_history
 from faults.errors import UserError, error_at_line, require_utf8
+from faults.kinds.base import Name
 from faults.unpatched import now, time
 
 T = TypeVar("T")

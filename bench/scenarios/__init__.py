@@ -24,12 +24,10 @@ from bench.checkers import (
 )
 from bench.checkers.models import ILLEGAL
 from bench.cluster import Client, Cluster
-from bench.core import faults
 from bench.core.backend import Workers
 from bench.core.case import Settings
 from bench.core.errors import WaitTimeoutError
 from bench.core.evidence import Evidence
-from bench.core.faults import *  # noqa: F403
 from bench.core.operations import Access, Invoke, Join, Leave, Operation, Outcome, TakeSnapshot, Transfer
 from bench.core.status import NodeStatus
 from bench.core.verdict import Finding, Verdict
@@ -64,7 +62,8 @@ from bench.workloads.key_value.linearizability import linearizable
 from bench.workloads.key_value.requests import Cas, Delete, DeleteAll, Freshness, Get, GetAll, Item, Put, SetAll
 from bench.workloads.key_value.sessions import stale_reads_were_written
 from bench.workloads.own import linearizable_as
-from faults import cuts
+from faults import cuts, kinds
+from faults.kinds import *  # noqa: F403
 from faults.links import CLIENT, Link, Mode, peer_links
 
 MODULES = (
@@ -157,4 +156,4 @@ __all__ = [
     "write_more",
     "write_then_restart",
 ]
-__all__ += faults.__all__
+__all__ += kinds.__all__

@@ -1,10 +1,10 @@
 """A scenario with a frozen clock. Random schedules cover the drift that leases tolerate."""
 
 from bench.cluster import Cluster
-from bench.core.faults import ClockDrift
 from bench.core.operations import Outcome
 from bench.scenarios.registry import KEYS, scenario
 from bench.scenarios.steps import followers, put, read_newest
+from faults.kinds import ClockDrift
 
 
 @scenario(nodes=3, needs=[*KEYS, "clock_drift"])

@@ -6,7 +6,6 @@ from functools import partial
 
 from bench.cluster import Cluster
 from bench.core.errors import DidNotStartError
-from bench.core.faults import NoMemory
 from bench.core.operations import Access
 from bench.core.workload import OpGenerator
 from bench.scenarios.registry import KEYS, WRITES, scenario
@@ -20,6 +19,7 @@ from bench.scenarios.steps import (
     write_then_restart,
 )
 from bench.workloads.key_value.requests import Put
+from faults.kinds import NoMemory
 
 LARGE_VALUE = "x" * 10_000
 

@@ -8,7 +8,10 @@ import random
 from collections.abc import Callable
 from typing import Any
 
-from bench.core.faults import (
+from bench.core.operations import Join, Leave, TakeSnapshot, Transfer
+from bench.core.schedule import Admin, AnyAction, Clients, Schedule
+from faults.errors import UserError
+from faults.kinds import (
     Bandwidth,
     ClockDrift,
     Crash,
@@ -21,10 +24,7 @@ from bench.core.faults import (
     Pause,
     SlowDisk,
 )
-from bench.core.faults.base import ROLES
-from bench.core.operations import Join, Leave, TakeSnapshot, Transfer
-from bench.core.schedule import Admin, AnyAction, Clients, Schedule
-from faults.errors import UserError
+from faults.kinds.base import ROLES
 from faults.links import Mode
 
 LONG_S = 20.0

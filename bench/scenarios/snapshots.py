@@ -5,11 +5,11 @@ from functools import partial
 
 from bench.cluster import Cluster
 from bench.core.case import Settings
-from bench.core.faults import DamagedFile
 from bench.core.workload import OpGenerator
 from bench.scenarios.registry import KEYS, WRITES, scenario
 from bench.scenarios.steps import add_member, followers, members, restart_and_catch_up, write, write_more
 from bench.workloads.key_value.requests import Item, SetAll
+from faults.kinds import DamagedFile
 
 FREQUENT_SNAPSHOTS = Settings(snapshot_threshold=60, trailing_logs=10)
 MANUAL_SNAPSHOTS = Settings(trailing_logs=1)

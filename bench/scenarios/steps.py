@@ -12,12 +12,12 @@ from bench.cluster.recovery import Recovery
 from bench.core.backend import Workers
 from bench.core.case import Case
 from bench.core.errors import WaitTimeoutError
-from bench.core.faults import FailedFsync, FullDisk, NoMemory
 from bench.core.operations import Operation, Outcome, Request
 from bench.core.schedule import AnyAction, Schedule
 from bench.core.workload import OpGenerator, until_done
 from bench.workloads import default_workload, find_workload, needs_of
 from faults.arguments import converts_arguments
+from faults.kinds import FailedFsync, FullDisk, NoMemory
 
 DEFAULT_WRITES = 30
 """Default for `write_more`: enough that several writes are in flight when a fault starts."""

@@ -22,7 +22,6 @@ from msgspec.structs import replace
 
 from bench.core.case import Case
 from bench.core.coverage import Coverage
-from bench.core.phrases import listed
 from bench.core.verdict import Finding, Verdict, worst
 from bench.runs import store
 from bench.search.cases import SearchSpace
@@ -30,6 +29,7 @@ from bench.search.reductions import size
 from bench.search.seeds import Ranges, count, difference, union
 from bench.search.trial import Trial
 from faults.errors import UserError
+from faults.phrases import listed
 
 FILE = "campaign.json"
 BASIC_FAULTS, MIN_ROUNDS = ("crash", "pause", "cut", "power_loss"), 10

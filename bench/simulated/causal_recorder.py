@@ -10,11 +10,11 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from bench.core.events import Event, Kind, event_of, of_traces
 from bench.core.evidence import TraceRecord
 from bench.core.operations import Outcome, Response
-from bench.core.phrases import describe_request, listed, short
+from bench.core.phrases import describe_request, short
 from bench.core.timeline import Record, Stopped, select
-from bench.events import Event, Kind, event_of, of_traces
 from bench.simulated.clock import DriftingClock
 from bench.simulated.digest import DigestEvent
 from bench.simulated.disk import Save
@@ -22,6 +22,7 @@ from bench.simulated.invariants.ledger import Disk, parts
 from bench.simulated.observer import Observer, PeerItem
 from bench.simulated.requests import ClientCall
 from bench.workloads.key_value.requests import WriteRequest
+from faults.phrases import listed
 from node.machine.kv import Command, Decision, DeleteKey, KeyValueStore, Result, SetKey
 from node.machine.state_machine import FrozenState
 from node.raft import (

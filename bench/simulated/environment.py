@@ -3,8 +3,8 @@
 from collections.abc import Collection, Iterable
 
 from bench.core.case import Settings
+from bench.core.events import Event
 from bench.core.operations import Response
-from bench.events import Event
 from bench.simulated import requests
 from bench.simulated.digest import RunDigest
 from bench.simulated.engine import Engine

@@ -12,13 +12,13 @@ from pathlib import Path
 from bench.checkers.clocks import drift_is_bounded
 from bench.core.backend import Backend
 from bench.core.errors import UnsupportedError, ViolationError
-from bench.core.faults.mechanisms import Disks, Hits, Links, Processes
 from bench.core.operations import Join, Outcome
 from bench.core.timeline import Exited, Killed, Started, Stopped
 from bench.simulated.disk import Content
 from bench.simulated.node import SimulatedNode
 from bench.simulated.process import Process
 from bench.simulated.world import VirtualWorld
+from faults.kinds.mechanisms import Disks, Hits, Links, Processes
 from faults.links import CLIENT, Address, Link, LinkState
 from faults.nodes import DOWN, HEALTHY, NodeState
 from node.raft import Entry, Raft

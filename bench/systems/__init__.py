@@ -4,6 +4,7 @@ Code that drives live clusters depends only on `protocol.System`.
 
 * `konsul`, `konsul_http`: the bundled node, the only one that can be simulated.
 * `described`: any other program, described by a TOML file or `--command`.
+* `shipped`: such descriptions of etcd, ZooKeeper, Redis and others, a folder each.
 * `program`, `module`, `forkserver`: node processes. `http_request`, `sessions`: shared HTTP code.
 * `direct_traffic`: clients that bypass their link.
 
@@ -31,7 +32,7 @@ COMMAND = "command"
 PICKS_WORKLOAD = "workload="
 CANNOT_SIMULATE = "cannot simulate {}: only the bundled node can be simulated; add --world live"
 
-SHIPPED = {file.parent.name: file.parent for file in sorted(Path(__file__).parents[1].glob("databases/*/system.toml"))}
+SHIPPED = {file.parent.name: file.parent for file in sorted(Path(__file__).parent.glob("shipped/*/system.toml"))}
 """The folders of the descriptions that come with the bench."""
 NAMES = (BUILT_IN, *SHIPPED)
 RELEASE = r"[0-9]+(\.[0-9]+){1,3}(-?(alpha|beta|rc|RC)\.?[0-9]+)?"

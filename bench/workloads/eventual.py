@@ -15,16 +15,17 @@ from bench.checkers.calls import violation
 from bench.checkers.liveness import Outage, first_unexpected, healed_s, settling_s
 from bench.core.backoff import backoff_end_s
 from bench.core.evidence import Evidence
-from bench.core.faults import ClockJump
 from bench.core.operations import Operation, Request
 from bench.core.periods import fault_periods
-from bench.core.phrases import counted, listed, short
+from bench.core.phrases import counted, short
 from bench.core.roster import Roster, Standing
 from bench.core.verdict import Anomaly, Finding, Verdict, passed
 from bench.core.workload import OpGenerator, Workload
 from bench.workloads.key_value.histories import KeyHistory, key_histories
 from bench.workloads.key_value.requests import NO_KEY, Delete, Get, Put
 from bench.workloads.key_value.sessions import stale_reads_were_written
+from faults.kinds import ClockJump
+from faults.phrases import listed
 
 SHARED_KEYS = ("e0", "e1", "e2", "e3")
 REPLACED_SHARE = 0.5

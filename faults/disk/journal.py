@@ -1,6 +1,6 @@
 """ext4's journal: changes of names and sizes survive a power loss in order, up to the last commit.
 
-One commit covers the whole file system. With default mount options, these cause one (.ci/ext4 asks a real kernel):
+One commit covers the whole file system. With default mount options, these cause one (tools/ext4 asks a real kernel):
 
 * `sync`, a sync of any folder, and a timer of 5 s;
 * `fsync` of a file that has changed in any way since the last commit;

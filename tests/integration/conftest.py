@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 from selenium.webdriver import Chrome
 
+from bench.live.monitoring.prometheus import find_prometheus
 from bench.live.ports import Ports
-from bench.monitoring.prometheus import find_prometheus
 from faults.errors import UserError
 from faults.install.download import find_server
 from faults.network.borrowed import why_no_packet_drops

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from bench.cli import cli
+from bench.commands.main import cli
 from tests.docs import PAGES, ROOT
 
 PYPROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
@@ -39,9 +39,9 @@ def declared_for(file: Path) -> set[str]:
     match file.relative_to(ROOT).parts:
         case ["tests", *_]:
             more = chain(PYPROJECT["dependency-groups"]["dev"], *extras.values())
-        case ["bench", "databases", system, *_]:
+        case ["bench", "systems", "shipped", system, *_]:
             more = extras.get(system.partition("_")[0], ())
-        case ["bench", "corpus", "third_party", name]:
+        case ["bench", "scenarios", "known_bugs", "third_party", name]:
             more = extras.get(name.partition("_")[0], ())
         case ["bench", "search", "dask_cluster.py"]:
             more = extras["campaign"]

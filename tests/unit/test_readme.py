@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from bench.cli import COMMANDS, cli
+from bench.commands.main import COMMANDS, cli
 from bench.core.case import PROFILES
-from bench.corpus import THIRD_PARTY_BUGS
 from bench.runs import case_file
+from bench.scenarios.known_bugs import THIRD_PARTY_BUGS
 from bench.systems import find_system
 from bench.workloads import WORKLOADS
 from tests.docs import PAGES, ROOT, commands, missing_lines, pages_with, write_files

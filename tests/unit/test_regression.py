@@ -13,18 +13,18 @@ from pathlib import Path
 
 import pytest
 
-from bench import corpus
 from bench.core.case import Case
 from bench.core.verdict import combined
 from bench.report.explain import explain_case
 from bench.runs import store
 from bench.runs.checking import recheck
+from bench.scenarios import known_bugs
 from bench.search.cases import SearchSpace
 from bench.search.trial import detect, run_trial
 from tests.marks import long_except
 
 DATA = Path(__file__).parent / "testdata" / "regression"
-CASES = sorted((Path(corpus.__file__).parent / "cases").glob("*.json"))
+CASES = sorted((Path(known_bugs.__file__).parent / "cases").glob("*.json"))
 SLOW = {"ack_last_index", "applied_index_split", "commit_past_prev", "deaf_leader", "no_prev_check", "vote_by_length"}
 QUICK = [file for file in CASES if file.stem not in SLOW]
 

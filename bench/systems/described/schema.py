@@ -24,13 +24,13 @@ from bench.checkers.logs import LogPatterns
 from bench.core import encodings
 from bench.core.case import Count, Patience, Settings
 from bench.core.expected import Expected
-from bench.core.faults.base import ANY, ROLES
 from bench.core.schedule import MAX_NODES
 from bench.systems.described.templates import fields_in, settings_fields
 from bench.workloads import FUNCTIONS
 from bench.workloads.transactions.workload import RUN_LEVELS
 from faults.disk.data_loss import DiskModel
 from faults.errors import UserError
+from faults.kinds.base import ANY, ROLES
 
 D = TypeVar("D", bound="Description")
 

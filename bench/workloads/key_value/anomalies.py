@@ -12,10 +12,11 @@ from bench.checkers.calls import violation
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation
 from bench.core.periods import fault_periods
-from bench.core.phrases import listed, short
+from bench.core.phrases import short
 from bench.core.timeline import Status, Stopped, UnrecordedRequest
 from bench.core.verdict import Anomaly, Finding
 from bench.workloads.key_value.histories import Effect, KeyHistory, Read
+from faults.phrases import listed
 
 LAG_S = 1.0
 

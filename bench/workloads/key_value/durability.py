@@ -18,12 +18,13 @@ from functools import partial
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Outcome, Request
 from bench.core.periods import fault_periods
-from bench.core.phrases import counted, listed
+from bench.core.phrases import counted
 from bench.core.timeline import Commanded, Converged, FaultBegan, RecoveryEnded, RoundEnded
 from bench.core.verdict import Anomaly, Finding, Verdict, by_precedence
 from bench.workloads.key_value.anomalies import name_wrong_read
 from bench.workloads.key_value.histories import Effect, KeyHistory, Read, Replicas, key_histories
 from bench.workloads.key_value.requests import Freshness, Get, GetAll, WriteRequest
+from faults.phrases import listed
 
 CHECK = "acknowledged_writes_survive"
 KEYS_PER_READ = 500

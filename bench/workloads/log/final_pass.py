@@ -10,9 +10,10 @@ from dataclasses import replace
 from bench.checkers.calls import violation
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation
-from bench.core.phrases import counted, listed, short
+from bench.core.phrases import counted, short
 from bench.core.verdict import Anomaly, Finding, Verdict
 from bench.workloads.log.requests import Read, appends_by_value, entries_of, next_start, position_of, start_of
+from faults.phrases import listed
 
 CHECK = "acknowledged_entries_survive"
 MARKER = "end-"

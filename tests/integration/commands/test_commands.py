@@ -19,7 +19,7 @@ import pytest
 import requests
 from click.testing import CliRunner
 
-from bench.cli import cli
+from bench.commands.main import cli
 from bench.core.operations import Outcome
 from bench.core.timeline import Killed
 from bench.live.ports import Ports

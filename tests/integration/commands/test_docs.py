@@ -58,7 +58,7 @@ def test_the_tutorial_finds_keeps_and_fixes_its_bug(tmp_path: Path, toxiproxy: P
     with terminal_in(folder, toxiproxy) as terminal:
         # The checkout stands in for an installed bench.
         environment = terminal.environment | {"PYTHONPATH": str(ROOT), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
-        aliases = f'alias raft-bench="{python} -m bench" pytest="{python} -m pytest -p bench.entry_points.plugin"\n'
+        aliases = f'alias raft-bench="{python} -m bench" pytest="{python} -m pytest -p bench.pytest_plugin.plugin"\n'
         for kind, block in re.findall(r"(?s)(<!-- tutorial -->\n```console|```diff)\n(.*?)```", page):
             if kind == "```diff":
                 before, after = re.sub(r"(?m)^(\+.*\n|.)", "", block), re.sub(r"(?m)^(-.*\n|.)", "", block)

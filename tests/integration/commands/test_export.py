@@ -11,12 +11,12 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from bench.cli import cli
+from bench.commands.main import cli
 from bench.core.case import Case, Turn
-from bench.corpus import BUGS
 from bench.runs import case_file, store
 from bench.runs.manifest import ROOT
 from bench.runs.runner import Run, run_case
+from bench.scenarios.known_bugs import BUGS
 from tests.integration.results.test_results import DIGESTS, describe
 from tests.unit.bench.rounds.test_life import FAILING, case_of, write_rounds
 

@@ -71,7 +71,7 @@ def test_a_cluster_works_although_the_test_patches_the_clock_requests_proxies_an
 
 @pytest.mark.parametrize("file", ["bench/__init__.py", "faults.py", "node/__init__.py"])
 def test_a_module_named_like_one_of_the_bench_fails_only_the_tests_with_a_cluster(tmp_path: Path, file: str) -> None:
-    shutil.copytree(ROOT / "bench/entry_points", tmp_path / "raft_bench")  # As pip installs it.
+    shutil.copytree(ROOT / "bench/pytest_plugin", tmp_path / "raft_bench")  # Pip installs the plugin under this name.
     (tmp_path / file).parent.mkdir(exist_ok=True)
     (tmp_path / file).write_text("MINE = 1")
     name = file.partition("/")[0].removesuffix(".py")

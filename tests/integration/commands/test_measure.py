@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from bench.cli import cli
+from bench.commands.main import cli
 from bench.core.case import PROFILES
-from bench.measure.experiments import MEASUREMENTS
+from bench.runs.benchmarks import MEASUREMENTS
 
 pytestmark = pytest.mark.long
 

@@ -19,10 +19,10 @@ import requests
 
 from bench.core.case import plan
 from bench.live.backend import LiveCluster
+from bench.live.monitoring.files import CONFIGURATION, FILES, faster, write_configuration
+from bench.live.monitoring.prometheus import Prometheus, find_prometheus
 from bench.live.ports import Ports
 from bench.live.waiting import wait_until
-from bench.monitoring.files import CONFIGURATION, FILES, faster, write_configuration
-from bench.monitoring.prometheus import Prometheus, find_prometheus
 from bench.scenarios.steps import add_member, followers, remove_member, transfer_leadership, write_more
 from faults.errors import UserError
 from faults.links import CLIENT, Address, Link

@@ -13,15 +13,15 @@ from selenium.webdriver.remote.webelement import WebElement
 from selenium.webdriver.support.wait import WebDriverWait
 
 from bench.core.case import Turn
-from bench.core.faults import ClockJump
 from bench.core.timeline import FaultBegan, FaultEnded, RoundEnded
 from bench.core.verdict import Finding, Verdict, Visibility
-from bench.corpus import BUGS
 from bench.report.writer import write
 from bench.runs import case_file
 from bench.runs.runner import run_case, run_scenario
 from bench.scenarios import SCENARIOS, Cluster
+from bench.scenarios.known_bugs import BUGS
 from bench.workloads.key_value.requests import Put
+from faults.kinds import ClockJump
 from tests.integration.browser import errors
 
 DEADLINE_S = 20

@@ -57,7 +57,7 @@ def leaves_a_thread(cluster):
 
 KEPT = """
 from bench.scenarios import SAFETY, Cluster, followers, put, scenario
-from bench.core.faults import Pause
+from faults.kinds import Pause
 from faults.links import Link
 
 @scenario(nodes=3, checks=SAFETY)

@@ -13,7 +13,15 @@ import pytest
 
 from bench.cluster import Cluster
 from bench.core.errors import WaitTimeoutError
-from bench.core.faults import (
+from bench.core.verdict import Verdict
+from bench.live.backend import LiveCluster
+from bench.live.waiting import wait_until
+from bench.report.terminal import explain
+from bench.runs.runner import Run, run_scenario
+from bench.scenarios import Scenario
+from bench.scenarios.steps import background_requests
+from bench.workloads.key_value.requests import Put
+from faults.kinds import (
     AnyFault,
     ClockJump,
     Crash,
@@ -28,14 +36,6 @@ from bench.core.faults import (
     Shutdown,
     SlowDisk,
 )
-from bench.core.verdict import Verdict
-from bench.live.backend import LiveCluster
-from bench.live.waiting import wait_until
-from bench.report.terminal import explain
-from bench.runs.runner import Run, run_scenario
-from bench.scenarios import Scenario
-from bench.scenarios.steps import background_requests
-from bench.workloads.key_value.requests import Put
 from tests.integration.live import TOYS
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")

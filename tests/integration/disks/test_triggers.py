@@ -8,11 +8,11 @@ import pytest
 
 from bench.cluster import Cluster
 from bench.core.case import Case, Settings, Turn
-from bench.core.faults import Crash, Pause, Trigger
 from bench.core.timeline import Killed, Triggered, select
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
 from bench.runs.runner import Run, run_case
+from faults.kinds import Crash, Pause, Trigger
 from tests.integration.disks.test_controls import STORE, run_store, write
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")

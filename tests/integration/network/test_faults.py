@@ -26,12 +26,12 @@ import pytest
 from bench.cluster.injector import Injector
 from bench.cluster.network import Network
 from bench.core.backend import Backend
-from bench.core.faults import Bandwidth, Cut, Delay
-from bench.core.faults.mechanisms import Hits
 from bench.core.timeline import FaultBegan, FaultEnded, Record
 from bench.live.links import LiveLinks
 from bench.live.ports import Ports
 from bench.live.waiting import wait_until
+from faults.kinds import Bandwidth, Cut, Delay
+from faults.kinds.mechanisms import Hits
 from faults.links import Address, Link, LinkState, Mode, Route
 from faults.network.proxies import ToxiproxyNetwork
 from faults.network.toxiproxy import ToxiproxyError, ToxiproxyServer, servers_by_source

@@ -8,15 +8,14 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from bench import corpus
 from bench.cluster import Cluster
-from bench.core.faults import Bandwidth, Cut, Delay, MessageFaults
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
 from bench.runs import case_file
 from bench.runs.runner import Run, run_scenario
-from bench.scenarios import Scenario
+from bench.scenarios import Scenario, known_bugs
 from bench.search.trial import run_trial
+from faults.kinds import Bandwidth, Cut, Delay, MessageFaults
 from faults.links import Mode
 from tests.integration.live import TOYS
 
@@ -127,7 +126,7 @@ def test_the_corrected_forwarder_passes(bug: str, tmp_path: Path) -> None:
     ],
 )
 def test_a_message_fault_finds_its_bug_in_the_simulator(bug: str, fault: MessageFaults) -> None:
-    case = case_file.load(corpus.BUGS[bug].case_file)
+    case = case_file.load(known_bugs.BUGS[bug].case_file)
     *others, _ = case.schedule.faults
     without, faulty = (replace(case, schedule=replace(case.schedule, faults=(*others, *it))) for it in ([], [fault]))
     verdicts = [run_trial(it).finding.verdict for it in (faulty, replace(faulty, flaw=None), without)]

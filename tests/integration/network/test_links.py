@@ -13,7 +13,6 @@ from bench.checkers import faults_hit
 from bench.control.commands import Commands
 from bench.core.case import Plan
 from bench.core.evidence import Evidence
-from bench.core.faults.mechanisms import Hits
 from bench.core.operations import Join, Outcome
 from bench.core.timeline import Bypassed, FaultEnded, select
 from bench.core.verdict import Finding, Verdict
@@ -24,6 +23,7 @@ from bench.systems.konsul import KonsulSystem
 from bench.systems.module import NodeProcess
 from bench.systems.protocol import NodePlan
 from faults import cuts
+from faults.kinds.mechanisms import Hits
 from faults.links import Link, Mode
 from tests.integration.live import leadership_of, under_one_leader, unopened
 

@@ -25,7 +25,6 @@ from bench.core.errors import (
     WaitTimeoutError,
 )
 from bench.core.evidence import Evidence
-from bench.core.faults import ClockDrift, Crash, FailedFsync, FullDisk, Pause
 from bench.core.operations import Operation, Outcome
 from bench.core.timeline import BenchFailed, Exited, FaultBegan, FaultEnded, Killed, UnsyncedDataLost, select
 from bench.core.verdict import Verdict
@@ -36,6 +35,7 @@ from bench.scenarios.steps import add_member, read_back, write
 from bench.workloads.key_value.durability import acknowledged_writes_survive
 from bench.workloads.key_value.generators import distinct_writes
 from bench.workloads.key_value.requests import Freshness, Get, Put
+from faults.kinds import ClockDrift, Crash, FailedFsync, FullDisk, Pause
 from faults.links import CLIENT, UP, Address, Link, peer_links
 from faults.network.toxiproxy import ToxiproxyError
 from faults.nodes import NodeState

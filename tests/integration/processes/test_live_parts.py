@@ -13,8 +13,6 @@ import pytest
 from bench.core.backend import Watch
 from bench.core.case import plan
 from bench.core.errors import NodeCrashedError, WaitTimeoutError
-from bench.core.faults import Trigger
-from bench.core.faults.mechanisms import Hits
 from bench.core.history import History
 from bench.core.operations import Join, Leave, Outcome, Request, Response
 from bench.core.timeline import Evicted, Exited, FileDamaged, Killed, Started, Timeline, Triggered, select
@@ -32,6 +30,8 @@ from bench.simulated.backend import SimulatedBackend, SimulatedCluster
 from bench.systems import find_system
 from bench.systems.protocol import NodePlan
 from faults.active import ActiveFaults
+from faults.kinds import Trigger
+from faults.kinds.mechanisms import Hits
 from faults.links import UP, Link, LinkState, Mode
 from faults.nodes import HEALTHY, Damage
 

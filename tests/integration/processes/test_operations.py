@@ -11,10 +11,10 @@ import requests
 
 from bench.cluster import Cluster
 from bench.core.case import plan
-from bench.core.faults import ClockJump, Shutdown
 from bench.runs.runner import run_scenario
 from bench.scenarios import Scenario
 from faults.errors import UserError
+from faults.kinds import ClockJump, Shutdown
 from faults.processes import wall_clock
 from tests.integration.live import unopened
 

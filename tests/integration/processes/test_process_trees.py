@@ -15,12 +15,12 @@ import psutil
 import pytest
 
 from bench.core.case import plan
-from bench.core.faults import Crash, Shutdown
 from bench.core.timeline import ShutDown, select
 from bench.live import rlimits
 from bench.live.bypasses import Bypasses
 from bench.live.waiting import wait_until
 from bench.systems import command_system_name
+from faults.kinds import Crash, Shutdown
 from faults.links import Address, Link, Route
 from faults.processes import proc, supervisor
 from faults.processes.managed import ManagedProcess, launch_program, run_program

@@ -12,11 +12,10 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from bench.cli import cli
 from bench.cluster import Cluster
 from bench.cluster.final_requests import FinalRequests
+from bench.commands.main import cli
 from bench.core.case import Case, Turn
-from bench.core.faults import DamagedFile, FullDisk
 from bench.core.phrases import times
 from bench.core.schedule import AnyAction, Clients, Schedule
 from bench.core.timeline import (
@@ -30,6 +29,7 @@ from bench.core.timeline import (
     Status,
     select,
 )
+from bench.core.user_code.timeouts import TimeLimitError
 from bench.core.verdict import Finding, Verdict
 from bench.live.backend import LiveCluster
 from bench.live.waiting import wait_until
@@ -37,7 +37,7 @@ from bench.report.terminal import explain
 from bench.runs import store
 from bench.runs.runner import Run, run_case, run_scenario
 from bench.scenarios import SCENARIOS, Scenario, inject_until_exit, put
-from bench.user_code.timeouts import TimeLimitError
+from faults.kinds import DamagedFile, FullDisk
 from tests.docs import ROOT
 from tests.integration.live import TOYS
 from tests.unit.bench.rounds.test_life import write_rounds

@@ -10,7 +10,6 @@ from rich.console import Console
 
 from bench.commands.replay import print_run
 from bench.core.case import Case, Settings
-from bench.core.faults import Crash, Cut, Delay, Fault, FullDisk, MessageFaults, Pause
 from bench.core.operations import Join
 from bench.core.schedule import Admin, AnyAction, Clients, Schedule
 from bench.core.timeline import FaultBegan, FaultEnded
@@ -20,6 +19,7 @@ from bench.runs import case_file
 from bench.runs.checking import recheck
 from bench.runs.runner import Run, run_case
 from bench.runs.store import CASE, read
+from faults.kinds import Crash, Cut, Delay, Fault, FullDisk, MessageFaults, Pause
 from tests.marks import long_except
 
 NODES = ("n1", "n2", "n3", "n4")

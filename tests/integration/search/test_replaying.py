@@ -26,7 +26,7 @@ from tests.integration.live import TOYS
 from tests.integration.results.test_results import DIGESTS, describe
 from tests.unit.bench.rounds.test_life import write_rounds
 
-RELIABLE_CASE = ROOT / "bench" / "corpus" / "cases" / "forget_vote.json"
+RELIABLE_CASE = ROOT / "bench" / "scenarios" / "known_bugs" / "cases" / "forget_vote.json"
 """A single node that loses its vote when it is killed."""
 FORGETFUL = TOYS / "forgetful.toml"
 MAIN = """

@@ -9,13 +9,13 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from bench.cli import cli
+from bench.commands.main import cli
 from bench.core.verdict import Verdict
-from bench.corpus import THIRD_PARTY_BUGS
 from bench.report.terminal import explain
 from bench.rounds import ROUNDS
 from bench.runs.runner import run_scenario
 from bench.scenarios import SCENARIOS
+from bench.scenarios.known_bugs import THIRD_PARTY_BUGS
 from bench.search.worlds import REPRODUCTION_TRIES
 from bench.systems import SHIPPED, find_system
 from faults.errors import UserError

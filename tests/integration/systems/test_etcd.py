@@ -13,7 +13,6 @@ import pytest
 from bench.cluster import Cluster
 from bench.control.commands import Commands
 from bench.core.case import Case, Settings, plan
-from bench.core.faults import Crash, Cut, FullDisk, Pause, SlowDisk
 from bench.core.operations import Outcome
 from bench.core.schedule import AnyAction, Clients, Schedule
 from bench.core.timeline import StateDigest, select
@@ -26,6 +25,7 @@ from bench.scenarios.steps import put, write_more
 from bench.systems import find_system
 from bench.workloads.key_value.requests import Freshness, Get, WriteRequest
 from faults.errors import UserError
+from faults.kinds import Crash, Cut, FullDisk, Pause, SlowDisk
 from faults.links import Mode
 from tests.integration.live import count_resources, leadership_of, under_one_leader, unopened
 

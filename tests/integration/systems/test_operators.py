@@ -10,7 +10,6 @@ import pytest
 from msgspec.structs import replace
 
 from bench.cluster import Cluster
-from bench.core.faults import Damage, DamagedFile
 from bench.core.operations import Perform
 from bench.core.timeline import Evicted, select
 from bench.core.verdict import Verdict
@@ -20,6 +19,7 @@ from bench.runs.runner import Run, run_case, run_scenario
 from bench.scenarios import Scenario
 from bench.scenarios.steps import add_member, members
 from bench.search.cases import SearchSpace
+from faults.kinds import Damage, DamagedFile
 
 SEALED = """
 command = "sh -c 'rm -f $0/open; exec $1 -S -m http.server -b 127.0.0.1 $2' {data} {python} {client.port}"

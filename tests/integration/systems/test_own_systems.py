@@ -20,7 +20,6 @@ from bench.commands.ci_output import reasons
 from bench.control.commands import Commands
 from bench.core.case import Case, Settings, plan
 from bench.core.errors import DidNotStartError, NodeCrashedError, WaitTimeoutError
-from bench.core.faults import Crash, FullDisk
 from bench.core.operations import Operation, Outcome
 from bench.core.schedule import Clients, Schedule
 from bench.core.timeline import Logged, select
@@ -34,6 +33,7 @@ from bench.scenarios import SCENARIOS, members
 from bench.scenarios.registry import Scenario
 from bench.systems import command_system_name
 from faults.errors import UserError
+from faults.kinds import Crash, FullDisk
 from faults.links import Mode
 from tests.integration.live import TOYS, unopened
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 import itertools
 import math
 
-from bench.core.faults import AnyFault, Target
-from bench.core.faults.mechanisms import Hits
 from bench.core.timeline import FaultBegan, FaultEnded, Record
+from faults.kinds import AnyFault, Target
+from faults.kinds.mechanisms import Hits
 from faults.links import Link
 
 NODES = ("n1", "n2", "n3")

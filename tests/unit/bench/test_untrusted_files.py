@@ -16,10 +16,10 @@ import pytest
 from click.testing import CliRunner, Result
 
 from bench import PROGRAM
-from bench.cli import cli
+from bench.commands.main import cli
 from bench.core.case import Case
-from bench.corpus import BUGS
 from bench.runs import case_file, store
+from bench.scenarios.known_bugs import BUGS
 from bench.systems import command_system_name
 from tests.docs import ROOT
 

@@ -9,7 +9,7 @@ from node.client_requests import AddServer
 from node.errors import LeadershipLostError
 from node.pending import Pending
 from node.raft import MembershipChangeError, NotLeaderError
-from tests.unit.raft.harness import Network
+from tests.unit.node.raft.harness import Network
 
 
 def test_join_on_follower_definitely_fails() -> None:

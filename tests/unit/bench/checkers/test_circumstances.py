@@ -17,18 +17,6 @@ from bench.cluster import Cluster
 from bench.core.case import Turn
 from bench.core.errors import ViolationError, WaitTimeoutError
 from bench.core.evidence import Evidence, TraceRecord
-from bench.core.faults import (
-    ClockJump,
-    Crash,
-    Cut,
-    DamagedFile,
-    DiskLoss,
-    FullDisk,
-    Pause,
-    PowerLoss,
-    Reset,
-    Strand,
-)
 from bench.core.operations import Operation, Outcome, Response
 from bench.core.timeline import (
     BenchFailed,
@@ -45,6 +33,18 @@ from bench.runs.runner import run_scenario
 from bench.scenarios import SCENARIOS
 from bench.workloads.key_value.durability import acknowledged_writes_survive
 from bench.workloads.key_value.requests import Freshness, Get, Put
+from faults.kinds import (
+    ClockJump,
+    Crash,
+    Cut,
+    DamagedFile,
+    DiskLoss,
+    FullDisk,
+    Pause,
+    PowerLoss,
+    Reset,
+    Strand,
+)
 from faults.links import Mode
 from tests.unit.bench.records import active, in_order, links
 

@@ -10,11 +10,11 @@ from bench.checkers.crashes import crashes
 from bench.checkers.logs import LogPatterns
 from bench.core.evidence import Evidence
 from bench.core.expected import Expected
-from bench.core.faults import Crash, DamagedFile, DiskLoss, FailedFsync, FullDisk, NoMemory, PowerLoss, Shutdown
-from bench.core.faults.mechanisms import Hits
 from bench.core.operations import Invoke, Leave, Operation, Outcome, Response
 from bench.core.timeline import BenchFailed, Exited, Killed, Logged, Record, ScenarioEnded, ShutDown, Started, Status
 from bench.core.verdict import Finding, Verdict
+from faults.kinds import Crash, DamagedFile, DiskLoss, FailedFsync, FullDisk, NoMemory, PowerLoss, Shutdown
+from faults.kinds.mechanisms import Hits
 from tests.unit.bench.checkers.expectations import entries, suggested
 from tests.unit.bench.records import NODES, active, in_order
 

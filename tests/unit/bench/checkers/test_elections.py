@@ -15,7 +15,15 @@ from bench.checkers import (
 from bench.checkers.clocks import MAX_RATIO, drift_bounded_until_s, drift_is_bounded
 from bench.core.case import Settings
 from bench.core.evidence import Evidence, TraceRecord
-from bench.core.faults import (
+from bench.core.operations import Operation, Outcome, Request, Response, Try
+from bench.core.timeline import (
+    Killed,
+    Record,
+)
+from bench.core.verdict import Finding, Verdict, combined, worst
+from bench.workloads.key_value.durability import acknowledged_writes_survive
+from bench.workloads.key_value.requests import Get, Put
+from faults.kinds import (
     AnyFault,
     Bandwidth,
     ClockDrift,
@@ -26,15 +34,7 @@ from bench.core.faults import (
     Pause,
     SlowDisk,
 )
-from bench.core.faults.mechanisms import Hits
-from bench.core.operations import Operation, Outcome, Request, Response, Try
-from bench.core.timeline import (
-    Killed,
-    Record,
-)
-from bench.core.verdict import Finding, Verdict, combined, worst
-from bench.workloads.key_value.durability import acknowledged_writes_survive
-from bench.workloads.key_value.requests import Get, Put
+from faults.kinds.mechanisms import Hits
 from node.raft.settings import CLOCK_RATIO
 from tests.unit.bench.records import active, in_order, links
 

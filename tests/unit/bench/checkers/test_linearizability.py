@@ -16,12 +16,6 @@ from bench.checkers.linearizability import Budget, LinearizabilityResult, check_
 from bench.checkers.models import ILLEGAL, Call, Model, append, counter, register, set_model
 from bench.checkers.order_search import Part
 from bench.core.evidence import Evidence
-from bench.core.faults import (
-    ClockDrift,
-    Cut,
-    DiskLoss,
-    MessageFaults,
-)
 from bench.core.operations import Operation, Outcome, Request, Response
 from bench.core.timeline import (
     Record,
@@ -33,6 +27,12 @@ from bench.workloads.key_value.linearizability import MODELS, calls_of, kv, line
 from bench.workloads.key_value.log_order import linearizes_in_log_order
 from bench.workloads.key_value.requests import Cas, Delete, DeleteAll, Freshness, Get, GetAll, Item, Put, SetAll
 from bench.workloads.key_value.sessions import stale_reads_were_written
+from faults.kinds import (
+    ClockDrift,
+    Cut,
+    DiskLoss,
+    MessageFaults,
+)
 from tests.unit.bench.cases import assert_recovered, play_and_recover
 from tests.unit.bench.checkers.brute_force import FUNCTIONS, MODEL_OF, compare, cross_check, history
 from tests.unit.bench.records import active

@@ -16,23 +16,6 @@ from bench.core.case import Case, Settings, plan
 from bench.core.errors import ViolationError
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.expected import Expected
-from bench.core.faults import (
-    AnyFault,
-    Bandwidth,
-    ClockDrift,
-    Cut,
-    Delay,
-    DiskLoss,
-    FailedFsync,
-    FullDisk,
-    JoinAtWrongAddress,
-    MessageFaults,
-    Move,
-    NoMemory,
-    Pause,
-    Reset,
-    SlowDisk,
-)
 from bench.core.operations import Operation, Outcome, Request, Response, Try
 from bench.core.schedule import Schedule
 from bench.core.timeline import (
@@ -61,6 +44,23 @@ from bench.simulated.backend import SimulatedCluster
 from bench.simulated.observer import Observer
 from bench.workloads.key_value.generators import distinct_writes
 from bench.workloads.key_value.requests import Freshness, Get, Put
+from faults.kinds import (
+    AnyFault,
+    Bandwidth,
+    ClockDrift,
+    Cut,
+    Delay,
+    DiskLoss,
+    FailedFsync,
+    FullDisk,
+    JoinAtWrongAddress,
+    MessageFaults,
+    Move,
+    NoMemory,
+    Pause,
+    Reset,
+    SlowDisk,
+)
 from faults.links import CLIENT, Link, Mode, peer_links
 from node.flaws import Parts, load
 from node.raft import Raft

@@ -12,10 +12,6 @@ import pytest
 from bench.checkers import statuses_are_consistent
 from bench.core.errors import ViolationError
 from bench.core.evidence import Evidence
-from bench.core.faults import (
-    ClockDrift,
-    DiskLoss,
-)
 from bench.core.status import NodeStatus, to_record
 from bench.core.timeline import (
     Record,
@@ -26,6 +22,10 @@ from bench.core.timeline import (
 from bench.core.verdict import Verdict
 from bench.search.cases import case_of
 from bench.simulated.backend import SimulatedCluster
+from faults.kinds import (
+    ClockDrift,
+    DiskLoss,
+)
 from node.flaws import Parts
 from node.raft import Raft, Role
 from tests.unit.bench.cases import play_and_recover

@@ -11,10 +11,6 @@ from bench.checkers import traces_follow_raft
 from bench.checkers.trace_rules import RULES
 from bench.core.errors import ViolationError
 from bench.core.evidence import Evidence, TraceRecord
-from bench.core.faults import (
-    ClockDrift,
-    DiskLoss,
-)
 from bench.core.timeline import (
     Record,
 )
@@ -22,6 +18,10 @@ from bench.core.verdict import Finding, Verdict
 from bench.scenarios import SCENARIOS
 from bench.search.cases import case_of
 from bench.simulated.backend import SimulatedCluster
+from faults.kinds import (
+    ClockDrift,
+    DiskLoss,
+)
 from tests.unit.bench.cases import assert_recovered, play_and_recover
 from tests.unit.bench.records import active
 

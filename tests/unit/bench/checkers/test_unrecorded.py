@@ -16,7 +16,7 @@ from bench.workloads.key_value import CLIENTS
 from bench.workloads.key_value.requests import Cas, Delete, Freshness, Get, Put
 from bench.workloads.log import LOG
 from bench.workloads.log.requests import Append, Read
-from tests.unit.bench.checkers.test_durability import MISMATCH, at, done, fresh_read, stale_read
+from tests.unit.bench.workloads.key_value.test_durability import MISMATCH, at, done, fresh_read, stale_read
 
 OLD = done(10, Put("k", "old"), 4)
 NEW = done(20, Put("k", "new"), 6)

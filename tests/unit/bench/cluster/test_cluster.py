@@ -13,13 +13,13 @@ from bench.cluster import Cluster
 from bench.cluster.final_requests import has_converged
 from bench.core.case import Settings, plan
 from bench.core.errors import ViolationError, WaitTimeoutError
-from bench.core.faults import ClockDrift, Crash
 from bench.core.status import NodeStatus, leader_among, members_of
 from bench.core.timeline import Remark, select
 from bench.scenarios.steps import followers
 from bench.simulated.backend import SimulatedBackend, SimulatedCluster
 from faults.cuts import between
 from faults.errors import UserError
+from faults.kinds import ClockDrift, Crash
 from faults.links import CLIENT, Link
 
 PUBLIC = {name: member for name, member in inspect.getmembers(Cluster) if not name.startswith("_")}

@@ -9,19 +9,19 @@ from typing import get_args
 import pytest
 
 from bench.cluster import Cluster
-from bench.core.faults import (
-    AnyFault,
-    ClockDrift,
-    JoinAtWrongAddress,
-    Move,
-    NodeFault,
-)
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
 from bench.runs.runner import Run, run_scenario
 from bench.scenarios import Scenario
 from bench.scenarios.steps import followers, put, remove_member, write
 from bench.workloads.key_value import CLIENTS
+from faults.kinds import (
+    AnyFault,
+    ClockDrift,
+    JoinAtWrongAddress,
+    Move,
+    NodeFault,
+)
 from node.raft import Raft
 from tests.integration.disks import test_controls as live_controls
 

@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 
 from bench.core.case import plan
-from bench.core.faults import (
-    FailedFsync,
-)
 from bench.scenarios import write
 from bench.simulated.backend import SimulatedCluster
 from bench.simulated.invariants import Invariants
+from faults.kinds import (
+    FailedFsync,
+)
 
 
 def make_cluster() -> SimulatedCluster:

@@ -9,50 +9,50 @@ from typing import get_args
 import msgspec
 import pytest
 
-from bench.core import faults
 from bench.core.case import plan
 from bench.core.errors import UnsupportedError
-from bench.core.faults import AnyFault, Fault
 from bench.core.periods import fault_periods
 from bench.simulated.backend import SimulatedCluster
+from faults import kinds
+from faults.kinds import AnyFault, Fault
 from faults.links import UP, Link
 from faults.nodes import HEALTHY
 from tests.unit.bench.cases import assert_recovered
 
 EXAMPLES: list[AnyFault] = [
-    faults.Crash("n2"),
-    faults.Crash("n2", during_fsync=True),
-    faults.Shutdown("leader"),
-    faults.Shutdown("n2", upgrade=True),
-    faults.PowerLoss(("n1", "n2")),
-    faults.DiskLoss("follower"),
-    faults.DiskLoss("n2", without="log"),
-    faults.DamagedFile("n2"),
-    faults.Pause("leader"),
-    faults.SlowDisk("n2", 30),
-    faults.FullDisk("n2"),
-    faults.FailedFsync("n2"),
-    faults.NoMemory("n2"),
-    faults.ClockDrift("n2", 1.05),
-    faults.ClockJump("n2", -60),
-    faults.Move("n2"),
-    faults.JoinAtWrongAddress("n2"),
-    faults.Cut(sources=("leader",)),
-    faults.Cut(links=(Link("n1", "n2"),)),
-    faults.Cut(sources=("n1",), port="peer"),
-    faults.Strand(sources=("n1",), forever=True),
-    faults.Reset(sources=("leader",)),
-    faults.Delay(targets=("n2",), latency_ms=40, jitter_ms=5),
-    faults.Bandwidth(sources=("n1",), rate_kib_s=16),
-    faults.PacketLoss(sources=("n1",), loss=0.3),
-    faults.MessageFaults(loss=0.2, duplication=0.1),
+    kinds.Crash("n2"),
+    kinds.Crash("n2", during_fsync=True),
+    kinds.Shutdown("leader"),
+    kinds.Shutdown("n2", upgrade=True),
+    kinds.PowerLoss(("n1", "n2")),
+    kinds.DiskLoss("follower"),
+    kinds.DiskLoss("n2", without="log"),
+    kinds.DamagedFile("n2"),
+    kinds.Pause("leader"),
+    kinds.SlowDisk("n2", 30),
+    kinds.FullDisk("n2"),
+    kinds.FailedFsync("n2"),
+    kinds.NoMemory("n2"),
+    kinds.ClockDrift("n2", 1.05),
+    kinds.ClockJump("n2", -60),
+    kinds.Move("n2"),
+    kinds.JoinAtWrongAddress("n2"),
+    kinds.Cut(sources=("leader",)),
+    kinds.Cut(links=(Link("n1", "n2"),)),
+    kinds.Cut(sources=("n1",), port="peer"),
+    kinds.Strand(sources=("n1",), forever=True),
+    kinds.Reset(sources=("leader",)),
+    kinds.Delay(targets=("n2",), latency_ms=40, jitter_ms=5),
+    kinds.Bandwidth(sources=("n1",), rate_kib_s=16),
+    kinds.PacketLoss(sources=("n1",), loss=0.3),
+    kinds.MessageFaults(loss=0.2, duplication=0.1),
 ]
 each_example = pytest.mark.parametrize("fault", EXAMPLES, ids=repr)
 
 
 def concrete_classes(base: type[Fault]) -> Iterator[type[Fault]]:
     """Yield the bench's classes of faults that have no subclasses."""
-    subclasses = [each for each in base.__subclasses__() if each.__module__.startswith("bench.")]
+    subclasses = [each for each in base.__subclasses__() if each.__module__.startswith("faults.")]
     for subclass in subclasses:
         yield from concrete_classes(subclass)
     if not subclasses:
@@ -100,17 +100,17 @@ def test_fault_begins_and_ends_in_the_simulator_or_is_refused(fault: AnyFault) -
 
 
 def test_longest_delay_includes_the_jitter() -> None:
-    assert faults.Delay(sources=("n1",), latency_ms=40, jitter_ms=5).delay_s == 0.045
-    assert faults.Bandwidth(sources=("n1",), rate_kib_s=8).delay_s == 0
+    assert kinds.Delay(sources=("n1",), latency_ms=40, jitter_ms=5).delay_s == 0.045
+    assert kinds.Bandwidth(sources=("n1",), rate_kib_s=8).delay_s == 0
 
 
 @pytest.mark.parametrize(
     ("fault", "message"),
     [
-        (faults.Pause("n1", for_s=5), "at_s and for_s apply only in a schedule"),
-        (faults.Cut(sources=("n1", "n2", "n3")), "there are no such links"),
-        (faults.Cut(links=(Link("n1", "z"),)), "there is no node z"),
-        (faults.Cut(links=(Link("n1", "n1"),)), "there is no link n1->n1"),
+        (kinds.Pause("n1", for_s=5), "at_s and for_s apply only in a schedule"),
+        (kinds.Cut(sources=("n1", "n2", "n3")), "there are no such links"),
+        (kinds.Cut(links=(Link("n1", "z"),)), "there is no node z"),
+        (kinds.Cut(links=(Link("n1", "n1"),)), "there is no link n1->n1"),
     ],
 )
 def test_invalid_fault_is_rejected_and_not_recorded(fault: AnyFault, message: str) -> None:
@@ -123,10 +123,10 @@ def test_invalid_fault_is_rejected_and_not_recorded(fault: AnyFault, message: st
 @pytest.mark.parametrize(
     ("kind", "amount", "message"),
     [
-        (faults.SlowDisk, -1, "invalid latency_ms for SlowDisk: -1; .* >= 0"),
-        (faults.ClockDrift, -1, "invalid rate for ClockDrift: -1; .* >= 0"),
-        (faults.ClockDrift, math.nan, "invalid rate for ClockDrift: nan"),
-        (faults.ClockJump, 10**10, "invalid offset_s for ClockJump"),
+        (kinds.SlowDisk, -1, "invalid latency_ms for SlowDisk: -1; .* >= 0"),
+        (kinds.ClockDrift, -1, "invalid rate for ClockDrift: -1; .* >= 0"),
+        (kinds.ClockDrift, math.nan, "invalid rate for ClockDrift: nan"),
+        (kinds.ClockJump, 10**10, "invalid offset_s for ClockJump"),
     ],
 )
 def test_an_amount_out_of_range_is_refused(kind: type, amount: float, message: str) -> None:

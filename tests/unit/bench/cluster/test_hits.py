@@ -7,9 +7,9 @@ import pytest
 from bench.checkers import faults_hit, some_fault_hit
 from bench.core.case import plan
 from bench.core.evidence import Evidence
-from bench.core.faults import AnyFault, ClockDrift, Crash, Pause, Shutdown
 from bench.core.verdict import Verdict
 from bench.simulated.backend import SimulatedCluster
+from faults.kinds import AnyFault, ClockDrift, Crash, Pause, Shutdown
 
 
 @pytest.mark.parametrize(

@@ -10,9 +10,9 @@ import pytest
 
 from bench.cluster import Cluster
 from bench.core.case import plan
-from bench.core.faults import Delay, Pause
 from bench.core.timeline import FaultBegan, FaultEnded, ScenarioFailed, select
 from bench.simulated.backend import SimulatedCluster
+from faults.kinds import Delay, Pause
 from faults.links import UP, Link
 
 LINK, OTHER = Link("n1", "n2"), Link("n2", "n1")

@@ -10,7 +10,6 @@ from bench.checkers import service_recovers
 from bench.cluster import Cluster
 from bench.cluster.final_requests import recovery_timeout_s
 from bench.core.case import Case, Settings
-from bench.core.faults import Crash
 from bench.core.operations import AdminRequest, Join, Leave, TakeSnapshot, Transfer
 from bench.core.periods import fault_periods
 from bench.core.schedule import Admin, AnyAction, Clients, Schedule
@@ -21,6 +20,7 @@ from bench.runs.checking import check_all
 from bench.simulated.backend import SimulatedBackend
 from bench.workloads.key_value.durability import acknowledged_writes_survive
 from bench.workloads.key_value.requests import WriteRequest
+from faults.kinds import Crash
 from tests.unit.bench.cases import assert_recovered, play_and_recover
 
 THREE = ("n1", "n2", "n3")

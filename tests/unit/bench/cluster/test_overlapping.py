@@ -11,7 +11,14 @@ from msgspec.structs import replace
 
 from bench.core.case import Case, Settings, plan
 from bench.core.errors import NoSuchNodeError
-from bench.core.faults import (
+from bench.core.periods import fault_periods
+from bench.core.schedule import AnyAction, Clients, Schedule
+from bench.core.timeline import FaultEnded, select
+from bench.scenarios.steps import inject_until_exit
+from bench.simulated.backend import SimulatedCluster
+from bench.simulated.invariants import Invariants
+from faults import cuts
+from faults.kinds import (
     AnyFault,
     Bandwidth,
     ClockDrift,
@@ -25,14 +32,7 @@ from bench.core.faults import (
     Reset,
     SlowDisk,
 )
-from bench.core.faults.mechanisms import Hits
-from bench.core.periods import fault_periods
-from bench.core.schedule import AnyAction, Clients, Schedule
-from bench.core.timeline import FaultEnded, select
-from bench.scenarios.steps import inject_until_exit
-from bench.simulated.backend import SimulatedCluster
-from bench.simulated.invariants import Invariants
-from faults import cuts
+from faults.kinds.mechanisms import Hits
 from faults.links import CLIENT, UP, Link, LinkState, Mode
 from tests.unit.bench.cases import assert_recovered, play_and_recover
 

@@ -4,15 +4,15 @@ import msgspec
 import pytest
 from click.testing import CliRunner
 
-from bench import corpus
-from bench.cli import cli
+from bench.commands.main import cli
 from bench.runs import case_file
+from bench.scenarios import known_bugs
 from bench.search.trial import run_trial
 from node import flaws
 
 
 def test_third_party_cases_name_their_systems() -> None:
-    bugs = [bug for bug in corpus.THIRD_PARTY_BUGS.values() if bug.file.suffix == ".json"]
+    bugs = [bug for bug in known_bugs.THIRD_PARTY_BUGS.values() if bug.file.suffix == ".json"]
     assert bugs
     releases = ["@".join(part for part in bug.affected.split("@") if "=" not in part) for bug in bugs]
     assert [case_file.load(bug.file).system for bug in bugs] == releases  # A case cannot name an option.
@@ -33,12 +33,12 @@ def test_unknown_bug_gets_a_suggestion() -> None:
 
 
 def test_every_flaw_is_catalogued_and_listed() -> None:
-    assert set(corpus.BUGS) == set(flaws.names()) <= set(CliRunner().invoke(cli, ["bugs"]).output.split())
+    assert set(known_bugs.BUGS) == set(flaws.names()) <= set(CliRunner().invoke(cli, ["bugs"]).output.split())
 
 
-@pytest.mark.parametrize("name", corpus.BUGS)
+@pytest.mark.parametrize("name", known_bugs.BUGS)
 def test_correct_node_passes_case_of_each_bug(name: str) -> None:
     """test_regression.py checks that the case shows the bug."""
-    case = case_file.load(corpus.BUGS[name].case_file)
+    case = case_file.load(known_bugs.BUGS[name].case_file)
     assert case.flaw == name
     assert run_trial(msgspec.structs.replace(case, flaw=None)).violation is None

@@ -14,10 +14,10 @@ from typing import Any
 import pytest
 from click.testing import CliRunner, Result
 
-from bench.cli import cli
 from bench.commands.ci_output import Report, ScenarioResult
-from bench.corpus import BUGS
+from bench.commands.main import cli
 from bench.scenarios import SCENARIOS
+from bench.scenarios.known_bugs import BUGS
 from bench.search.cases import case_of
 
 FILE = """

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from click.testing import CliRunner
 
-from bench.cli import cli
 from bench.commands import clients
+from bench.commands.main import cli
 from bench.workloads.key_value.requests import check_key
 
 INVALID_KEYS = ["", ".", "..", "x" * 5000, "a\n", "\t", "a\x00b", "\x7f", "\x9b", "\u2028", "\udcff"]

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from bench.cli import cli
+from bench.commands.main import cli
 from bench.control import registry
 from bench.core.case import plan
 from bench.runs import store

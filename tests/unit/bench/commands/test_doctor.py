@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from bench.cli import cli
+from bench.commands.main import cli
 from bench.systems import SHIPPED
 from bench.systems.described.schema import read
 from bench.systems.described.system import LAUNCHER

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from bench.cli import cli
+from bench.commands.main import cli
 from bench.runs import case_file
 from bench.search.cases import SearchSpace
 from bench.systems.described.schema import read

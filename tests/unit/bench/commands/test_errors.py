@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from bench.cli import cli
+from bench.commands.main import cli
 
 ROOT = Path(__file__).parents[4]
 

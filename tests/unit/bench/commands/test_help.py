@@ -10,8 +10,8 @@ import click
 import pytest
 from click.testing import CliRunner
 
-from bench import cli as commands
-from bench.cli import COMMANDS, cli
+from bench.commands import main as commands
+from bench.commands.main import COMMANDS, cli
 
 WIDTH = 80
 ALL = ["", *COMMANDS]

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from bench.cli import cli
+from bench.commands.main import cli
 
 EXPLORE = "explore --jobs 1 --nodes 2 --length 1 --seeds 2 --flaw forget_vote"
 

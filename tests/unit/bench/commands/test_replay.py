@@ -9,12 +9,12 @@ import msgspec
 import pytest
 from click.testing import CliRunner, Result
 
-from bench.cli import cli
+from bench.commands.main import cli
 from bench.core.case import Case, Settings
-from bench.core.faults import Crash
 from bench.core.schedule import Clients, Schedule
 from bench.core.verdict import Visibility
 from bench.runs import case_file, store
+from faults.kinds import Crash
 
 NODES = ("n1", "n2", "n3")
 CASE = Case(

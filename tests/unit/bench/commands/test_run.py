@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from bench.cli import cli
 from bench.commands import run
+from bench.commands.main import cli
 from bench.core.capabilities import NOT_SIMULATED
 from bench.core.case import Case
 from bench.rounds import ROUNDS

@@ -11,9 +11,9 @@ import pytest
 from click.testing import CliRunner, Result
 
 from bench.checkers import SAFETY
-from bench.cli import cli
 from bench.cluster import Cluster
 from bench.commands import output
+from bench.commands.main import cli
 from bench.core.case import plan
 from bench.core.evidence import Evidence
 from bench.core.timeline import Killed

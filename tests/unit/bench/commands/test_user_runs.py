@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from bench.cli import cli
+from bench.commands.main import cli
 from bench.core.verdict import Verdict
 from bench.runs import store
 

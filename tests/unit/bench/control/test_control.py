@@ -15,14 +15,14 @@ import requests
 from click.testing import CliRunner
 from flask.testing import FlaskClient
 
-from bench.cli import cli
+from bench.commands.main import cli
 from bench.control import registry
 from bench.control.api import LoopbackServer, control_app
 from bench.control.client import send_command
 from bench.control.commands import Command, Commands
 from bench.core.case import plan
-from bench.core.faults import Cut, Delay
 from bench.simulated.backend import SimulatedCluster
+from faults.kinds import Cut, Delay
 from faults.links import Link, Mode
 from faults.network.http_client import HttpClient, HttpResponse
 from faults.processes.managed import allow_open_files

@@ -4,8 +4,8 @@ import pytest
 
 from bench.core.backoff import ABANDON_S, MAX_BACKOFF_S, backoff_end_s, backoff_periods
 from bench.core.case import Turn
-from bench.core.faults import AnyFault, Crash, Cut, Delay, PowerLoss, Reset, Strand, Target
 from bench.core.timeline import NoPacketDrops, Ready, Record, RoundEnded
+from faults.kinds import AnyFault, Crash, Cut, Delay, PowerLoss, Reset, Strand, Target
 from faults.links import CLIENT, Link, Mode
 from tests.unit.bench.records import active, in_order
 

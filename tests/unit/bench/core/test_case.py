@@ -10,11 +10,11 @@ import msgspec
 import pytest
 
 from bench.core.case import PROFILES, Case, Settings, plan
-from bench.core.faults import Crash, MessageFaults, SlowDisk
 from bench.core.operations import Leave
 from bench.core.schedule import Admin, Clients, Schedule
 from bench.search.cases import case_of
 from faults.errors import UserError
+from faults.kinds import Crash, MessageFaults, SlowDisk
 from node.raft import FlowLimits, Timing
 
 FAULTS = (

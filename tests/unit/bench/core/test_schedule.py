@@ -7,7 +7,12 @@ import msgspec
 import pytest
 
 from bench.core.case import Case
-from bench.core.faults import (
+from bench.core.operations import Join
+from bench.core.schedule import Admin, AnyAction, Schedule
+from bench.scenarios.random_schedules import LONG_S, generate
+from bench.search.cases import SearchSpace
+from faults.errors import UserError
+from faults.kinds import (
     ClockJump,
     Crash,
     Cut,
@@ -21,11 +26,6 @@ from bench.core.faults import (
     Shutdown,
     Strand,
 )
-from bench.core.operations import Join
-from bench.core.schedule import Admin, AnyAction, Schedule
-from bench.scenarios.random_schedules import LONG_S, generate
-from bench.search.cases import SearchSpace
-from faults.errors import UserError
 from faults.links import Link
 
 NODES = ("n1", "n2", "n3")

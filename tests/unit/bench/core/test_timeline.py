@@ -7,18 +7,10 @@ import math
 import msgspec
 import pytest
 
+from bench.core import event_listing
 from bench.core.case import plan
+from bench.core.events import Event, event_of
 from bench.core.evidence import Evidence, TraceRecord
-from bench.core.faults import (
-    ClockDrift,
-    Crash,
-    Cut,
-    Delay,
-    FailedFsync,
-    Pause,
-    SlowDisk,
-)
-from bench.core.faults.mechanisms import Hits
 from bench.core.operations import Operation, Outcome, Response
 from bench.core.periods import active_faults
 from bench.core.timeline import (
@@ -32,9 +24,18 @@ from bench.core.timeline import (
     ScenarioFailed,
     Started,
 )
-from bench.events import Event, event_of, listing
 from bench.simulated.backend import SimulatedCluster
 from bench.workloads.key_value.requests import Get, Put
+from faults.kinds import (
+    ClockDrift,
+    Crash,
+    Cut,
+    Delay,
+    FailedFsync,
+    Pause,
+    SlowDisk,
+)
+from faults.kinds.mechanisms import Hits
 from faults.links import Link, Mode
 from tests.unit.bench.records import active, in_order, links
 
@@ -55,7 +56,7 @@ def split_lines(
 ) -> list[list[str]]:
     """Return each timeline line as [time, subject, phrase]."""
     evidence = Evidence(history, traces, records)
-    return [line.split(maxsplit=2) for line in listing.lines(evidence)]
+    return [line.split(maxsplit=2) for line in event_listing.lines(evidence)]
 
 
 def test_operations_faults_and_roles_are_in_time_order() -> None:
@@ -134,7 +135,7 @@ def test_scheduled_fault_is_omitted_if_another_record_shows_it() -> None:
 def test_the_log_has_faults_transitions_and_remarks_in_time_order() -> None:
     trace = record(1.0, "vote", term=2, candidate="n2"), record(1.5, "lease", term=2)
     evidence = Evidence((), {"n1": trace}, (Killed(3.0, "n1", during_fsync=True),))
-    log = listing.log(evidence, [Event(2.0, ("n1",), "{disk} full")])
+    log = event_listing.log(evidence, [Event(2.0, ("n1",), "{disk} full")])
     phrases = [line.split(maxsplit=2)[2] for line in log]
     assert phrases == ["voted for n2 in term 2", "{disk} full", "was killed during an fsync"]
 

@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from bench import corpus
 from bench.core.case import Case
 from bench.core.verdict import Finding, Verdict, Visibility, first_violation
 from bench.report.run_view import view_of
 from bench.runs.runner import run_case
+from bench.scenarios import known_bugs
 from bench.search.trial import run_trial
 
 TIMEOUT = Finding("timeout", Verdict.OUTAGE, "", 20.0, since_s=0.0)
@@ -33,7 +33,7 @@ def test_the_earliest_safety_violation_comes_first(findings: list[Finding], firs
 
 @pytest.mark.long
 def test_headline_explanation_and_shrinking_take_the_divergence_and_not_its_timeout(tmp_path: Path) -> None:
-    case = Case.from_json((Path(corpus.__file__).parent / "cases" / "no_prev_check.json").read_bytes())
+    case = Case.from_json((Path(known_bugs.__file__).parent / "cases" / "no_prev_check.json").read_bytes())
     run = run_case(case, runs=tmp_path, world="simulated", visibility=Visibility.TRACES)
     assert "service_recovers" in {finding.check for finding in run.findings if finding.verdict is Verdict.OUTAGE}
     explanation = view_of(run.stored).explanation

@@ -12,17 +12,17 @@ import pytest
 from click.testing import CliRunner
 
 from bench.checkers import faults_hit, some_fault_hit
-from bench.cli import cli
 from bench.cluster import Cluster
+from bench.commands.main import cli
 from bench.core.errors import ViolationError
 from bench.core.evidence import Evidence
-from bench.core.faults import Cut
-from bench.core.faults.mechanisms import Hits
 from bench.core.timeline import Bypassed, Record
 from bench.core.verdict import Check, Verdict
 from bench.live.bypasses import Bypasses
 from bench.runs.runner import run_scenario
 from bench.scenarios import SCENARIOS
+from faults.kinds import Cut
+from faults.kinds.mechanisms import Hits
 from faults.links import CLIENT, Address, Link, Route, client_links, peer_links
 from faults.network.sockets import Endpoint
 from tests.unit.bench.records import active

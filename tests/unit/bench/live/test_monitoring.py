@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.monitoring.files import FILES, TARGETS, faster, write_configuration, write_targets
+from bench.live.monitoring.files import FILES, TARGETS, faster, write_configuration, write_targets
 from faults.links import Address
 
 METRICS = ("state", "is_leader", "leader_changes_total", "peers_total", "last_index", "commit_index", "applied_index")

@@ -7,14 +7,8 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import Any
 
+from bench.core.events import Event, Kind, of_faults, of_states, of_traces
 from bench.core.evidence import Evidence, TraceRecord
-from bench.core.faults import (
-    Cut,
-    Delay,
-    Pause,
-    Reset,
-    Strand,
-)
 from bench.core.operations import Leave, Operation, Outcome, Response
 from bench.core.timeline import (
     Exited,
@@ -25,8 +19,14 @@ from bench.core.timeline import (
     StateDigest,
 )
 from bench.core.verdict import Finding, Verdict
-from bench.events import Event, Kind, of_faults, of_states, of_traces
 from bench.report.causes import Explanation, black_box_causes, select_causes
+from faults.kinds import (
+    Cut,
+    Delay,
+    Pause,
+    Reset,
+    Strand,
+)
 from tests.unit.bench.records import active, in_order, links
 
 NODES = ("n1", "n2", "n3")

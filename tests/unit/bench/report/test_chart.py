@@ -10,11 +10,6 @@ import pytest
 
 from bench.core.case import Turn
 from bench.core.evidence import Evidence, TraceRecord
-from bench.core.faults import (
-    Cut,
-    Delay,
-    Pause,
-)
 from bench.core.operations import Operation, Outcome, Response
 from bench.core.timeline import (
     Exited,
@@ -33,6 +28,11 @@ from bench.report.drawing import svg as drawn
 from bench.report.drawing import ticks
 from bench.report.shapes import Chart, Group, Lane, Message, Span
 from bench.workloads.key_value.requests import Get, Put
+from faults.kinds import (
+    Cut,
+    Delay,
+    Pause,
+)
 from faults.links import Mode
 from tests.unit.bench.records import active, links
 

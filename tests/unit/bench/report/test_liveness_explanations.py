@@ -2,20 +2,20 @@
 
 from __future__ import annotations
 
+from bench.core.events import Event, Kind, of_traces
 from bench.core.evidence import Evidence, TraceRecord
-from bench.core.faults import (
-    Cut,
-    Pause,
-)
 from bench.core.operations import Outcome, Response
 from bench.core.timeline import (
     Killed,
     Started,
 )
 from bench.core.verdict import Finding, Verdict
-from bench.events import Event, Kind, of_traces
 from bench.report.causes import select_causes
 from bench.workloads.key_value.requests import Freshness, Get
+from faults.kinds import (
+    Cut,
+    Pause,
+)
 from tests.unit.bench.checkers.operations import operation
 from tests.unit.bench.records import active, links
 

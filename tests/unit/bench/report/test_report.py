@@ -13,20 +13,20 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from bench.cli import cli
 from bench.cluster import Cluster
+from bench.commands.main import cli
 from bench.core.case import Case, plan
 from bench.core.timeline import (
     Killed,
 )
 from bench.core.verdict import Edge, Finding, Verdict
-from bench.corpus import BUGS
 from bench.report.page import describe_check
 from bench.report.writer import try_write_report, write
 from bench.runs import case_file, store
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.runner import Run, run_case, run_scenario
 from bench.scenarios import SCENARIOS
+from bench.scenarios.known_bugs import BUGS
 from bench.workloads.key_value.requests import Put
 
 

@@ -30,7 +30,7 @@ from faults.links import peer_links
 from tests.marks import long_except
 
 OWN_ROUNDS = '''
-from bench.core.faults import Pause
+from faults.kinds import Pause
 from bench.rounds import fault_round
 
 @fault_round(needs=["pause"], sources="mydb#1")

@@ -10,8 +10,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from bench.corpus import THIRD_PARTY_BUGS
 from bench.runs import case_file
+from bench.scenarios.known_bugs import THIRD_PARTY_BUGS
 from bench.search.pool import THIS_PROCESS
 from bench.search.worlds import Live
 from tests.unit.bench.rounds.test_life import FAILING, case_of, write_rounds

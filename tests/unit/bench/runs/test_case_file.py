@@ -7,11 +7,11 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from bench.cli import cli
+from bench.commands.main import cli
 from bench.core.case import Case
-from bench.core.faults import Crash
 from bench.core.schedule import Clients, Schedule
 from bench.runs import store
+from faults.kinds import Crash
 
 CASE = Case(
     schedule=Schedule(

@@ -20,7 +20,6 @@ from bench.cluster.nemesis import Nemesis
 from bench.core.case import Case, Settings
 from bench.core.errors import DidNotStartError, ViolationError
 from bench.core.evidence import Evidence
-from bench.core.faults import Cut, Delay, JoinAtWrongAddress, MessageFaults, SlowDisk
 from bench.core.operations import Outcome
 from bench.core.schedule import AnyAction, Clients, Schedule
 from bench.core.verdict import Check, Finding, Verdict, Visibility
@@ -39,6 +38,7 @@ from bench.simulated.backend import SimulatedBackend
 from bench.simulated.clients import SimulatedWorkers
 from bench.workloads import WORKLOADS
 from faults.errors import UserError
+from faults.kinds import Cut, Delay, JoinAtWrongAddress, MessageFaults, SlowDisk
 from faults.links import CLIENT, Link
 
 NAMES = ["three_nodes", "kill_leader", "full_disk[leader]", "frozen_clock", "batches", "damaged_snapshot"]

@@ -14,7 +14,6 @@ import pytest
 
 from bench.core.case import Case
 from bench.core.evidence import TraceRecord
-from bench.core.faults import Crash
 from bench.core.history import Completed, History, Invoked
 from bench.core.operations import Invoke, Outcome, Response
 from bench.core.schedule import Schedule
@@ -25,6 +24,7 @@ from bench.runs.manifest import Manifest, RunKind
 from bench.runs.store import Findings, Recording, RunState, StoredRun
 from bench.workloads.key_value.requests import Get, Put
 from faults.errors import UserError
+from faults.kinds import Crash
 
 CASE = Case(
     schedule=Schedule(

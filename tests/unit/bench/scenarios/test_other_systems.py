@@ -8,7 +8,6 @@ from typing import Any
 import pytest
 
 from bench.cluster import Cluster
-from bench.core.faults import FullDisk
 from bench.core.operations import Operation, Outcome, Request, Response
 from bench.core.status import NodeStatus
 from bench.core.timeline import Remark, select
@@ -17,6 +16,7 @@ from bench.scenarios import SCENARIOS
 from bench.scenarios.steps import inject_until_exit
 from bench.simulated.backend import SimulatedBackend, SimulatedCluster
 from bench.workloads.key_value.requests import Put
+from faults.kinds import FullDisk
 
 
 def names(*families: str) -> list[str]:

@@ -11,7 +11,6 @@ import pytest
 
 from bench.core.case import Case, plan
 from bench.core.errors import ViolationError
-from bench.core.faults import ClockDrift, Cut, MessageFaults
 from bench.core.schedule import Clients, Schedule
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
@@ -23,6 +22,7 @@ from bench.scenarios import SCENARIOS, Scenario
 from bench.simulated import backend as simulated
 from bench.simulated.backend import SimulatedCluster
 from bench.simulated.invariants import Invariants
+from faults.kinds import ClockDrift, Cut, MessageFaults
 from node import flaws
 from node.machine.kv import KeyValueStore, Result
 from node.raft import Entry

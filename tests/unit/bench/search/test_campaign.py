@@ -11,7 +11,7 @@ from click.testing import CliRunner, Result
 from hypothesis import given
 from hypothesis import strategies as st
 
-from bench.cli import cli
+from bench.commands.main import cli
 from bench.core.case import Case
 from bench.core.verdict import Finding, Verdict, Visibility
 from bench.runs import case_file

@@ -13,9 +13,8 @@ from typing import Any
 import pytest
 from click import testing
 
-from bench.cli import cli
+from bench.commands.main import cli
 from bench.core.case import Case, Settings
-from bench.core.faults import Bandwidth, Crash, Cut, Delay, FullDisk, JoinAtWrongAddress, Move, Pause, SlowDisk
 from bench.core.operations import Leave, Outcome
 from bench.core.schedule import Admin, AnyAction, Clients, Schedule
 from bench.core.verdict import Fingerprint, Verdict, Visibility
@@ -34,6 +33,7 @@ from bench.simulated.process import Process
 from bench.simulated.world import VirtualWorld
 from bench.workloads.key_value import CLIENTS, KEY_VALUE
 from bench.workloads.key_value.requests import Cas, Delete, Put, SetAll, WriteRequest
+from faults.kinds import Bandwidth, Crash, Cut, Delay, FullDisk, JoinAtWrongAddress, Move, Pause, SlowDisk
 from faults.links import Link, Mode
 from node.client_requests import Read
 from node.machine.kv import Command, Decision, KeyValueStore, Result, Session

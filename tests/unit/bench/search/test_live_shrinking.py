@@ -10,7 +10,6 @@ import pytest
 
 from bench.core.case import Case, Turn
 from bench.core.coverage import Coverage
-from bench.core.faults import Crash, Pause
 from bench.core.schedule import Schedule
 from bench.core.timeline import RoundEnded
 from bench.core.verdict import Anomaly, Finding, Verdict
@@ -19,6 +18,7 @@ from bench.search.pool import THIS_PROCESS, Workers
 from bench.search.shrink import ShrinkProgress
 from bench.search.trial import Trial
 from bench.search.worlds import Live
+from faults.kinds import Crash, Pause
 
 NODES = ("n1", "n2", "n3")
 FAULTS = (Pause(at_s=1, for_s=1, node="n1"), Crash(at_s=2, for_s=1, node="n2"), Pause(at_s=3, for_s=1, node="n3"))

@@ -10,9 +10,9 @@ from msgspec.structs import replace
 
 from bench.core.case import Case
 from bench.core.verdict import Finding, Verdict
-from bench.corpus import BUGS
 from bench.runs import case_file
 from bench.runs.runner import run_case
+from bench.scenarios.known_bugs import BUGS
 from bench.search.cases import SearchSpace
 from bench.search.explore import Search
 from bench.search.reductions import size

@@ -9,7 +9,6 @@ from typing import Any
 import pytest
 
 from bench.core.case import Case, Settings
-from bench.core.faults import Crash, Cut, MessageFaults, Pause
 from bench.core.operations import Leave, Transfer
 from bench.core.schedule import Admin, Clients, Schedule
 from bench.core.verdict import Finding, Verdict
@@ -19,6 +18,7 @@ from bench.search.shrink import CaseRunner, shrink
 from bench.search.trial import Trial, run_trial
 from bench.search.worlds import Simulated
 from bench.workloads import WORKLOADS
+from faults.kinds import Crash, Cut, MessageFaults, Pause
 
 NODES = ("n1", "n2", "n3", "n4", "n5")
 LARGE = Case(

@@ -6,12 +6,12 @@ from collections.abc import Iterator
 
 import pytest
 
+from bench.core.events import EVENTS
 from bench.core.operations import Outcome, Response
 from bench.core.verdict import Visibility
-from bench.corpus import BUGS
-from bench.events import EVENTS
 from bench.report.explain import explain_case
 from bench.runs import case_file
+from bench.scenarios.known_bugs import BUGS
 from bench.search.trial import detect, run_trial
 from bench.simulated.causal_recorder import CausalRecorder
 from bench.simulated.disk import Save

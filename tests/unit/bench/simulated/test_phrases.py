@@ -3,7 +3,10 @@ from __future__ import annotations
 import pytest
 
 from bench.core import phrases
-from bench.core.faults import (
+from bench.core.operations import Join, Leave, Request, TakeSnapshot, Transfer
+from bench.core.schedule import Admin, AnyAction, Clients
+from bench.workloads.key_value.requests import Cas, Delete, DeleteAll, Freshness, Get, GetAll, Item, Put, SetAll
+from faults.kinds import (
     Bandwidth,
     ClockDrift,
     Crash,
@@ -16,9 +19,6 @@ from bench.core.faults import (
     Pause,
     SlowDisk,
 )
-from bench.core.operations import Join, Leave, Request, TakeSnapshot, Transfer
-from bench.core.schedule import Admin, AnyAction, Clients
-from bench.workloads.key_value.requests import Cas, Delete, DeleteAll, Freshness, Get, GetAll, Item, Put, SetAll
 from faults.links import Mode
 
 

@@ -1,0 +1,68 @@
+"""A run as lines of text, in time order."""
+
+import itertools
+import math
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+
+from bench.core import phrases
+from bench.core.events import Event, event_of, of_timeline
+from bench.core.evidence import Evidence
+from bench.core.operations import Operation
+from bench.core.periods import DECIMALS
+from bench.core.timeline import ScenarioEnded, Started
+
+MAX_LISTED = 4
+"""Limit on consecutive operations listed singly. A client with at most this many in total is never summarized."""
+LOG_LINES = 2000
+
+
+def lines(evidence: Evidence) -> list[str]:
+    """Return faults, role changes and operations until the scenario ends. Long runs of operations are summarized."""
+    end_s = next((end.at_s for end in evidence.records(ScenarioEnded)), math.inf)
+    rows: list[tuple[Event, Operation | None]] = [(event, None) for event in _events(evidence, "start", "stop", "role")]
+    counts = Counter(operation.client for operation in evidence.history)
+    rows += [(_request(op), op if counts[op.client] > MAX_LISTED else None) for op in evidence.history]
+    rows = sorted((row for row in rows if row[0].at_s <= end_s), key=lambda row: row[0].at_s)
+    shown: list[Event] = []
+    for _, group in itertools.groupby(rows, key=lambda row: row[1] is None):
+        events, busy = zip(*group, strict=True)
+        shown += [_summarize(busy)] if busy[0] is not None and len(busy) > MAX_LISTED else events
+    return [_line(event) for event in shown]
+
+
+def log(evidence: Evidence, logged: Iterable[Event]) -> list[str]:
+    """Return the last lines of a simulated run's log: faults, state transitions and what the nodes have `logged`."""
+    kinds = {record["event"] for trace in evidence.traces.values() for record in trace} - {"applied", "lease"}
+    events = sorted([*_events(evidence, *kinds), *logged], key=lambda event: round(event.at_s, DECIMALS))
+    return [_line(event) for event in events[-LOG_LINES:]]
+
+
+def line(operation: Operation) -> str:
+    """Return one operation in the format of `lines`."""
+    return _line(_request(operation))
+
+
+def _line(event: Event) -> str:
+    return f"{event.at_s:9.4f}  {event.who[0]:9} {event.text}"
+
+
+def _events(evidence: Evidence, *traced: str) -> Iterator[Event]:
+    """Yield the events of the timeline, and those of the traces with these names. A traced start is shown once."""
+    traces = evidence.traces
+    yield from of_timeline(
+        record for record in evidence.timeline if not (isinstance(record, Started) and traces.get(record.node))
+    )
+    for node, trace in traces.items():
+        yield from (event_of(record, node=node) for record in trace if record["event"] in traced)
+
+
+def _request(operation: Operation) -> Event:
+    return Event(operation.invoked_s, (f"client {operation.client}",), phrases.operation(operation))
+
+
+def _summarize(operations: Sequence[Operation]) -> Event:
+    outcomes = Counter(phrases.outcome(operation.response) for operation in operations)
+    counts = ", ".join(f"{count} {outcome}" for outcome, count in outcomes.most_common())
+    summary = f"sent {len(operations)} requests until {operations[-1].invoked_s:.4f}: {counts}"
+    return Event(operations[0].invoked_s, ("clients",), summary)

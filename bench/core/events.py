@@ -1,0 +1,345 @@
+"""The events of a run, as people read them. Pure.
+
+The terminal, the simulator's log, explanations, the live feed and the HTML page all show these events. Phrases are for
+display only: code selects events by their kind, nodes, terms and indexes. `event_listing` lists them as lines.
+"""
+
+import itertools
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from enum import StrEnum
+from typing import NamedTuple
+
+import msgspec
+
+from bench.core import phrases, timeline
+from bench.core.evidence import Evidence, TraceRecord
+from bench.core.operations import Access, Operation, Outcome
+from bench.core.timeline import FaultBegan, FaultEnded, NodeRecord, Record, select
+from faults.kinds import Cut, DiskLoss, Fault, LinkFault, PowerLoss, Stop, Strand
+from faults.kinds.base import NODE
+from faults.links import CLIENT, Link
+from faults.phrases import describe_links, describe_target, listed
+
+
+class Kind(StrEnum):
+    """The category by which explanations select events."""
+
+    CAMPAIGN = "campaign"
+    VOTE = "vote"
+    ELECTED = "elected"
+    STEPPED_DOWN = "stepped_down"
+    LOG_WRITE = "log_write"
+    CONFIG_CHANGE = "config_change"
+    """A leader appended a configuration entry."""
+    RECEIVED = "received"
+    """A node received a message about another node's log."""
+    COMMIT = "commit"
+    RESPONSE = "response"
+    OPERATOR = "operator"
+    """An operator's request, such as a change of the members or a leadership transfer."""
+    LOST = "lost"
+    DIVERGED = "diverged"
+    """The first divergence between state machines."""
+    REFUSED = "refused"
+    SUMMARY = "summary"
+    """A summary of a node's state or of a long period."""
+    DOWN = "down"
+    UP = "up"
+    FAULT = "fault"
+    HEALED = "healed"
+    VIOLATION = "violation"
+    OTHER = "other"
+
+
+class Event(NamedTuple):
+    """Something that nodes, clients or the bench did at one instant."""
+
+    at_s: float
+    who: tuple[str, ...]
+    text: str
+    """The phrase, in the past tense and without a subject."""
+    kind: Kind = Kind.OTHER
+    terms: Collection[int] = ()
+    entries: Collection[int] = ()
+    """The log indexes that it concerns."""
+    unreached: Collection[str] = ()
+    """The recipients of a lost message."""
+
+    def __str__(self) -> str:
+        if self.kind is Kind.VIOLATION:
+            return f"VIOLATION: {self.text}"
+        predicate = f"were {self.text[4:]}" if self.who[1:] and self.text.startswith("was ") else self.text
+        return f"{listed(sorted(self.who))} {predicate}"
+
+
+class Row(NamedTuple):
+    """A format string over a record's fields, and the kind of its event."""
+
+    phrase: str
+    kind: Kind = Kind.OTHER
+
+
+EVENTS: Mapping[str, Row] = {
+    "start": Row("started in term {term} with entries up to {last_index} and a vote for {voted_for}", Kind.UP),
+    "stop": Row("stopped", Kind.DOWN),
+    "term": Row("entered term {term}"),
+    "vote": Row("voted for {candidate} in term {term}", Kind.VOTE),
+    "role": Row("became {role} in term {term}", Kind.ELECTED),
+    "lease": Row("held a lease in term {term}"),
+    "transfer": Row("transferred leadership to {to} in term {term}"),
+    "commit": Row("committed entries up to {commit_index} in term {term}", Kind.COMMIT),
+    "applied": Row("applied entries up to {index}"),
+    "membership": Row("adopted the configuration of entry {index} (voters: {voters})"),
+    "snapshot_taken": Row("took a snapshot of entries up to {index}"),
+    "snapshot_installed": Row("installed a snapshot of entries up to {index}", Kind.LOG_WRITE),
+    # Derived from several records
+    "stands": Row("stood for election in term {term}", Kind.CAMPAIGN),
+    "diverged": Row("had applied a different log up to entry {index} than {nodes}", Kind.DIVERGED),
+}
+"""The events of the nodes' traces."""
+CLAUSES: Mapping[str, str] = {
+    "cause": " ({cause})",
+    "by": " because of {by}",
+    "snapshot_index": ", from a snapshot up to {snapshot_index}",
+    "others": " (learners: {others})",
+    "votes": " with the votes of {votes}",
+    "electorate": " (voters: {electorate})",
+    "replaced": " in place of its log up to {replaced}",
+    "earlier_vote": ", although it had voted for {earlier_vote}",
+    "earlier_term": ", although it had been in term {earlier_term}",
+    "earlier_commit": ", although it had committed up to {earlier_commit}",
+}
+"""Clauses appended to a phrase, keyed by the optional field that enables them."""
+KINDS: Mapping[type[Record], Kind] = {
+    timeline.Stopped: Kind.DOWN,
+    timeline.VersionSet: Kind.FAULT,
+    timeline.Triggered: Kind.FAULT,
+    timeline.UnsyncedDataLost: Kind.FAULT,
+    timeline.Logged: Kind.SUMMARY,
+}
+"""The timeline's records that explanations show."""
+
+
+def phrase(record: TraceRecord) -> str:
+    """Return a record's phrase. An unknown or incomplete record is shown field by field."""
+    fields = {name: _display(value) for name, value in record.items()}
+    clauses = "".join(clause for name, clause in CLAUSES.items() if record.get(name))
+    try:
+        return (EVENTS[record["event"]].phrase + clauses).format_map(fields)
+    except KeyError:
+        return raw(record)
+
+
+def raw(record: TraceRecord) -> str:
+    """Return a record as ``event field=value ...``."""
+    hidden = ("at_s", "event", "monotonic_s", "digest", "pid", "node")
+    fields = {name: _display(value) for name, value in record.items() if name not in hidden}
+    return " ".join([record["event"], *(f"{name}={value}" for name, value in fields.items())])
+
+
+def _display(value: object) -> object:
+    if isinstance(value, list | tuple | None):
+        return listed([str(item) for item in value or ["nobody"]])
+    return value
+
+
+def event_of(record: TraceRecord, **fields: object) -> Event:
+    """Return the event of a trace record, with `fields` added to it. The subject is its `node`."""
+    record = {**record, **fields}
+    kind = EVENTS[record["event"]].kind if record["event"] in EVENTS else Kind.OTHER
+    terms = (record["term"],) if kind in (Kind.CAMPAIGN, Kind.VOTE, Kind.ELECTED) else ()
+    return Event(record["at_s"], (record["node"],), phrase(record), kind, terms)
+
+
+def of_timeline(records: Iterable[Record], faults: Mapping[int, FaultBegan] | None = None) -> Iterator[Event]:
+    """Yield the events of timeline records. `faults` has the faults that began before these records, by number."""
+    began = dict(faults or {})
+    for record in records:
+        if isinstance(record, FaultBegan):
+            began[record.number] = record
+            for role, node in record.roles.items():
+                yield Event(record.at_s, (node,), f"was {describe_target(role)}")
+        if isinstance(record, FaultBegan | FaultEnded):
+            yield from _of_fault(record, began[record.number]) if record.number in began and record.targets else ()
+        elif record.phrase:
+            kind = next((kind for parent, kind in KINDS.items() if isinstance(record, parent)), Kind.OTHER)
+            yield Event(record.at_s, (record.node if isinstance(record, NodeRecord) else "bench",), record.phrase, kind)
+
+
+def _of_fault(record: FaultBegan | FaultEnded, began: FaultBegan) -> Iterator[Event]:
+    """Yield the start or end of a fault, unless the stops and starts of its nodes show it."""
+    fault, hits = began.fault, record.hits if isinstance(record, FaultEnded) else None
+    if fault.IS_INSTANT and record is began:
+        return  # One event shows it, and only the record of its end has the hits.
+    text = f"was {'' if record is began or _is_irreversible(fault) else 'no longer '}{fault.state}"
+    text += f"; that had affected {phrases.counted(hits.amount, hits.unit)}" if hits and hits.unit != NODE else ""
+    if isinstance(fault, LinkFault):
+        links = describe_links(link for link in record.targets if isinstance(link, Link))
+        yield Event(record.at_s, ("links",), f"{links} {'were' if record.targets[1:] else 'was'}{text[3:]}")
+    elif not isinstance(fault, Stop) or (record is began and isinstance(fault, PowerLoss | DiskLoss)):
+        yield Event(record.at_s, tuple(map(str, record.targets)), text, Kind.FAULT if record is began else Kind.HEALED)
+
+
+def _is_irreversible(fault: Fault) -> bool:
+    """Return whether the end of the fault restores nothing."""
+    return fault.IS_INSTANT or (isinstance(fault, Strand) and fault.forever)
+
+
+# Events for explanations, which need the context of other records
+
+
+def of_traces(traces: Mapping[str, Sequence[TraceRecord]]) -> Iterator[Event]:
+    """Yield the restarts, elections and leaders' commits in the nodes' traces."""
+    records = [{**record, "node": node} for node, trace in traces.items() for record in trace]
+    votes: dict[int, list[TraceRecord]] = defaultdict(list)
+    for record in records:
+        if record["event"] == "vote":
+            votes[record["term"]].append(record)
+    winners = {(record["node"], record["term"]) for record in records if record.get("role") == "Leader"}
+    for _, trace in itertools.groupby(records, key=lambda record: record["node"]):
+        yield from _of_trace(trace, votes, winners)
+
+
+def _of_trace(
+    trace: Iterable[TraceRecord], votes: Mapping[int, Sequence[TraceRecord]], winners: Collection[tuple[str, int]]
+) -> Iterator[Event]:
+    voted: dict[int, str] = {}
+    voters: Sequence[str] = ()
+    last_term = led_term = committed = 0
+    for record in trace:
+        match record:
+            case {"event": "start", "term": term}:
+                if last_term:
+                    yield _restart(record, last_term, voted.get(term), committed)
+                led_term = committed = 0
+            case {"event": "term"}:
+                last_term = record["term"]
+            case {"event": "membership"}:
+                voters = record["voters"]
+            case {"event": "vote", "term": term, "candidate": candidate, "node": node}:
+                # The winner's event lists its votes. Show only double votes and votes for losers separately.
+                twice = any(vote["node"] == node and vote["candidate"] != candidate for vote in votes[term])
+                if twice or (candidate, term) not in winners:
+                    earlier = voted.get(term) if voted.get(term) != candidate else None
+                    yield event_of(record, event="stands" if candidate == node else "vote", earlier_vote=earlier)
+                voted[term] = candidate
+            case {"event": "role", "role": "Leader", "term": term, "node": node, "at_s": at_s}:
+                led_term = term
+                electors = {vote["node"] for vote in votes[term] if vote["candidate"] == node and vote["at_s"] <= at_s}
+                yield event_of(record, votes=sorted(electors.intersection(voters or electors)), electorate=voters)
+            case {"event": "role"} if led_term:
+                yield event_of(record)._replace(kind=Kind.STEPPED_DOWN, terms=(led_term,))
+                led_term = 0
+            case {"event": "commit", "commit_index": index}:
+                if led_term:
+                    yield event_of(record)._replace(entries=range(committed + 1, index + 1))
+                committed = index
+
+
+def _restart(record: TraceRecord, term: int, vote: str | None, committed: int) -> Event:
+    """Return the event of a restart, with the persistent state that the node lost."""
+    return event_of(
+        record,
+        earlier_vote=vote if vote != record["voted_for"] else None,
+        earlier_term=term if term > record["term"] else None,
+        earlier_commit=committed if committed > record["last_index"] else None,
+    )
+
+
+def of_states(traces: Mapping[str, Iterable[TraceRecord]], records: Iterable[Record] = ()) -> Iterator[Event]:
+    """Yield the first divergence between the nodes' digests, if there is one."""
+    applied = [{**step, "node": node} for node, trace in traces.items() for step in trace if step["event"] == "applied"]
+    reported = [msgspec.structs.asdict(record) for record in select(records, timeline.StateDigest)]
+    digests: dict[int, dict[str, str]] = defaultdict(dict)
+    for record in sorted([*applied, *reported], key=lambda record: (record["at_s"], record["node"])):
+        known = digests[record["index"]]
+        known[record["node"]] = record["digest"]
+        if others := sorted(node for node, digest in known.items() if digest != record["digest"]):
+            yield event_of(record, event="diverged", nodes=others)._replace(entries=(record["index"],))
+            return
+
+
+def of_faults(records: Iterable[Record]) -> Iterator[Event]:
+    """Yield the faults on nodes, and the net changes of links, until the scenario ends or fails."""
+    ends = timeline.ScenarioEnded | timeline.ScenarioFailed
+    records = list(itertools.takewhile(lambda record: not isinstance(record, ends), records))
+    yield from (event for event in of_timeline(records) if event.kind is not Kind.OTHER)
+    active: dict[Link, dict[int, type[LinkFault]]] = defaultdict(dict)
+    changes = (record for record in records if isinstance(record, FaultBegan | FaultEnded))
+    for at_s, group in itertools.groupby(changes, key=lambda record: record.at_s):
+        for (words, kind), links in _update_links(active, group).items():
+            yield from (Event(at_s, nodes, f"{words} {peers}", kind) for nodes, peers in _by_node(links))
+
+
+def of_operators(history: Iterable[Operation], since_s: float = 0.0) -> Iterator[Event]:
+    """Yield the operators' requests that had not ended by `since_s`. Of repeated refusals, yield only the first."""
+    requests = (op for op in history if op.request.access is Access.ADMIN and op.completed_s >= since_s)
+    refused = None
+    for op in sorted(requests, key=lambda op: op.invoked_s):
+        is_refused = op.outcome is Outcome.FAILED
+        if not (is_refused and op.request == refused):
+            yield Event(op.invoked_s, ("operator",), phrases.operation(op), Kind.OPERATOR)
+        refused = op.request if is_refused else None
+
+
+def of_black_box(evidence: Evidence) -> Iterator[Event]:
+    """Yield the events of nodes that write no trace: faults, restarts, reported leaders and diverged states."""
+    yield from of_faults(evidence.timeline)
+    yield from of_states({}, evidence.timeline)
+    started, terms = set(), set[int | None]([None])
+    for record in evidence.timeline:
+        if isinstance(record, timeline.Started):
+            yield from of_timeline([record] if record.node in started else [])
+            started.add(record.node)
+        elif isinstance(record, timeline.Status) and record.role == "Leader" and record.term not in terms:
+            terms.add(record.term)
+            yield Event(record.at_s, (record.node,), f"reported the role Leader in term {record.term}")
+        elif isinstance(record, timeline.Remark):
+            yield Event(record.at_s, ("bench",), f"noted: {record.words}")
+
+
+def _update_links(
+    active: dict[Link, dict[int, type[LinkFault]]], records: Iterable[FaultBegan | FaultEnded]
+) -> dict[tuple[str, Kind], set[Link]]:
+    """Apply the records of one instant to the links' `active` faults. Return the changed links by phrase and kind."""
+    before: dict[Link, set[type[LinkFault]]] = {}
+    was_cut = set()
+    changed: dict[tuple[str, Kind], set[Link]] = defaultdict(set)
+    for record in records:
+        for link in (target for target in record.targets if isinstance(target, Link) and CLIENT not in target):
+            before.setdefault(link, set(active[link].values()))
+            if isinstance(record, FaultBegan) and isinstance(record.fault, LinkFault):
+                if _is_irreversible(record.fault):
+                    changed[record.fault.BEGAN, Kind.FAULT].add(link)
+                else:
+                    active[link][record.number] = type(record.fault)
+            elif active[link].pop(record.number, None) is Cut:
+                was_cut.add(link)
+    for link, earlier in before.items():
+        now = set(active[link].values())
+        for kind in now - earlier:
+            changed[kind.BEGAN, Kind.FAULT].add(link)
+        if link in was_cut and Cut not in now:
+            changed["regained the links" if Cut in earlier else "lost the messages in flight", Kind.HEALED].add(link)
+        elif earlier and not now:
+            changed["regained healthy links", Kind.HEALED].add(link)
+    return dict(sorted(changed.items()))
+
+
+def _by_node(links: set[Link]) -> Iterator[tuple[tuple[str, ...], str]]:
+    """Group links by the node that most of them touch, as in ``("n1",), "to n2 and n3"``."""
+    nodes = sorted({node for link in links for node in link})
+    if len(nodes) > 2 and len(links) == len(nodes) * (len(nodes) - 1):
+        yield tuple(nodes), "with one another"
+        return
+    both, outgoing, incoming = range(3)
+    while links:
+        peers: dict[tuple[str, int], set[str]] = defaultdict(set)
+        for source, target in links:
+            mutual = (target, source) in links
+            peers[source, both if mutual else outgoing].add(target)
+            peers[target, both if mutual else incoming].add(source)
+        (node, direction), others = min(peers.items(), key=lambda item: (-len(item[1]), item[0]))
+        links = links - {link for other in others for link in (Link(node, other), Link(other, node))}
+        yield (node,), f"{('with', 'to', 'from')[direction]} {listed(sorted(others))}"

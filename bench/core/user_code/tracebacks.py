@@ -1,0 +1,83 @@
+"""Tracebacks that show the user's frames and hide the bench's."""
+
+import contextlib
+import linecache
+import sysconfig
+import textwrap
+import traceback
+from pathlib import Path
+
+from bench.core.errors import WaitTimeoutError
+
+ROOT = Path(__file__).resolve().parents[3]
+OWN_PACKAGES = (ROOT / "bench", ROOT / "faults", ROOT / "node")
+SCENARIOS_FOLDER = ROOT / "bench" / "scenarios"
+"""Built-in scenarios count as user code."""
+SCENARIO_HELPERS = ("files.py", "registry.py", "steps.py")
+"""Hidden, because the useful frame is the scenario's line that called them."""
+GLUE_FILES = (contextlib.__file__, "<string>")
+"""Frames of context managers and generated dataclass methods."""
+LIBRARIES = {Path(sysconfig.get_path(name)).resolve() for name in ("stdlib", "platstdlib", "purelib", "platlib")}
+
+
+def line_of(error: BaseException) -> str:
+    """Return "file:line" of the innermost user frame, or "" if there is none."""
+    frames = _user_frames(error)
+    return f"{Path(frames[-1].filename).name}:{frames[-1].lineno}" if frames else ""
+
+
+def headline(error: BaseException) -> str:
+    """Return the error's location and the first line of its message. Without a message, use the source line."""
+    code = [line.strip() for line in _source_lines(error)]
+    lines = _message_lines(error) or code or [type(error).__name__]
+    if isinstance(error, WaitTimeoutError):
+        lines = _escape_surrogates(error.problem).splitlines() or lines
+    return f"{line_of(error)} {lines[0]}".strip()
+
+
+def error_details(error: BaseException) -> tuple[str, ...]:
+    """Return the failing source and the rest of the message, such as both values of a failed assertion."""
+    return (*(f">   {line}" for line in _source_lines(error)), *(f"    {line}" for line in _message_lines(error)[1:]))
+
+
+def _message_lines(error: BaseException) -> list[str]:
+    return _escape_surrogates(str(error)).splitlines()
+
+
+def _escape_surrogates(text: str) -> str:
+    """Escape lone surrogates, which UTF-8 cannot encode."""
+    return text.encode(errors="backslashreplace").decode()
+
+
+def _source_lines(error: BaseException) -> list[str]:
+    frames = _user_frames(error)
+    if not frames or frames[-1].lineno is None:
+        return []
+    first, last = frames[-1].lineno, frames[-1].end_lineno or frames[-1].lineno
+    lines = linecache.getlines(frames[-1].filename)[first - 1 : last]
+    return textwrap.dedent("".join(lines)).splitlines()
+
+
+def _user_frames(error: BaseException) -> list[traceback.FrameSummary]:
+    frames = [frame for frame in traceback.extract_tb(error.__traceback__) if _is_user_frame(frame)]
+    return [frame for frame in frames if LIBRARIES.isdisjoint(Path(frame.filename).resolve().parents)]
+
+
+def user_traceback(error: BaseException) -> str:
+    """Format the traceback, including chained errors, without the bench's frames."""
+    summary = traceback.TracebackException.from_exception(error)
+    chain: list[traceback.TracebackException | None] = [summary]
+    for link in chain:
+        if link is not None:
+            link.stack = traceback.StackSummary.from_list([frame for frame in link.stack if _is_user_frame(frame)])
+            chain += [link.__cause__, link.__context__, *(link.exceptions or ())]
+    return _escape_surrogates("".join(summary.format()).rstrip())
+
+
+def _is_user_frame(frame: traceback.FrameSummary) -> bool:
+    if frame.filename in GLUE_FILES or frame.filename.startswith("<frozen "):
+        return False
+    file = Path(frame.filename).resolve()
+    if SCENARIOS_FOLDER in file.parents:
+        return file.name not in SCENARIO_HELPERS
+    return not any(package in file.parents for package in OWN_PACKAGES)

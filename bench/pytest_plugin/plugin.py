@@ -1,0 +1,257 @@
+"""The pytest plugin: options, fixtures and hooks. docs/pytest.md is the manual.
+
+Pytest loads this module in every project that has the bench installed. It imports the rest of the bench only if the
+project sets one of the options or has a test that uses a cluster.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Callable, Generator, Iterator
+from contextlib import ExitStack, suppress
+from functools import partial
+from importlib import import_module
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import pytest
+
+from .name_clashes import PACKAGES, conflict
+
+if TYPE_CHECKING:
+    from bench.cluster import Cluster
+    from bench.pytest_plugin.options import Options
+    from bench.pytest_plugin.runs import ClusterRun
+
+RUNS = pytest.StashKey[list["ClusterRun"]]()
+"""The runs of a test, or the shared run of a module."""
+IS_RUNNING = pytest.StashKey[bool]()
+MARKER = "cluster(nodes=3, system=, workload=, checks=, needs=, spare=, settings=, profile=, flaw=): the test's cluster"
+HELP = {
+    "system": "the system under test, such as etcd or mydb.toml (default: the bundled node)",
+    "workload": "one of the system's workloads, such as log",
+    "flaw": "seed this bug into the bundled node, or none; replaces the marker's",
+    "profile": "the nodes' timeouts, such as high-latency; replaces the marker's",
+    "world": "live (the default), or simulated for the bundled node in virtual time",
+    "seeds": "run each test once per seed, such as 0-99 or 0,5,7-9",
+    "patience": "multiply every deadline for the cluster by this",
+    "runs": "store all runs in this folder (default: ./runs, and only those that are not VALID)",
+}
+KEEP_HELP = "leave the cluster of a failed test running for inspection, until Ctrl-C"
+CASE_KEYS = (
+    (b'"schedule"', b'"members"', b'"length_s"'),
+    (b'"rounds"', b'"name"'),
+    (b'"steps"', b'"step"', b'"settings"'),
+)
+"""A case of the bench has one of these sets of keys. A damaged file that has one fails as a test."""
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    group = parser.getgroup("raft-bench", "clusters with faults")
+    for name, text in HELP.items():
+        group.addoption(f"--cluster-{name}", metavar=name.upper(), help=text)
+        parser.addini(f"cluster_{name}", text)
+    group.addoption("--cluster-keep", action="store_true", help=KEEP_HELP)
+    parser.addini("cluster_keep", KEEP_HELP, type="bool", default=False)
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    config.addinivalue_line("markers", MARKER)
+    if config.getoption("numprocesses", None) and _has_options(config):  # Xdist's controller collects nothing.
+        _load(config)
+
+
+def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
+    uses_seed = {"_raft_bench", "cluster_seed"} <= set(metafunc.fixturenames) and not conflict()
+    with suppress(pytest.UsageError):  # The end of the collection reports it.
+        if uses_seed and _has_options(metafunc.config) and (seeds := _load(metafunc.config).seeds):
+            metafunc.parametrize("cluster_seed", seeds, indirect=True, ids="seed{}".format, scope="module")
+
+
+def pytest_exception_interact(node: pytest.Item | pytest.Collector, call: pytest.CallInfo[Any], report: Any) -> None:
+    """Explain why a module with cluster tests cannot import the bench."""
+    error = call.excinfo.value.__cause__ if call.excinfo and isinstance(node, pytest.Module) else None
+    is_ours = isinstance(error, ImportError) and str(error.name).partition(".")[0] in PACKAGES
+    if is_ours and re.search(rb"def test\w*\([^)]*cluster", node.path.read_bytes()):
+        report.longrepr = conflict() or report.longrepr
+
+
+def pytest_collection_finish(session: pytest.Session) -> None:
+    """Import the bench after the project's own modules, and before a fixture can replace `datetime`."""
+    is_used = any("_raft_bench" in getattr(item, "fixturenames", ()) for item in session.items)
+    if (is_used or _has_options(session.config)) and not conflict():
+        _load(session.config)
+        import_module("bench.pytest_plugin.runs")
+
+
+def _has_options(config: pytest.Config) -> bool:
+    return any(config.getoption(f"cluster_{name}") or config.getini(f"cluster_{name}") for name in (*HELP, "keep"))
+
+
+def _load(config: pytest.Config) -> Options:
+    """Return the options. Raises pytest.UsageError if one is wrong, or if the bench cannot be imported."""
+    if message := conflict():
+        raise pytest.UsageError(message)
+    from bench.pytest_plugin.options import OPTIONS, read
+
+    if OPTIONS not in config.stash:
+        config.stash[OPTIONS] = read(config)
+    return config.stash[OPTIONS]
+
+
+# Fixtures
+
+
+@pytest.fixture(scope="session")
+def _raft_bench(pytestconfig: pytest.Config) -> Options:
+    try:
+        return _load(pytestconfig)
+    except pytest.UsageError as error:
+        raise pytest.fail.Exception(str(error), pytrace=False) from None
+
+
+@pytest.fixture(scope="session")
+def cluster_system(_raft_bench: Options) -> str | Path:
+    """The system under test, from --cluster-system. Override it to return a name or the path of a description."""
+    return _raft_bench.system
+
+
+@pytest.fixture(scope="module")
+def cluster_seed(request: pytest.FixtureRequest, _raft_bench: Options) -> int:
+    """The current one of --cluster-seeds."""
+    return getattr(request, "param", next(iter(_raft_bench.seeds), 0))
+
+
+@pytest.fixture
+def cluster_factory(
+    request: pytest.FixtureRequest, cluster_system: str | Path, cluster_seed: int
+) -> Iterator[Callable[..., Cluster]]:
+    """A function that starts a cluster. It takes the marker's arguments. Each cluster is checked when the test ends."""
+    with ExitStack() as exits:
+        yield lambda *nodes, **arguments: _start(request, exits, cluster_system, cluster_seed, *nodes, **arguments)
+
+
+@pytest.fixture
+def cluster(request: pytest.FixtureRequest, cluster_factory: Callable[..., Cluster]) -> Cluster:
+    """A new cluster that is checked when the test ends. In a class it is also `self.cluster`."""
+    started = cluster_factory()
+    if request.instance is not None:
+        request.instance.cluster = started
+    return started
+
+
+@pytest.fixture(scope="module")
+def shared_cluster(request: pytest.FixtureRequest, cluster_system: str | Path, cluster_seed: int) -> Iterator[Cluster]:
+    """One cluster for the module. It is healed and checked after each test, and keeps its data."""
+    with ExitStack() as exits:
+        yield _start(request, exits, cluster_system, cluster_seed)
+
+
+def _start(
+    request: pytest.FixtureRequest, exits: ExitStack, system: str | Path, seed: int, /, *nodes: int, **overrides: Any
+) -> Cluster:
+    from bench.pytest_plugin.runs import ClusterRun, as_test_outcome
+
+    arguments: dict[str, Any] = {"system": system, "seed": seed}
+    markers = [(marker.args, marker.kwargs) for marker in request.node.iter_markers("cluster")]
+    for positional, named in (*reversed(markers), (nodes, overrides)):
+        arguments |= dict(zip(("nodes", "system"), positional, strict=False)) | named
+    with as_test_outcome():
+        run = exits.enter_context(ClusterRun(request.node, **arguments).started())
+    runs = request.node.stash.setdefault(RUNS, [])
+    runs.append(run)
+    exits.callback(runs.remove, run)
+    return run.cluster
+
+
+# Verdicts
+
+
+def _fixtures_of(item: pytest.Item) -> list[str]:
+    # Unlike the item, its request also lists the fixtures from `getfixturevalue`.
+    return getattr(getattr(item, "_request", item), "fixturenames", [])
+
+
+def _runs_of(item: pytest.Item) -> list[ClusterRun]:
+    owners = item.listchain() if "shared_cluster" in _fixtures_of(item) else [item]
+    return [run for owner in owners for run in owner.stash.get(RUNS, [])]
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    for run in _runs_of(item):
+        run.before_test(item)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
+    item.stash[IS_RUNNING] = True
+    try:
+        yield
+    finally:
+        del item.stash[IS_RUNNING]
+
+
+def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) -> None:
+    """Check the test's clusters, and make a violation the result of its call.
+
+    At teardown it would show as "1 passed, 1 error". Before this hook, the result of a unittest method is not known.
+    """
+    if IS_RUNNING in item.stash:  # The report is a subtest's.
+        return
+    if "_raft_bench" in _fixtures_of(item):
+        item.keywords["cluster"] = True  # The report carries this to `_print_skip_reasons`, also under xdist.
+    error = call.excinfo.value if call.excinfo else None
+    for run in _runs_of(item) if call.when == "call" or (call.when == "setup" and error) else ():
+        check = partial(run.after_test, item, error)
+        checked = pytest.CallInfo.from_call(check, call.when, reraise=(KeyboardInterrupt, pytest.exit.Exception))
+        call.excinfo = checked.excinfo or call.excinfo
+
+
+def pytest_terminal_summary(terminalreporter: Any) -> None:
+    _print_skip_reasons(terminalreporter)
+    reports = (report for group in terminalreporter.stats.values() for report in group)
+    checked = [report for report in reports if "cluster_verdict" in dict(getattr(report, "user_properties", ()))]
+    is_xdist_worker = hasattr(terminalreporter.config, "workerinput")
+    if checked and not is_xdist_worker and (file := os.environ.get("GITHUB_STEP_SUMMARY")):
+        from bench.pytest_plugin.reporting import summary_table
+
+        with Path(file).open("a", encoding="utf-8") as summary:
+            summary.write(summary_table(checked))
+
+
+def _print_skip_reasons(terminalreporter: Any) -> None:
+    """Say why each test with a cluster was skipped. Pytest does so only with -rs, and a skip looks like a pass."""
+    if terminalreporter.hasopt("s"):
+        return
+    for report in terminalreporter.stats.get("skipped", ()):
+        if "cluster" in getattr(report, "keywords", ()):
+            _, _, reason = report.longrepr
+            terminalreporter.line(f"SKIPPED {report.nodeid}: {reason.removeprefix('Skipped: ')}", yellow=True)
+
+
+# Case files
+
+
+def pytest_collect_file(file_path: Path, parent: pytest.Collector) -> CaseFile | None:
+    content = file_path.read_bytes() if file_path.name.endswith(".case.json") else b""
+    is_case = any(all(key in content for key in keys) for keys in CASE_KEYS)
+    return CaseFile.from_parent(parent, path=file_path) if is_case else None
+
+
+class CaseFile(pytest.File):
+    """A case that `explore` found, as a regression test."""
+
+    def collect(self) -> Iterator[pytest.Item]:
+        def replay(request: pytest.FixtureRequest, _raft_bench: Options, cluster_system: str | Path) -> None:
+            from bench.pytest_plugin.runs import replay_case
+
+            replay_case(request.node, cluster_system)
+
+        yield _CaseTest.from_parent(self, name="replay", callobj=replay)
+
+
+class _CaseTest(pytest.Function):
+    def reportinfo(self) -> tuple[Path, int, str]:
+        return self.path, 0, self.path.name

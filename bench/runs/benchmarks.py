@@ -1,0 +1,169 @@
+"""The measurements. Each is a generator that starts a cluster, yields samples, and stops the cluster when closed."""
+
+import itertools
+import statistics
+import tempfile
+import time
+from collections.abc import Callable, Generator, Iterator, Sequence
+from contextlib import AbstractContextManager, closing, contextmanager
+from pathlib import Path
+from typing import NamedTuple
+
+from bench.core.case import Plan
+from bench.core.operations import Operation
+from bench.core.workload import OpGenerator, Rate
+from bench.live.backend import LiveCluster
+from bench.runs.manifest import Manifest, RunKind
+from bench.runs.store import Recording
+from bench.systems import find_system
+from bench.workloads import default_workload
+from faults.errors import UserError
+from faults.kinds import Crash, Pause
+from faults.links import Mode
+
+WARM_UP_WRITES = 50
+DEADLINE_S = 60.0
+PROBES, PROBE_RATE, MIN_TIMEOUT_S = 8, Rate(0.02), 0.05
+"""The clients that measure an outage. They give up early: a node may hold a write for seconds, and serve the next."""
+
+Fault = Callable[[LiveCluster, str], AbstractContextManager[object]]
+Samples = Generator[float, None, None]
+
+FAULTS: dict[str, Fault] = {
+    "kill": lambda cluster, node: cluster.inject(Crash(node)),
+    "pause": lambda cluster, node: cluster.inject(Pause(node)),
+    "blackhole": lambda cluster, node: cluster.network.isolated(node, Mode.BLACKHOLE),
+    "refuse": lambda cluster, node: cluster.network.isolated(node, Mode.REFUSE),
+}
+"""The faults that `failover` and `election` can inject on the leader."""
+
+
+def failover(cluster: LiveCluster, fault: Fault) -> Samples:
+    """Yield the longest gap between acknowledged writes when the leader is lost."""
+    with cluster:
+        while True:
+            acknowledged_s = _lose_leader(cluster, fault)
+            yield 1000 * max(later - earlier for earlier, later in itertools.pairwise(acknowledged_s))
+
+
+def election(cluster: LiveCluster, fault: Fault) -> Samples:
+    """Yield the time from the first pre-vote or candidacy to the new leader's first commit, if there are traces."""
+    if cluster.why_unsupported("traces") is not None:
+        return
+    with cluster:
+        while True:
+            cluster.wait_until_converged()
+            old = cluster.wait_for_leader()
+            since_s = _lose_leader(cluster, fault)[0]
+            traces = cluster.backend.recording.evidence().traces
+            records = [event for node in traces if node != old for event in traces[node] if event["at_s"] >= since_s]
+            new_terms = {event["term"] for event in records if event.get("role") == "Leader"}
+            campaign_s = min(event["at_s"] for event in records if event.get("role") in ("PreCandidate", "Candidate"))
+            commit_s = min(event["at_s"] for event in records if event.get("entry_term") in new_terms)
+            yield 1000 * (commit_s - campaign_s)
+
+
+def start(cluster: LiveCluster, _: Fault) -> Samples:
+    """Yield the time from starting the first process to the first acknowledged write."""
+    with cluster, _writing(cluster, cluster.nodes, PROBES, PROBE_RATE) as done:
+        first = cluster.wait_until(lambda: next((op for op in done if op.ok), None), "a write succeeds", DEADLINE_S)
+    yield 1000 * first.completed_s
+
+
+def writes(cluster: LiveCluster, _: Fault) -> Samples:
+    """Yield the latency of each write of a single client, through Toxiproxy."""
+    with cluster, closing(_leader_writes(cluster, clients=1)) as done:
+        yield from (1000 * (op.completed_s - op.invoked_s) for op in done)
+
+
+def throughput(cluster: LiveCluster, _: Fault) -> Samples:
+    """Yield the acknowledged writes per second, with 64 concurrent clients."""
+    with cluster, closing(_leader_writes(cluster, clients=64)) as done:
+        until_s = next(done).completed_s
+        while True:
+            until_s += 1
+            yield next(count for count, op in enumerate(done, 1) if op.completed_s > until_s)
+
+
+class Measurement(NamedTuple):
+    sample: Callable[[LiveCluster, Fault], Samples]
+    unit: str
+    default_trials: int
+    trials_per_cluster: int
+
+
+MEASUREMENTS = {
+    "failover": Measurement(failover, "ms", 10, 5),
+    "election": Measurement(election, "ms", 10, 5),
+    "start": Measurement(start, "ms", 5, 1),
+    "writes": Measurement(writes, "ms", 2000, 500),
+    "throughput": Measurement(throughput, "writes/s", 10, 5),
+}
+
+
+def sample_interleaved(
+    measurement: Measurement, plans: Sequence[Plan], fault: Fault, trials: int, server: Path
+) -> Generator[tuple[Plan, float], None, None]:
+    """Yield `trials` samples for each plan. `server` is the Toxiproxy binary. Raises UserError if a cluster fails."""
+    for done in range(0, trials, measurement.trials_per_cluster):
+        for plan in plans:
+            with _new_cluster(plan, server) as cluster, closing(measurement.sample(cluster, fault)) as samples:
+                for sample in itertools.islice(samples, min(measurement.trials_per_cluster, trials - done)):
+                    yield plan, sample
+
+
+@contextmanager
+def _new_cluster(plan: Plan, server: Path) -> Iterator[LiveCluster]:
+    manifest = Manifest(kind=RunKind.MEASURE, name="measure", world="live", plan=plan)
+    with tempfile.TemporaryDirectory(prefix="bench-") as folder, Recording(Path(folder), manifest) as recording:
+        yield LiveCluster(plan, recording, system=find_system(plan.system), server=server)
+
+
+def _lose_leader(cluster: LiveCluster, fault: Fault) -> list[float]:
+    """Inject the fault on the leader, and return the times of the acknowledgements around the failover."""
+    cluster.wait_until_converged()
+    with closing(_leader_writes(cluster, PROBES)) as warm_up:
+        latency_s = statistics.median(op.completed_s - op.invoked_s for op in itertools.islice(warm_up, PROBES))
+    with _writing(cluster, cluster.nodes, PROBES, PROBE_RATE, max(MIN_TIMEOUT_S, 4 * latency_s)) as done:
+        cluster.wait_until(lambda: sum(op.ok for op in done) >= WARM_UP_WRITES, "the clients are served")
+        leader, before_s = cluster.wait_for_leader(), max(op.completed_s for op in done if op.ok)
+        with fault(cluster, leader):
+            injected_s = cluster.now_s
+            cluster.wait_until(
+                lambda: any(op.ok and op.node != leader and op.invoked_s > injected_s for op in done),
+                "another node acknowledges a write",
+                DEADLINE_S,
+            )
+            return sorted(op.completed_s for op in done if op.ok and op.completed_s >= before_s)
+
+
+def _leader_writes(cluster: LiveCluster, clients: int) -> Generator[Operation, None, None]:
+    """Yield the writes of clients that never pause, after a warm-up."""
+    with _writing(cluster, [cluster.wait_for_leader()], clients, Rate(0)) as done:
+        for number in itertools.count(WARM_UP_WRITES):
+            while len(done) <= number:
+                cluster.backend.check_clients()
+                time.sleep(0.1)
+            if not done[number].ok:  # Rejections are fast and would skew the result.
+                raise UserError(f"a write failed: {done[number].reason}; measure again on a less busy machine")
+            yield done[number]
+
+
+@contextmanager
+def _writing(
+    cluster: LiveCluster, nodes: Sequence[str], clients: int, rate: Rate, timeout_s: float = 0
+) -> Iterator[list[Operation]]:
+    """Run writers during the block, and yield the growing list of their operations."""
+
+    def writer() -> OpGenerator:
+        while write:
+            done.append((yield write(f"k{next(numbers) % 1000}", "x" * 100)))
+
+    cluster.backend.require("single_writes")
+    write, numbers, done = default_workload(cluster.backend).write, itertools.count(), list[Operation]()
+    workers = cluster.backend.workers([writer() for _ in range(clients)], nodes, rate, timeout_s)
+    workers.start(at_once=True)
+    try:
+        yield done
+    finally:
+        workers.stop()

@@ -1,0 +1,151 @@
+"""The pytest plugin, on simulated clusters."""
+
+from __future__ import annotations
+
+import shlex
+import shutil
+
+import pytest
+
+import bench.pytest_plugin.runs  # noqa: F401  Pytester unloads the modules that a session imports.
+from bench.core.case import Case
+from bench.scenarios.known_bugs import BUGS
+from tests.docs import write_files
+from tests.unit.bench.rounds.test_life import FAILING, case_of, write_rounds
+
+PLUGIN = ("-p", "bench.pytest_plugin")
+PREAMBLE = """
+import pytest, unittest
+from faults.kinds import NoMemory
+from bench.scenarios import *
+
+def no_bad_key(evidence):
+    bad = any(getattr(op.request, "key", "") == "bad" for op in evidence.history)
+    return Finding("no_bad_key", Verdict.INVALID if bad else Verdict.VALID, "a | key is bad")
+
+pytestmark = pytest.mark.cluster(checks=[*CLIENTS, no_bad_key])
+"""
+
+
+@pytest.fixture(autouse=True)
+def isolated(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
+    monkeypatch.setenv("GITHUB_STEP_SUMMARY", "summary.md")
+    monkeypatch.delenv("BENCH_RUNS", raising=False)
+
+
+def run(pytester: pytest.Pytester, tests: str, *options: str) -> pytest.RunResult:
+    pytester.makepyfile(test_it=PREAMBLE + tests)
+    return pytester.runpytest(*PLUGIN, "--cluster-world=simulated", *options)
+
+
+def test_the_documented_tests_pass_with_each_seed_and_leave_no_runs(pytester: pytest.Pytester) -> None:
+    write_files("docs/pytest.md", pytester.path)
+    pytester.makeini("[pytest]\ncluster_seeds = 3-4")
+    run(pytester, "", "-W", "error:UNKNOWN").assert_outcomes(passed=5)
+    assert not list(pytester.path.glob("runs/*/*"))
+
+
+def test_a_violation_fails_the_test_with_evidence_and_a_command_that_repeats_it(pytester: pytest.Pytester) -> None:
+    result = run(pytester, "def test_it(cluster): put(cluster, 'bad', '1')", "--cluster-seeds=7")
+    result.assert_outcomes(failed=1)
+    result.stdout.fnmatch_lines(["INVALID no_bad_key*", "the last distinct lines of n3's log", "  *", "evidence: *"])
+    shown = {name: rest.strip() for name, _, rest in (line.partition(":") for line in result.outlines)}
+    assert (pytester.path / shown["report"]).exists()
+    assert r"test_it[seed7] | INVALID | a \| key is bad |" in (pytester.path / "summary.md").read_text()
+    pytester.runpytest(*PLUGIN, *shlex.split(shown["replay"])[1:]).assert_outcomes(failed=1)
+
+
+@pytest.mark.parametrize(
+    ("marker", "body", "outcome", "text"),
+    [
+        ("cluster(5)", "assert len(cluster.nodes) == 5", "passed", ""),
+        ("cluster()", "assert cluster.nodes == ()", "failed", "E *assert ('n1'"),
+        ("cluster(needs=['prometheus'])", "pass", "skipped", "needs wall-clock time"),
+        ("cluster()", "cluster.begin(NoMemory('n1'))", "skipped", "share the memory"),
+        ("cluster(system='etcd')", "pass", "skipped", "only the bundled node"),
+        ("cluster(needs=['magic'])", "pass", "errors", "unknown capability magic"),
+        ("cluster(checks=[SAFETY])", "pass", "errors", "each item to be a function"),
+        ("cluster(checks=[lambda _: 1 / 0])", "pass", "failed", "ZeroDivisionError"),
+        ("cluster(system='konsull')", "pass", "errors", "there is no system"),
+        ("cluster()", "cluster.network.isolated('n1')", "failed", "a fault never began"),
+        ("cluster(node=5)", "pass", "errors", "has no argument node"),
+        ("xfail(strict=True)", "put(cluster, 'bad', '1')", "xfailed", ""),
+        ("cluster()", "put(cluster_factory(nodes=1), 'bad', '1')", "failed", "no_bad_key"),
+        ("cluster()", "cluster.network.cut([Link('n1', 'n2')])", "passed", "UNKNOWN faults_hit"),
+    ],
+)
+def test_outcomes(pytester: pytest.Pytester, marker: str, body: str, outcome: str, text: str) -> None:
+    result = run(pytester, f"@pytest.mark.{marker}\ndef test_it(cluster, cluster_factory): {body}")
+    result.assert_outcomes(**{outcome: 1})
+    result.stdout.fnmatch_lines([f"*{text}*"])
+
+
+def test_a_violation_fails_a_unittest_method(pytester: pytest.Pytester) -> None:
+    tests = """@pytest.mark.usefixtures("cluster")
+class TestIt(unittest.TestCase):
+    def test_it(self):
+        for key in ("good", "bad"):
+            with self.subTest(): put(self.cluster, key, "1")"""
+    result = run(pytester, tests)
+    result.assert_outcomes(failed=1)
+    result.stdout.fnmatch_lines(["INVALID no_bad_key*"])
+
+
+def test_a_shared_cluster_recovers_from_each_test_until_a_violation(pytester: pytest.Pytester) -> None:
+    tests = """
+def test_leaves_a_mess(shared_cluster):
+    shared_cluster.kill(put(shared_cluster, "x", "1"))
+    shared_cluster.network.cut(peer_links(shared_cluster.nodes))
+    shared_cluster.backend.workers([distinct_writes(0, 0)], ["n2"]).start()
+    assert False
+def test_finds_it_healed_and_idle(shared_cluster):
+    before = len(list(shared_cluster.history))
+    shared_cluster.backend.pass_time(shared_cluster.now_s + 1)
+    assert len(list(shared_cluster.history)) == before
+    assert [shared_cluster.client(node).get("x").value for node in shared_cluster.nodes] == ["1"] * 3
+def test_violates(request):
+    put(request.getfixturevalue("shared_cluster"), "bad", "1")
+    pytest.skip("a skip does not hide it")
+def test_comes_too_late(shared_cluster): pass
+"""
+    result = run(pytester, tests, "-v")
+    result.assert_outcomes(failed=2, passed=1, skipped=1)
+    result.stdout.fnmatch_lines(["*healed_and_idle PASSED*", "*failed in an earlier test*"])
+
+
+def test_case_files_are_regression_tests(pytester: pytest.Pytester) -> None:
+    case = BUGS["forget_vote"].case_file
+    shutil.copy(case, "open.case.json")
+    pytester.makefile(
+        ".case.json", fixed=case.read_text().replace('"forget_vote"', "null"), damaged=case.read_text()[:-9]
+    )
+    pytester.makefile(".case.json", other='{"schedule": {"members": []}}', not_json="{")
+    result = run(pytester, "", "--cluster-runs=kept")
+    result.assert_outcomes(failed=2, passed=1)
+    result.stdout.fnmatch_lines(["*damaged.case.json: invalid JSON*", "FAILED open.case.json*"])
+    assert list(pytester.path.glob("kept/fixed/*/verdict.json"))
+
+
+@pytest.mark.parametrize("system", ["notes.py", 'command@{"command": "true", "folder": "."}', "etcd@./x", "etcd@-x"])
+def test_only_the_configuration_names_a_path_or_a_command(pytester: pytest.Pytester, system: str) -> None:
+    case = Case.from_json(BUGS["forget_vote"].case_file.read_bytes()).on(system)
+    (pytester.path / "sent.case.json").write_bytes(case.to_json())
+    pytester.makepyfile(notes="open('executed', 'w').close()")
+    run(pytester, "").stdout.fnmatch_lines(["*refusing the system *--cluster-system*", "*1 failed*"])
+    run(pytester, "", "--cluster-system=etcd").stdout.fnmatch_lines(["*can be simulated, not etcd"])
+    assert not (pytester.path / "executed").exists()
+
+
+@pytest.mark.parametrize("option", ["--cluster-world=mars", "--cluster-seeds=9-1", "--cluster-keep"])
+def test_a_bad_option_is_a_usage_error(pytester: pytest.Pytester, option: str) -> None:
+    assert run(pytester, "", option).ret == pytest.ExitCode.USAGE_ERROR
+
+
+def test_a_case_of_rounds_is_a_regression_test_with_the_rounds_beside_it(pytester: pytest.Pytester) -> None:
+    write_rounds(pytester.path)
+    (pytester.path / "own.case.json").write_bytes(case_of("harmless").to_json())
+    (pytester.path / "open.case.json").write_bytes(case_of(FAILING, flaw="ack_on_append").to_json())
+    result = run(pytester, "")
+    result.assert_outcomes(failed=1, passed=1)
+    result.stdout.fnmatch_lines(["INVALID *", "FAILED open.case.json*"])

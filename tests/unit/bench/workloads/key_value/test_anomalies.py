@@ -1,0 +1,162 @@
+"""A history with one wrong event gives one finding, whose first words name the anomaly."""
+
+import pytest
+from msgspec.structs import replace
+
+from bench.checkers import healthy_majority_is_available
+from bench.checkers.fault_coverage import coverage_of
+from bench.core.case import Turn
+from bench.core.evidence import Evidence
+from bench.core.operations import Operation, Outcome, Response
+from bench.core.timeline import (
+    Exited,
+    Killed,
+    Record,
+    RecoveryEnded,
+    RoundEnded,
+    ScenarioEnded,
+    Stall,
+    Started,
+    Status,
+    UnsyncedDataLost,
+)
+from bench.core.verdict import Finding, distinct_violations
+from bench.runs.checking import NODE_CHECKS, check_all
+from bench.workloads.key_value import CLIENTS
+from bench.workloads.key_value.requests import Delete, Freshness, Get, Put
+from faults.disk.data_loss import DataLoss
+from faults.kinds import Cut, Pause, SlowDisk
+from faults.links import Link
+from tests.unit.bench.records import active
+from tests.unit.bench.workloads.key_value.test_durability import NOT_KNOWN, at, done, fresh_read
+
+OLD, NEW = done(1, Put("k", "old"), None), done(30, Put("k", "new"), None)
+STALE = [OLD, NEW, fresh_read(30.12, "old"), fresh_read(31, "new")]
+HISTORIES = {
+    "stale read: n2 returned an old value of k, 20 ms after n1 had acknowledged a newer one": STALE,
+    "stale read: n2 returned no value": [OLD, fresh_read(2, None), NEW, fresh_read(31, "new")],
+    "lost write: k = 'new'": [OLD, NEW, fresh_read(31, "old"), fresh_read(32, "old", node="n1")],
+    "replicas differ": [OLD, NEW, fresh_read(31, "old"), fresh_read(32, "new", node="n1"), fresh_read(40, "old")],
+    "replicas differ: k = 'new'": [
+        OLD,
+        NEW,
+        fresh_read(31, "old"),
+        done(32, Put("k", "newer"), None),
+        fresh_read(33, "newer", node="n1"),
+        fresh_read(40, "old"),
+    ],
+    "write took effect twice: n2": [
+        at(1, Put("k", "old"), NOT_KNOWN),
+        fresh_read(2, "old"),
+        NEW,
+        fresh_read(31, "old"),
+    ],
+    "failed write took effect: n2": [OLD, at(2, Put("k", "no"), Response(Outcome.FAILED, "409")), fresh_read(3, "no")],
+    "write changed its index: n1": [
+        done(1, Put("k", "old"), 4),
+        at(2, Get("k", Freshness.LINEARIZABLE), Response(Outcome.OK, result="old", modify_index=7), node="n1"),
+    ],
+    "corrupt read: n2": [OLD, fresh_read(2, "olf")],
+    "non-monotonic read: n2": [at(1, Put("k", "old"), NOT_KNOWN), fresh_read(2, "old"), fresh_read(3, None)],
+}
+
+
+def findings_of(history: list[Operation], *timeline: Record) -> list[Finding]:
+    return distinct_violations(check_all((*CLIENTS, *NODE_CHECKS), Evidence(tuple(history), {}, timeline)))
+
+
+@pytest.mark.parametrize("headline", HISTORIES)
+def test_the_headline_names_the_anomaly(headline: str) -> None:
+    (finding,) = findings_of(HISTORIES[headline])
+    assert finding.reason.startswith(headline)
+
+
+@pytest.mark.parametrize("healed", [RecoveryEnded(42, 40, None, "none"), RoundEnded(40, 0, Turn("last"))])
+def test_reads_after_the_last_fault_decide_whether_a_write_is_lost(healed: Record) -> None:
+    split_brain = fresh_read(31, "old"), fresh_read(32, "new", node="n1")
+    (finding,) = findings_of([OLD, NEW, *split_brain, fresh_read(41, "old")], healed)
+    assert finding.reason.startswith("lost write: ")
+
+
+@pytest.mark.parametrize(
+    ("events", "name"),
+    [
+        ([], "stale read: "),
+        ([Status(1, "n2", 1, "Leader", 1), Status(29, "n1", 29, "Leader", 2)], "stale read: "),
+        ([Status(1, "n1", 1, "Leader", 1), Status(30.5, "n2", 30.5, "Leader", 2)], "lost write or stale read: "),
+        ([Killed(30.5, "n1")], "lost write or stale read: "),
+    ],
+)
+def test_one_read_in_an_unfinished_round_proves_no_lost_write(events: list[Record], name: str) -> None:
+    timeline = RoundEnded(28, 0, Turn("first")), *active(Pause("n2"), 29, 30.9), *events
+    (finding,) = findings_of([OLD, NEW, fresh_read(31, "old")], *timeline)
+    assert finding.reason.startswith(name)
+
+
+def test_a_later_deletion_does_not_turn_a_stale_read_into_a_lost_write() -> None:
+    reads = fresh_read(2, None), fresh_read(3, "old")
+    (finding,) = findings_of([OLD, *reads, done(4, Delete("k"), None), fresh_read(5, None)])
+    assert finding.reason.startswith("stale read")
+    assert "the write is not lost: n2 returned it later" in finding.notes
+
+
+def test_the_check_of_durability_does_not_lead_a_stale_read() -> None:
+    assert [it.check for it in findings_of(STALE)] == ["linearizable"]
+
+
+def test_the_notes_leave_out_the_faults_of_earlier_rounds() -> None:
+    loss = UnsyncedDataLost(13.3, "n2", "ext4", DataLoss(1, {"log": 76}))
+    rounds = RoundEnded(28, 0, Turn("first")), RoundEnded(32, 28, Turn("second"))
+    (finding,) = findings_of(STALE, loss, rounds[0], *active(Pause("n2"), 29, 30.11), rounds[1])
+    assert ["paused" in note for note in finding.notes if "n2 was" in note or "power loss" in note] == [True]
+
+
+@pytest.mark.parametrize(("exit_s", "verdicts"), [(11, ["CRASH"]), (2, ["CRASH", "OUTAGE"])])
+def test_only_a_node_that_keeps_crashing_explains_an_outage(exit_s: float, verdicts: list[str]) -> None:
+    ending = RecoveryEnded(60, 10, Stall(30, "n1 did not serve", ("n1",)), "none")
+    found = findings_of([OLD], Started(0, "n1"), Exited(exit_s, "n1", 1, "fatal: bad record"), ending)
+    assert [it.verdict for it in found] == verdicts
+    assert found[0].reason == "n1 exited with status 1 after it logged: fatal: bad record"
+    assert "n1 did not serve" in " ".join([found[-1].reason, *found[-1].notes])
+
+
+def test_an_outage_shows_what_each_node_responded() -> None:
+    refusal = Response(Outcome.UNKNOWN, "status 503", message="no leader")
+    history = [OLD, *(at(at_s, Put("k", "x"), refusal, node="n3") for at_s in (11, 12))]
+    (finding,) = findings_of(history, RecoveryEnded(60, 10, Stall(30, "n3 did not serve", ("n3",)), "none"))
+    assert [*map(str.strip, finding.details)] == ["requests to n3 meanwhile", "2 x put: status 503: no leader"]
+
+
+@pytest.mark.parametrize("cause", ["Caused by: no snapshot", "java.io.EOFException"])
+def test_a_crash_is_named_after_its_innermost_exception(cause: str) -> None:
+    output = f"java.lang.RuntimeException: no server\n{cause}\n\tat Log.restore\nERROR exiting"
+    (finding,) = findings_of([OLD], Started(0, "n1"), Exited(2, "n1", 1, output))
+    assert finding.reason.endswith(cause)
+
+
+def test_the_longest_outage_can_be_that_of_the_ending() -> None:
+    history = (OLD, *(at(at_s, Put("k", "x"), NOT_KNOWN) for at_s in range(10, 30)), NEW)
+    timeline = Started(0, "n1"), RoundEnded(5, 0, Turn("first")), ScenarioEnded(40)
+    seconds, where = coverage_of(Evidence(history, {}, timeline)).longest_outage
+    assert (round(seconds), where) == (20, "the ending")
+
+
+def test_an_outage_names_the_fault_whose_end_has_ended_it() -> None:
+    history = (OLD, *(at(tick / 2, Put("k", "x"), NOT_KNOWN, node=f"n{tick % 2 + 1}") for tick in range(20, 60)), NEW)
+    faults = *active(Pause("n3"), 8, 9), *active(Cut(links=(Link("n1", "n3"), Link("n2", "n3"))), 9.5, 29)
+    timeline = *(Started(0, f"n{number}") for number in (1, 2, 3)), *faults, ScenarioEnded(40)
+    finding = healthy_majority_is_available(Evidence(history, {}, timeline, expected=()))
+    assert "it ended only after a fault was healed" in finding.notes
+    assert 'fault = "cut"' in finding.advice[-1]
+
+
+@pytest.mark.parametrize(("latency_ms", "is_noted"), [(100, False), (5000, True)])
+def test_a_note_says_that_a_slow_fsync_can_outlast_its_fault(latency_ms: int, is_noted: bool) -> None:
+    (finding,) = findings_of(STALE, *active(SlowDisk("n2", latency_ms), 27, 28))
+    assert ("may still have been waiting" in " ".join(finding.notes)) == is_noted
+
+
+def test_concurrent_writes_with_one_index_are_neither_lost_nor_read_stale() -> None:
+    read = at(2, Get("k", Freshness.LINEARIZABLE), Response(Outcome.OK, result="b", modify_index=4))
+    (finding,) = findings_of([done(1, Put("k", "a"), 4), replace(done(1.01, Put("k", "b"), 4), client=1), read])
+    assert finding.reason.startswith("not linearizable")
