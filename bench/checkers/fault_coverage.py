@@ -60,7 +60,9 @@ def _check_hits(check: str, evidence: Evidence, *, allows_chance: bool) -> Findi
     rounds = [result for result in round_results(evidence) if result.ended.missed or result.has_faults]
     if rounds and all(result.ended.missed or result.fault_missed for result in rounds):
         last = rounds[-1]
-        return Finding(check, Verdict.UNKNOWN, f"no round reached its state; {last.ended.turn}: {last.why_not_reached}")
+        return Finding(
+            check, Verdict.UNKNOWN, f"no round reached its state; {last.ended.round}: {last.why_not_reached}"
+        )
     each = [(record.fault, hits) for record, hits in _hits(evidence)]
     if not each:
         return Finding(check, Verdict.SKIPPED, "no fault was injected")
@@ -158,7 +160,7 @@ def _write_gaps_ms(evidence: Evidence, rounds: Sequence[RoundEnded]) -> Counter[
     for ended in rounds:
         overlaps_s = (min(gap.until_s, ended.at_s) - max(gap.since_s, ended.since_s) for gap in gaps)
         gap_ms = round(1000 * max(overlaps_s, default=0))
-        longest_ms[ended.turn.name] = max(longest_ms[ended.turn.name], gap_ms)
+        longest_ms[ended.round.name] = max(longest_ms[ended.round.name], gap_ms)
     return longest_ms
 
 
@@ -167,7 +169,7 @@ def _outages(evidence: Evidence, rounds: Sequence[RoundEnded]) -> Iterator[tuple
     for gap, majority in itertools.product(gaps_of(evidence)[: 3 * len(rounds)], majorities(evidence)):
         since_s, until_s = max(gap.since_s, majority.since_s), min(gap.until_s, majority.until_s)
         if since_s < until_s:
-            yield until_s - since_s, next((it.turn.name for it in rounds if since_s < it.at_s), "the ending")
+            yield until_s - since_s, next((it.round.name for it in rounds if since_s < it.at_s), "the ending")
 
 
 def no_bench_failure(evidence: Evidence) -> Finding:

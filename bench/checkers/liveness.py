@@ -27,7 +27,7 @@ from bench.core.expected import FAULT_KINDS, Expected
 from bench.core.operations import Access, Operation
 from bench.core.periods import Period, fault_periods
 from bench.core.phrases import counted, in_term
-from bench.core.timeline import FaultEnded, RecoveryEnded, Remedy, Started, Status
+from bench.core.timeline import Escalation, FaultEnded, RecoveryEnded, Started, Status
 from bench.core.verdict import Finding, Verdict, cite, passed
 from faults.kinds import Bandwidth, ClockDrift, ClockJump, Delay, MessageFaults, PacketLoss, SlowDisk
 from faults.links import CLIENT
@@ -43,7 +43,7 @@ KINDS = (Access.WRITE, Access.FRESH_READ)
 """The kinds of request that must make progress."""
 SLOWING = Delay | Bandwidth | PacketLoss | MessageFaults | SlowDisk | ClockJump | ClockDrift
 """The faults under which a correct leader may stay in office, and yet respond after its clients have given up."""
-REMEDIES: dict[Remedy | None, tuple[str, str]] = {
+ESCALATIONS: dict[Escalation | None, tuple[str, str]] = {
     "longer wait": ("late", "served only after {:.0f} s"),
     "restart": ("only after a restart", "served only after a restart of all nodes, {:.0f} s after the faults"),
     "no restart": ("never", "not back in service after {:.0f} s"),
@@ -100,7 +100,7 @@ def outages_by_kind(evidence: Evidence) -> list[Finding]:
 def _grouped(outages: Sequence[Outage], evidence: Evidence) -> Iterable[list[Outage]]:
     """Group the outages by kind. Those that begin within a deadline, as of writes and of reads, are one event."""
     # One outage gives one finding, and that of a stalled recovery also says what ended it.
-    stalled = [it for it in evidence.records(RecoveryEnded) if it.remedy in REMEDIES]
+    stalled = [it for it in evidence.records(RecoveryEnded) if it.escalation in ESCALATIONS]
     own = [it for it in outages if not any(end.since_s <= (it.finding.at_s or 0) <= end.at_s for end in stalled)]
     deadline_s = liveness_deadline_s(evidence.settings)
     groups: dict[str, list[Outage]] = defaultdict(list)
@@ -115,15 +115,17 @@ def service_recovers(evidence: Evidence) -> Finding:
     """Check that all members converge and serve within the deadline, once the faults are healed."""
     recoveries, outages, expected = list(evidence.records(RecoveryEnded)), [], []
     for ended, stall in ((it, it.stall) for it in recoveries if it.stall):
-        if ended.remedy == "without damaged nodes":
+        if ended.escalation == "without damaged nodes":
             expected.append("a node with a damaged file that does not return to service")
-        if ended.remedy not in REMEDIES:
+        if ended.escalation not in ESCALATIONS:
             continue
-        lasted_s, (kind, result) = ended.at_s - ended.since_s, REMEDIES[ended.remedy]
+        lasted_s, (kind, result) = ended.at_s - ended.since_s, ESCALATIONS[ended.escalation]
         reason = f"{result.format(lasted_s)}: {stall.reason}"
         finding = Finding(RECOVERY, Verdict.OUTAGE, reason, stall.at_s, stall.details, rule=kind)
         finding = replace(finding, nodes=stall.nodes, since_s=ended.since_s)
-        outages.append(Outage(finding, lasted_s if kind == "late" else math.inf, ended.at_s * (ended.remedy == "none")))
+        outages.append(
+            Outage(finding, lasted_s if kind == "late" else math.inf, ended.at_s * (ended.escalation == "none"))
+        )
     in_time = [it.at_s - it.since_s for it in recoveries if it.stall is None]
     reason = f"the healed cluster converged and served within {max(in_time, default=0):.1f} s"
     otherwise = passed(RECOVERY, len(in_time), reason, "no recovery ended with all nodes in time")

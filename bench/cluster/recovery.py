@@ -10,7 +10,7 @@ from bench.checkers.majorities import majorities
 from bench.cluster.final_requests import POLL_S, FinalRequests, StallError, new_ending, recovery_timeout_s
 from bench.cluster.injector import Injector
 from bench.core.backend import Backend
-from bench.core.timeline import FaultBegan, RecoveryEnded, Remark, Remedy, Stall, Started, Stopped, select
+from bench.core.timeline import Escalation, FaultBegan, RecoveryEnded, Remark, Stall, Started, Stopped, select
 from bench.core.user_code.timeouts import TimeLimitError
 from bench.core.verdict import Verdict
 from bench.core.workload import OpGenerator, Rate, Workload
@@ -58,13 +58,13 @@ class Recovery:
             backend.timeline.record(self._began)
             stall = self._attempt()
             try:
-                remedy = self._escalate(escalates and backend.plan.settings.escalates) if stall else None
+                escalation = self._escalate(escalates and backend.plan.settings.escalates) if stall else None
             except TimeLimitError:
                 if not backend.roster().damaged:  # A damaged node may stay out. The time limit makes the run UNKNOWN.
                     backend.timeline.record(RecoveryEnded(backend.now_s, self._began.at_s, stall, "no time"))
                 raise
             ended_s = backend.now_s if self._served_s is None else self._served_s
-            backend.timeline.record(RecoveryEnded(ended_s, self._began.at_s, stall, remedy))
+            backend.timeline.record(RecoveryEnded(ended_s, self._began.at_s, stall, escalation))
         return self._served_s is not None
 
     def _heal(self) -> None:
@@ -84,12 +84,12 @@ class Recovery:
         try:
             self._served_s = requests.run()
         except StallError as error:
-            requests.read_what_is_served()  # Each remedy can erase the evidence of a wrong value.
+            requests.read_what_is_served()  # Each escalation can erase the evidence of a wrong value.
             return error.stall
         return None
 
-    def _escalate(self, may_wait: bool) -> Remedy:
-        """Try each remedy for a stall, and return the one that helps."""
+    def _escalate(self, may_wait: bool) -> Escalation:
+        """Try each escalation for a stall, and return the one that helps."""
         backend = self._backend
         if damaged := sorted(filter(self._processes.is_running, backend.roster().damaged)):
             self._await_write()  # A damaged node may stay out, but the history must show if it blocks the others.

@@ -9,7 +9,7 @@ import click
 from rich.console import Console
 
 from bench import PROGRAM
-from bench.checkers.liveness import RECOVERY, REMEDIES
+from bench.checkers.liveness import ESCALATIONS, RECOVERY
 from bench.commands.options import Milliseconds, case_options, disk_option, patience_option
 from bench.commands.output import console, print_lines
 from bench.commands.replay import find_case, follow, prepare_world, print_run, round_file_option
@@ -87,7 +87,7 @@ def _shrink(out: Console, world: World, failed: Trial, file: Path, limit_s: floa
     if isinstance(world, Live) and failed.finding.verdict is Verdict.OUTAGE:
         quick = replace(world, escalates=False)  # Four fifths of a stalled recovery only find out what ends it.
         if failed.finding.check == RECOVERY:
-            rule, _ = REMEDIES["no restart"]
+            rule, _ = ESCALATIONS["no restart"]
             best = ShrinkProgress(replace(failed, finding=replace(failed.finding, rule=rule)))
     deadline_s, goal = time.monotonic() + limit_s, f"{_describe_size(failed.case)} for up to {limit_s:g} s"
     print_lines(out, f"shrinking {goal}; Ctrl-C keeps the smallest case so far")

@@ -27,7 +27,7 @@ def summary_text(summary: Summary) -> str:
         sources = f"not tested: {row.sources}" if row.sources and not row.reached else row.sources
         lines.append(f"{row.round:36}{counts}  {' '.join(row.found):8} {sources}".rstrip())
     lines += _footer(summary)
-    lines += ["not tested", *(f"  {gap}: {remedy}" for gap, remedy in summary.not_tested.items())]
+    lines += ["not tested", *(f"  {gap}: {advice}" for gap, advice in summary.not_tested.items())]
     for it in reversed(summary.violations):  # The worst one stays on the screen.
         where = it.round and f", {'one ' * (it.cases > 1)}in {it.round}"
         lines.append(f"{it.verdict:8}{counted(it.cases, 'case')}{where}: {it.reason}")

@@ -165,8 +165,8 @@ def plan(
     )
 
 
-class Turn(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """One play of a round."""
+class PlannedRound(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """A round as a case lists it, with the seed of its random choices."""
 
     name: str
     seed: int = 0
@@ -201,7 +201,7 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     """Whether clients retry each request until its outcome is known. Retried writes are idempotent."""
     system: str = "konsul"
     flaw: str | None = None
-    rounds: tuple[Turn, ...] = ()
+    rounds: tuple[PlannedRound, ...] = ()
     steps: tuple[Step, ...] = ()
     nodes: Annotated[int, msgspec.Meta(ge=1, le=MAX_NODES)] = 3
     """The size of the cluster for rounds and steps. A schedule names its own nodes."""

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from bench.core.case import Turn
+from bench.core.case import PlannedRound
 from bench.core.timeline import RoundEnded
 
 
@@ -53,9 +53,9 @@ class Coverage:
     """The longest time without an acknowledged write, by the name of the round, whatever its faults."""
 
     @property
-    def reached(self) -> list[Turn]:
+    def reached(self) -> list[PlannedRound]:
         """The rounds that reached their state."""
-        return [result.ended.turn for result in self.results if not result.why_not_reached]
+        return [result.ended.round for result in self.results if not result.why_not_reached]
 
     def __add__(self, other: Coverage) -> Coverage:
         return Coverage(
@@ -74,6 +74,6 @@ class Coverage:
 
 def never_reached(results: Sequence[RoundResult]) -> dict[str, str]:
     """Return the name of each round that never reached its state, with the reason of its last try."""
-    reached = {result.ended.turn.name for result in results if not result.why_not_reached}
-    reasons = {result.ended.turn.name: result.why_not_reached for result in results}
+    reached = {result.ended.round.name for result in results if not result.why_not_reached}
+    reasons = {result.ended.round.name: result.why_not_reached for result in results}
     return {name: reason for name, reason in reasons.items() if name not in reached}

@@ -11,7 +11,7 @@ from typing import Any, Literal, TypeVar
 import msgspec
 
 from bench.core import phrases
-from bench.core.case import Turn
+from bench.core.case import PlannedRound
 from bench.core.steps import Command
 from faults.disk.data_loss import DataLoss, DiskModel
 from faults.kinds import AnyFault, Target, Trigger
@@ -94,7 +94,7 @@ class RoundEnded(Record, frozen=True):
     """The end of a round that began at `since_s`, once its faults are healed."""
 
     since_s: float
-    turn: Turn
+    round: PlannedRound = msgspec.field(name="turn")  # Stored runs have this key.
     missed: str = ""
     """Why it did not complete."""
     points: tuple[str, ...] = ()
@@ -106,7 +106,7 @@ class RoundEnded(Record, frozen=True):
 
     @property
     def phrase(self) -> str:
-        return f"ended the round {self.turn}{self.missed and f' before its state: {self.missed}'}"
+        return f"ended the round {self.round}{self.missed and f' before its state: {self.missed}'}"
 
 
 class FaultEnded(Record, frozen=True):
@@ -387,7 +387,7 @@ class Stall(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     details: tuple[str, ...] = ()
 
 
-Remedy = Literal["without damaged nodes", "longer wait", "restart", "no restart", "no time", "none", "data is lost"]
+Escalation = Literal["without damaged nodes", "longer wait", "restart", "no restart", "no time", "none", "data is lost"]
 """The step that ended a stall. The last value means that nodes served, and the reads waited for a lost write."""
 
 
@@ -396,7 +396,7 @@ class RecoveryEnded(Record, frozen=True):
 
     since_s: float
     stall: Stall | None = None
-    remedy: Remedy | None = None
+    escalation: Escalation | None = msgspec.field(default=None, name="remedy")  # Stored runs have this key.
 
 
 # The bench itself

@@ -111,7 +111,7 @@ def _round_lanes(evidence: Evidence, violation: Finding | None) -> list[Lane]:
     failed, spans = violation and round_of(violation, evidence.records(RoundEnded)), []
     for number, it in enumerate(evidence.records(RoundEnded), 1):
         kind = "round suspect" if it is failed else "round"
-        spans.append(Span(it.since_s, it.at_s, kind, f"round {number}: {it.turn}", f"{number}: {it.turn.name}"))
+        spans.append(Span(it.since_s, it.at_s, kind, f"round {number}: {it.round}", f"{number}: {it.round.name}"))
     return [Lane(group=Group.ROUNDS, spans=tuple(spans))] if spans else []
 
 

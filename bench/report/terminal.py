@@ -116,7 +116,7 @@ def faults(case: Case, failed: RoundEnded | None = None) -> str:
         repeated = f", up to {case.repeat} times" * (case.repeat > 1)
         turns = case.rounds
         if failed and len(turns) > ROUNDS_SHOWN:
-            turns, repeated = (failed.turn,), f"{repeated}; the violation came from this one, or showed first in it"
+            turns, repeated = (failed.round,), f"{repeated}; the violation came from this one, or showed first in it"
         lines = (f"{it}: {ROUNDS[it.name].description}" if it.name in ROUNDS else str(it) for it in turns)
         return _section(f"{counted(len(case.rounds), 'round')} on {nodes}{repeated}", lines)
     if not schedule.faults:

@@ -37,7 +37,7 @@ Provoke = Callable[[Callable[[], object]], None]
 
 def at_a_point(steer: Steering, node: str, fault: str, provoke: Provoke, prepare: Callable[[], object] = bool) -> None:
     """Begin the fault at one of the node's calls: by chance at a new one, or in a second try at the least tried."""
-    backend, name, wanted = steer.cluster.backend, steer.turn.name, steer.turn.point
+    backend, name, wanted = steer.cluster.backend, steer.round.name, steer.round.point
     fired, kinds = list[str](), [""]
 
     @cache
@@ -54,13 +54,13 @@ def at_a_point(steer: Steering, node: str, fault: str, provoke: Provoke, prepare
             return False
         steer.points_seen.add(point := call.pattern)
         if is_wanted := (point == wanted or fnmatchcase(point, wanted)) if wanted else is_drawn(point):
-            steer.turn = replace(steer.turn, point=point)
+            steer.round = replace(steer.round, point=point)
         kinds.append(call.kind)
         return is_wanted
 
     def fire(_: str) -> None:
         steer.begin(FAULTS[fault](node))
-        fired.append(steer.turn.point)
+        fired.append(steer.round.point)
 
     for _ in range(2):
         prepare()

@@ -32,7 +32,7 @@ def random_schedule(steer: Steering) -> None:
     faults = tuple(_without_hold(action) for action in drawn if applies(action))
     schedule = replace(schedule, faults=faults).stretched(steer.election_s / ELECTION_S)
     has_written = steer.written(1)
-    Nemesis(steer.cluster, Case(schedule=schedule, seed=steer.turn.seed)).play(start_nodes=False)
+    Nemesis(steer.cluster, Case(schedule=schedule, seed=steer.round.seed)).play(start_nodes=False)
     steer.observe("writes are acknowledged during a schedule with faults", bool(faults and has_written()))
 
 

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from bench.cluster import Cluster
 from bench.cluster.recovery import Recovery
-from bench.core.case import Case, LoadSize, Turn
+from bench.core.case import Case, LoadSize, PlannedRound
 from bench.core.errors import NoSuchNodeError, UnsupportedError, WaitTimeoutError
 from bench.core.operations import Access
 from bench.core.timeline import RoundEnded, RoundsPlanned, RoundsStopped
@@ -91,7 +91,7 @@ class RoundRunner:
         """An estimate of the time for restarting all nodes, their election, and the final reads."""
         return 1 + self._start_s + 2 * self._steering.election_s + self._steering.load.final_reads_s
 
-    def play(self, turn: Turn, steer: Steer) -> str:
+    def play(self, turn: PlannedRound, steer: Steer) -> str:
         """Play one round and heal its faults. Return why it did not complete, or ""."""
         steering, missed = self._steering, ""
         steering.begin_turn(turn)
@@ -109,7 +109,7 @@ class RoundRunner:
         needs = tuple(sorted(steering.needs))
         observations = tuple(steering.observations.items())
         self._backend.timeline.record(
-            RoundEnded(self._cluster.now_s, steering.since_s, steering.turn, missed, seen, observations, needs)
+            RoundEnded(self._cluster.now_s, steering.since_s, steering.round, missed, seen, observations, needs)
         )
         return missed
 
@@ -139,7 +139,7 @@ class RoundRunner:
         else:
             self.end()
 
-    def _within(self, budget: Budget, case: Case) -> Iterator[Turn]:
+    def _within(self, budget: Budget, case: Case) -> Iterator[PlannedRound]:
         """Yield rounds until the start and the ending have become a small share of the life, and then the last one.
 
         The end of the search stops all rounds but the first.
@@ -174,12 +174,12 @@ class RoundRunner:
             steering.wait_until_back(*backend.with_clients(members))
             steering.wait_until(has_written, "the healed cluster serves")
         except WaitTimeoutError as error:
-            self.why_not_serving = f"after {steering.turn.name}, the bench {error}"
+            self.why_not_serving = f"after {steering.round.name}, the bench {error}"
             return
         steering.load.follow_latency()
         steering.load.review(steering.since_s)
         if missing := sorted({*backend.processes.reap(), *self._cluster.others(*members)}):
-            self.why_not_serving = f"after {steering.turn.name}, the cluster may lack {listed(missing)}"
+            self.why_not_serving = f"after {steering.round.name}, the cluster may lack {listed(missing)}"
 
     def end(self) -> None:
         """Play the ending. Repeat it after a restart of all nodes, because damage on a disk shows only then."""
@@ -198,7 +198,7 @@ def play_alone(name: str, steer: Steer, cluster: Cluster) -> None:
     runner = RoundRunner(cluster, default_workload(cluster.backend), LoadSize())
     cluster.timeline.record(RoundsPlanned(cluster.now_s, 1))
     for attempt in range(TRIES_ALONE):
-        missed = runner.play(Turn(name, TRIES_ALONE * cluster.plan.seed + attempt), steer)
+        missed = runner.play(PlannedRound(name, TRIES_ALONE * cluster.plan.seed + attempt), steer)
         if not missed or runner.why_not_serving:
             break
     runner.end()

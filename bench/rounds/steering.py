@@ -12,7 +12,7 @@ from bench.checkers.liveness import liveness_deadline_s
 from bench.cluster import Cluster
 from bench.core.backend import Watch
 from bench.core.capabilities import CAPABILITIES
-from bench.core.case import Turn
+from bench.core.case import PlannedRound
 from bench.core.errors import WaitTimeoutError
 from bench.core.operations import Request
 from bench.core.phrases import counted
@@ -73,11 +73,11 @@ class Steering:
         expected = cluster.backend.evidence().expected or ()
         self._outage_logs = {it.log for it in expected if it.outage == "any" and not it.fault}
         self._failovers_s: list[float] = []
-        self.begin_turn(Turn(""))
+        self.begin_turn(PlannedRound(""))
 
-    def begin_turn(self, turn: Turn) -> None:
+    def begin_turn(self, turn: PlannedRound) -> None:
         """Prepare the next round. Its seed decides all choices of `rng`, and what its cuts do to the traffic."""
-        self.turn, self.since_s, self.rng = turn, self.cluster.now_s, random.Random(turn.seed)
+        self.round, self.since_s, self.rng = turn, self.cluster.now_s, random.Random(turn.seed)
         self.mode, self.loses_bytes = self.rng.choice(CUTS)
         self.points_seen: set[str] = set()
         self.needs: set[str] = set()

@@ -99,7 +99,7 @@ class Run:
 
     def as_played(self, case: Case) -> Case:
         """Return the case with the rounds of this run, and the crash points that they chose."""
-        played = tuple(ended.turn for ended in self.coverage.rounds)
+        played = tuple(ended.round for ended in self.coverage.rounds)
         return msgspec.structs.replace(case, rounds=played, repeat=1) if played else case
 
     @property

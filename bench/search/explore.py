@@ -145,7 +145,7 @@ class Search:
     def _runner(self, workers: Workers, budget: Budget) -> RunCase:
         if self.world.IS_DETERMINISTIC:  # A simulated case needs no files, and leaves none.
             return self.world.run
-        points = tuple((it.turn.name, it.turn.point) for it in self.coverage.rounds if it.turn.point)
+        points = tuple((it.round.name, it.round.point) for it in self.coverage.rounds if it.round.point)
         world = replace(self.world, budget=replace(budget, points=points))
         if not workers.scratch:
             return world.run

@@ -7,7 +7,7 @@ from functools import partial
 from typing import NamedTuple
 
 from bench import PROGRAM
-from bench.core.case import Turn
+from bench.core.case import PlannedRound
 from bench.core.expected import FAULT_KINDS
 from bench.rounds import Round
 from bench.scenarios.registry import find
@@ -61,7 +61,7 @@ def fitting(rounds: Iterable[Choice], size: int, without: Collection[str] = ()) 
     return [it for it in rounds if it.minimum <= size and lacking.isdisjoint(it.needs)]
 
 
-def turns_of(seed: int, rounds: Sequence[Choice]) -> tuple[Turn, ...]:
+def turns_of(seed: int, rounds: Sequence[Choice]) -> tuple[PlannedRound, ...]:
     """Return more rounds than a case will have time for.
 
     The rounds stand in a ring, each as often as its weight and evenly spaced. Neighbouring seeds share a ring, and
@@ -76,4 +76,4 @@ def turns_of(seed: int, rounds: Sequence[Choice]) -> tuple[Turn, ...]:
             parts[it.place, int(PARTS * (offset + number / it.weight)) % PARTS].append(it.name)
     first, ring, last = ([name for part in order for name in parts[place, part]] for place in ("first", "any", "last"))
     first = parts["first", own_part] if ring else list(dict.fromkeys(first))
-    return tuple(Turn(name, rng.randrange(10**6)) for name in (*first, *ring * PASSES, *last[:1]))
+    return tuple(PlannedRound(name, rng.randrange(10**6)) for name in (*first, *ring * PASSES, *last[:1]))

@@ -109,7 +109,7 @@ def summarise(search: Search, seconds: float) -> Summary:
         interrupted=count(search.interrupted),
         acknowledged=coverage.acknowledged,
         points_tried=len(tried),
-        points_seen=len({(it.turn.name, point) for it in coverage.rounds for point in it.points}),
+        points_seen=len({(it.round.name, point) for it in coverage.rounds for point in it.points}),
         longest_outage=coverage.longest_outage,
         time_shares={part: round(ms / coverage.milliseconds.total(), 2) for part, ms in coverage.milliseconds.items()},
         rounds=tuple(row for it in known.values() if (row := _row(it, coverage, found)).played),
@@ -132,7 +132,7 @@ def _violations(search: Search) -> Iterator[Violation]:
 
 def _only_round(trial: Trial) -> str:
     """Return the name of the trial's round, or "" if it played several. Only a round that fails alone gets credit."""
-    names = {ended.turn.name for ended in trial.run.coverage.rounds} if trial.run else set()
+    names = {ended.round.name for ended in trial.run.coverage.rounds} if trial.run else set()
     return names.pop() if len(names) == 1 else ""
 
 
@@ -140,11 +140,11 @@ def _round_of(trial: Trial) -> str:
     if trial.run and shows_in_ending(trial.finding, trial.run.coverage.rounds):
         return "the ending"
     ended = trial.run and round_of(trial.finding, trial.run.coverage.rounds)
-    return ended.turn.name if ended else ""
+    return ended.round.name if ended else ""
 
 
 def _row(known: Round, coverage: Coverage, violations: Collection[tuple[str, Verdict]]) -> RoundRow:
-    played = [it for it in coverage.rounds if it.turn.name == known.name]
+    played = [it for it in coverage.rounds if it.round.name == known.name]
     found = tuple(verdict for verdict in Verdict if (known.name, verdict) in violations)
     seconds = round(sum(it.at_s - it.since_s for it in played), 1)
     return RoundRow(
@@ -204,8 +204,8 @@ def _skipped_checks(search: Search) -> Iterator[tuple[str, str]]:
 
 
 def _grouped(gaps: Iterable[tuple[str, str]]) -> dict[str, str]:
-    """Join the gaps that have the same remedy."""
-    by_remedy: dict[str, list[str]] = {}
-    for gap, remedy in gaps:
-        by_remedy.setdefault(remedy, []).append(gap)
-    return {", ".join(dict.fromkeys(gaps)): remedy for remedy, gaps in by_remedy.items()}
+    """Join the gaps that have the same advice."""
+    by_advice: dict[str, list[str]] = {}
+    for gap, advice in gaps:
+        by_advice.setdefault(advice, []).append(gap)
+    return {", ".join(dict.fromkeys(gaps)): advice for advice, gaps in by_advice.items()}

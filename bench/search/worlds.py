@@ -180,7 +180,7 @@ def fewer_rounds(failed: Trial) -> Iterator[Case]:
     """Yield the likely round of the violation alone, then its neighbours, the rounds up to it, and each other one."""
     assert failed.run is not None
     played, likely = failed.run.coverage.rounds, likely_round(failed.finding, failed.run.coverage.rounds)
-    turns, place = tuple(it.turn for it in played), played.index(likely) if likely else 0
+    turns, place = tuple(it.round for it in played), played.index(likely) if likely else 0
     alone = [(turns[number],) for number in sorted(range(len(turns)), key=lambda number: abs(number - place))]
     for rounds in filter(None, (*alone[:3], turns[: place + 1][-3:], *alone[3:], turns[: place + 2][-6:], turns)):
         yield msgspec.structs.replace(failed.case, rounds=rounds, repeat=max(1, ROUNDS_PER_TRY // len(rounds)))

@@ -12,7 +12,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from bench.commands.main import cli
-from bench.core.case import Case, Turn
+from bench.core.case import Case, PlannedRound
 from bench.runs import case_file, store
 from bench.runs.manifest import ROOT
 from bench.runs.runner import Run, run_case
@@ -76,7 +76,7 @@ def test_the_smallest_case_is_exported_with_its_own_evidence(run: Run, tmp_path:
 def test_an_own_system_and_round_replay_elsewhere_with_an_empty_home(tmp_path: Path, toxiproxy: Path) -> None:
     for folder in (project := tmp_path / "project"), (home := tmp_path / "home"):
         folder.mkdir()
-    case = Case(system=describe(project, "diverges", DIGESTS), rounds=(Turn("harmless"),), workload="plain")
+    case = Case(system=describe(project, "diverges", DIGESTS), rounds=(PlannedRound("harmless"),), workload="plain")
     export(run_case(case, runs=project, world="live", round_file=write_rounds(project)), tmp_path / "sent")
     shutil.rmtree(project)
     assert str(tmp_path) not in all_text(tmp_path / "sent")

@@ -12,7 +12,7 @@ from selenium.webdriver.common.by import By
 from selenium.webdriver.remote.webelement import WebElement
 from selenium.webdriver.support.wait import WebDriverWait
 
-from bench.core.case import Turn
+from bench.core.case import PlannedRound
 from bench.core.timeline import FaultBegan, FaultEnded, RoundEnded
 from bench.core.verdict import Finding, Verdict, Visibility
 from bench.report.writer import write
@@ -76,7 +76,7 @@ def test_report_of_forty_rounds_opens_on_the_one_that_failed(browser: Chrome, tm
         for at_s in range(40):
             cluster.timeline.record(FaultBegan(at_s + 0.1, at_s, ClockJump("n2", offset_s=at_s + 1), ("n2",)))
             cluster.timeline.record(FaultEnded(at_s + 0.101, at_s, ("n2",)))
-            cluster.timeline.record(RoundEnded(at_s + 1, at_s, Turn("jump")))
+            cluster.timeline.record(RoundEnded(at_s + 1, at_s, PlannedRound("jump")))
 
     finding = Finding("fresh", Verdict.INVALID, "stale read", 29.8)
     scenario = replace(SCENARIOS["three_nodes"], play=forty_rounds, checks=(lambda _: finding,))

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from bench.cluster import Cluster
-from bench.core.case import Case, Settings, Turn
+from bench.core.case import Case, PlannedRound, Settings
 from bench.core.timeline import Killed, Triggered, select
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
@@ -72,7 +72,7 @@ def search(folder: Path, arguments: str, *points: str) -> Run:
         compacts_after = 4
         put = {{ path = "/{{key}}", body = "{{value}}" }}
         get = {{ path = "/{{key}}" }}""")
-    turns = tuple(Turn("all_crash_while_compacting", point=point) for point in points)
+    turns = tuple(PlannedRound("all_crash_while_compacting", point=point) for point in points)
     settings = Settings().with_profile("low-latency")
     case = Case(rounds=turns, nodes=1, settings=settings, workload="keys", system=str(system))
     return run_case(case, runs=folder / "runs", world="live")
@@ -94,6 +94,6 @@ def test_a_crash_point_that_no_node_reaches_is_unknown(tmp_path: Path) -> None:
 def test_the_corrected_store_passes_at_each_crash_point(tmp_path: Path) -> None:
     run = search(tmp_path, "--layout Renamed", "", "")
     assert run.verdict is Verdict.VALID, explain(run.stored)
-    assert {it.turn.point for it in run.coverage.rounds if not it.missed} == {"create new", "rename new log"}
+    assert {it.round.point for it in run.coverage.rounds if not it.missed} == {"create new", "rename new log"}
     first = next(record for record in run.stored.evidence().timeline if isinstance(record, Triggered | Killed))
     assert isinstance(first, Triggered), "the first round ended before it watched any call"

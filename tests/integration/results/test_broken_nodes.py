@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from bench.cluster.obligations import State, obligations
-from bench.core.case import Case, Settings, Turn
+from bench.core.case import Case, PlannedRound, Settings
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
 from bench.runs.runner import Run, run_case
@@ -46,7 +46,7 @@ def play(workload: str, bug: str, folder: Path) -> Run:
         status = {{ leader = "leader", members = "members" }}
     """)
     settings = Settings(patience=1 if bug == "none" else 0.3, escalates=False).with_profile("tight")
-    case = Case(rounds=(Turn("harmless"),), system=str(folder), workload=workload, settings=settings)
+    case = Case(rounds=(PlannedRound("harmless"),), system=str(folder), workload=workload, settings=settings)
     return run_case(case, runs=folder / "runs", world="live", round_file=folder / "rounds.py")
 
 

@@ -15,7 +15,7 @@ from click.testing import CliRunner, Result
 from bench.cluster import Cluster
 from bench.cluster.final_requests import FinalRequests
 from bench.commands.main import cli
-from bench.core.case import Case, Turn
+from bench.core.case import Case, PlannedRound
 from bench.core.phrases import times
 from bench.core.schedule import AnyAction, Clients, Schedule
 from bench.core.timeline import (
@@ -395,8 +395,11 @@ def test_a_failed_wait_fails_a_run(tmp_path: Path) -> None:
 @pytest.mark.long
 def test_no_node_of_a_system_without_a_disk_ever_restarts(first: str, tmp_path: Path) -> None:
     system = describe(tmp_path, "forgets", 'unsupported = ["restart"]')
-    counted_cut = [Turn("flapping_network")] * (first == "conflicting_tails")  # Its own cut is too short on this toy.
-    case = Case(rounds=(Turn(first), *counted_cut, Turn("minority_dies")), system=system, workload="plain")
+    # The cut of conflicting_tails is too short on this toy.
+    counted_cut = [PlannedRound("flapping_network")] if first == "conflicting_tails" else []
+    case = Case(
+        rounds=(PlannedRound(first), *counted_cut, PlannedRound("minority_dies")), system=system, workload="plain"
+    )
     run = run_case(case, runs=tmp_path / "runs", world="live", round_file=write_rounds(tmp_path))
     assert (run.verdict, run.coverage.hit["crash"]) == (Verdict.VALID, 1), explain(run.stored)
     assert sorted(it.node for it in run.stored.evidence().records(Started)) == [*NODES]

@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 import pytest
 
-from bench.core.case import Case, Settings, Turn
+from bench.core.case import Case, PlannedRound, Settings
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
 from bench.rounds import ROUNDS
@@ -41,7 +41,7 @@ live = pytest.mark.usefixtures("toxiproxy", "interceptor", "packet_drops")
 def play(name: str, control: Control, seed: int, runs: Path) -> Run:
     case = Case(
         system=f"{TOYS / 'quorum.toml'}@bug={control.bug}@served_by={control.served_by}",
-        rounds=tuple(Turn(name, control.turns * seed + number) for number in range(control.turns)),
+        rounds=tuple(PlannedRound(name, control.turns * seed + number) for number in range(control.turns)),
         seed=seed,
         settings=SETTINGS,
         workload="keys",

@@ -95,7 +95,7 @@ def test_description_reaches_a_worker_by_content_and_the_failing_run_comes_back(
         "CRASH",
     )
     assert (run.manifest.plan.system, bool(run.evidence().timeline)) == (str(description), True)
-    assert {it.turn.name for it in search.coverage.rounds} == {"once"}
+    assert {it.round.name for it in search.coverage.rounds} == {"once"}
     assert run.manifest.file == str(own), "the replay command names this file"
 
 

@@ -16,7 +16,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from bench.core.case import Case, LoadSize, Settings, Turn
+from bench.core.case import Case, LoadSize, PlannedRound, Settings
 from bench.core.timeline import RecoveryEnded
 from bench.live.waiting import wait_until
 from bench.runs import case_file, store
@@ -176,12 +176,14 @@ def wedge(steer):
 @pytest.mark.timeout(300)
 def test_only_the_first_and_the_last_run_of_shrinking_wait_out_an_outage(bench: Start, tmp_path: Path) -> None:
     settings = Settings(patience=0.15, client_timeout_s=3).with_profile("tight")
-    case = Case(rounds=(Turn("wedge"),), settings=settings, workload="plain", nodes=2, load=LoadSize(2, 0))
+    case = Case(rounds=(PlannedRound("wedge"),), settings=settings, workload="plain", nodes=2, load=LoadSize(2, 0))
     (file := tmp_path / "outage.json").write_bytes(case.to_json())
     (rounds := tmp_path / "rounds.py").write_text(WEDGE)
     shrink = bench("shrink", file, "--system", describe(tmp_path), "--rounds", rounds, "--jobs", "1")
     output, _ = shrink.communicate(timeout=240)
-    remedies = [it.remedy for run in store.runs_in(tmp_path).runs for it in run.evidence().records(RecoveryEnded)]
-    assert remedies == ["none", "no restart", "no restart", "none"], output
+    escalations = [
+        it.escalation for run in store.runs_in(tmp_path).runs for it in run.evidence().records(RecoveryEnded)
+    ]
+    assert escalations == ["none", "no restart", "no restart", "none"], output
     (smallest,) = map(case_file.read, tmp_path.rglob("smallest.json"))
     assert (smallest.settings, smallest.repeat > 1, "again in 1 of 1" in output) == (settings, True, True)

@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 import pytest
 
-from bench.core.case import Case, Settings, Turn
+from bench.core.case import Case, PlannedRound, Settings
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
 from bench.rounds import ROUNDS
@@ -71,7 +71,7 @@ def play(name: str, bug: str, seed: int, runs: Path) -> Run:
     count = TURNS if ROUNDS[name].place == "any" and control.verdict is not Verdict.OUTAGE else 1
     case = Case(
         system=f"{system},{system}@format=2" if "upgrades" in ROUNDS[name].needs else system,
-        rounds=tuple(Turn(name, TURNS * seed + number) for number in range(count)),
+        rounds=tuple(PlannedRound(name, TURNS * seed + number) for number in range(count)),
         nodes=control.nodes,
         seed=seed,
         settings=SETTINGS,

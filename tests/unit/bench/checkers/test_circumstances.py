@@ -14,7 +14,7 @@ from bench.checkers import (
 from bench.checkers.circumstances import HOLD_NOTE, with_notes
 from bench.checkers.liveness import Outage, first_unexpected
 from bench.cluster import Cluster
-from bench.core.case import Turn
+from bench.core.case import PlannedRound
 from bench.core.errors import ViolationError, WaitTimeoutError
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.operations import Operation, Outcome, Response
@@ -99,7 +99,7 @@ def test_the_suggested_entry_names_a_fault_that_has_just_ended_rather_than_the_c
 
 def test_the_suggested_entry_names_the_active_cut_rather_than_a_fault_of_the_previous_round() -> None:
     faults = *active(FullDisk("n1"), 7, 8), *active(Cut(links=links("n2->n3")), 9)
-    timeline = in_order(*faults, RoundEnded(30.0, 8.5, Turn("longer_log")))
+    timeline = in_order(*faults, RoundEnded(30.0, 8.5, PlannedRound("longer_log")))
     outage = Outage(Finding("check", Verdict.OUTAGE, "no writes", 20.0, since_s=10.0, nodes=("n1", "n2")), 15.0)
     found = first_unexpected([outage], Evidence((), {}, timeline, expected=()), Finding("check", Verdict.VALID, ""))
     assert 'fault = "cut"' in found.advice[-1]

@@ -21,13 +21,13 @@ from bench.core.schedule import Schedule
 from bench.core.timeline import (
     BenchFailed,
     Bypassed,
+    Escalation,
     Exited,
     Killed,
     Logged,
     Ready,
     Record,
     RecoveryEnded,
-    Remedy,
     ScenarioEnded,
     ShutDown,
     Stall,
@@ -416,13 +416,15 @@ def test_until_applies_only_to_its_own_entry() -> None:
 
 
 @pytest.mark.parametrize(
-    ("remedy", "logged_s", "verdict"),
+    ("escalation", "logged_s", "verdict"),
     [("restart", [5], "SKIPPED"), ("none", [5], "OUTAGE"), ("none", [5, 41], "SKIPPED")],
 )
-def test_until_restart_covers_no_outage_after_the_restart(remedy: Remedy, logged_s: list[int], verdict: str) -> None:
+def test_until_restart_covers_no_outage_after_the_restart(
+    escalation: Escalation, logged_s: list[int], verdict: str
+) -> None:
     expected = entries("expected = [{ outage = 'any', log = 'x', until = 'restart' }]")
     lines = [Logged(at_s, "n2", "x", matches=("x",)) for at_s in logged_s]
-    ended = RecoveryEnded(51.0, 10.0, Stall(30.0, "n2 did not respond", ("n2",)), remedy)
+    ended = RecoveryEnded(51.0, 10.0, Stall(30.0, "n2 did not respond", ("n2",)), escalation)
     assert service_recovers(Evidence((), {}, (*lines, Started(40, "n2"), ended), expected=expected)).verdict == verdict
 
 
@@ -487,19 +489,19 @@ def hang_disk(cluster: SimulatedCluster, leader: str) -> None:
 # Recovery
 
 
-def check_recovery(remedy: Remedy | None, expected: tuple[Expected, ...] = ()) -> Finding:
-    ended = RecoveryEnded(51.0, 10.0, Stall(30.0, "n2 did not respond") if remedy else None, remedy)
+def check_recovery(escalation: Escalation | None, expected: tuple[Expected, ...] = ()) -> Finding:
+    ended = RecoveryEnded(51.0, 10.0, Stall(30.0, "n2 did not respond") if escalation else None, escalation)
     return service_recovers(Evidence((), {}, (ended,), expected=expected))
 
 
 @pytest.mark.parametrize(
-    ("remedy", "reason"),
+    ("escalation", "reason"),
     [("longer wait", "served only after 41 s"), ("restart", "served only after a restart"), ("none", "not back")],
 )
-def test_the_step_that_helped_is_the_finding_and_can_be_expected(remedy: Remedy, reason: str) -> None:
-    finding = check_recovery(remedy)
+def test_the_step_that_helped_is_the_finding_and_can_be_expected(escalation: Escalation, reason: str) -> None:
+    finding = check_recovery(escalation)
     assert (finding.verdict, finding.reason[: len(reason)]) == (Verdict.OUTAGE, reason)
-    declared = check_recovery(remedy, suggested(finding))
+    declared = check_recovery(escalation, suggested(finding))
     assert (declared.verdict.exit_status, len(declared.expected)) == (0, 1)
 
 
@@ -508,11 +510,11 @@ def test_an_expected_delay_does_not_cover_the_need_for_a_restart() -> None:
 
 
 @pytest.mark.parametrize(
-    ("remedy", "verdict", "matches"),
+    ("escalation", "verdict", "matches"),
     [(None, "VALID", 0), ("without damaged nodes", "SKIPPED", 1), ("data is lost", "SKIPPED", 0)],
 )
-def test_other_recoveries_are_no_outage(remedy: Remedy | None, verdict: str, matches: int) -> None:
-    finding = check_recovery(remedy)
+def test_other_recoveries_are_no_outage(escalation: Escalation | None, verdict: str, matches: int) -> None:
+    finding = check_recovery(escalation)
     assert (finding.verdict, len(finding.expected)) == (verdict, matches)
 
 

@@ -144,15 +144,15 @@ def test_crashed_majority_is_reported_as_crash_not_divergence() -> None:
 
 
 @pytest.mark.parametrize(
-    ("silent_s", "restart_helps", "remedy"),
+    ("silent_s", "restart_helps", "escalation"),
     [(10, False, None), (30, False, "longer wait"), (math.inf, True, "restart"), (math.inf, False, "none")],
 )
-def test_recovery_records_the_step_that_helped(silent_s: float, restart_helps: bool, remedy: str | None) -> None:
+def test_recovery_records_the_step_that_helped(silent_s: float, restart_helps: bool, escalation: str | None) -> None:
     class SilentNode(SimulatedBackend):
         def status(self, node: str) -> NodeStatus | None:
             is_over = self.now_s > silent_s or (restart_helps and any(select(self.timeline, Killed)))
             return super().status(node) if is_over or node != "n2" else None
 
     backend = run_faults(Clients(at_s=0.5, for_s=1.5, number=2), kind=SilentNode, recovers=False)
-    assert [ended.remedy for ended in select(backend.timeline, RecoveryEnded)] == [remedy]
+    assert [ended.escalation for ended in select(backend.timeline, RecoveryEnded)] == [escalation]
     assert acknowledged_writes_survive(backend.evidence()).verdict is Verdict.VALID

@@ -3,7 +3,7 @@
 import pytest
 
 from bench.core.backoff import ABANDON_S, MAX_BACKOFF_S, backoff_end_s, backoff_periods
-from bench.core.case import Turn
+from bench.core.case import PlannedRound
 from bench.core.timeline import NoPacketDrops, Ready, Record, RoundEnded
 from faults.kinds import AnyFault, Crash, Cut, Delay, PowerLoss, Reset, Strand, Target
 from faults.links import CLIENT, Link, Mode
@@ -65,7 +65,9 @@ def test_cuts_of_one_link_add_up_unless_a_long_gap_separates_them(link: Link, si
 
 
 def test_cuts_of_different_rounds_do_not_add_up() -> None:
-    assert backoff_end_s(live(*active(CUT, 10, 20), RoundEnded(24, 0, Turn("first")), *active(CUT, 25, 35))) == 45
+    assert (
+        backoff_end_s(live(*active(CUT, 10, 20), RoundEnded(24, 0, PlannedRound("first")), *active(CUT, 25, 35))) == 45
+    )
 
 
 @pytest.mark.parametrize("links", [(LINK, LINK.reverse), (Link(CLIENT, "n1"),)])

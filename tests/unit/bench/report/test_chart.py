@@ -8,7 +8,7 @@ import xml.etree.ElementTree as ET
 
 import pytest
 
-from bench.core.case import Turn
+from bench.core.case import PlannedRound
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.operations import Operation, Outcome, Response
 from bench.core.timeline import (
@@ -305,7 +305,7 @@ def test_the_axis_skips_a_long_time_in_which_nothing_succeeds(middle: Response, 
 
 
 def test_rounds_are_numbered_and_an_outage_marks_the_one_in_which_it_began() -> None:
-    rounds = [RoundEnded(at_s + 1, at_s, Turn(name)) for at_s, name in enumerate("abc")]
+    rounds = [RoundEnded(at_s + 1, at_s, PlannedRound(name)) for at_s, name in enumerate("abc")]
     result = chart(*rounds, findings=(Finding("service_recovers", Verdict.OUTAGE, "no writes", 2.9, since_s=1.8),))
     shown = [(span.label, span.kind) for span in lanes(result, Group.ROUNDS)[""].spans]
     assert shown == [("1: a", "round"), ("2: b", "round suspect"), ("3: c", "round")]

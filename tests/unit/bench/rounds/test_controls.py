@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from bench.core.capabilities import NOT_SIMULATED
-from bench.core.case import Case, Settings, Turn
+from bench.core.case import Case, PlannedRound, Settings
 from bench.core.verdict import Verdict, Visibility
 from bench.rounds import ROUNDS
 from bench.runs.runner import Run, run_case
@@ -69,7 +69,7 @@ SAMPLE = {"weakest_majority[cut]", "power_loss", "conflicting_tails", "late_appe
 
 def play(name: str, control: Control, seed: int, runs: Path) -> Run:
     case = Case(
-        rounds=(Turn(name, seed),),
+        rounds=(PlannedRound(name, seed),),
         seed=seed,
         flaw=control.flaw,
         nodes=control.nodes,
@@ -97,7 +97,7 @@ def test_the_round_reaches_its_state_on_the_correct_node(name: str, nodes: int, 
 
 def test_no_snapshot_is_observed_on_a_node_that_takes_none(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("bench.rounds.Steering.compact", lambda *_: None)
-    case = Case(rounds=(Turn("tail_meets_snapshot"),), settings=SETTINGS, left_out=("snapshot",))
+    case = Case(rounds=(PlannedRound("tail_meets_snapshot"),), settings=SETTINGS, left_out=("snapshot",))
     (result,) = run_case(case, runs=tmp_path, world="simulated").coverage.results
     assert result.why_not_reached == "completed, but it was not observed that the log is compacted"
 

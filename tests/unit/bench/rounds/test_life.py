@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from bench.core.case import Case, LoadSize, Turn
+from bench.core.case import Case, LoadSize, PlannedRound
 from bench.core.operations import Outcome
 from bench.core.timeline import Killed, RecoveryEnded
 from bench.core.verdict import Verdict, Visibility
@@ -88,7 +88,7 @@ def write_rounds(folder: Path) -> Path:
 
 
 def case_of(*names: str, flaw: str | None = None) -> Case:
-    turns = tuple(Turn(name, seed) for seed, name in enumerate(names))
+    turns = tuple(PlannedRound(name, seed) for seed, name in enumerate(names))
     return Case(rounds=turns, flaw=flaw, workload="plain", settings=SETTINGS.with_profile("low-latency"))
 
 
@@ -98,7 +98,7 @@ def play(case: Case, folder: Path) -> Run:
 
 
 def test_a_case_survives_its_file_which_has_nothing_about_schedules() -> None:
-    turns = Turn("two_votes", 3), Turn("crash_while_serving[crash]", 4, "rename *")
+    turns = PlannedRound("two_votes", 3), PlannedRound("crash_while_serving[crash]", 4, "rename *")
     case = Case(rounds=turns, nodes=5, load=LoadSize(32, 0), left_out=("delay",), repeat=8, seed=9, system="etcd")
     assert Case.from_json(case.to_json()) == case
     assert json.loads(case.to_json()).keys().isdisjoint({"schedule", "rate_per_s", "retries", "flaw"})
@@ -129,7 +129,7 @@ def life(tmp_path_factory: pytest.TempPathFactory) -> Run:
 def test_a_passing_case_plays_every_repetition_even_after_a_missed_state(life: Run) -> None:
     assert life.verdict is Verdict.VALID, explain(life.stored)
     once = [("longer_log", ""), ("hopeless", "timed out waiting until two nodes lead")]
-    assert [(it.turn.name, it.missed) for it in life.coverage.rounds] == 2 * once
+    assert [(it.round.name, it.missed) for it in life.coverage.rounds] == 2 * once
     assert recheck(life.stored).agrees
 
 
@@ -189,7 +189,7 @@ def test_the_same_case_gives_the_same_run(tmp_path: Path) -> None:
 
 def test_the_first_violation_ends_the_repetitions(tmp_path: Path) -> None:
     run = play(case_of("harmless", FAILING, flaw="ack_on_append").repeated(20), tmp_path)
-    assert (run.verdict, [it.turn.name for it in run.coverage.rounds]) == (Verdict.INVALID, ["harmless", FAILING])
+    assert (run.verdict, [it.round.name for it in run.coverage.rounds]) == (Verdict.INVALID, ["harmless", FAILING])
 
 
 @pytest.mark.parametrize("name", long_except(["conflicting_tails"], ROUNDS))

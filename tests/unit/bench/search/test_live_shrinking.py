@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.core.case import Case, Turn
+from bench.core.case import Case, PlannedRound
 from bench.core.coverage import Coverage
 from bench.core.schedule import Schedule
 from bench.core.timeline import RoundEnded
@@ -23,7 +23,7 @@ from faults.kinds import Crash, Pause
 NODES = ("n1", "n2", "n3")
 FAULTS = (Pause(at_s=1, for_s=1, node="n1"), Crash(at_s=2, for_s=1, node="n2"), Pause(at_s=3, for_s=1, node="n3"))
 CASE = Case(schedule=Schedule(nodes=NODES, members=NODES, length_s=5, faults=FAULTS))
-TURNS = tuple(map(Turn, "abcdef"))
+TURNS = tuple(map(PlannedRound, "abcdef"))
 LOST_WRITE, OTHER_BUG = Finding("lost_write", Verdict.INVALID, ""), Finding("other", Verdict.CRASH, "")
 
 

@@ -11,7 +11,7 @@ from typing import cast
 import pytest
 
 from bench.commands.summary import summary_text
-from bench.core.case import Case, Turn
+from bench.core.case import Case, PlannedRound
 from bench.core.coverage import Coverage, RoundResult
 from bench.core.timeline import RoundEnded
 from bench.core.verdict import Finding, Verdict
@@ -26,8 +26,8 @@ from bench.search.worlds import Live
 
 ROUND, POINTS = "crash_while_serving[crash]", ("create log", "remove log")
 PLAYED = (
-    RoundEnded(2, 0, Turn(ROUND, 0, POINTS[0]), "", POINTS, (("the call came", True),)),
-    RoundEnded(5, 2, Turn(ROUND, 1, POINTS[1]), "no majority served", POINTS),
+    RoundEnded(2, 0, PlannedRound(ROUND, 0, POINTS[0]), "", POINTS, (("the call came", True),)),
+    RoundEnded(5, 2, PlannedRound(ROUND, 1, POINTS[1]), "no majority served", POINTS),
 )
 COVERAGE = Coverage(
     played=Counter(crash=3, pause=1),
@@ -67,10 +67,10 @@ def test_the_last_round_is_not_blamed_for_the_ending_or_for_other_rounds(
     search: Search, first: str, at_s: float, where: str, credited: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(Run, "stored", SimpleNamespace(report="report.html"))
-    coverage = Coverage(rounds=(RoundEnded(2, 0, Turn(first)), RoundEnded(5, 2, Turn(ROUND))))
+    coverage = Coverage(rounds=(RoundEnded(2, 0, PlannedRound(first)), RoundEnded(5, 2, PlannedRound(ROUND))))
     crash = Finding("check", Verdict.CRASH, "n2 exited", at_s)
     run = Run("try", Path(), (crash,), 0, None, coverage=coverage)
-    search.stored.append(Trial(Case(rounds=(Turn(first), Turn(ROUND))), crash, run=run))
+    search.stored.append(Trial(Case(rounds=(PlannedRound(first), PlannedRound(ROUND))), crash, run=run))
     summary = summarise(search, seconds=1)
     assert summary.violations[0].round == where
     assert [row.round for row in summary.rounds if row.found] == credited

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from bench.checkers import healthy_majority_is_available
 from bench.checkers.fault_coverage import coverage_of
-from bench.core.case import Turn
+from bench.core.case import PlannedRound
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome, Response
 from bench.core.timeline import (
@@ -71,7 +71,7 @@ def test_the_headline_names_the_anomaly(headline: str) -> None:
     assert finding.reason.startswith(headline)
 
 
-@pytest.mark.parametrize("healed", [RecoveryEnded(42, 40, None, "none"), RoundEnded(40, 0, Turn("last"))])
+@pytest.mark.parametrize("healed", [RecoveryEnded(42, 40, None, "none"), RoundEnded(40, 0, PlannedRound("last"))])
 def test_reads_after_the_last_fault_decide_whether_a_write_is_lost(healed: Record) -> None:
     split_brain = fresh_read(31, "old"), fresh_read(32, "new", node="n1")
     (finding,) = findings_of([OLD, NEW, *split_brain, fresh_read(41, "old")], healed)
@@ -88,7 +88,7 @@ def test_reads_after_the_last_fault_decide_whether_a_write_is_lost(healed: Recor
     ],
 )
 def test_one_read_in_an_unfinished_round_proves_no_lost_write(events: list[Record], name: str) -> None:
-    timeline = RoundEnded(28, 0, Turn("first")), *active(Pause("n2"), 29, 30.9), *events
+    timeline = RoundEnded(28, 0, PlannedRound("first")), *active(Pause("n2"), 29, 30.9), *events
     (finding,) = findings_of([OLD, NEW, fresh_read(31, "old")], *timeline)
     assert finding.reason.startswith(name)
 
@@ -106,7 +106,7 @@ def test_the_check_of_durability_does_not_lead_a_stale_read() -> None:
 
 def test_the_notes_leave_out_the_faults_of_earlier_rounds() -> None:
     loss = UnsyncedDataLost(13.3, "n2", "ext4", DataLoss(1, {"log": 76}))
-    rounds = RoundEnded(28, 0, Turn("first")), RoundEnded(32, 28, Turn("second"))
+    rounds = RoundEnded(28, 0, PlannedRound("first")), RoundEnded(32, 28, PlannedRound("second"))
     (finding,) = findings_of(STALE, loss, rounds[0], *active(Pause("n2"), 29, 30.11), rounds[1])
     assert ["paused" in note for note in finding.notes if "n2 was" in note or "power loss" in note] == [True]
 
@@ -136,7 +136,7 @@ def test_a_crash_is_named_after_its_innermost_exception(cause: str) -> None:
 
 def test_the_longest_outage_can_be_that_of_the_ending() -> None:
     history = (OLD, *(at(at_s, Put("k", "x"), NOT_KNOWN) for at_s in range(10, 30)), NEW)
-    timeline = Started(0, "n1"), RoundEnded(5, 0, Turn("first")), ScenarioEnded(40)
+    timeline = Started(0, "n1"), RoundEnded(5, 0, PlannedRound("first")), ScenarioEnded(40)
     seconds, where = coverage_of(Evidence(history, {}, timeline)).longest_outage
     assert (round(seconds), where) == (20, "the ending")
 
