@@ -14,9 +14,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 ROOT = Path(__file__).parents[1]
-PAGES = {
-    str(file.relative_to(ROOT)): file.read_text() for file in sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")])
-}
+PATTERNS = ("*.md", "docs/**/*.md", "examples/*.md", "examples/*/*.md", "findings/**/*.md")
+PAGES = {str(file.relative_to(ROOT)): file.read_text() for pattern in PATTERNS for file in sorted(ROOT.glob(pattern))}
 
 
 def pages_with(marker: str) -> list[str]:

@@ -84,6 +84,8 @@ def replay_command(
         if bug and bug.file.suffix == ".py":
             return _try_scenario(bug.file, world, version or bug.affected, tries, patience=patience, disk=disk)
         case, name, stored_visibility = find_case(str(bug.file) if bug else source, version, round_file)
+        if bug:
+            name = source
         case = case.with_patience(patience).with_disk(disk).repeated(repeat or case.repeat)
         chosen = world or ("live" if case.steps else None)
         prepared = prepare_world(chosen, case.system, name, visibility or stored_visibility, jobs, round_file)
@@ -124,7 +126,7 @@ def _try_case(out: Console, world: World, case: Case, tries: int) -> Iterator[Ru
 
 def _try_scenario(file: Path, world: str | None, system: str, tries: int, **options: Any) -> Iterator[Run]:
     refuse("is not for a scenario; leave it out", "--repeat", "--jobs", "--rounds", "--black-box", "--live-faults")
-    prepared = prepare_world(world, system, file.stem, Visibility.WHITE_BOX, None)
+    prepared = prepare_world(world, system, file.parent.name, Visibility.WHITE_BOX, None)
     for scenario in select_scenarios([str(file)]) * tries:
         with console(stderr=True).status(f"running on {system}"):
             run = run_scenario(scenario, runs=prepared.runs, world=prepared.NAME, system=system, **options)

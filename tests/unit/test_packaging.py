@@ -17,7 +17,7 @@ from bench.commands.main import cli
 from tests.docs import PAGES, ROOT
 
 PYPROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
-OWN = ("bench", "faults", "node", "tests", "tools")
+OWN = ("bench", "faults", "findings", "node", "tests", "tools")
 DISTRIBUTIONS = {"_pytest": "pytest", "nats": "nats-py", "toxiproxy": "toxiproxy-python"}
 """The distributions whose name is not that of their module."""
 
@@ -41,7 +41,7 @@ def declared_for(file: Path) -> set[str]:
             more = chain(PYPROJECT["dependency-groups"]["dev"], *extras.values())
         case ["bench", "systems", "shipped", system, *_]:
             more = extras.get(system.partition("_")[0], ())
-        case ["bench", "scenarios", "known_bugs", "third_party", name]:
+        case ["findings", "shared", name] | ["findings", name, _]:
             more = extras.get(name.partition("_")[0], ())
         case ["bench", "search", "dask_cluster.py"]:
             more = extras["campaign"]

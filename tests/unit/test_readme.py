@@ -10,8 +10,6 @@ from click.testing import CliRunner
 
 from bench.commands.main import COMMANDS, cli
 from bench.core.case import PROFILES
-from bench.runs import case_file
-from bench.scenarios.known_bugs import THIRD_PARTY_BUGS
 from bench.systems import find_system
 from bench.workloads import WORKLOADS
 from tests.docs import PAGES, ROOT, commands, missing_lines, pages_with, write_files
@@ -43,7 +41,7 @@ def test_documented_options_exist() -> None:
 @pytest.mark.parametrize("page", PAGES)
 def test_links_and_paths_exist(page: str) -> None:
     links = [(ROOT / page).parent / link for link in re.findall(r"\]\((?!http)([^)#]+)", PAGES[page])]
-    paths = [ROOT / path for path in re.findall(r"[` ]((?:bench|faults|node|tests)/[\w/.*]*)", PAGES[page])]
+    paths = [ROOT / path for path in re.findall(r"[` ]((?:bench|faults|findings|node|tests)/[\w/.*]*)", PAGES[page])]
     assert [path for path in links + paths if not (path.exists() or any(path.parent.glob(path.name)))] == []
 
 
@@ -68,12 +66,3 @@ def test_examples_print_what_is_shown(page: str, tmp_path: Path, monkeypatch: py
 def test_the_example_database_supports_reads_and_writes(page: str, tmp_path: Path) -> None:
     write_files(page, tmp_path)
     assert find_system(str(tmp_path / "mydb.toml")).why_unsupported("put") is None
-
-
-def test_every_third_party_bug_has_a_page() -> None:
-    assert [name for name in THIRD_PARTY_BUGS if f"({name}.md)" not in PAGES["docs/found/README.md"]] == []
-
-
-def test_the_cases_beside_the_pages_load() -> None:
-    systems = {case_file.read(file).system for file in ROOT.glob("docs/found/*/*.json")}
-    assert {find_system(str(ROOT / system)).why_unsupported("terms") for system in systems} == {None}

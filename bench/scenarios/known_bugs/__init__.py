@@ -1,7 +1,9 @@
-"""Bugs from real systems, seeded into the bundled node, each with a small case that triggers it.
+"""The bugs that `bugs` lists: those seeded into the bundled node, and those of third-party systems.
 
-catalogue.toml lists them, `node.flaws` has the broken code, and cases/ has the cases, which `explore` found and shrank.
-third_party/ has cases for bugs in unmodified releases of third-party systems.
+A seeded bug is modelled on a bug of a real system. catalogue.toml lists them, `node.flaws` has the broken code, and
+cases/ has a small case for each, which `explore` found and shrank.
+
+A third-party bug is in an unmodified release. The repository's findings/ has its case or scenario.
 """
 
 import tomllib
@@ -33,7 +35,19 @@ class ThirdPartyBug(NamedTuple):
     fixed: str = ""
 
 
+def _findings_folder() -> Path:
+    root = FOLDER.parents[2]
+    installed = root / "raft_bench/findings"  # pyproject.toml puts it there in a wheel.
+    return installed if installed.exists() else root / "findings"
+
+
+def _case_or_scenario(folder: Path) -> Path:
+    case = folder / "case.json"
+    return case if case.exists() else folder / "scenario.py"
+
+
+FINDINGS = _findings_folder()
 THIRD_PARTY_BUGS = {
-    name: ThirdPartyBug(next(FOLDER.glob(f"third_party/{name}.*")), **fields)
-    for name, fields in tomllib.loads((FOLDER / "third_party/catalogue.toml").read_text(encoding="utf-8")).items()
+    name: ThirdPartyBug(_case_or_scenario(FINDINGS / name), **fields)
+    for name, fields in tomllib.loads((FINDINGS / "catalogue.toml").read_text(encoding="utf-8")).items()
 }

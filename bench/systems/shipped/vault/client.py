@@ -26,7 +26,7 @@ def init(url: str, fields: dict[str, str]) -> None:
 
 
 def started(url: str, fields: dict[str, str]) -> None:
-    """Unseal the node. One that is joining must get the key only once: see docs/found/vault_unseal.md."""
+    """Unseal the node. One that is joining must get the key only once: see findings/vault_unseal/README.md."""
     status, sent = call(url, "GET", "sys/seal-status"), Path(fields["folder"], "joining")
     if status["sealed"] and (fields["unseal"] == "repeat" or not sent.exists()):
         key = json.loads(Path(fields["shared"], "keys.json").read_text())["keys"][0]

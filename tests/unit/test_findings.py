@@ -1,0 +1,48 @@
+"""The list, the catalogue and the folders of findings/ agree, and every case and scenario loads."""
+
+import re
+
+import pytest
+
+from bench.runs import case_file
+from bench.runs.scenario_files import select_scenarios
+from bench.scenarios.known_bugs import THIRD_PARTY_BUGS
+from bench.systems import is_shipped
+from tests.docs import PAGES, ROOT
+
+FINDINGS = ROOT / "findings"
+FILES = [file for file in FINDINGS.glob("*/*") if file.is_file() and file.parent.name != "shared"]
+CASES = sorted(file.parent.name for file in FILES if file.name == "case.json")
+SCENARIOS = sorted(file.parent.name for file in FILES if file.name == "scenario.py")
+
+
+def test_the_list_has_one_row_for_each_folder() -> None:
+    tables = PAGES["findings/README.md"].partition("## What has been searched")[0]
+    listed = re.findall(r"(?m)^\| [^|]+ \| \[[^|]+?\]\((\w+)/README\.md\)", tables)
+    assert sorted(listed) == sorted({file.parent.name for file in FILES})
+
+
+def test_the_files_have_uniform_names() -> None:
+    uniform = re.compile(r"README\.md|case\.json|scenario\.py|reproduce\w*\.(sh|py)|Reproduce\.java")
+    assert [file for file in FILES if not uniform.fullmatch(file.name)] == []
+
+
+def test_every_catalogued_bug_has_its_file() -> None:
+    assert [name for name, bug in THIRD_PARTY_BUGS.items() if bug.file not in FILES] == []
+
+
+def test_a_case_or_scenario_outside_the_catalogue_has_its_command_on_the_page() -> None:
+    for name in {*CASES, *SCENARIOS} - THIRD_PARTY_BUGS.keys():
+        command = rf"findings/{name}/(case\.json|scenario\.py) --system examples/"
+        assert re.search(command, PAGES[f"findings/{name}/README.md"]), name
+
+
+@pytest.mark.parametrize("name", CASES)
+def test_a_case_loads_and_names_a_shipped_system_or_an_example(name: str) -> None:
+    system = case_file.read(FINDINGS / name / "case.json").system
+    assert is_shipped(system) or (ROOT / system / "system.toml").exists()
+
+
+@pytest.mark.parametrize("name", SCENARIOS)
+def test_a_scenario_loads(name: str) -> None:
+    assert len(select_scenarios([str(FINDINGS / name / "scenario.py")])) == 1
