@@ -4,12 +4,13 @@ import itertools
 import statistics
 import tempfile
 import time
-from collections.abc import Callable, Generator, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, closing, contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
 from bench.core.case import Plan
+from bench.core.evidence import TraceRecord
 from bench.core.operations import Operation
 from bench.core.workload import OpGenerator, Rate
 from bench.live.backend import LiveCluster
@@ -22,9 +23,20 @@ from faults.kinds import Crash, Pause
 from faults.links import Mode
 
 WARM_UP_WRITES = 50
+"""The number of writes before a measurement begins."""
 DEADLINE_S = 60.0
-PROBES, PROBE_RATE, MIN_TIMEOUT_S = 8, Rate(0.02), 0.05
-"""The clients that measure an outage. They give up early: a node may hold a write for seconds, and serve the next."""
+"""The longest start or failover that is measured."""
+PROBES = 8
+"""The number of clients that measure an outage."""
+PROBE_RATE = Rate(0.02)
+"""The pause between the writes of such a client."""
+TIMEOUT_LATENCIES = 4
+"""Their timeout, in median latencies. It is short because a node may hold a write for seconds, and serve the next."""
+MIN_TIMEOUT_S = 0.05
+"""The lower bound of that timeout."""
+THROUGHPUT_CLIENTS = 64
+KEY_COUNT = 1000
+VALUE = "x" * 100
 
 Fault = Callable[[LiveCluster, str], AbstractContextManager[object]]
 Samples = Generator[float, None, None]
@@ -56,11 +68,18 @@ def election(cluster: LiveCluster, fault: Fault) -> Samples:
             old = cluster.wait_for_leader()
             since_s = _lose_leader(cluster, fault)[0]
             traces = cluster.backend.recording.evidence().traces
-            records = [event for node in traces if node != old for event in traces[node] if event["at_s"] >= since_s]
-            new_terms = {event["term"] for event in records if event.get("role") == "Leader"}
-            campaign_s = min(event["at_s"] for event in records if event.get("role") in ("PreCandidate", "Candidate"))
-            commit_s = min(event["at_s"] for event in records if event.get("entry_term") in new_terms)
-            yield 1000 * (commit_s - campaign_s)
+            yield 1000 * _election_s(traces, old, since_s)
+
+
+def _election_s(traces: Mapping[str, Sequence[TraceRecord]], old_leader: str, since_s: float) -> float:
+    records: list[TraceRecord] = []
+    for node, trace in traces.items():
+        if node != old_leader:
+            records += (record for record in trace if record["at_s"] >= since_s)
+    new_terms = {record["term"] for record in records if record.get("role") == "Leader"}
+    campaign_s: float = min(record["at_s"] for record in records if record.get("role") in ("PreCandidate", "Candidate"))
+    commit_s: float = min(record["at_s"] for record in records if record.get("entry_term") in new_terms)
+    return commit_s - campaign_s
 
 
 def start(cluster: LiveCluster, _: Fault) -> Samples:
@@ -77,8 +96,8 @@ def writes(cluster: LiveCluster, _: Fault) -> Samples:
 
 
 def throughput(cluster: LiveCluster, _: Fault) -> Samples:
-    """Yield the acknowledged writes per second, with 64 concurrent clients."""
-    with cluster, closing(_leader_writes(cluster, clients=64)) as done:
+    """Yield the acknowledged writes per second, with `THROUGHPUT_CLIENTS` concurrent clients."""
+    with cluster, closing(_leader_writes(cluster, clients=THROUGHPUT_CLIENTS)) as done:
         until_s = next(done).completed_s
         while True:
             until_s += 1
@@ -106,9 +125,10 @@ def sample_interleaved(
 ) -> Generator[tuple[Plan, float], None, None]:
     """Yield `trials` samples for each plan. `server` is the Toxiproxy binary. Raises UserError if a cluster fails."""
     for done in range(0, trials, measurement.trials_per_cluster):
+        count = min(measurement.trials_per_cluster, trials - done)
         for plan in plans:
             with _new_cluster(plan, server) as cluster, closing(measurement.sample(cluster, fault)) as samples:
-                for sample in itertools.islice(samples, min(measurement.trials_per_cluster, trials - done)):
+                for sample in itertools.islice(samples, count):
                     yield plan, sample
 
 
@@ -124,9 +144,11 @@ def _lose_leader(cluster: LiveCluster, fault: Fault) -> list[float]:
     cluster.wait_until_converged()
     with closing(_leader_writes(cluster, PROBES)) as warm_up:
         latency_s = statistics.median(op.completed_s - op.invoked_s for op in itertools.islice(warm_up, PROBES))
-    with _writing(cluster, cluster.nodes, PROBES, PROBE_RATE, max(MIN_TIMEOUT_S, 4 * latency_s)) as done:
+    timeout_s = max(MIN_TIMEOUT_S, TIMEOUT_LATENCIES * latency_s)
+    with _writing(cluster, cluster.nodes, PROBES, PROBE_RATE, timeout_s) as done:
         cluster.wait_until(lambda: sum(op.ok for op in done) >= WARM_UP_WRITES, "the clients are served")
-        leader, before_s = cluster.wait_for_leader(), max(op.completed_s for op in done if op.ok)
+        leader = cluster.wait_for_leader()
+        before_s = max(op.completed_s for op in done if op.ok)
         with fault(cluster, leader):
             injected_s = cluster.now_s
             cluster.wait_until(
@@ -154,13 +176,17 @@ def _writing(
     cluster: LiveCluster, nodes: Sequence[str], clients: int, rate: Rate, timeout_s: float = 0
 ) -> Iterator[list[Operation]]:
     """Run writers during the block, and yield the growing list of their operations."""
+    cluster.backend.require("single_writes")
+    write = default_workload(cluster.backend).write
+    numbers = itertools.count()
+    done: list[Operation] = []
 
     def writer() -> OpGenerator:
-        while write:
-            done.append((yield write(f"k{next(numbers) % 1000}", "x" * 100)))
+        assert write is not None  # The workload has `single_writes`.
+        while True:
+            operation = yield write(f"k{next(numbers) % KEY_COUNT}", VALUE)
+            done.append(operation)
 
-    cluster.backend.require("single_writes")
-    write, numbers, done = default_workload(cluster.backend).write, itertools.count(), list[Operation]()
     workers = cluster.backend.workers([writer() for _ in range(clients)], nodes, rate, timeout_s)
     workers.start(at_once=True)
     try:

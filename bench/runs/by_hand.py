@@ -51,11 +51,6 @@ def _derive_case(run: StoredRun, findings: store.Findings) -> Case | None:
     steps = derive_steps(run.evidence(), plan, shown_s)
     if not steps:
         return None
-    workloads = (
-        name
-        for name, workload in WORKLOADS.items()
-        if set(map(checking.name_of, workload.checks)) <= {*manifest.checks}
-    )
     return Case(
         steps=steps,
         nodes=len(plan.members),
@@ -63,8 +58,16 @@ def _derive_case(run: StoredRun, findings: store.Findings) -> Case | None:
         system=plan.system,
         flaw=plan.flaw,
         settings=plan.settings,
-        workload=next(workloads, OWN),
+        workload=_workload_name(manifest),
     )
+
+
+def _workload_name(manifest: Manifest) -> str:
+    """Return the name of the first workload whose checks the run has."""
+    for name, workload in WORKLOADS.items():
+        if all(checking.name_of(check) in manifest.checks for check in workload.checks):
+            return name
+    return OWN
 
 
 def as_test(run: StoredRun) -> str:
@@ -95,7 +98,9 @@ def _test_name(violation: Finding | None) -> str:
         return f"no {violation.verdict}"
     if violation.anomaly:
         return f"no {violation.anomaly.name.lower()}"
-    return "history is linearizable" if violation.check == linearizable.__name__ else violation.rule or violation.check
+    if violation.check == linearizable.__name__:
+        return "history is linearizable"
+    return violation.rule or violation.check
 
 
 def _marker(case: Case, manifest: Manifest) -> dict[str, object]:

@@ -23,6 +23,7 @@ def load(file: Path, system: str | None = None) -> Case:
 
 
 def _trusted(case: Case, file: Path, system: str | None) -> Case:
+    """Return the case on `system`. Raises UserError if it would run code that is neither shipped nor in `system`."""
     named = versions_of(system) if system else []
     for step in case.steps:
         if isinstance(step, SetVersion) and not (is_shipped(step.system) or step.system in named):
@@ -61,11 +62,12 @@ def find(source: str, system: str | None, runs: Path) -> tuple[Case, str, Visibi
     else:
         run = store.find(runs, source)
         file = run.folder / store.CASE
-        if not file.exists() and run.manifest.kind is RunKind.UP:
-            return _trusted(by_hand.case_of(run), run.folder, system), run.manifest.name, run.manifest.visibility
         if not file.exists():
-            raise UserError(f"{source} has no case file; `show {source}` prints the command that repeats it")
-    if not (file.parent / store.HISTORY).exists():
+            if run.manifest.kind is not RunKind.UP:
+                raise UserError(f"{source} has no case file; `show {source}` prints the command that repeats it")
+            case = _trusted(by_hand.case_of(run), run.folder, system)
+            return case, run.manifest.name, run.manifest.visibility
+    if not (file.parent / store.HISTORY).exists():  # The file is not in a run's folder.
         return load(file, system), file.stem, Visibility.WHITE_BOX
     manifest = store.read(file.parent).manifest
     return load(file, system), manifest.name, manifest.visibility

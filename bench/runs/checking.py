@@ -82,14 +82,19 @@ def checks_for_scenario(own: Iterable[Check], visibility: Visibility, workload: 
     """
     own = tuple(own)
     coverage = some_fault_hit if some_fault_hit in own else faults_hit
-    checks = (*SAFETY, *(workload.all_checks if workload else ()), *NODE_CHECKS, *own, coverage, no_bench_failure)
-    return tuple(it for it in dict.fromkeys(checks) if visibility is not Visibility.BLACK_BOX or it not in TRACE_CHECKS)
+    workload_checks = workload.all_checks if workload else ()
+    checks = dict.fromkeys((*SAFETY, *workload_checks, *NODE_CHECKS, *own, coverage, no_bench_failure))
+    if visibility is Visibility.BLACK_BOX:
+        return tuple(check for check in checks if check not in TRACE_CHECKS)
+    return tuple(checks)
 
 
 def applicable(checks: tuple[Check, ...], system: Provider) -> tuple[Check, ...]:
     """Return a scenario's checks, without the groups for linearizable keys if the system has another workload."""
-    has_other = supported_workloads(system) and any(map(system.why_unsupported, PLAIN))
-    return tuple(it for it in checks if it not in CLIENTS) if has_other and {*CONSISTENCY} <= {*checks} else checks
+    has_other_workload = supported_workloads(system) and any(system.why_unsupported(need) for need in PLAIN)
+    if has_other_workload and set(CONSISTENCY) <= set(checks):
+        return tuple(check for check in checks if check not in CLIENTS)
+    return checks
 
 
 def workload_of(checks: Collection[Check], system: Provider) -> Workload | None:
@@ -98,9 +103,12 @@ def workload_of(checks: Collection[Check], system: Provider) -> Workload | None:
     Returns None if the system serves no workload, and only the user's checks apply to the history.
     """
     default = default_workload(system)
-    has_own = any(name_of(check).startswith(USER_PREFIX) for check in checks) and not supported_workloads(system)
-    named = (it for it in (default, *supported_workloads(system), *WORKLOADS.values()) if {*checks} & {*it.all_checks})
-    return next(named, None if has_own else default)
+    supported = supported_workloads(system)
+    for workload in (default, *supported, *WORKLOADS.values()):
+        if set(checks) & set(workload.all_checks):
+            return workload
+    has_user_check = any(name_of(check).startswith(USER_PREFIX) for check in checks)
+    return None if has_user_check and not supported else default
 
 
 def check_all(checks: Iterable[Check], evidence: Evidence, run: RunCheck | None = None) -> tuple[Finding, ...]:
@@ -112,12 +120,12 @@ def check_all(checks: Iterable[Check], evidence: Evidence, run: RunCheck | None 
         *check_obligations(evidence),
         *too_few_successes(evidence),
         *_other_workloads(evidence, checks),
-        *(Finding(it.interface, Verdict.SKIPPED, it.effect) for it in evidence.records(NotFollowed)),
+        *(Finding(record.interface, Verdict.SKIPPED, record.effect) for record in evidence.records(NotFollowed)),
         *without_packet_drops(evidence),
         *unreached_rounds(evidence),
     )
     if any(finding.check == liveness.CHECK and finding.verdict is Verdict.OUTAGE for finding in findings):
-        _, *other_kinds = liveness.outages_by_kind(evidence)
+        _, *other_kinds = liveness.outages_by_kind(evidence)  # The check has reported the first kind.
         findings += tuple(replace(finding, detected_by=Visibility.BLACK_BOX) for finding in other_kinds)
     return tuple(with_notes(finding, evidence) for finding in with_consequences(findings, evidence))
 
@@ -145,6 +153,7 @@ def name_of(check: Check) -> str:
 
 
 def find(name: str, own: Iterable[Check] = ()) -> Check | None:
+    """Return the check with this stored name: a built-in one, or one of the user's `own`."""
     return BUILT_IN_CHECKS.get(name) or next((check for check in own if name_of(check) == name), None)
 
 
@@ -155,10 +164,12 @@ def finding_of(error: ViolationError, now_s: float) -> Finding:
 
 
 def _other_workloads(evidence: Evidence, checks: Collection[Check]) -> Iterator[Finding]:
-    """Check the requests of further workloads than the one that has one of the checks. Those had no final reads."""
-    checked = [it for it in WORKLOADS.values() if any(check in checks for check in it.all_checks)]
+    """Check the requests of workloads that `checks` do not cover. The ending sent no final reads for those."""
+    checked = [workload for workload in WORKLOADS.values() if any(check in checks for check in workload.all_checks)]
+    if not checked:
+        return
     covered = tuple(kind for workload in checked for kind in workload.request_types)
-    unchecked = {type(op.request) for op in evidence.history if checked and not isinstance(op.request, covered)}
+    unchecked = {type(op.request) for op in evidence.history if not isinstance(op.request, covered)}
     for workload in WORKLOADS.values():
         if unchecked.intersection(workload.request_types):
             unchecked.difference_update(workload.request_types)
@@ -186,6 +197,11 @@ def run_check(check: Check, evidence: Evidence) -> Finding:
     return finding
 
 
+def run_unguarded(check: Check, evidence: Evidence) -> Finding:
+    """Run the check without a time limit of its own, and let its exceptions pass."""
+    return check(evidence)
+
+
 @dataclass(frozen=True)
 class Recheck:
     """The findings from checking a stored run again, and the original ones."""
@@ -206,12 +222,12 @@ class Recheck:
 def recheck(run: StoredRun, own: Iterable[Check] = ()) -> Recheck:
     """Repeat a stored run's offline checks, taking user checks from `own`. Raises UserError."""
     stored = run.findings()
-    online = (DID_NOT_END,) if stored is None else stored.online
-    if stored is not None and stored.all and not stored.offline:  # It was skipped.
+    if stored is not None and stored.all and not stored.offline:  # The run was skipped.
         return Recheck(stored, stored)
     unused = list(own)
     checks = [_take(name, unused) for name in run.manifest.checks]
     if run.manifest.kind is not RunKind.UP:
+        online = (DID_NOT_END,) if stored is None else stored.online
         return Recheck(Findings(online=online, offline=check_all(checks, run.evidence())), stored)
     state = run.state
     run_one = partial(_run_without_ending, is_running=state is RunState.RUNNING)
@@ -220,7 +236,7 @@ def recheck(run: StoredRun, own: Iterable[Check] = ()) -> Recheck:
 
 
 def _run_without_ending(check: Check, evidence: Evidence, *, is_running: bool) -> Finding:
-    """Run a check on a run by hand. One that cannot decide for lack of an ending counts as not tested."""
+    """Run a check on a run by hand. A check that cannot decide for lack of an ending counts as not tested."""
     finding = run_check(check, evidence)
     if finding.verdict is not Verdict.UNKNOWN or finding.rule == CRASHED:
         return finding
@@ -233,10 +249,14 @@ def _run_without_ending(check: Check, evidence: Evidence, *, is_running: bool) -
 
 
 def _take(name: str, unused: list[Check]) -> Check:
-    """Return the named check, and remove it from `unused` if it is there. One that is missing reports UNKNOWN."""
-    check, bare_name = find(name, unused), name.removeprefix(USER_PREFIX)
+    """Return the named check, and remove it from `unused` if it is there. A missing check reports UNKNOWN."""
+    check = find(name, unused)
     if check in unused:
         unused.remove(check)
-    hint = "pass its file with --scenarios, or its description with --system"
-    reason = f"there is no such check; {hint if bare_name != name else 'this version of the bench lacks it'}"
-    return check or (lambda _: Finding(bare_name, Verdict.UNKNOWN, reason))
+    if check is not None:
+        return check
+    if name.startswith(USER_PREFIX):
+        hint = "pass its file with --scenarios, or its description with --system"
+    else:
+        hint = "this version of the bench lacks it"
+    return lambda _: Finding(name.removeprefix(USER_PREFIX), Verdict.UNKNOWN, f"there is no such check; {hint}")

@@ -14,7 +14,9 @@ from faults.processes.signals import preserving_interrupt
 
 def play(cluster: SimulatedCluster, case: Case, visibility: Visibility) -> tuple[Finding, ...]:
     """Run the case on a cluster built from its plan, and return its findings. A violated invariant ends the run."""
-    backend, workload, raised = cluster.backend, WORKLOADS[case.workload], []
+    backend = cluster.backend
+    workload = WORKLOADS[case.workload]
+    raised: list[Finding] = []
     try:
         with preserving_interrupt(), cluster.opened():
             Nemesis(cluster, case).play()
@@ -27,4 +29,4 @@ def play(cluster: SimulatedCluster, case: Case, visibility: Visibility) -> tuple
     checks = list(checking.checks_for_scenario([some_fault_hit], visibility, workload))
     if visibility is Visibility.WHITE_BOX:
         checks.remove(traces_follow_raft)  # Its rules were checked during the run.
-    return (*raised, *checking.check_all(checks, evidence, run=lambda check, evidence: check(evidence)))
+    return (*raised, *checking.check_all(checks, evidence, checking.run_unguarded))

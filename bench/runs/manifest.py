@@ -108,7 +108,8 @@ def code_digest() -> str:
     """Return a digest of the sources, which identifies the version of the bench."""
     digest = hashlib.blake2b(digest_size=8)
     for package in SOURCES:
-        for file in sorted(file for pattern in ("*.py", "system.toml") for file in (ROOT / package).rglob(pattern)):
+        folder = ROOT / package
+        for file in sorted([*folder.rglob("*.py"), *folder.rglob("system.toml")]):
             content = file.read_bytes()
             digest.update(f"{file.relative_to(ROOT)} {len(content)}\n".encode() + content)
     return digest.hexdigest()

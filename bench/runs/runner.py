@@ -2,8 +2,8 @@
 
     start the cluster -> play the scenario -> recover -> stop the cluster -> collect evidence -> check -> store
 
-`_run` implements these steps. A scenario wraps the rounds or the schedule of a case. Errors, such as a node
-that does not start, make the run UNKNOWN, so that later runs continue. Only Ctrl-C and a full disk raise exceptions.
+`_run` implements these steps. A case is played as a scenario (`_as_scenario`). Errors, such as a node that does not
+start, make the run UNKNOWN, so that later runs continue. Only Ctrl-C and a full disk raise exceptions.
 """
 
 import math
@@ -26,7 +26,7 @@ from bench.cluster import Cluster
 from bench.cluster.nemesis import Nemesis
 from bench.cluster.recovery import Recovery
 from bench.core import event_listing
-from bench.core.case import Case
+from bench.core.case import Case, Settings
 from bench.core.coverage import Coverage
 from bench.core.errors import DidNotStartError, NodeCrashedError, UnsupportedError, ViolationError, WaitTimeoutError
 from bench.core.operations import Outcome
@@ -49,6 +49,7 @@ from bench.scenarios import SCENARIOS
 from bench.scenarios.registry import LIMIT_S, Scenario
 from bench.simulated.backend import SimulatedCluster, observer_for
 from bench.systems import BUILT_IN, find_system
+from bench.systems.protocol import System
 from bench.workloads import find_workload, needs_of
 from faults.disk.data_loss import DiskModel
 from faults.errors import DISK_FULL_ERRNOS, UserError
@@ -58,12 +59,20 @@ from faults.processes.signals import preserving_interrupt
 
 START_STOP_LIMIT_S = 120.0
 """The time limit for starting a cluster, and again for stopping it."""
+SCHEDULE_SLACK = 3
+"""A case may take this many times the length of its schedule, because real processes can fall behind."""
+ROUNDS_PER_LIMIT = 10
+"""A case gets its time limit once more for this many rounds."""
 MAX_PENDING_SHOWN = 5
+"""The number of pending operations that the finding for a violated invariant cites."""
 LEFT_OUT = "left out"
 """The `rule` of the finding for the faults of a case that the cluster cannot inject."""
-TIME_LIMIT, FAILED_WAIT = "time limit", "wait"
+TIME_LIMIT = "time limit"
+"""The `rule` of an outcome whose scenario, start or stop exceeded its time limit."""
+FAILED_WAIT = "wait"
+"""The `rule` of an outcome whose scenario waited for a state in vain."""
 NEVER_SERVED = "never served"
-"""Values of an outcome's `rule`."""
+"""The `rule` of an outcome whose cluster never served the load of its rounds."""
 
 OnFailure = Callable[[Cluster, Finding], None]
 
@@ -90,7 +99,8 @@ class Run:
         if violation := first_violation(self.findings):
             return violation
         candidates = [finding for finding in self.findings if finding.verdict is self.verdict]
-        return next((finding for finding in candidates if finding.check == no_bench_failure.__name__), candidates[0])
+        bench_failures = [finding for finding in candidates if finding.check == no_bench_failure.__name__]
+        return (bench_failures or candidates)[0]
 
     @property
     def fingerprint(self) -> Fingerprint | None:
@@ -135,42 +145,52 @@ def prepare(
     disk: DiskModel | None = None,
 ) -> tuple[Scenario, Manifest, list[Finding]]:
     """Adapt the scenario to the system. Return it with its manifest, and a finding for each check that is skipped."""
-    check_unsupported(adapter := find_system(system))
+    adapter = find_system(system)
+    check_unsupported(adapter)
     if patience is None and scenario.settings.patience == 1:
         patience = adapter.patience
-    scenario = replace(scenario, settings=scenario.settings.with_patience(patience).with_disk(disk))
-    scenario = replace(scenario, checks=checking.applicable(scenario.checks, adapter))
+    settings = scenario.settings.with_patience(patience).with_disk(disk)
+    scenario = replace(scenario, settings=settings, checks=checking.applicable(scenario.checks, adapter))
+
     why_no_traces = adapter.why_unsupported("traces")
     visibility = Visibility.BLACK_BOX if why_no_traces else Visibility.WHITE_BOX
-    checks = checking.checks_for_scenario(scenario.checks, visibility, checking.workload_of(scenario.checks, adapter))
+    workload = checking.workload_of(scenario.checks, adapter)
+    checks = checking.checks_for_scenario(scenario.checks, visibility, workload)
+    wanted = dict.fromkeys((*SAFETY, *scenario.checks))
+    dropped = [checking.name_of(check) for check in wanted if check not in checks]
+    skipped = [Finding(name, Verdict.SKIPPED, str(why_no_traces)) for name in dropped]
+
+    size = nodes or len(adapter.roles) or max(scenario.nodes, adapter.nodes)
     manifest = Manifest(
         kind=RunKind.SCENARIO,
         name=scenario.name,
         file=str(scenario.file.absolute()) if scenario.file else None,
         world=world,
-        plan=scenario.plan(
-            nodes or len(adapter.roles) or max(scenario.nodes, adapter.nodes),
-            profile=profile,
-            seed=seed,
-            system=system,
-            flaw=flaw,
-        ),
+        plan=scenario.plan(size, profile=profile, seed=seed, system=system, flaw=flaw),
         profile=profile,
         nodes=nodes,
         limit_s=limit_s,
         checks=tuple(map(checking.name_of, checks)),
         visibility=visibility,
-        version=adapter.find_version(),
-        leases=adapter.why_unsupported("lease") is None,
-        guarantees=dict(adapter.guarantees),
-        expected=adapter.expected,
+        **_system_fields(adapter),
     )
-    dropped = (check for check in dict.fromkeys((*SAFETY, *scenario.checks)) if check not in checks)
-    skipped = [Finding(checking.name_of(check), Verdict.SKIPPED, str(why_no_traces)) for check in dropped]
-    scenario = replace(
-        scenario, checks=checks, limit_s=limit_s or scenario.limit_s * max(1, scenario.settings.patience)
-    )
+    scenario = replace(scenario, checks=checks, limit_s=limit_s or _extended(scenario.limit_s, settings))
     return scenario, manifest, skipped
+
+
+def _system_fields(adapter: System) -> dict[str, Any]:
+    """Return the fields of a manifest that describe the system."""
+    return {
+        "version": adapter.find_version(),
+        "leases": adapter.why_unsupported("lease") is None,
+        "guarantees": dict(adapter.guarantees),
+        "expected": adapter.expected,
+    }
+
+
+def _extended(limit_s: float, settings: Settings) -> float:
+    """Return the time limit multiplied by the patience. A patience below 1 does not shorten it."""
+    return limit_s * max(1, settings.patience)
 
 
 def run_case(
@@ -190,9 +210,10 @@ def run_case(
     `budget` of a search, the run stores only the rounds that it has played. Raises UserError for an unknown round.
     """
     known = known_rounds(round_file)
-    for unknown in sorted({turn.name for turn in case.rounds} - known.keys()):
-        raise UserError(f"there is no round {unknown!r}; see `list --all`, or pass its file with --rounds")
-    check_unsupported(adapter := find_system(case.system))
+    if unknown := {planned.name for planned in case.rounds} - known.keys():
+        raise UserError(f"there is no round {min(unknown)!r}; see `list --all`, or pass its file with --rounds")
+    adapter = find_system(case.system)
+    check_unsupported(adapter)
     workload = find_workload(case.workload, adapter)
     if adapter.why_unsupported("traces") is not None:
         visibility = Visibility.BLACK_BOX
@@ -207,24 +228,19 @@ def run_case(
         plan=case.plan,
         checks=tuple(map(checking.name_of, checks)),
         visibility=visibility,
-        version=adapter.find_version(),
-        leases=adapter.why_unsupported("lease") is None,
-        guarantees=dict(adapter.guarantees),
-        expected=adapter.expected,
+        **_system_fields(adapter),
     )
     with Recording(runs, manifest) as recording:
         cluster = new_cluster(recording)
         case, skipped = _without_unmet_needs(case, cluster, world)
         recording.store_case(case)
-        scenario = _as_scenario(case, workload, name, checks)
-        if case.steps:
-            scenario = _with_steps(scenario, case)
+        scenario = _as_scenario(case, workload, name, checks, known, budget)
         if case.rounds:
-            scenario = _with_rounds(scenario, case, known, budget)
             # Intercepting every write is slow and needs a restart, so only a case that asks for it fills a disk.
-            cluster.backend.left_out = {*case.left_out, "full_disk"} - {*scenario.needs}
+            cluster.backend.left_out = {*case.left_out, "full_disk"} - set(scenario.needs)
         if budget and budget.progress:
-            cluster.timeline.listeners.append(partial(_show_slow_start, cluster, budget.progress / str(case.seed)))
+            progress = budget.progress / str(case.seed)
+            cluster.timeline.listeners.append(partial(_show_slow_start, cluster, progress))
         run = _run(scenario, cluster, recording, skipped)
         if budget and run.coverage.rounds:
             recording.store_case(run.as_played(case))
@@ -239,6 +255,7 @@ def _show_slow_start(cluster: Cluster, progress: Path, record: Record) -> None:
 
 
 def _without_unmet_needs(case: Case, cluster: Cluster, world: str) -> tuple[Case, list[Finding]]:
+    """Return the case without the faults that the cluster cannot inject, and the findings that list them."""
     unmet = unmet_needs(cluster, case.needs)
     skipped = [_skipped_faults(case, need, reason) for need, reason in unmet.items()]
     retries = case.retries and cluster.backend.supports("deduplication")
@@ -249,31 +266,72 @@ def _without_unmet_needs(case: Case, cluster: Cluster, world: str) -> tuple[Case
     return case, skipped
 
 
-def _with_steps(scenario: Scenario, case: Case) -> Scenario:
-    waits_s = sum(step.seconds for step in case.steps if isinstance(step, Wait))
-    return replace(
-        scenario,
-        description="all steps were played",
-        play=partial(play_steps, all_steps=case.steps),
-        needs=case.needs,
-        starts_nodes=True,
-        limit_s=scenario.limit_s + waits_s,
+def _skipped_faults(case: Case, need: str, reason: str) -> Finding:
+    faults = [f"left out: {fault}" for fault in case.schedule.faults if need in fault.all_needs]
+    return Finding(f"without {need}", Verdict.SKIPPED, reason, details=tuple(faults), rule=LEFT_OUT)
+
+
+def _as_scenario(
+    case: Case,
+    workload: Workload,
+    name: str,
+    checks: tuple[Check, ...],
+    known: Mapping[str, Round],
+    budget: Budget | None,
+) -> Scenario:
+    """Return the scenario that plays the case's rounds, its steps or its schedule."""
+    needs = (*needs_of(workload, retries=case.retries), *case.needs)
+    limit_s = _extended(LIMIT_S, case.settings) + SCHEDULE_SLACK * case.schedule.length_s
+    if case.rounds:
+        description = "the rounds were played"
+        body = partial(_play_rounds, case=case, checks=checks, known=known, budget=budget)
+        for planned in case.rounds:
+            needs += known[planned.name].needs
+        needs = tuple(dict.fromkeys(needs))
+        limit_s *= 1 + len(case.rounds) * case.repeat / ROUNDS_PER_LIMIT
+    elif case.steps:
+        description = "all steps were played"
+        body = partial(play_steps, all_steps=case.steps)
+        needs = case.needs
+        limit_s += sum(step.seconds for step in case.steps if isinstance(step, Wait))
+    else:
+        description = "the whole schedule was played"
+        body = partial(_play_schedule, case=case)
+    return Scenario(
+        name=name,
+        family=name,
+        description=description,
+        play=body,
+        nodes=len(case.plan.members),
+        checks=checks,
+        needs=needs,
+        starts_nodes=bool(case.rounds or case.steps),
+        limit_s=limit_s,
     )
 
 
-def _with_rounds(scenario: Scenario, case: Case, known: Mapping[str, Round], budget: Budget | None) -> Scenario:
-    def play_rounds(cluster: Cluster) -> None:
-        def check() -> Finding | None:
-            return first_violation(checking.check_all(checks, cluster.backend.evidence(), lambda it, seen: it(seen)))
+def _play_rounds(
+    cluster: Cluster, case: Case, checks: Sequence[Check], known: Mapping[str, Round], budget: Budget | None
+) -> None:
+    between_rounds = [check for check in checks if check not in checking.TRACE_CHECKS]
 
-        runner = RoundRunner(cluster, find_workload(case.workload, cluster.backend), case.load)
-        runner.play_case(case, {name: it.steer for name, it in known.items()}, check, budget)
+    def find_violation() -> Finding | None:
+        evidence = cluster.backend.evidence()
+        return first_violation(checking.check_all(between_rounds, evidence, checking.run_unguarded))
 
-    checks = [check for check in scenario.checks if check not in checking.TRACE_CHECKS]
-    needs = (*scenario.needs, *(need for turn in case.rounds for need in known[turn.name].needs))
-    limit_s = scenario.limit_s * (1 + len(case.rounds) * case.repeat / 10)
-    scenario = replace(scenario, description="the rounds were played", starts_nodes=True)
-    return replace(scenario, play=play_rounds, needs=tuple(dict.fromkeys(needs)), limit_s=limit_s)
+    runner = RoundRunner(cluster, find_workload(case.workload, cluster.backend), case.load)
+    bodies = {name: known_round.steer for name, known_round in known.items()}
+    runner.play_case(case, bodies, find_violation, budget)
+
+
+def _play_schedule(cluster: Cluster, case: Case) -> None:
+    # The nemesis waits only for the first start, and asserts nothing about the nodes.
+    try:
+        Nemesis(cluster, case).play()
+    except WaitTimeoutError as error:
+        raise UserError(str(error)) from error
+    except AssertionError as error:
+        raise RuntimeError("an assertion of the bench failed; please report this bug") from error
 
 
 def _run(
@@ -284,7 +342,10 @@ def _run(
     on_failure: OnFailure | None = None,
 ) -> Run:
     """Run the pipeline. `skipped` lists the checks and faults that this run omits."""
-    if unmet := unmet_needs(cluster, [*scenario.needs, *(["flaws"] if cluster.plan.flaw else [])]):
+    needs = list(scenario.needs)
+    if cluster.plan.flaw:
+        needs.append("flaws")
+    if unmet := unmet_needs(cluster, needs):
         reasons = tuple(Finding(need, Verdict.SKIPPED, reason) for need, reason in unmet.items())
         return _store(recording, Findings(online=reasons))
 
@@ -294,7 +355,8 @@ def _run(
         with preserving_interrupt():
             outcome = _start_play_stop(scenario, cluster, recording, on_failure)
     except KeyboardInterrupt as error:
-        outcome, interruption = Finding(OUTCOME, Verdict.UNKNOWN, "interrupted"), error
+        outcome = Finding(OUTCOME, Verdict.UNKNOWN, "interrupted")
+        interruption = error
 
     run = conclude(scenario, cluster, recording, skipped, outcome)
     if interruption is not None:
@@ -309,23 +371,28 @@ def conclude(
     digest = _collect(cluster, recording)
     evidence = recording.evidence()
 
-    if outcome.verdict is Verdict.FAILED and recording.manifest.kind is RunKind.CASE:  # A case only steers.
+    # The waits and assertions of a case only lead the cluster into a state. They test no property.
+    if outcome.verdict is Verdict.FAILED and recording.manifest.kind is RunKind.CASE:
         outcome = replace(outcome, verdict=Verdict.UNKNOWN, reason=f"did not reach its state: {outcome.reason}")
     checked = checking.check_all(scenario.checks, evidence)
     if outcome.verdict is Verdict.SKIPPED and not first_violation(checked):
         checked = ()
     findings = Findings(online=(*skipped, with_notes(outcome, evidence)), offline=checked)
+    run = _store(recording, findings, digest)
+
     expected = Counter(rule for finding in checked for rule in finding.expected)
-    return replace(_store(recording, findings, digest), coverage=replace(coverage_of(evidence), expected=expected))
+    coverage = replace(coverage_of(evidence), expected=expected)
+    return replace(run, coverage=coverage)
 
 
 def violation_so_far(scenario: Scenario, cluster: Cluster, recording: Recording) -> Finding | None:
     """Check a cluster that is still running, and return its first violation, if any."""
-    evidence = (cluster.backend if isinstance(cluster, SimulatedCluster) else recording).evidence()
+    evidence = cluster.backend.evidence() if isinstance(cluster, SimulatedCluster) else recording.evidence()
     return first_violation(checking.check_all(scenario.checks, evidence))
 
 
 def new_cluster(recording: Recording) -> Cluster:
+    """Return the cluster that the recording's manifest describes, without starting it."""
     plan = recording.manifest.plan
     if recording.manifest.world == "live":
         return LiveCluster(plan, recording, system=find_system(plan.system), server=find_server(lambda _: None))
@@ -337,7 +404,7 @@ def _start_play_stop(
 ) -> Finding:
     """Return the scenario's outcome. Each phase has a time limit, and no process is left running."""
     outcome: Finding | None = None
-    limit_s = START_STOP_LIMIT_S * max(1, cluster.plan.settings.patience)
+    limit_s = _extended(START_STOP_LIMIT_S, cluster.plan.settings)
     # The faults of a built-in scenario outlast a failed wait, so that `recover` can see whether a majority serves.
     cluster.injector.keep_on_failure.enabled = on_failure is not None or scenario.name in SCENARIOS
     try:
@@ -347,22 +414,27 @@ def _start_play_stop(
             # This callback starts the time limit just before the cluster stops; `stop_limit` cancels it afterwards.
             running.callback(lambda: stop_limit.enter_context(time_limit(limit_s)))
             outcome = play(scenario, cluster)
-            if not (on_failure and outcome.verdict.exit_status):
+            keeps_faults = on_failure is not None and outcome.verdict.exit_status != 0
+            if not keeps_faults:
                 outcome = recover(scenario, cluster, outcome)
             cluster.injector.end_scenario()
-            if on_failure and (found := violation_so_far(scenario, cluster, recording) or outcome).verdict.exit_status:
-                on_failure(cluster, found)
+            if on_failure is not None:
+                found = violation_so_far(scenario, cluster, recording) or outcome
+                if found.verdict.exit_status:
+                    on_failure(cluster, found)
             return outcome
     except ViolationError as error:
         return _violation(cluster, error)
     except TimeLimitError as error:
-        reason = f"the cluster did not {'start' if outcome is None else 'end'} within {limit_s:g} s"
-        failure = _timed_out(cluster, error, reason)
+        phase = "start" if outcome is None else "end"
+        failure = _timed_out(cluster, error, f"the cluster did not {phase} within {limit_s:g} s")
     except BaseException as error:
         if _ends_all_runs(error):
             raise
         failure = _crashed(cluster, error)
-    return outcome if outcome is not None and outcome.verdict.is_violation else failure
+    if outcome is not None and outcome.verdict.is_violation:
+        return outcome
+    return failure
 
 
 def play(scenario: Scenario, cluster: Cluster) -> Finding:
@@ -381,12 +453,7 @@ def play(scenario: Scenario, cluster: Cluster) -> Finding:
     except (AssertionError, WaitTimeoutError, NodeCrashedError) as error:
         if isinstance(error, DidNotStartError) and any(select(cluster.timeline, PortTaken)):
             return _crashed(cluster, error)
-        # Report when the failure happened, not when the enclosing `with` blocks finished healing.
-        at_s = cluster.now_s
-        if cluster.injector.keep_on_failure.last is error:
-            at_s = max(failure.at_s for failure in select(cluster.timeline, ScenarioFailed))
-        rule = FAILED_WAIT if isinstance(error, WaitTimeoutError) else ""
-        return Finding(OUTCOME, Verdict.FAILED, headline(error), at_s, error_details(error), rule=rule)
+        return _failed(cluster, error)
     except UnsupportedError as error:
         return Finding(OUTCOME, Verdict.SKIPPED, str(error))
     except TimeLimitError as error:
@@ -420,9 +487,10 @@ def recover(scenario: Scenario, cluster: Cluster, outcome: Finding) -> Finding:
         if not recovery.is_done():
             recovery.run()
 
-    limit_s = LIMIT_S * max(1, cluster.plan.settings.patience)
-    ended = play(replace(scenario, play=end, limit_s=limit_s), cluster)
-    return ended if ended.verdict.exit_status and combined([outcome, ended]) is not outcome.verdict else outcome
+    ending = replace(scenario, play=end, limit_s=_extended(LIMIT_S, cluster.plan.settings))
+    ended = play(ending, cluster)
+    is_worse = combined([outcome, ended]) is not outcome.verdict
+    return ended if ended.verdict.exit_status and is_worse else outcome
 
 
 def _collect(cluster: Cluster, recording: Recording) -> str | None:
@@ -433,7 +501,8 @@ def _collect(cluster: Cluster, recording: Recording) -> str | None:
     evidence = cluster.backend.evidence()
     for node, trace in evidence.traces.items():
         recording.trace(node, trace)
-    recording.log.write_text("".join(f"{line}\n" for line in event_listing.log(evidence, cluster.backend.world.log)))
+    lines = event_listing.log(evidence, cluster.backend.world.log)
+    recording.log.write_text("".join(f"{line}\n" for line in lines))
     return cluster.backend.world.run_digest.digest()
 
 
@@ -442,37 +511,10 @@ def _store(recording: Recording, findings: Findings, digest: str | None = None) 
     return Run(recording.manifest.name, recording.folder, findings.all, recording.manifest.seconds or 0.0, digest)
 
 
-def _as_scenario(case: Case, workload: Workload, name: str, checks: tuple[Check, ...]) -> Scenario:
-    def play_case(cluster: Cluster) -> None:
-        # The nemesis waits only for the first start, and asserts nothing about the nodes.
-        try:
-            Nemesis(cluster, case).play()
-        except WaitTimeoutError as error:
-            raise UserError(str(error)) from error
-        except AssertionError as error:
-            raise RuntimeError("an assertion of the bench failed; please report this bug") from error
-
-    return Scenario(
-        name=name,
-        family=name,
-        description="the whole schedule was played",
-        play=play_case,
-        nodes=len(case.plan.members),
-        checks=checks,
-        needs=(*needs_of(workload, retries=case.retries), *case.needs),
-        starts_nodes=False,
-        # Real processes can fall behind the schedule.
-        limit_s=LIMIT_S * max(1, case.settings.patience) + 3 * case.schedule.length_s,
-    )
-
-
 def unmet_needs(cluster: Cluster, needs: Iterable[str]) -> dict[str, str]:
-    return {need: reason for need in needs if (reason := cluster.why_unsupported(need)) is not None}
-
-
-def _skipped_faults(case: Case, need: str, reason: str) -> Finding:
-    faults = [f"left out: {fault}" for fault in case.schedule.faults if need in fault.all_needs]
-    return Finding(f"without {need}", Verdict.SKIPPED, reason, details=tuple(faults), rule=LEFT_OUT)
+    """Return each capability among `needs` that the cluster lacks, with the reason."""
+    reasons = {need: cluster.why_unsupported(need) for need in needs}
+    return {need: reason for need, reason in reasons.items() if reason is not None}
 
 
 # From exceptions to findings
@@ -480,6 +522,15 @@ def _skipped_faults(case: Case, need: str, reason: str) -> Finding:
 
 def _ends_all_runs(error: BaseException) -> bool:
     return isinstance(error, KeyboardInterrupt) or (isinstance(error, OSError) and error.errno in DISK_FULL_ERRNOS)
+
+
+def _failed(cluster: Cluster, error: Exception) -> Finding:
+    # Report when the failure happened, not when the enclosing `with` blocks finished healing.
+    at_s = cluster.now_s
+    if cluster.injector.keep_on_failure.last is error:
+        at_s = max(failure.at_s for failure in select(cluster.timeline, ScenarioFailed))
+    rule = FAILED_WAIT if isinstance(error, WaitTimeoutError) else ""
+    return Finding(OUTCOME, Verdict.FAILED, headline(error), at_s, error_details(error), rule=rule)
 
 
 def _timed_out(cluster: Cluster, error: TimeLimitError, reason: str) -> Finding:
@@ -492,7 +543,8 @@ def _crashed(cluster: Cluster, error: BaseException) -> Finding:
         return Finding(OUTCOME, Verdict.UNKNOWN, headline(error), cluster.now_s, error_details(error))
     location = line_of(error)
     # A bug in the bench keeps its whole traceback.
-    *frames, last = (user_traceback(error) if location else "".join(traceback.format_exception(error))).splitlines()
+    text = user_traceback(error) if location else "".join(traceback.format_exception(error))
+    *frames, last = text.splitlines()
     return Finding(OUTCOME, Verdict.UNKNOWN, f"{location} {last}".strip(), cluster.now_s, tuple(frames))
 
 

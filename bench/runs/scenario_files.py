@@ -31,8 +31,12 @@ def select_scenarios(arguments: Iterable[str]) -> list[Scenario]:
         file = Path(path).resolve()
         if file not in files:
             files[file] = load(Path(path).absolute())
-        scenarios += find(name, files[file], f"{PROGRAM} list {path}") if separator else files[file].values()
-    return list({(scenario.file, scenario.name): scenario for scenario in scenarios}.values())
+        if separator:
+            scenarios += find(name, files[file], f"{PROGRAM} list {path}")
+        else:
+            scenarios += files[file].values()
+    distinct = {(scenario.file, scenario.name): scenario for scenario in scenarios}
+    return list(distinct.values())
 
 
 def load(path: Path) -> dict[str, Scenario]:
@@ -49,13 +53,15 @@ def load(path: Path) -> dict[str, Scenario]:
 
 def known_rounds(file: Path | None) -> dict[str, Round]:
     """Return the built-in rounds and those of the user's file, which may replace them. Raises as `load` does."""
-    own = {name: it for name, it in (load(file) if file else {}).items() if isinstance(it, Round)}
-    if file and not own:
+    if not file:
+        return dict(ROUNDS)
+    own = {name: scenario for name, scenario in load(file).items() if isinstance(scenario, Round)}
+    if not own:
         raise UserError(f"{file} has no round; decorate a function with @fault_round from bench.rounds")
     return ROUNDS | own
 
 
 def check_unsupported(system: System) -> None:
     """Raise UserError if the description's `unsupported` has a name that is neither a capability nor a round."""
-    families = (it.family for it in ROUNDS.values())
+    families = (built_in.family for built_in in ROUNDS.values())
     system.check_unsupported(dict.fromkeys((*CAPABILITIES, *FUNCTIONS, *families, *ROUNDS)))

@@ -52,11 +52,24 @@ from faults.unpatched import now, time
 
 T = TypeVar("T")
 
-MANIFEST, CASE, VERDICT, REPORT = "manifest.json", "case.json", "verdict.json", "report.html"
-HISTORY, TIMELINE, TRACE = "history.jsonl", "timeline.jsonl", "nodes/{}/trace.jsonl"
-LOG, OUTPUT, KEPT_LOG = "cluster.log", "up.log", "kept.log"
+# The files of a run, which the module's docstring describes.
+MANIFEST = "manifest.json"
+CASE = "case.json"
 SMALLEST = "smallest.json"
+HISTORY = "history.jsonl"
+TIMELINE = "timeline.jsonl"
+TRACE = "nodes/{}/trace.jsonl"
+VERDICT = "verdict.json"
+REPORT = "report.html"
+LOG = "cluster.log"
+OUTPUT = "up.log"
+KEPT_LOG = "kept.log"
+
 MIB = 1024 * 1024
+BLOCK_BYTES = 512
+"""The unit of `st_blocks`."""
+MAX_NAME_LENGTH = 100
+"""The length at which the name of a scenario's folder is cut, because file systems refuse long names."""
 UNSAFE_IN_NAME = re.compile(r"[^A-Za-z0-9_.,+=-]|^\.+")
 """Includes brackets, because Redis treats the path of its configuration as a pattern."""
 DECODE_ERRORS = (msgspec.MsgspecError, ValueError, RecursionError)
@@ -162,9 +175,10 @@ class Recording:
         _write_json(self.folder / VERDICT, findings)
         names = (HISTORY, TIMELINE, *map(TRACE.format, self.manifest.plan.nodes))
         files = {name: self.folder / name for name in names}
+        ended_s = self._ended_s or time.monotonic()
         self._update_manifest(
             ended=now(),
-            seconds=round((self._ended_s or time.monotonic()) - self._began_s, 3),
+            seconds=round(ended_s - self._began_s, 3),
             verdict=combined(findings.all) if findings.all else None,
             digest=digest,
             checksums={name: zlib.crc32(file.read_bytes()) for name, file in files.items() if file.exists()},
@@ -176,7 +190,10 @@ class Recording:
         with self._lock:
             if self._over:
                 raise RunOverError("cannot record an event: the run is over")
-            if self._ended_s is None and file.write(line) != len(line):
+            if self._ended_s is not None:
+                return
+            written = file.write(line)
+            if written != len(line):
                 raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), file.name)
 
     def _update_manifest(self, **changes: object) -> None:
@@ -186,9 +203,11 @@ class Recording:
 
 def _new_folder(runs: Path, manifest: Manifest) -> Path:
     """Create a folder whose name is unique among the runs of all scenarios, so that it can serve as the run's ID."""
-    seed = f"-seed-{manifest.plan.seed}" if manifest.world != "live" or manifest.plan.seed else ""
-    stamp = f"{manifest.began:%Y%m%dT%H%M%SZ}{seed}"
-    parent = runs / (UNSAFE_IN_NAME.sub("_", manifest.name.removesuffix("]"))[:100] or "_")
+    stamp = f"{manifest.began:%Y%m%dT%H%M%SZ}"
+    if manifest.world != "live" or manifest.plan.seed:
+        stamp += f"-seed-{manifest.plan.seed}"
+    safe_name = UNSAFE_IN_NAME.sub("_", manifest.name.removesuffix("]"))
+    parent = runs / (safe_name[:MAX_NAME_LENGTH] or "_")
     for attempt in itertools.count():
         name = f"{stamp}-{attempt}" if attempt else stamp
         parent.mkdir(parents=True, exist_ok=True)
@@ -255,15 +274,18 @@ class StoredRun:
                 with contextlib.suppress(FileNotFoundError):  # A running node deletes files.
                     stat = Path(folder, file).lstat()
                     # Large files may be sparse. For small ones, some file systems report no blocks at all.
-                    total += min(stat.st_size, max(stat.st_blocks * 512, MIB))
+                    total += min(stat.st_size, max(stat.st_blocks * BLOCK_BYTES, MIB))
         return total
 
     def case(self) -> Case | None:
-        return _load(self.folder / CASE, Case.from_json) if (self.folder / CASE).exists() else None
+        file = self.folder / CASE
+        return _load(file, Case.from_json) if file.exists() else None
 
     def findings(self) -> Findings | None:
         """Return the findings, or None if the run did not finish."""
-        return _load(self.folder / VERDICT, msgspec.json.Decoder(Findings).decode) if self.manifest.ended else None
+        if self.manifest.ended is None:
+            return None
+        return _load(self.folder / VERDICT, msgspec.json.Decoder(Findings).decode)
 
     @property
     def evidence_bytes(self) -> int:
@@ -271,38 +293,38 @@ class StoredRun:
         return sum((self.folder / name).stat().st_size for name in self.manifest.checksums)
 
     def evidence(self) -> Evidence:
-        """Return the evidence. That of a running cluster ends now, so that no file has an effect without its cause."""
+        """Return the evidence.
+
+        The evidence of a running cluster is cut off at the time of this call. Its files are read one after another, so
+        a later file could otherwise show an effect whose cause an earlier file lacks.
+        """
         if self.manifest.zero_s is None or self.state is not RunState.RUNNING:
             return self.read_evidence()
         now_s = time.monotonic() - self.manifest.zero_s
         return self.read_evidence().until(now_s)
 
     def read_evidence(self) -> Evidence:
-        """Return the whole content of the files, each as it is when its turn comes."""
+        """Return the whole content of the files, which are read one after another."""
         plan = self.manifest.plan
-        traces = {
-            node: self._parse_lines(name, _trace)
-            for node in plan.nodes
-            if (name := TRACE.format(node)) in self.manifest.checksums or (self.folder / name).exists()
-        }
+        traces = {}
+        for node in plan.nodes:
+            name = TRACE.format(node)
+            if name in self.manifest.checksums or (self.folder / name).exists():
+                traces[node] = self._parse_lines(name, _trace)
         operations = self._parse_lines(HISTORY, parse_history)
-        leases = plan.system == BUILT_IN if self.manifest.leases is None else self.manifest.leases
         timeline = self._parse_lines(TIMELINE, _timeline)
+        is_bundled = plan.system == BUILT_IN
+        leases = is_bundled if self.manifest.leases is None else self.manifest.leases
+        guarantees = BUNDLED_GUARANTEES if is_bundled else self.manifest.guarantees
         return Evidence(
-            operations,
-            traces,
-            timeline,
-            plan.settings,
-            leases,
-            BUNDLED_GUARANTEES if plan.system == BUILT_IN else self.manifest.guarantees,
-            self.manifest.expected,
-            spares=plan.spares,
+            operations, traces, timeline, plan.settings, leases, guarantees, self.manifest.expected, spares=plan.spares
         )
 
     def log_lines(self) -> Iterator[str]:
+        file = self.folder / LOG
         # A link in a run from elsewhere would copy any file into the report.
-        if (self.folder / LOG).is_file() and not (self.folder / LOG).is_symlink():
-            with (self.folder / LOG).open(errors="replace") as log:
+        if file.is_file() and not file.is_symlink():
+            with file.open(errors="replace") as log:
                 yield from (line.rstrip() for line in log)
 
     def _parse_lines(self, name: str, parse: Callable[[list[bytes]], T]) -> T:
@@ -325,7 +347,8 @@ def _load(file: Path, parse: Callable[[bytes], T]) -> T:
 
 
 def _timeline(lines: list[bytes]) -> tuple[Record, ...]:
-    decode, records = msgspec.json.Decoder(AnyRecord).decode, []
+    decode = msgspec.json.Decoder(AnyRecord).decode
+    records = []
     for number, line in enumerate(lines, 1):
         try:
             records.append(decode(line))
@@ -389,13 +412,15 @@ def runs_in(folder: Path) -> Listing:
             runs.append(read(manifest.parent))
         except UserError as error:
             unreadable.append(error)
-    return Listing(tuple(sorted(runs, key=lambda run: run.manifest.began, reverse=True)), tuple(unreadable))
+    runs.sort(key=lambda run: run.manifest.began, reverse=True)
+    return Listing(tuple(runs), tuple(unreadable))
 
 
 def find(folder: Path, name: str) -> StoredRun:
     """Return the run with this ID or path; `last` is the newest run under `folder`. Raises UserError."""
     runs = runs_in(folder).runs
-    match runs[:1] if name == "last" else [run for run in runs if run.id == name]:
+    matching = runs[:1] if name == "last" else [run for run in runs if run.id == name]
+    match matching:
         case [run]:
             return run
         case [] if os.path.isdir(name):  # noqa: PTH112  Path.is_dir raises for a name that is too long.
@@ -416,14 +441,18 @@ def prune(folder: Path, keep: int) -> Iterator[tuple[StoredRun, int]]:
 
 
 def pack(run: Path, system: str, round_file: Path | None) -> dict[str, bytes]:
-    """Return the files of a finished run, without the nodes' data, for a machine with these names for its inputs."""
-    paths = (file for pattern in ("*", "nodes/*/*") for file in run.glob(pattern) if file.is_file())
+    """Return the files of a finished run, without the nodes' data, to send them to another machine.
+
+    First rewrites the run's case and manifest with `system` and `round_file`, which are that machine's names for them.
+    """
     stored = read(run)
     if case := stored.case():
         (run / CASE).write_bytes(case.on(system).to_json())
-    plan, rounds = msgspec.structs.replace(stored.manifest.plan, system=system), round_file and str(round_file)
-    _write_json(run / MANIFEST, msgspec.structs.replace(stored.manifest, plan=plan, file=rounds))
-    return {str(file.relative_to(run)): file.read_bytes() for file in paths}
+    plan = msgspec.structs.replace(stored.manifest.plan, system=system)
+    manifest = msgspec.structs.replace(stored.manifest, plan=plan, file=str(round_file) if round_file else None)
+    _write_json(run / MANIFEST, manifest)
+    paths = [*run.glob("*"), *run.glob("nodes/*/*")]
+    return {str(path.relative_to(run)): path.read_bytes() for path in paths if path.is_file()}
 
 
 def unpack(run: Path, files: Mapping[str, bytes]) -> None:
