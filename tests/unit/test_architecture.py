@@ -15,6 +15,7 @@ import rustworkx
 from bench.cluster import Cluster
 
 ROOT = Path(__file__).parents[2]
+UNIT_TESTS = Path(__file__).parent
 PACKAGES = ("bench", "faults", "node")
 RAFT_STATE = {"current_term", "voted_for", "log", "role", "leader", "commit_index", "last_applied", "snapshot"}
 
@@ -61,9 +62,8 @@ def test_imports_have_no_cycle_even_for_type_checking() -> None:
     graph: rustworkx.PyDiGraph[str, None] = rustworkx.PyDiGraph()
     numbers = {module: graph.add_node(module) for module in imports.modules}
     for module, number in numbers.items():
-        graph.add_edges_from_no_data(
-            [(number, numbers[it]) for it in imports.find_modules_directly_imported_by(module)]
-        )
+        for imported in imports.find_modules_directly_imported_by(module):
+            graph.add_edge(number, numbers[imported], None)
     cycles = (group for group in rustworkx.strongly_connected_components(graph) if len(group) > 1)
     assert [sorted(graph[number] for number in cycle) for cycle in cycles] == []
 
@@ -71,10 +71,24 @@ def test_imports_have_no_cycle_even_for_type_checking() -> None:
 def test_only_the_cluster_has_over_30_public_methods() -> None:
     def public_methods(kind: type) -> set[str]:
         members = (item for base in kind.__mro__ if base.__module__.startswith(PACKAGES) for item in vars(base).items())
-        return {name for name, it in members if name[0] != "_" and (inspect.isroutine(it) or isinstance(it, property))}
+        methods = (name for name, member in members if inspect.isroutine(member) or isinstance(member, property))
+        return {name for name in methods if not name.startswith("_")}
 
     modules = map(importlib.import_module, grimp.build_graph("bench", cache_dir=None).modules - {"bench.__main__"})
     kinds = {kind for module in modules for _, kind in inspect.getmembers(module, inspect.isclass)}
     large = {kind for kind in kinds if kind.__module__.startswith("bench") and len(public_methods(kind)) > 30}
     assert Cluster in large
     assert [kind for kind in large if not issubclass(kind, Cluster)] == []
+
+
+def folders_with_tests() -> set[Path]:
+    return {file.parent.relative_to(UNIT_TESTS) for file in UNIT_TESTS.glob("*/**/test_*.py")}
+
+
+def test_each_folder_of_unit_tests_is_named_after_a_package() -> None:
+    assert {folder for folder in folders_with_tests() if not (ROOT / folder / "__init__.py").exists()} == set()
+
+
+def test_each_top_level_package_has_a_folder_of_unit_tests() -> None:
+    packages = {file.parent.relative_to(ROOT) for name in PACKAGES for file in (ROOT / name).glob("*/__init__.py")}
+    assert packages - folders_with_tests() == set()

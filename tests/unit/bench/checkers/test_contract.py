@@ -21,7 +21,7 @@ from bench.workloads.key_value.sessions import reads_never_go_back
 from faults.errors import UserError
 from tests.docs import PAGES
 from tests.unit.bench.checkers.lax_stores import Keys, Lists, Log, Queue
-from tests.unit.bench.checkers.operations import LOST, done, fresh, operation, read
+from tests.unit.bench.operations import LOST, done, fresh, operation, read
 
 CLIENT_COUNT = 3
 STEPS = 600

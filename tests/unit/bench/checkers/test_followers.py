@@ -6,7 +6,7 @@ from bench.checkers.followers import followers_serve
 from bench.core.operations import Operation, Outcome, Response
 from bench.core.timeline import Killed, RecoveryEnded, Status
 from bench.workloads.key_value.requests import Put
-from tests.unit.bench.checkers.operations import as_evidence
+from tests.unit.bench.operations import as_evidence
 
 HEALED_S = 30
 FAULTS = (Killed(5, "n3"), RecoveryEnded(20, 15, None, None), Killed(21, "n3"))

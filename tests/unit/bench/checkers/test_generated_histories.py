@@ -9,8 +9,8 @@ from hypothesis import strategies as st
 from bench.checkers.linearizability import check_linearizable
 from bench.checkers.models import register
 from bench.core.verdict import Verdict
-from tests.unit.bench.checkers.brute_force import cross_check
-from tests.unit.bench.checkers.generated_histories import MUTATIONS, Shape, mutated, of_registers
+from tests.unit.bench.brute_force import cross_check
+from tests.unit.bench.generated_histories import MUTATIONS, Shape, mutated, of_registers
 
 SEEDS = st.integers(0, 2**32)
 SMALL, LARGE = Shape(7, 3, 0.2), Shape(170, 5, 0.05)

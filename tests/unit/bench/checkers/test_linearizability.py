@@ -33,8 +33,8 @@ from faults.kinds import (
     DiskLoss,
     MessageFaults,
 )
+from tests.unit.bench.brute_force import FUNCTIONS, MODEL_OF, compare, cross_check, history
 from tests.unit.bench.cases import assert_recovered, play_and_recover
-from tests.unit.bench.checkers.brute_force import FUNCTIONS, MODEL_OF, compare, cross_check, history
 from tests.unit.bench.records import active
 
 clients = itertools.count()

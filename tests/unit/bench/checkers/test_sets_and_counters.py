@@ -12,7 +12,7 @@ from bench.checkers.models import Call, Model, counter, set_model
 from bench.checkers.sets_and_counters import check_in_one_pass
 from bench.core.verdict import Verdict
 from bench.workloads.key_value import history_formats
-from tests.unit.bench.checkers.brute_force import has_an_order
+from tests.unit.bench.brute_force import has_an_order
 
 
 def random_history(model: Model, rng: random.Random) -> list[Call]:

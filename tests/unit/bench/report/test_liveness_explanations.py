@@ -16,7 +16,7 @@ from faults.kinds import (
     Cut,
     Pause,
 )
-from tests.unit.bench.checkers.operations import operation
+from tests.unit.bench.operations import operation
 from tests.unit.bench.records import active, links
 
 

@@ -16,7 +16,7 @@ from bench.workloads import supported_workloads
 from bench.workloads.eventual import EVENTUAL, newer_writes_win
 from bench.workloads.key_value.requests import NO_KEY, Delete, Get, Put
 from faults.kinds import ClockJump
-from tests.unit.bench.checkers.operations import LOST, as_evidence, done, operation, read
+from tests.unit.bench.operations import LOST, as_evidence, done, operation, read
 
 A, B = done(1, Put("x", "a"), 1), done(2, Put("x", "b"), 2, "n2")
 STARTS = (Started(0, "n1"), Started(0, "n2"))

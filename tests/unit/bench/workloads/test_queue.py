@@ -21,7 +21,7 @@ from bench.workloads.queue import (
     no_message_is_lost,
     no_message_is_unexpected,
 )
-from tests.unit.bench.checkers.operations import LOST, as_evidence, operation
+from tests.unit.bench.operations import LOST, as_evidence, operation
 
 OK, REFUSED = Response(Outcome.OK), Response(Outcome.FAILED, "no leader")
 

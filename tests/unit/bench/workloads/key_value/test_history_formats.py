@@ -20,7 +20,7 @@ from bench.workloads.key_value.history_formats import jepsen, porcupine, read
 from bench.workloads.key_value.linearizability import MODELS, kv
 from bench.workloads.key_value.requests import Item
 from faults.errors import UserError
-from tests.unit.bench.checkers.brute_force import FUNCTIONS, MODEL_OF, history, mutated
+from tests.unit.bench.brute_force import FUNCTIONS, MODEL_OF, history, mutated
 
 LOG = """\
 INFO  jepsen.core - Running test

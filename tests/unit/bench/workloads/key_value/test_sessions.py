@@ -32,7 +32,7 @@ from faults.kinds import (
 )
 from node.machine.kv import Batch, Command, KeyValueStore, Result
 from tests.unit.bench.cases import assert_recovered, play_and_recover
-from tests.unit.bench.checkers.operations import (
+from tests.unit.bench.operations import (
     LOST,
     MISMATCH,
     as_evidence,

@@ -20,7 +20,7 @@ from faults.kinds import (
     MessageFaults,
 )
 from node.machine.kv import Command, KeyValueStore, Result, SetKey
-from tests.unit.bench.checkers.operations import LOST, MISMATCH, as_evidence, done, fresh, operation, read, violation_in
+from tests.unit.bench.operations import LOST, MISMATCH, as_evidence, done, fresh, operation, read, violation_in
 from tests.unit.bench.records import active
 
 LISTED, NUMBER, MEMBERS = f"{LIST}-0", f"{COUNTER}-0", f"{SET}-0"

@@ -1,3 +1,5 @@
+"""The phrases of requests and of the actions of a schedule."""
+
 from __future__ import annotations
 
 import pytest

@@ -39,7 +39,7 @@ def test_no_flaw_loads_default_parts() -> None:
 
 
 def test_nothing_imports_a_flaw() -> None:
-    root = Path(__file__).parents[3]
+    root = Path(__file__).parents[4]
     flaw = re.compile(rf"node\.flaws\.({'|'.join(flaws.names())})")
     files = [file for package in ("node", "faults", "bench") for file in (root / package).rglob("*.py")]
     assert [file for file in files if flaw.search(file.read_text())] == []

@@ -1,6 +1,6 @@
 """Random histories and a brute-force oracle to compare with `bench.checkers.linearizability`.
 
-`python -m tests.unit.bench.checkers.brute_force 100000` compares that many histories and prints counts per model.
+`python -m tests.unit.bench.brute_force 100000` compares that many histories and prints counts per model.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from bench.checkers.order_search import Part, Stuck, breadth_first, depth_first
 from bench.workloads.key_value.linearizability import MODELS
 from bench.workloads.key_value.log_order import linearizes_in_log_order
 from bench.workloads.key_value.requests import Item
-from tests.unit.bench.checkers.generated_histories import Invocation, Shape, generate
+from tests.unit.bench.generated_histories import Invocation, Shape, generate
 
 Outcomes = Iterator[tuple[Any, Any]]
 """Each possible state after a call, with the response."""

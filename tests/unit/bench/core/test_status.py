@@ -1,8 +1,10 @@
-"""The definition of a converged cluster."""
+"""The definition of a converged cluster, and the explanation of why nodes have not converged."""
 
 from __future__ import annotations
 
 from dataclasses import replace
+
+import pytest
 
 from bench.core.status import NodeStatus, divergence, have_converged
 
@@ -49,3 +51,16 @@ def test_divergence_names_the_cause() -> None:
     assert divergence([LEADER, other, None]) == "different logs are applied up to index 9"
     assert divergence([replace(LEADER, role="Follower"), FOLLOWER]) == "there is no leader after all faults were healed"
     assert divergence([LEADER, behind]).endswith("n2 did not catch up with leader n1")
+
+
+@pytest.mark.parametrize(
+    ("roles", "reason"),
+    [
+        (("Follower", "Follower", "Follower"), "there is no leader"),
+        (("Follower", "Leader", "Follower"), "leader n2 has not applied its whole log"),
+        (("Follower", "Leader", "Leader"), "n2 and n3 both claim to lead"),
+        (("Leader", "Leader", "Leader"), "n1, n2 and n3 all claim to lead"),
+    ],
+)
+def test_the_reason_names_every_leader(roles: tuple[str, ...], reason: str) -> None:
+    assert reason in divergence(NodeStatus(name=f"n{number}", role=role) for number, role in enumerate(roles, 1))

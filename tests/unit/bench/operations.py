@@ -1,4 +1,4 @@
-"""Builders of client operations for the checker tests."""
+"""Builders of client operations for hand-made histories."""
 
 from __future__ import annotations
 
