@@ -162,8 +162,8 @@ def _run(cluster_plan: Plan, runs: Path, options: UpOptions) -> None:
             signal.signal(number, shutdown.on_signal)
     check_unsupported(system := find_system(cluster_plan.system))
     with store.Recording(runs, _manifest(cluster_plan, system, options)) as recording:
-        cluster = LiveCluster(cluster_plan, recording, system=system, server=toxiproxy)
-        cluster.backend.needs = ["full_disk"] if options.full_disk else []
+        needs = ["full_disk"] if options.full_disk else []
+        cluster = LiveCluster(cluster_plan, recording, system=system, server=toxiproxy, needs=needs)
         with contextlib.ExitStack() as exits:
             with out.status(f"starting {len(cluster_plan.nodes)} nodes and Toxiproxy"):
                 exits.enter_context(cluster)

@@ -24,7 +24,7 @@ from bench.core.timeline import Record, Timeline
 from bench.core.workload import FULL_SPEED, OpGenerator, Rate, Workload, until_done
 from faults.disk.file_calls import FileCall
 from faults.kinds.base import ANY, ROLES, Trigger
-from faults.kinds.mechanisms import Disks, Links, Processes
+from faults.kinds.mechanisms import Mechanisms
 from faults.links import CLIENT
 
 T = TypeVar("T")
@@ -32,31 +32,64 @@ T = TypeVar("T")
 UP_DEADLINE_S = 60.0
 """Databases can start slowly, especially on a busy machine."""
 RETRY_RATE = Rate(0.2)
+"""The pace at which `Backend.requesting` repeats a request that has not succeeded."""
 
 
 @runtime_checkable
 class Workers(Protocol):
-    """Background clients, one per operation generator."""
+    """A group of background clients, one per operation generator.
+
+    Each client sends one request at a time and records it in the history. It ends when its generator does, or after
+    `stop`. A request that fails or times out is an outcome in the history, not an exception. An exception, such as one
+    from the generator, ends its client, and `acknowledged` re-raises it.
+
+    No method waits. Simulated clients make progress only while the caller waits for something else::
+
+        cluster.wait_until(lambda: workers.acknowledged() >= 100, "100 writes are acknowledged")
+        workers.stop()
+        cluster.wait_until(lambda: workers.idle, "the last requests have completed")
+    """
 
     @property
     def idle(self) -> bool:
-        """Whether the last requests have completed, after `stop`."""
+        """Whether the last requests have completed or timed out. It has this meaning only after `stop`.
+
+        On a live cluster, it re-raises the exception that ended a client.
+        """
 
     def acknowledged(self) -> int:
-        """Return the number of acknowledged writes and admin requests. Re-raises the exception that ended a client."""
+        """Return the number of writes and admin requests of all clients that have succeeded so far.
+
+        Reads do not count. Re-raises the exception that ended a client, so that a wait for this number fails at once.
+        """
 
     def start(self, *, at_once: bool = False) -> None:
-        """Start sending requests, after an initial pause unless `at_once` is set."""
+        """Start the clients, and return without waiting for a response. Call it only once.
+
+        Each client first pauses as it does between two requests. With `at_once` it does not, and sends its first
+        request even if `stop` follows immediately.
+        """
 
     def stop(self) -> None:
-        """Stop sending requests, without blocking. Requests in flight still complete."""
+        """Stop sending requests, for good. Idempotent.
+
+        Returns at once. Requests in flight still complete or time out; wait for `idle` to have them in the history.
+        """
 
 
 class Monitor(Protocol):
-    """A Prometheus server that evaluates the rules in `bench/live/monitoring`."""
+    """A Prometheus server that scrapes the nodes of a live cluster, and evaluates the rules in `bench/live/monitoring`.
+
+    It scrapes the nodes' own ports, so it sees both sides of a partition. It stops with the cluster.
+    """
 
     def fires(self, name: str) -> bool:
-        """Return whether the named alert is firing for any node."""
+        """Return whether the alert with this name is firing for any node now. An unknown name never fires.
+
+        An alert fires once its condition has held for the duration in its rule, divided by the monitor's speedup.
+        This call does not wait for that, so poll it with `wait_until`. Raises UserError if Prometheus has exited, or
+        does not respond within 10 seconds.
+        """
 
 
 @dataclass(frozen=True, eq=False)
@@ -78,39 +111,67 @@ class Recorder(Protocol):
     def add_to_timeline(self, record: Record) -> None: ...
 
 
+def new_history_and_timeline(recorder: Recorder | None, clock: Callable[[], float]) -> tuple[History, Timeline]:
+    """Return an empty history and timeline that pass their records to the recorder, if there is one."""
+    timeline = Timeline(clock)
+    if recorder is None:
+        return History(), timeline
+    timeline.listeners.append(recorder.add_to_timeline)
+    return History(recorder.add_to_history), timeline
+
+
 class Backend(abc.ABC):
-    """The nodes, links, clients and clock of one cluster."""
+    """The nodes, links, clients and clock of one cluster.
 
-    processes: Processes
-    disks: Disks
-    links: Links
-    needs: Collection[str] = ()
-    """The capabilities that the run will use. Set them before the cluster is opened."""
-    left_out: Collection[str] = ()
-    """The capabilities that the run must not use."""
-    operations: Sequence[str] = ()
-    """The names that `Perform` accepts."""
-    chosen_workload: Workload | None = None
-    """The workload that the user has picked or written, if any."""
-    roles: Mapping[str, str] = {}
-    """The role of each node, if nodes differ."""
-    without_clients: Collection[str] = ()
-    """The nodes to which no client connects."""
-    violation: ViolationError | None = None
-    """The first violated invariant, kept in case the scenario catches it."""
-    has_been_ready = True
-    """False until a live cluster has first become ready."""
+    A new backend reports its plan, its capabilities and its evidence. Nodes, links and clients work only while it is
+    `opened`.
+    """
 
-    def __init__(self, plan: Plan, recorder: Recorder | None) -> None:
+    def __init__(
+        self,
+        plan: Plan,
+        history: History,
+        timeline: Timeline,
+        mechanisms: Mechanisms,
+        *,
+        needs: Collection[str] = (),
+        left_out: Collection[str] = (),
+        operations: Sequence[str] = (),
+        chosen_workload: Workload | None = None,
+        roles: Mapping[str, str] | None = None,
+        without_clients: Collection[str] = (),
+        has_been_ready: bool = True,
+    ) -> None:
         self.plan = plan
         self.nodes = plan.nodes
-        self.history = History(recorder.add_to_history if recorder is not None else None)
-        self.timeline = Timeline(lambda: self.now_s)
-        self.timeline.listeners += [recorder.add_to_timeline] if recorder is not None else []
+        self.history = history
+        self.timeline = timeline
+        self.processes = mechanisms.processes
+        self.disks = mechanisms.disks
+        self.links = mechanisms.links
+        self.needs = needs
+        """The capabilities that the run will use."""
+        self.left_out = left_out
+        """The capabilities that the run must not use."""
+        self.operations = operations
+        """The names that `Perform` accepts."""
+        self.chosen_workload = chosen_workload
+        """The workload that the user has picked or written, if any."""
+        self.roles = roles or {}
+        """The role of each node, if nodes differ."""
+        self.without_clients = without_clients
+        """The nodes to which no client connects."""
+        self.has_been_ready = has_been_ready
+        """False until a live cluster has first become ready."""
         self.all_workers: list[Workers] = []
         self.client_numbers = itertools.count()
         self.client_timeouts_s: dict[int, float] = {}
-        """The timeouts of live clients that do not have that of the settings."""
+        """The timeout of each live client that does not use the one in the settings."""
+
+    @property
+    def violation(self) -> ViolationError | None:
+        """The first violated invariant, kept in case the scenario catches it. Only the simulator has invariants."""
+        return None
 
     @abc.abstractmethod
     def evidence(self) -> Evidence:
@@ -125,8 +186,9 @@ class Backend(abc.ABC):
 
     def require(self, *needs: str) -> None:
         """Raise UnsupportedError if the cluster lacks one of the capabilities."""
-        for need in itertools.filterfalse(self.supports, needs):
-            raise UnsupportedError(self.why_unsupported(need) or f"the case leaves out {need}")
+        for need in needs:
+            if not self.supports(need):
+                raise UnsupportedError(self.why_unsupported(need) or f"the case leaves out {need}")
 
     # Time
 
@@ -165,7 +227,8 @@ class Backend(abc.ABC):
         """Wait until a system that needs initialisation is ready for faults. Raises WaitTimeoutError."""
 
     def _is_configured(self, node: str) -> bool:
-        if not self.processes.responds(node) or (status := self.status(node)) is None:
+        status = self.status(node) if self.processes.responds(node) else None
+        if status is None:
             return node in self.plan.spares and not self.processes.exists(node)  # It cannot run before it joins.
         return bool(status.members) or status.role == UNKNOWN_ROLE or node not in self.plan.members
 
@@ -214,11 +277,12 @@ class Backend(abc.ABC):
             return max(of_role, key=self.processes.is_running)
         if name not in ROLES:
             names = ", ".join(dict.fromkeys((*self.nodes, *self.roles.values())))
-            hint = ", and with a trigger also any" * (name == ANY)
+            hint = ", and with a trigger also any" if name == ANY else ""
             raise NoSuchNodeError(f"there is no node {name}; there are {names}, leader and follower{hint}")
         if (reason := self.why_unsupported("leader")) is not None:
             raise NoSuchNodeError(f"{reason}; or name one of {', '.join(self.nodes)}")
-        for status in [self.leader()] if name == "leader" else map(self.status, self.nodes):
+        candidates = [self.leader()] if name == "leader" else map(self.status, self.nodes)
+        for status in candidates:
             if status is not None and status.role == ROLES[name]:
                 return status.name
         raise NoSuchNodeError(no_node_has_role(name, self.nodes, self.blockers()))
@@ -248,8 +312,9 @@ class Backend(abc.ABC):
 
         Unless a response is final, the client moves to the next of `nodes`. Roles are resolved for each request.
         """
-        clients = [(next(self.client_numbers), each) for each in generators]
-        self.client_timeouts_s |= {number: timeout_s for number, _ in clients if timeout_s}
+        clients = [(next(self.client_numbers), generator) for generator in generators]
+        if timeout_s:
+            self.client_timeouts_s |= {number: timeout_s for number, _ in clients}
         workers = self._create_workers(clients, self.with_clients(nodes) or nodes, rate)
         self.all_workers.append(workers)
         return workers

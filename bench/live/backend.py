@@ -4,7 +4,7 @@ import contextlib
 import logging
 import os
 import random
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import closing
 from dataclasses import replace
 from functools import partial
@@ -15,10 +15,10 @@ from typing import TypeVar
 import msgspec
 
 from bench.cluster import Cluster
-from bench.core.backend import Backend, Watch, Workers
+from bench.core.backend import Backend, Watch, Workers, new_history_and_timeline
 from bench.core.backoff import backoff_end_s
 from bench.core.case import Plan
-from bench.core.errors import WaitTimeoutError
+from bench.core.errors import ClusterStoppedError, WaitTimeoutError
 from bench.core.evidence import Evidence
 from bench.core.operations import Join, Operation, Request
 from bench.core.status import NodeStatus, members_of, to_record
@@ -56,7 +56,8 @@ from bench.live.versions import first_versions
 from bench.live.waiting import wait_until
 from bench.live.watchdog import Watchdog
 from bench.live.workers import LiveWorkers, stop_all
-from bench.systems.protocol import Connection, System
+from bench.systems.protocol import Connection, NodePlan, System
+from faults.kinds.mechanisms import Mechanisms
 from faults.links import Address, Link
 from faults.network.toxiproxy import servers_by_source
 from faults.processes.managed import allow_open_files
@@ -74,51 +75,73 @@ DECLARE_FULL_DISK = 'use up --full-disk, or needs=["full_disk"] in a scenario or
 class LiveBackend(Backend):
     """Real processes of `system`. Files go to `recording`; `server` is the Toxiproxy binary."""
 
-    processes: LiveProcesses
-    links: LiveLinks
-    has_been_ready = False
-
-    def __init__(self, plan: Plan, recording: RunFiles, *, system: System, server: Path) -> None:
-        super().__init__(plan, recording)
-        self.recording, self.system, self._toxiproxy_binary = recording, system, server
-        self.roles, self.without_clients = system.roles, system.without_clients
-        self.chosen_workload, self.operations = system.chosen_workload, system.operations
+    def __init__(
+        self,
+        plan: Plan,
+        recording: RunFiles,
+        *,
+        system: System,
+        server: Path,
+        needs: Collection[str] = (),
+        left_out: Collection[str] = (),
+    ) -> None:
+        self.recording = recording
+        self.system = system
+        self._toxiproxy_binary = server
         self.warnings: list[str] = []
         """Problems of the bench itself to show to the user, such as a Toxiproxy restart."""
         self.prometheus: Prometheus | None = None
-        self._restart_s = self._starting_until_s = self._load_noted_s = 0.0
+        self._monitoring: contextlib.ExitStack | None = None
+        """Stops Prometheus with the cluster. None unless the cluster is open."""
+        self._restart_s = 0.0
+        self._starting_until_s = 0.0
         self._backoff_until_s = 0.0
+        self._load_noted_s = 0.0
+        self._nodes: dict[str, LiveNode] = {}
+        """Empty until the cluster is opened, which assigns the ports. The parts share this dictionary."""
 
-        self._nodes = nodes = dict[str, LiveNode]()
-        """Empty until the cluster is opened, which assigns the ports."""
+        history, timeline = new_history_and_timeline(recording, lambda: self.now_s)
+        timeline.listeners.append(self._on_record)
         self._log = merged_log_handler(recording.log, recording.zero_s)
-        self._membership = Membership(self, joins_before_start=system.joins_before_start)
-        self._external = ExternalClients(self.history, self.timeline, get_only_reads=system.get_only_reads)
-        self.links = LiveLinks(nodes, system, self.timeline, plan.seed, self._external)
-        self.processes = LiveProcesses(nodes, self.links, self._membership, self, self._log)
-        self.disks: LiveDisks = LiveDisks(
-            nodes, system, plan, self.history, self.timeline, self._intercept_writes, self._membership.on_wipe
-        )
-        self._connections = Connections(self._connect)
-        self._errors = ErrorScanner(system.log_patterns, system.expected or (), self.timeline)
-        self._statuses = StatusLog(self, lambda node, index: system.digest(nodes[node].plan, index))
         self._log.addFilter(self._on_log_line)
-        self.timeline.listeners.append(self._on_record)
+        self._errors = ErrorScanner(system.log_patterns, system.expected or (), timeline)
+        self._connections = Connections(self._connect)
+        self._statuses = StatusLog(self, lambda node, index: system.digest(self._nodes[node].plan, index))
+        self._membership = Membership(plan, self, joins_before_start=system.joins_before_start)
+        self._external = ExternalClients(history, timeline, get_only_reads=system.get_only_reads)
+        self.links: LiveLinks = LiveLinks(self._nodes, system, timeline, plan.seed, self._external)
+        self.processes: LiveProcesses = LiveProcesses(
+            self._nodes, plan, timeline, self.links, self._membership, self, self._log
+        )
+        self.disks: LiveDisks = LiveDisks(
+            self._nodes, system, plan, history, timeline, self._intercept_writes, self._membership.on_wipe
+        )
+        super().__init__(
+            plan,
+            history,
+            timeline,
+            Mechanisms(self.processes, self.disks, self.links),
+            needs=needs,
+            left_out=left_out,
+            operations=system.operations,
+            chosen_workload=system.chosen_workload,
+            roles=system.roles,
+            without_clients=system.without_clients,
+            has_been_ready=False,
+        )
 
     @contextlib.contextmanager
     def opened(self) -> Iterator[None]:
-        system, files = self.system, self.recording
+        system = self.system
+        files = self.recording
         system.prepare()
         allow_open_files(MAX_OPEN_FILES)
         with direct_loopback(), closing(self._log), closing(Ports()) as ports, contextlib.ExitStack() as exits:
             files.log.touch()
             plans, routes = lay_out(self.nodes, system, ports, files)
-            routes = [*exits.enter_context(self._external.relayed(plans)), *routes]
-            for name in self.nodes:
-                plan, faults = replace(plans[name], disk_can_fill="full_disk" in self.needs), self.processes.faults
-                self._nodes[name] = LiveNode(plan, self.plan, system, self.timeline, faults, self._has_been_ready)
-            for name, version in first_versions(self.plan):
-                self.processes.set_version(name, version)
+            external_routes = exits.enter_context(self._external.relayed(plans))
+            routes = [*external_routes, *routes]
+            self._create_nodes(plans)
             api_address = partial(ports.first_free, API_BASE)
             servers = servers_by_source(self._toxiproxy_binary, routes, api_address, files.toxiproxy_log)
             exits.enter_context(self.links.opened(servers))
@@ -134,8 +157,20 @@ class LiveBackend(Backend):
             exits.callback(watchdog.close)
             exits.enter_context(self._statuses.polling())
             self._monitoring = exits.enter_context(contextlib.ExitStack())
-            exits.callback(setattr, self.processes, "is_closing", True)
-            yield
+            try:
+                yield
+            finally:
+                self.processes.refuse_starts()
+                self._monitoring = None
+
+    def _create_nodes(self, plans: Mapping[str, NodePlan]) -> None:
+        for name in self.nodes:
+            plan = replace(plans[name], disk_can_fill="full_disk" in self.needs)
+            self._nodes[name] = LiveNode(
+                plan, self.plan, self.system, self.timeline, self.processes.faults, lambda: self.has_been_ready
+            )
+        for name, version in first_versions(self.plan):
+            self.processes.set_version(name, version)
 
     def stop_recording(self) -> None:
         """End the run, although the cluster keeps running."""
@@ -185,8 +220,12 @@ class LiveBackend(Backend):
         """Start a Prometheus that scrapes the nodes. Raises UserError, or ValueError on a second call."""
         if self.prometheus is not None:
             raise ValueError(f"Prometheus is already monitoring the nodes: {self.prometheus}")
-        files, exits = self.recording, self._monitoring
-        server = Prometheus(exits.enter_context(closing(Ports())).first_free(PROMETHEUS_BASE), files.prometheus_log)
+        exits = self._monitoring
+        if exits is None:
+            raise ClusterStoppedError("cannot start Prometheus: the cluster is not open")
+        files = self.recording
+        ports = exits.enter_context(closing(Ports()))
+        server = Prometheus(ports.first_free(PROMETHEUS_BASE), files.prometheus_log)
         exits.enter_context(server.running(files.prometheus_folder, self._scrape_targets, self._warn, speedup))
         words = f"{server} monitors the nodes, with rule durations divided by {speedup}"
         self.timeline.record(Remark(self.now_s, words))
@@ -217,9 +256,6 @@ class LiveBackend(Backend):
             self._load_noted_s = self.now_s
             self.timeline.record(Overloaded(self.now_s, load))
         return self.links.maintain()
-
-    def _has_been_ready(self) -> bool:
-        return self.has_been_ready
 
     def _on_log_line(self, record: logging.LogRecord) -> bool:
         """Look for errors and triggers. As a logging filter, this lets every line pass."""
@@ -336,7 +372,17 @@ class LiveBackend(Backend):
 class LiveCluster(Cluster):
     """A `Cluster` on a `LiveBackend`, whose arguments it takes."""
 
-    backend: LiveBackend
-
-    def __init__(self, plan: Plan, recording: RunFiles, *, system: System, server: Path) -> None:
-        super().__init__(LiveBackend(plan, recording, system=system, server=server))
+    def __init__(
+        self,
+        plan: Plan,
+        recording: RunFiles,
+        *,
+        system: System,
+        server: Path,
+        needs: Collection[str] = (),
+        left_out: Collection[str] = (),
+    ) -> None:
+        self.backend: LiveBackend = LiveBackend(
+            plan, recording, system=system, server=server, needs=needs, left_out=left_out
+        )
+        super().__init__(self.backend)

@@ -6,12 +6,14 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
+from typing import NamedTuple
 
 from bench.core.timeline import BenchFailed, Bypassed, NoPacketDrops, Timeline
 from bench.live.bypasses import Bypasses
 from bench.live.external_clients import ExternalClients
 from bench.live.node import LiveNode
 from bench.systems.protocol import System
+from faults.active import ActiveFaults
 from faults.kinds.mechanisms import Hits, Links
 from faults.links import CLIENT, UP, Address, Link, LinkState, Mode
 from faults.network.borrowed import why_no_packet_drops
@@ -24,8 +26,19 @@ MANY_CONNECTIONS = 30
 STAY_BEHIND = "make the nodes advertise {public}, or give the client's library cluster.network.address_map()"
 
 
+class _Wiring(NamedTuple):
+    """The parts of the links that depend on the ports, which are assigned when the cluster is opened."""
+
+    servers: Collection[ToxiproxyServer]
+    proxies: ToxiproxyNetwork
+    bypasses: Bypasses
+
+
 class LiveLinks(Links):
-    """The links between `nodes`, which work only while they are `opened`. `seed` decides which datagrams are lost."""
+    """The links between `nodes`, which work only while they are `opened`. `seed` decides which datagrams are lost.
+
+    `proxies`, `bypasses` and `faults` raise RuntimeError before the links are opened, and stay readable afterwards.
+    """
 
     def __init__(
         self, nodes: Mapping[str, LiveNode], system: System, timeline: Timeline, seed: int, external: ExternalClients
@@ -36,22 +49,41 @@ class LiveLinks(Links):
         self._timeline = timeline
         self._rng = random.Random(f"{seed}/datagrams")
         self._dropped_datagrams = Counter[Link]()
+        self._scanner = ThreadPoolExecutor(1, "bypasses")
         self._last_scan: Future[frozenset[Link]] | None = None
+        self._wiring: _Wiring | None = None
+
+    def _wired(self) -> _Wiring:
+        if self._wiring is None:
+            raise RuntimeError("the links do not exist yet: the cluster has not been opened")
+        return self._wiring
+
+    @property
+    def proxies(self) -> ToxiproxyNetwork:
+        return self._wired().proxies
+
+    @property
+    def bypasses(self) -> Bypasses:
+        return self._wired().bypasses
+
+    @property
+    def faults(self) -> ActiveFaults[Link, LinkState]:
+        return self.proxies.faults
 
     @contextlib.contextmanager
     def opened(self, servers: Mapping[str, ToxiproxyServer]) -> Iterator[None]:
         """Use these servers until the block ends. The caller starts them, and closes `proxies`."""
         if reason := why_no_packet_drops():
             self._timeline.record(NoPacketDrops(self._timeline.clock(), reason))
-        self._servers = servers.values()
-        self.proxies = ToxiproxyNetwork(
+        proxies = ToxiproxyNetwork(
             servers, self._on_restart, self._down, both_ways=self._system.both_ways, drops_packets=reason is None
         )
-        self.bypasses = Bypasses(self.proxies.routes, self._system.udp_ports)
-        self.faults = self.proxies.faults
-        with ThreadPoolExecutor(1, "bypasses") as self._scanner, contextlib.ExitStack() as end:
-            end.callback(self.wait_for_scan)
-            yield
+        self._wiring = _Wiring(servers.values(), proxies, Bypasses(proxies.routes, self._system.udp_ports))
+        with self._scanner:
+            try:
+                yield
+            finally:
+                self.wait_for_scan()
 
     def _down(self) -> list[str]:
         return [name for name, node in self._nodes.items() if node.pid is None]
@@ -65,9 +97,10 @@ class LiveLinks(Links):
         self.proxies.maintain()
         for link in sorted(self.proxies.leaks()):
             yield f"bytes crossed a cut on a connection {link}; if a node sends with a TTL of 255, cut with mode hold"
-        if any(server.is_suspended() for server in self._servers):
+        servers = self._wired().servers
+        if any(server.is_suspended() for server in servers):
             yield "links forwarded nothing: a signal suspended Toxiproxy; run this again"
-        if next(iter(self._servers)).ran_out_of_files():  # All servers share one log.
+        if next(iter(servers)).ran_out_of_files():  # All servers share one log.
             yield "Toxiproxy ran out of file descriptors, and links are dead; raise the limit with ulimit -n"
 
     def client_route(self, node: str, *, recorded: bool = False) -> tuple[Address, Address]:

@@ -8,6 +8,7 @@ the same way: the cluster removes the node, its data is deleted, the cluster add
 from collections.abc import Callable
 
 from bench.core.backend import Backend
+from bench.core.case import Plan
 from bench.core.errors import WaitTimeoutError
 from bench.core.operations import Join, Leave, Outcome, Request, Response
 from bench.core.status import NodeStatus
@@ -20,9 +21,10 @@ from faults.nodes import DOWN
 class Membership:
     """Adds nodes to the cluster, and notes those that it evicts. `bench.core.roster` decides who is a member."""
 
-    def __init__(self, backend: Backend, *, joins_before_start: bool) -> None:
-        self._backend, self._joins_before_start = backend, joins_before_start
-        self.waiting = {*backend.nodes} - {*backend.plan.members} if self._joins_before_start else set()
+    def __init__(self, plan: Plan, backend: Backend, *, joins_before_start: bool) -> None:
+        self._backend = backend
+        self._joins_before_start = joins_before_start
+        self.waiting = set(plan.nodes) - set(plan.members) if joins_before_start else set()
         """The nodes that must not start until they are added."""
         self._unconfirmed = set(self.waiting)
         """The nodes whose join has not been confirmed."""

@@ -10,8 +10,9 @@ from typing import Literal, TypeVar
 
 from bench.checkers.crashes import is_crash
 from bench.core.backend import Backend, Watch
+from bench.core.case import Plan
 from bench.core.errors import ClusterStoppedError, NodeCrashedError
-from bench.core.timeline import Exited, HeldBack, VersionSet
+from bench.core.timeline import Exited, HeldBack, Timeline, VersionSet
 from bench.live.links import LiveLinks
 from bench.live.log import last_lines
 from bench.live.membership import Membership
@@ -32,7 +33,7 @@ MAX_RESTARTS = 2
 
 
 class LiveProcesses(Processes):
-    """The processes of `nodes`, whose output goes to `log`. The `backend` has the plan and the evidence.
+    """The processes of `nodes`, whose output goes to `log`. The `backend` has the capabilities and the evidence.
 
     A node is restarted after an expected exit. After a crash, `on_crash` applies.
     """
@@ -40,18 +41,27 @@ class LiveProcesses(Processes):
     def __init__(
         self,
         nodes: Mapping[str, LiveNode],
+        plan: Plan,
+        timeline: Timeline,
         links: LiveLinks,
         membership: Membership,
         backend: Backend,
         log: logging.Handler,
     ) -> None:
-        super().__init__(backend.nodes, backend.plan.members)
-        self._nodes, self._links, self._membership, self._backend, self._log = nodes, links, membership, backend, log
-        self.triggers = Triggers(nodes, self.faults, backend.timeline)
+        super().__init__(plan.nodes, plan.members)
+        self._nodes = nodes
+        self._plan = plan
+        self._timeline = timeline
+        self._links = links
+        self._membership = membership
+        self._backend = backend
+        self._log = log
+        self.triggers = Triggers(nodes, self.faults, timeline)
         self.on_crash: Literal["raise", "restart", "ignore"] = "raise"
         """Each crash ends one wait, unless the run is `supervised` or a person controls the cluster."""
         self._unraised: list[Exited] = []
-        self._restarts, self.is_closing = Counter[str](), False
+        self._restarts = Counter[str]()
+        self._is_closing = False
         self._announced: dict[str, RunningNode] = {}
 
     def __getitem__(self, node: str) -> LiveNode:
@@ -83,14 +93,14 @@ class LiveProcesses(Processes):
 
     def start(self, node: str) -> None:
         if self._has_lost_its_memory(node):
-            self._backend.timeline.record(HeldBack(self._backend.now_s, node, "the system cannot restart a node"))
+            self._timeline.record(HeldBack(self._backend.now_s, node, "the system cannot restart a node"))
             return
         if not self._membership.prepare_start(node):
             return
         with self.faults.lock:
             if self.exists(node) or not self.faults.states[node].may_start:
                 return
-            if self.is_closing:
+            if self._is_closing:
                 raise ClusterStoppedError("the cluster has been stopped and accepts no more requests")
             self._kill_or_reap(node)
             self.starts[node] += 1
@@ -110,12 +120,16 @@ class LiveProcesses(Processes):
 
     def _end(self, node: str, stop: Callable[[], T]) -> T:
         """Scan for bypasses while the node's connections are open, and then stop it."""
-        if self.is_closing or not self._links.scans_rarely:
+        if self._is_closing or not self._links.scans_rarely:
             self._links.scan_bypasses()
         self._links.proxies.count_bytes()
         result = stop()
         self._links.proxies.sync_with_nodes()
         return result
+
+    def refuse_starts(self) -> None:
+        """Make `start` raise ClusterStoppedError from now on, because the cluster is about to close."""
+        self._is_closing = True
 
     def close(self) -> None:
         """Kill all nodes for good."""
@@ -160,9 +174,9 @@ class LiveProcesses(Processes):
         return self[node].why_clock_jump_missed()
 
     def set_version(self, node: str, system: str | None = None) -> None:
-        version = fetch_version(self._backend.plan.system, system)
+        version = fetch_version(self._plan.system, system)
         self[node].plan = replace(self[node].plan, version=version)
-        self._backend.timeline.record(VersionSet(self._backend.now_s, node, version.name))
+        self._timeline.record(VersionSet(self._backend.now_s, node, version.name))
 
     # Exits
 

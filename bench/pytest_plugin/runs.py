@@ -107,8 +107,7 @@ class ClusterRun:
     def started(self) -> Iterator[Self]:
         """Start the cluster, and stop it when the block ends at the latest. Raises UserError."""
         with store.Recording(self._options.runs, self._manifest) as self._recording:
-            self.cluster = runner.new_cluster(self._recording)
-            self.cluster.backend.needs = self._scenario.needs
+            self.cluster = runner.new_cluster(self._recording, self._scenario.needs)
             self.cluster.injector.keep_on_failure.enabled = self._options.keep
             try:
                 self._require(self._scenario.needs)

@@ -9,7 +9,7 @@ start, make the run UNKNOWN, so that later runs continue. Only Ctrl-C and a full
 import math
 import traceback
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -128,7 +128,7 @@ def run_scenario(
     """
     scenario, manifest, skipped = prepare(scenario, world=world, **options)
     with Recording(runs, manifest) as recording:
-        return _run(scenario, new_cluster(recording), recording, skipped, on_failure)
+        return _run(scenario, new_cluster(recording, scenario.needs), recording, skipped, on_failure)
 
 
 def prepare(
@@ -231,13 +231,15 @@ def run_case(
         **_system_fields(adapter),
     )
     with Recording(runs, manifest) as recording:
-        cluster = new_cluster(recording)
-        case, skipped = _without_unmet_needs(case, cluster, world)
+        # This cluster only reports its capabilities, which decide what the one that runs will need.
+        case, skipped = _without_unmet_needs(case, new_cluster(recording), world)
         recording.store_case(case)
         scenario = _as_scenario(case, workload, name, checks, known, budget)
+        left_out: set[str] = set()
         if case.rounds:
             # Intercepting every write is slow and needs a restart, so only a case that asks for it fills a disk.
-            cluster.backend.left_out = {*case.left_out, "full_disk"} - set(scenario.needs)
+            left_out = {*case.left_out, "full_disk"} - set(scenario.needs)
+        cluster = new_cluster(recording, scenario.needs, left_out)
         if budget and budget.progress:
             progress = budget.progress / str(case.seed)
             cluster.timeline.listeners.append(partial(_show_slow_start, cluster, progress))
@@ -349,7 +351,6 @@ def _run(
         reasons = tuple(Finding(need, Verdict.SKIPPED, reason) for need, reason in unmet.items())
         return _store(recording, Findings(online=reasons))
 
-    cluster.backend.needs = scenario.needs
     interruption = None
     try:
         with preserving_interrupt():
@@ -391,12 +392,15 @@ def violation_so_far(scenario: Scenario, cluster: Cluster, recording: Recording)
     return first_violation(checking.check_all(scenario.checks, evidence))
 
 
-def new_cluster(recording: Recording) -> Cluster:
-    """Return the cluster that the recording's manifest describes, without starting it."""
+def new_cluster(recording: Recording, needs: Collection[str] = (), left_out: Collection[str] = ()) -> Cluster:
+    """Return an unopened cluster for a run that will use the capabilities `needs`, and none of `left_out`."""
     plan = recording.manifest.plan
     if recording.manifest.world == "live":
-        return LiveCluster(plan, recording, system=find_system(plan.system), server=find_server(lambda _: None))
-    return SimulatedCluster(plan, recording, observer=observer_for(recording.manifest.visibility))
+        system = find_system(plan.system)
+        server = find_server(lambda _: None)
+        return LiveCluster(plan, recording, system=system, server=server, needs=needs, left_out=left_out)
+    observer = observer_for(recording.manifest.visibility)
+    return SimulatedCluster(plan, recording, needs=needs, left_out=left_out, observer=observer)
 
 
 def _start_play_stop(

@@ -1,17 +1,17 @@
 """The simulator's `Backend`, and its `Cluster`."""
 
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from typing import Any, TypeVar
 
 import msgspec
 
 from bench.cluster import Cluster
 from bench.cluster.final_requests import has_converged
-from bench.core.backend import Backend, Recorder, Workers
+from bench.core.backend import Backend, Recorder, Workers, new_history_and_timeline
 from bench.core.capabilities import NOT_SIMULATED
 from bench.core.case import Plan
-from bench.core.errors import WaitTimeoutError
+from bench.core.errors import ViolationError, WaitTimeoutError
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Request
 from bench.core.phrases import describe_request
@@ -28,6 +28,7 @@ from bench.simulated.world import VirtualWorld
 from bench.systems import BUILT_IN, CANNOT_SIMULATE
 from bench.systems.konsul_http import why_no_function
 from faults.errors import UserError
+from faults.kinds.mechanisms import Mechanisms
 from node.flaws import Parts, load
 
 T = TypeVar("T")
@@ -43,13 +44,13 @@ def observer_for(visibility: Visibility) -> Observer:
 class SimulatedBackend(Backend):
     """A cluster in virtual time, which advances only while the caller waits."""
 
-    processes: SimulatedProcesses
-
     def __init__(
         self,
         plan: Plan,
         recorder: Recorder | None = None,
         *,
+        needs: Collection[str] = (),
+        left_out: Collection[str] = (),
         observer: Observer | None = None,
         parts: Parts | None = None,
     ) -> None:
@@ -59,17 +60,19 @@ class SimulatedBackend(Backend):
         """
         if plan.system != BUILT_IN:
             raise UserError(CANNOT_SIMULATE.format(plan.system))
-        super().__init__(plan, recorder)
+        history, timeline = new_history_and_timeline(recorder, lambda: self.now_s)
         self.world = VirtualWorld(
             plan.seed,
             plan.nodes,
             settings=plan.settings,
             parts=parts or load(plan.flaw),
-            history=self.history,
+            history=history,
             observer=observer,
         )
-        self.processes, self.links = SimulatedProcesses(self.world, self), SimulatedLinks(self.world)
-        self.disks = SimulatedDisks(self.world.nodes, plan.settings.snapshot_threshold)
+        self.processes: SimulatedProcesses = SimulatedProcesses(self.world, plan, self)
+        disks = SimulatedDisks(self.world.nodes, plan.settings.snapshot_threshold)
+        mechanisms = Mechanisms(self.processes, disks, SimulatedLinks(self.world))
+        super().__init__(plan, history, timeline, mechanisms, needs=needs, left_out=left_out)
         self._last_reported: dict[str, Status] = {}
 
     # Inspection
@@ -77,6 +80,10 @@ class SimulatedBackend(Backend):
     @property
     def now_s(self) -> float:
         return self.world.engine.now
+
+    @property
+    def violation(self) -> ViolationError | None:
+        return self.processes.violation
 
     def why_unsupported(self, need: str) -> str | None:
         return NOT_SIMULATED.get(need) or why_no_function(need)
@@ -191,7 +198,6 @@ class SimulatedBackend(Backend):
 class SimulatedCluster(Cluster):
     """A `Cluster` on a `SimulatedBackend`, whose arguments it takes."""
 
-    backend: SimulatedBackend
-
     def __init__(self, plan: Plan, recorder: Recorder | None = None, **options: Any) -> None:
-        super().__init__(SimulatedBackend(plan, recorder, **options))
+        self.backend: SimulatedBackend = SimulatedBackend(plan, recorder, **options)
+        super().__init__(self.backend)

@@ -11,6 +11,7 @@ from pathlib import Path
 
 from bench.checkers.clocks import drift_is_bounded
 from bench.core.backend import Backend
+from bench.core.case import Plan
 from bench.core.errors import UnsupportedError, ViolationError
 from bench.core.operations import Join, Outcome
 from bench.core.timeline import Exited, Killed, Started, Stopped
@@ -18,6 +19,7 @@ from bench.simulated.disk import Content
 from bench.simulated.node import SimulatedNode
 from bench.simulated.process import Process
 from bench.simulated.world import VirtualWorld
+from faults.active import ActiveFaults
 from faults.kinds.mechanisms import Disks, Hits, Links, Processes
 from faults.links import CLIENT, Address, Link, LinkState
 from faults.nodes import DOWN, HEALTHY, NodeState
@@ -28,7 +30,11 @@ NODE_PACKAGE = Path(inspect.getfile(Raft)).parents[1]
 
 class SimulatedLinks(Links):
     def __init__(self, world: VirtualWorld) -> None:
-        self._network, self.faults = world.network, world.network.faults
+        self._network = world.network
+
+    @property
+    def faults(self) -> ActiveFaults[Link, LinkState]:
+        return self._network.faults
 
     def count_hits(self, links: Sequence[Link], effect: LinkState) -> Callable[[Sequence[Link]], Hits]:
         simulated = self._network.links
@@ -69,9 +75,11 @@ class SimulatedDisks(Disks):
 class SimulatedProcesses(Processes):
     """The nodes of a `world`. The `backend` sends their joins, and lets time pass while one stops."""
 
-    def __init__(self, world: VirtualWorld, backend: Backend) -> None:
-        super().__init__(backend.nodes, backend.plan.members)
-        self._world, self._nodes, self._backend = world, world.nodes, backend
+    def __init__(self, world: VirtualWorld, plan: Plan, backend: Backend) -> None:
+        super().__init__(plan.nodes, plan.members)
+        self._world = world
+        self._nodes = world.nodes
+        self._backend = backend
         self._base_rates = {name: node.clock.rate for name, node in self._nodes.items()}
         self._check_drift()
         self._boot_random = self._world.engine.random("boots")
@@ -81,6 +89,8 @@ class SimulatedProcesses(Processes):
         self._address_counter = itertools.count(1)
         self.crash_indexes: tuple[int, ...] = ()
         """The log index that a node was handling when it last raised an exception, if known."""
+        self.violation: ViolationError | None = None
+        """The first violation that `running_nodes` has seen."""
 
     def is_running(self, node: str) -> bool:
         return node in self._booting or self._nodes[node].running
@@ -223,7 +233,7 @@ class SimulatedProcesses(Processes):
             yield
         except ViolationError as error:
             error.finding = replace(error.finding, at_s=self._backend.now_s)
-            self._backend.violation = self._backend.violation or error
+            self.violation = self.violation or error
             raise
         except Exception as error:
             if not self._crash_at(error):

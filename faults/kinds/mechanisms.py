@@ -160,9 +160,13 @@ class Disks(abc.ABC):
 class Links(abc.ABC):
     """The directed links between a cluster's nodes, and from its clients."""
 
-    faults: ActiveFaults[Link, LinkState]
     scans_rarely = False
     """Whether faults must not wait for a scan for traffic that bypasses the links."""
+
+    @property
+    @abc.abstractmethod
+    def faults(self) -> ActiveFaults[Link, LinkState]:
+        """The active faults of all links. Live links have them only once their cluster has been opened."""
 
     @abc.abstractmethod
     def count_hits(self, links: Sequence[Link], effect: LinkState) -> Callable[[Sequence[Link]], Hits]:

@@ -52,9 +52,11 @@ class ProxiedNetwork(Network):
         for server in servers.values():
             server.start()
         self.proxies = ToxiproxyNetwork(servers, self.restarts.append, lambda: self.down, both_ways=both_ways)
-        links = LiveLinks({}, system=Mock(), timeline=Mock(), seed=0, external=Mock(messages=Counter()))
-        links.proxies = self.proxies
-        links.faults = self.proxies.faults
+
+        class ProxiedLinks(LiveLinks):
+            proxies = self.proxies
+
+        links = ProxiedLinks({}, system=Mock(), timeline=Mock(), seed=0, external=Mock(messages=Counter()))
         backend = SimpleNamespace(
             nodes=("a", "b"),
             now_s=0.0,

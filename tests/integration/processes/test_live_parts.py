@@ -55,10 +55,11 @@ class OneNode:
         self.nodes = {"n1": self.node}
 
     def processes(self) -> LiveProcesses:
-        backend = SimulatedBackend(plan(1))  # It supplies the plan, and starts no node.
-        backend.timeline = self.timeline
-        membership, links = Membership(backend, joins_before_start=False), MagicMock(datagram_filters=lambda _: {})
-        return LiveProcesses(self.nodes, links, membership, backend, logging.NullHandler())
+        backend = SimulatedBackend(plan(1))  # It supplies the capabilities and the evidence, and starts no node.
+        self.timeline.listeners.append(backend.timeline.record)
+        membership = Membership(backend.plan, backend, joins_before_start=False)
+        links = MagicMock(datagram_filters=lambda _: {})
+        return LiveProcesses(self.nodes, backend.plan, self.timeline, links, membership, backend, logging.NullHandler())
 
 
 @pytest.fixture
@@ -112,9 +113,13 @@ def test_disks_damage_restore_and_wipe_a_folder(one: OneNode) -> None:
 
 
 def test_links_drop_and_count_datagrams_only_during_a_cut(one: OneNode) -> None:
+    link = Link("n2", "n1")
+
+    class LinksWithoutProxies(LiveLinks):
+        faults = ActiveFaults([link], UP, lambda _: None)
+
     external = ExternalClients(History(), one.timeline, get_only_reads=False)
-    links, link = LiveLinks(one.nodes, one.system, one.timeline, seed=0, external=external), Link("n2", "n1")
-    links.faults = ActiveFaults([link], UP, lambda _: None)
+    links = LinksWithoutProxies(one.nodes, one.system, one.timeline, seed=0, external=external)
     (drops,) = links.datagram_filters("n2").values()
     hits = links.count_hits([link], LinkState(loss=1.0))
     with links.faults.applied([link], LinkState(cut=Mode.BLACKHOLE)):
@@ -136,7 +141,9 @@ def test_a_spare_may_start_only_after_a_leave_and_a_join_that_succeeds() -> None
         sent.append(request)
         return Response(Outcome.FAILED if isinstance(request, Join) else Outcome.OK)
 
-    membership, sent = Membership(SimulatedBackend(plan(1, spare=1)), joins_before_start=True), list[Request]()
+    sent: list[Request] = []
+    backend = SimulatedBackend(plan(1, spare=1))
+    membership = Membership(backend.plan, backend, joins_before_start=True)
     assert membership.call(Join("n2"), refuse_join).outcome is Outcome.FAILED
     assert sent == [Leave("n2"), Join("n2")]
     assert [membership.prepare_start(node) for node in ("n1", "n2")] == [True, False]
@@ -144,7 +151,8 @@ def test_a_spare_may_start_only_after_a_leave_and_a_join_that_succeeds() -> None
 
 def test_a_request_to_remove_an_evicted_member_is_not_its_return() -> None:
     backend = MagicMock(now_s=2.0, timeline=Timeline(time.monotonic), with_clients=lambda _: ["n1", "n2"])
-    membership, status = Membership(backend, joins_before_start=False), MagicMock(role="Leader", members=["n1"])
+    membership = Membership(plan(2), backend, joins_before_start=False)
+    status = MagicMock(role="Leader", members=["n1"])
     backend.roster().was_asked_to_leave.return_value = False
     membership.note(status)
     backend.roster().was_asked_to_leave.return_value = True

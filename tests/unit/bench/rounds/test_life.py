@@ -228,8 +228,7 @@ def test_a_cluster_that_never_serves_says_why_and_gets_no_ending(
 
 
 def test_in_a_sharded_system_a_writer_gives_up_a_key_that_its_node_refuses() -> None:
-    with SimulatedCluster(case_of("wait").plan) as cluster:
-        cluster.backend.left_out = {"one_leader"}
+    with SimulatedCluster(case_of("wait").plan, left_out={"one_leader"}) as cluster:
         RoundRunner(cluster, WORKLOADS["plain"], LoadSize())
         cluster.backend.pass_time(cluster.now_s + 1)
         refused = [op.request for op in cluster.history if op.outcome is Outcome.FAILED]
