@@ -1,7 +1,7 @@
 #!/bin/bash
 # Requests a vote from a node on ext4, cuts its power, and requests a vote for another candidate in the same term.
 # Usage: THIS [synced]. With "synced", the script syncs the node's folder first, and the second vote is refused.
-# Needs root, a loop device, and the jars in target/dependency.
+# Needs root, a loop device, and the jars in examples/ratis/target/dependency.
 set -eu
 [ "${UNSHARED:-}" ] || UNSHARED=1 exec unshare --mount bash "$0" "$@"
 cd "$(dirname "$0")/../../examples/ratis"

@@ -1,6 +1,6 @@
 #!/bin/bash
 # seaweedfs/raft loses an acknowledged write, after a pause and kills.
-# Needs ./kv (go build), curl and ports 29101 to 29113.
+# Needs the built examples/seaweedfs, curl and ports 29101 to 29113.
 # Usage: reproduce.sh [control]. In the control, the leader compacts before it has uncommitted entries.
 set -eu
 cd "$(dirname "$0")/../../examples/seaweedfs"
