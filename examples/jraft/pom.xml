@@ -6,4 +6,7 @@
     <dependency><groupId>org.slf4j</groupId><artifactId>slf4j-simple</artifactId><version>2.0.16</version></dependency>
     <dependency><groupId>org.slf4j</groupId><artifactId>slf4j-api</artifactId><version>2.0.18</version></dependency>
   </dependencies>
+  <build><plugins>
+    <plugin><artifactId>maven-dependency-plugin</artifactId><version>3.11.0</version></plugin>
+  </plugins></build>
 </project>
