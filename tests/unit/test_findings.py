@@ -27,6 +27,10 @@ def test_the_files_have_uniform_names() -> None:
     assert [file for file in FILES if not uniform.fullmatch(file.name)] == []
 
 
+def test_pytest_finds_nothing_to_collect() -> None:
+    assert [file for pattern in ("test_*.py", "*_test.py", "conftest.py") for file in FINDINGS.rglob(pattern)] == []
+
+
 def test_every_catalogued_bug_has_its_file() -> None:
     assert [name for name, bug in THIRD_PARTY_BUGS.items() if bug.file not in FILES] == []
 

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from bench.live.waiting import wait_until
+from bench.scenarios.known_bugs import THIRD_PARTY_BUGS
 from tests.docs import ROOT, write_files
 from tests.integration.live import find_by_env
 
@@ -37,6 +38,14 @@ def test_it(monkeypatch, cluster_factory):
     assert "127.0.0.1" in os.environ["no_proxy"]
     put(cluster, "x", "1")
     cluster.kill("n1")
+"""
+LOADS_FINDINGS = """
+from bench.runs import case_file, scenario_files
+from bench.scenarios.known_bugs import THIRD_PARTY_BUGS
+for bug in THIRD_PARTY_BUGS.values():
+    load = scenario_files.load if bug.file.suffix == ".py" else case_file.load
+    load(bug.file)
+    print(bug.file)
 """
 OWN_MODULE = """
 import sys
@@ -100,3 +109,19 @@ def test_an_installed_copy_is_complete_and_works_in_any_folder(tmp_path: Path) -
         (tmp_path / f"{name}.py").write_text("raise SystemExit('the user has a module of this name')")
     for path in (site, f"{tmp_path}:{site}"):
         assert "1 of 1 VALID" in run(tmp_path, path, site / "bin/raft-bench", "run", "three_nodes").stdout
+
+
+@pytest.mark.long  # Downloads the build backend.
+def test_a_wheel_built_from_the_sdist_has_the_findings(tmp_path: Path) -> None:
+    backend = tmp_path / "backend"
+    run(tmp_path, backend, "-m", "pip", "install", "--target", backend, "hatchling").check_returncode()
+    build = ("-m", "hatchling", "build", "--target", "sdist", "--directory", tmp_path / "dist")
+    run(ROOT, backend, *build).check_returncode()
+    (sdist,) = (tmp_path / "dist").iterdir()
+    site = tmp_path / "site"
+    run(tmp_path, site, "-m", "pip", "install", "--no-deps", "--target", site, sdist).check_returncode()
+
+    done = run(tmp_path, site, "-c", LOADS_FINDINGS)
+    expected = [str(site / "raft_bench" / bug.file.relative_to(ROOT)) for bug in THIRD_PARTY_BUGS.values()]
+    assert done.stdout.splitlines() == expected, done.stderr
+    assert "zookeeper_4925" in run(tmp_path, site, site / "bin/raft-bench", "bugs").stdout
