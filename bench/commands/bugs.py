@@ -1,4 +1,4 @@
-"""The `bugs` command: lists and runs the seeded bugs."""
+"""The `bugs` command: lists the known bugs, and runs a seeded one."""
 
 import sys
 
@@ -25,21 +25,33 @@ def bugs_command(name: str | None) -> None:
     the first run fails and the second passes.
     """
     if name is not None:
-        sys.exit(0 if _reproduce(require_known("bug", name, BUGS)) else 1)
+        reproduced = _reproduce(require_known("bug", name, BUGS))
+        sys.exit(0 if reproduced else 1)
+    console().print(_seeded_table(), "", _third_party_table())
+
+
+def _seeded_table() -> Table:
     table = Table("bug", "topic", "seen in", box=None, pad_edge=False)
-    for flaw, bug in BUGS.items():
-        table.add_row(flaw, bug.topic, bug.source)
-    found = Table("third-party bug, for `replay`", "system", "", box=None, pad_edge=False)
-    for title, entry in THIRD_PARTY_BUGS.items():
-        found.add_row(title, entry.affected, entry.summary)
-    console().print(table, "", found)
+    for name, bug in BUGS.items():
+        table.add_row(name, bug.topic, bug.source)
+    return table
+
+
+def _third_party_table() -> Table:
+    table = Table("third-party bug, for `replay`", "system", "", box=None, pad_edge=False)
+    for name, bug in THIRD_PARTY_BUGS.items():
+        table.add_row(name, bug.affected, bug.summary)
+    return table
 
 
 def _reproduce(name: str) -> bool:
-    out, bug = console(), BUGS[name]
+    """Run the bug's case and print the results. Return whether it fails with the bug and passes without it."""
+    out = console()
+    bug = BUGS[name]
     case = case_file.load(bug.case_file)
     print_lines(out, f"{name}, seen in {bug.source}\n  Raft, {bug.rule}\n{terminal.faults(case)}")
-    if (detected := detect(case)) is None:
+    detected = detect(case)
+    if detected is None:
         print_lines(out, "VALID   the case no longer shows the bug")
         return False
     visibility, violation = detected
@@ -47,6 +59,7 @@ def _reproduce(name: str) -> bool:
     if explanation := explain_case(case, visibility):
         print_lines(out, terminal.explanation(explanation))
     passes = run_trial(msgspec.structs.replace(case, flaw=None)).violation is None
-    print_lines(out, f"{'VALID' if passes else 'INVALID':8}the correct node, under the same case")
+    verdict = "VALID" if passes else "INVALID"
+    print_lines(out, f"{verdict:8}the correct node, under the same case")
     print_lines(out, f"for an HTML report, run\n  {terminal.replay_command(bug.case_file, visibility)}")
     return passes

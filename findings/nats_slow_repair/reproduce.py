@@ -13,7 +13,8 @@ from pathlib import Path
 
 import nats
 
-BINARY, TAIL = sys.argv[1], int(sys.argv[2])
+BINARY = sys.argv[1]
+TAIL = int(sys.argv[2])
 PORTS = {"a": 24221, "b": 24222, "c": 24223}
 ROUTES = {name: f"nats://127.0.0.1:{port + 10}" for name, port in PORTS.items()}
 running = {}

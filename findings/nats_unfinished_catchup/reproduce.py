@@ -14,7 +14,8 @@ from pathlib import Path
 
 import nats
 
-BINARY, DELAY_S = sys.argv[1], int(sys.argv[2])
+BINARY = sys.argv[1]
+DELAY_S = int(sys.argv[2])
 PORTS = {"a": 24221, "b": 24222, "c": 24223}
 ROUTES = {name: f"nats://127.0.0.1:{port + 10}" for name, port in PORTS.items()}
 running = {}

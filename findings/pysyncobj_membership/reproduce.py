@@ -22,7 +22,8 @@ class Node:
             def send(self, node: object, message: object) -> bool:
                 return cut_off.isdisjoint({address, str(node)}) and super().send(node, message)
 
-        self.address, self.store = address, batteries.ReplDict()
+        self.address = address
+        self.store = batteries.ReplDict()
         conf = SyncObjConf(autoTick=False, dynamicMembershipChange=True)
         self.raft = SyncObj(address, ADDRESSES, conf, consumers=[self.store], transportClass=Network)
 
@@ -55,7 +56,8 @@ old = wait_for_leader(cluster)
 old.write("before")
 others = [node for node in cluster if node is not old]
 cut_off.add(old.address)
-for follower in others[:1] if "control" in sys.argv else others:
+removed = others[:1] if "control" in sys.argv else others
+for follower in removed:
     old.raft.removeNodeFromCluster(follower.address)
 wait_for_leader(others).write("majority")
 old.write("minority")

@@ -45,7 +45,8 @@ def length(node, queue):
 
 
 def play(queue, uncommitted):
-    (old := connect(1)).queue_declare(queue, durable=True, arguments={"x-queue-type": "quorum"})
+    old = connect(1)
+    old.queue_declare(queue, durable=True, arguments={"x-queue-type": "quorum"})
     publish(old, queue, "first", 1)
     time.sleep(2)
     link(1, up=False)
@@ -53,7 +54,8 @@ def play(queue, uncommitted):
         publish(channel, queue, "uncommitted", 1)
     time.sleep(3)
     leader = 2 if "n2@" in evaluate(2, f"ra_leaderboard:lookup_leader('%2F_{queue}')") else 3
-    (new := connect(leader)).confirm_delivery()
+    new = connect(leader)
+    new.confirm_delivery()
     evaluate(1, "sys:suspend(ra_log_wal)")  # This stands in for a slow fsync, and makes the race certain.
     link(1, up=True)
     for _ in range(12):
@@ -87,10 +89,12 @@ with tempfile.TemporaryDirectory() as work, ExitStack() as processes:
     start(processes, "epmd", {})
     members = "".join(f"cluster_formation.classic_config.nodes.{n} = n{n}@localhost\n" for n in NODES)
     for n in NODES:
-        Path(config := f"{work}/{n}.conf").write_text(f"{members}listeners.tcp.1 = 127.0.0.1:2943{n}\n")
+        config = f"{work}/{n}.conf"
+        Path(config).write_text(f"{members}listeners.tcp.1 = 127.0.0.1:2943{n}\n")
         settings = {"NODENAME": f"n{n}@localhost", "DIST_PORT": f"2942{n}", "CONFIG_FILE": config, "LOG_BASE": work}
         settings |= {"MNESIA_BASE": work, "ENABLED_PLUGINS_FILE": f"{work}/plugins"}
-        start(processes, "rabbitmq-server", {"HOME": work} | {f"RABBITMQ_{key}": it for key, it in settings.items()})
+        variables = {f"RABBITMQ_{key}": value for key, value in settings.items()}
+        start(processes, "rabbitmq-server", {"HOME": work} | variables)
     while not all("true" in evaluate(n, "rabbit:is_running()") for n in NODES):
         time.sleep(1)
     play("control", 0)

@@ -21,7 +21,8 @@ acknowledged: set[str] = set()
 
 class Node:
     def __init__(self, address: str) -> None:
-        self.store, self.dump = batteries.ReplDict(), Path(f"{address}.dump")
+        self.store = batteries.ReplDict()
+        self.dump = Path(f"{address}.dump")
         self.store.rawData()["large"] = LARGE
         conf = SyncObjConf(autoTick=False, journalFile=f"{address}.journal", fullDumpFile=str(self.dump))
         self.raft = SyncObj(address, [other for other in ADDRESSES if other != address], conf, consumers=[self.store])
@@ -70,7 +71,8 @@ def pause_the_leader(nodes: list[Node]) -> list[Node]:
     old = write(nodes, "before")
     old.write("x")
     old.raft.doTick()  # The write is in its log, and not sent yet.
-    others, resume_at = [node for node in nodes if node is not old], time.monotonic() + 5
+    others = [node for node in nodes if node is not old]
+    resume_at = time.monotonic() + 5
     run(others, lambda: time.monotonic() > resume_at)
     write(others, "meanwhile")
     write(others, "compacted")
