@@ -101,7 +101,8 @@ def test_an_installed_copy_is_complete_and_works_in_any_folder(tmp_path: Path) -
 
     site = tmp_path / "site"
     run(tmp_path, site, "-m", "pip", "install", "--no-deps", "--target", site, ROOT).check_returncode()
-    assert files(site) == files(ROOT)
+    moved = {Path("bench/pytest_plugin", file.name) for file in site.glob("raft_bench/*.py")}
+    assert files(site) | moved == files(ROOT)
     assert not (site / "tests").exists()
     write_files("README.md", tmp_path)
     assert "1 passed" in run(tmp_path, site, "-m", "pytest", "test_partition.py").stdout
