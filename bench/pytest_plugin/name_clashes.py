@@ -14,7 +14,7 @@ PACKAGES = ("bench", "faults", "node")
 
 def run_command_line() -> None:
     """Run the command line. Folders of PYTHONPATH that would hide one of the bench's packages are searched last."""
-    sys.path.sort(key=lambda folder: any(_hides(PathFinder.find_spec(name, [folder])) for name in PACKAGES))
+    sys.path.sort(key=_hides_a_package)
     from bench.__main__ import main
 
     main()
@@ -24,14 +24,20 @@ def conflict() -> str | None:
     """Return a message if a module of the user's hides one of the bench's packages."""
     for name in PACKAGES:
         spec = getattr(sys.modules[name], "__spec__", None) if name in sys.modules else find_spec(name)
-        if file := _hides(spec):
+        if file := _hiding_file(spec):
             return f"cannot start a cluster: {file} hides raft-bench's package `{name}`; rename your module"
     return None
 
 
-def _hides(spec: object) -> Path | None:
+def _hides_a_package(folder: str) -> bool:
+    return any(_hiding_file(PathFinder.find_spec(name, [folder])) for name in PACKAGES)
+
+
+def _hiding_file(spec: object) -> Path | None:
     """Return the file of the module with this spec, unless the module is missing or belongs to the bench."""
-    if (origin := getattr(spec, "origin", None)) is None:
+    origin = getattr(spec, "origin", None)
+    if origin is None:
         return None
     file = Path(origin)
-    return None if file.stem == "__init__" and (file.parents[1] / "faults/network/toxiproxy.py").exists() else file
+    is_ours = file.stem == "__init__" and (file.parents[1] / "faults/network/toxiproxy.py").exists()
+    return None if is_ours else file

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from contextlib import chdir
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import pytest
 
@@ -14,8 +14,8 @@ from bench.search.seeds import parse_seeds
 from bench.systems import BUILT_IN, absolute_name
 from faults.errors import UserError, require_known
 
-NAMES = ("system", "workload", "flaw", "profile", "world", "seeds", "patience", "runs", "keep")
 NO_FLAW = "none"
+"""The value of --cluster-flaw that removes a marker's flaw."""
 
 
 class Options(NamedTuple):
@@ -37,22 +37,30 @@ OPTIONS = pytest.StashKey[Options]()
 def read(config: pytest.Config) -> Options:
     """Return the options, with absolute paths. Raises pytest.UsageError."""
 
+    def value_of(name: str) -> Any:
+        return config.getoption(f"cluster_{name}") or config.getini(f"cluster_{name}")
+
     def folder_of(name: str) -> Path:
         """Return the folder to which the option's paths are relative."""
         return config.invocation_params.dir if config.getoption(f"cluster_{name}") else config.rootpath
 
-    values = (config.getoption(f"cluster_{name}") or config.getini(f"cluster_{name}") for name in NAMES)
-    system, workload, flaw, profile, world, seeds, patience, runs, keep = values
+    flaw = value_of("flaw")
+    profile = value_of("profile")
+    world = value_of("world")
+    seeds = value_of("seeds")
+    patience = value_of("patience")
+    runs = value_of("runs")
+    keep = value_of("keep")
     try:
         if keep and (world == "simulated" or config.getoption("numprocesses", None)):
             raise UserError("--cluster-keep needs real processes and a terminal; use --cluster-world live and -n0")
         if patience and not 0.01 <= float(patience) <= 100:
             raise UserError(f"--cluster-patience {patience} is out of range; use 0.01 to 100")
         with chdir(folder_of("system")):
-            system = absolute_name(system or BUILT_IN)
+            system = absolute_name(value_of("system") or BUILT_IN)
         return Options(
             system=system,
-            workload=workload or None,
+            workload=value_of("workload") or None,
             flaw=require_known("flaw", flaw, (*BUGS, NO_FLAW)) if flaw else None,
             profile=require_known("profile", profile, PROFILES) if profile else None,
             world=require_known("world", world, ("live", "simulated")) if world else None,

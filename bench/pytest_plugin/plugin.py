@@ -27,6 +27,7 @@ if TYPE_CHECKING:
 RUNS = pytest.StashKey[list["ClusterRun"]]()
 """The runs of a test, or the shared run of a module."""
 IS_RUNNING = pytest.StashKey[bool]()
+"""Present in a test's stash while its body runs."""
 MARKER = "cluster(nodes=3, system=, workload=, checks=, needs=, spare=, settings=, profile=, flaw=): the test's cluster"
 HELP = {
     "system": "the system under test, such as etcd or mydb.toml (default: the bundled node)",
@@ -64,14 +65,18 @@ def pytest_configure(config: pytest.Config) -> None:
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     uses_seed = {"_raft_bench", "cluster_seed"} <= set(metafunc.fixturenames) and not conflict()
+    if not uses_seed or not _has_options(metafunc.config):
+        return
     with suppress(pytest.UsageError):  # The end of the collection reports it.
-        if uses_seed and _has_options(metafunc.config) and (seeds := _load(metafunc.config).seeds):
+        if seeds := _load(metafunc.config).seeds:
             metafunc.parametrize("cluster_seed", seeds, indirect=True, ids="seed{}".format, scope="module")
 
 
 def pytest_exception_interact(node: pytest.Item | pytest.Collector, call: pytest.CallInfo[Any], report: Any) -> None:
     """Explain why a module with cluster tests cannot import the bench."""
-    error = call.excinfo.value.__cause__ if call.excinfo and isinstance(node, pytest.Module) else None
+    if not call.excinfo or not isinstance(node, pytest.Module):
+        return
+    error = call.excinfo.value.__cause__
     is_ours = isinstance(error, ImportError) and str(error.name).partition(".")[0] in PACKAGES
     if is_ours and re.search(rb"def test\w*\([^)]*cluster", node.path.read_bytes()):
         report.longrepr = conflict() or report.longrepr
@@ -120,7 +125,8 @@ def cluster_system(_raft_bench: Options) -> str | Path:
 @pytest.fixture(scope="module")
 def cluster_seed(request: pytest.FixtureRequest, _raft_bench: Options) -> int:
     """The current one of --cluster-seeds."""
-    return getattr(request, "param", next(iter(_raft_bench.seeds), 0))
+    first = next(iter(_raft_bench.seeds), 0)
+    return getattr(request, "param", first)
 
 
 @pytest.fixture
@@ -155,8 +161,10 @@ def _start(
 
     arguments: dict[str, Any] = {"system": system, "seed": seed}
     markers = [(marker.args, marker.kwargs) for marker in request.node.iter_markers("cluster")]
+    # The module's marker comes first, so that the test's marker and then the factory's arguments replace its values.
     for positional, named in (*reversed(markers), (nodes, overrides)):
-        arguments |= dict(zip(("nodes", "system"), positional, strict=False)) | named
+        arguments.update(zip(("nodes", "system"), positional, strict=False))
+        arguments.update(named)
     with as_test_outcome():
         run = exits.enter_context(ClusterRun(request.node, **arguments).started())
     runs = request.node.stash.setdefault(RUNS, [])
@@ -170,7 +178,8 @@ def _start(
 
 def _fixtures_of(item: pytest.Item) -> list[str]:
     # Unlike the item, its request also lists the fixtures from `getfixturevalue`.
-    return getattr(getattr(item, "_request", item), "fixturenames", [])
+    request = getattr(item, "_request", item)
+    return getattr(request, "fixturenames", [])
 
 
 def _runs_of(item: pytest.Item) -> list[ClusterRun]:
@@ -203,7 +212,10 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
     if "_raft_bench" in _fixtures_of(item):
         item.keywords["cluster"] = True  # The report carries this to `_print_skip_reasons`, also under xdist.
     error = call.excinfo.value if call.excinfo else None
-    for run in _runs_of(item) if call.when == "call" or (call.when == "setup" and error) else ():
+    test_has_ended = call.when == "call" or (call.when == "setup" and error)
+    if not test_has_ended:
+        return
+    for run in _runs_of(item):
         check = partial(run.after_test, item, error)
         checked = pytest.CallInfo.from_call(check, call.when, reraise=(KeyboardInterrupt, pytest.exit.Exception))
         call.excinfo = checked.excinfo or call.excinfo
@@ -214,7 +226,8 @@ def pytest_terminal_summary(terminalreporter: Any) -> None:
     reports = (report for group in terminalreporter.stats.values() for report in group)
     checked = [report for report in reports if "cluster_verdict" in dict(getattr(report, "user_properties", ()))]
     is_xdist_worker = hasattr(terminalreporter.config, "workerinput")
-    if checked and not is_xdist_worker and (file := os.environ.get("GITHUB_STEP_SUMMARY")):
+    file = os.environ.get("GITHUB_STEP_SUMMARY")
+    if checked and file and not is_xdist_worker:
         from bench.pytest_plugin.reporting import summary_table
 
         with Path(file).open("a", encoding="utf-8") as summary:
@@ -235,7 +248,9 @@ def _print_skip_reasons(terminalreporter: Any) -> None:
 
 
 def pytest_collect_file(file_path: Path, parent: pytest.Collector) -> CaseFile | None:
-    content = file_path.read_bytes() if file_path.name.endswith(".case.json") else b""
+    if not file_path.name.endswith(".case.json"):
+        return None
+    content = file_path.read_bytes()
     is_case = any(all(key in content for key in keys) for keys in CASE_KEYS)
     return CaseFile.from_parent(parent, path=file_path) if is_case else None
 

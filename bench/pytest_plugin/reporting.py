@@ -17,6 +17,7 @@ from bench.report.run_view import view_of
 from bench.runs import store
 
 MAX_ROWS = 200
+"""The most tests in the table, because GitHub limits the size of a step summary."""
 
 
 def replay_command(owner: pytest.Item | pytest.Module, seed: int) -> str:
@@ -32,11 +33,13 @@ def replay_command(owner: pytest.Item | pytest.Module, seed: int) -> str:
 
 def attach(item: pytest.Item, folder: Path, finding: Finding) -> None:
     """Add the verdict to the test's properties and, unless the run passed, the evidence to its report."""
-    if not Verdict(str(dict(item.user_properties).get("cluster_verdict", Verdict.VALID))).exit_status:
+    earlier = dict(item.user_properties).get("cluster_verdict", Verdict.VALID)
+    if not Verdict(str(earlier)).exit_status:  # A test with several clusters keeps its first failure.
         reason = "" if finding.verdict is Verdict.VALID else finding.reason
         item.user_properties += [("cluster_verdict", finding.verdict.value), ("cluster_reason", reason)]
     if finding.verdict.exit_status:
-        item.add_report_section("call", "cluster", "\n".join(_section(store.read(folder), finding)))
+        lines = _section(store.read(folder), finding)
+        item.add_report_section("call", "cluster", "\n".join(lines))
 
 
 def _section(run: store.StoredRun, finding: Finding) -> Iterator[str]:
@@ -44,7 +47,8 @@ def _section(run: store.StoredRun, finding: Finding) -> Iterator[str]:
     violations = [other for other in distinct_violations(view.findings) if other != finding]
     yield from terminal.finding(finding, view.evidence, terminal.system_of(run.manifest))
     yield from terminal.findings(replace(other, details=()) for other in violations)
-    if (bypass := bypass_reason(view.evidence)) and bypass not in (finding.reason, *finding.notes):
+    bypass = bypass_reason(view.evidence)
+    if bypass and bypass not in (finding.reason, *finding.notes):
         yield bypass
     if view.explanation is not None:
         yield terminal.explanation(view.explanation)

@@ -15,7 +15,7 @@ from bench.cluster import Cluster
 from bench.commands.keep import keep_cluster
 from bench.commands.prerequisites import fetch_programs
 from bench.core.capabilities import CAPABILITIES
-from bench.core.case import PROFILES, Settings
+from bench.core.case import PROFILES, Case, Settings
 from bench.core.errors import UnsupportedError
 from bench.core.verdict import Check, Finding, Verdict, first_violation
 from bench.pytest_plugin import reporting
@@ -67,7 +67,8 @@ class ClusterRun:
     ) -> None:
         if unknown:
             raise UserError(f"the cluster marker has no argument {', '.join(unknown)}; see: pytest --markers")
-        self._config, self._options = owner.config, owner.config.stash[OPTIONS]
+        self._config = owner.config
+        self._options = owner.config.stash[OPTIONS]
         self._is_shared = isinstance(owner, pytest.Module)
         self._error: BaseException | None = None
         self._result: Run | None = None
@@ -77,6 +78,10 @@ class ClusterRun:
             flaw = None if self._options.flaw == NO_FLAW else self._options.flaw
         if owner.config.getoption("cluster_system") and is_same_system(str(system), self._options.system):
             system = self._options.system  # Another version or option of the marker's system, such as a fixed one.
+        checks = convert(checks or (), Sequence[Check], "checks", MARKER)
+        needs = _as_list(needs)
+        if flaw:
+            needs.append("flaws")
         scenario = Scenario(
             name=owner.name,
             family=owner.name,
@@ -84,8 +89,8 @@ class ClusterRun:
             play=self._repeat_error,
             nodes=nodes,
             spare=spare,
-            checks=convert(checks or (), Sequence[Check], "checks", MARKER),
-            needs=(*_as_list(needs), *(["flaws"] if flaw else [])),
+            checks=tuple(checks),
+            needs=tuple(needs),
             settings=settings or Settings(),
         )
         validate(scenario)
@@ -98,7 +103,7 @@ class ClusterRun:
             system=system,
             seed=seed,
             profile=require_known("profile", profile, PROFILES),
-            flaw=flaw and require_known("flaw", flaw, BUGS),
+            flaw=require_known("flaw", flaw, BUGS) if flaw else flaw,
             patience=self._options.patience,
         )
         self._manifest = msgspec.structs.replace(manifest, command=reporting.replay_command(owner, seed))
@@ -118,12 +123,16 @@ class ClusterRun:
             with self.cluster:
                 yield self
                 if self._result is None:
-                    run = self._conclude()
-                    _warn_if_unknown(run)
-                    _report_or_discard(self._config, run)
-                    # Each test was checked when it ended, so this violation arose in a fixture's teardown.
-                    if (violation := first_violation(run.findings)) and self._outcome.verdict is Verdict.VALID:
-                        pytest.fail(f"{violation.check}: {violation.reason}; see {run.folder}", pytrace=False)
+                    self._conclude_at_teardown()
+
+    def _conclude_at_teardown(self) -> None:
+        run = self._conclude()
+        _warn_if_unknown(run)
+        _report_or_discard(self._config, run)
+        # Each test was checked when it ended, so this violation arose in a fixture's teardown.
+        violation = first_violation(run.findings)
+        if violation and self._outcome.verdict is Verdict.VALID:
+            pytest.fail(f"{violation.check}: {violation.reason}; see {run.folder}", pytrace=False)
 
     def _require(self, needs: Sequence[str]) -> None:
         known = [require_known("capability", need, CAPABILITIES) for need in needs]
@@ -135,10 +144,12 @@ class ClusterRun:
         with as_test_outcome():
             if self._result is not None:
                 raise UnsupportedError(f"the shared cluster failed in an earlier test: {self._result.decisive.reason}")
-            self._require(
-                [need for marker in item.iter_markers("cluster") for need in _as_list(marker.kwargs.get("needs", ()))]
-            )
-        if self._is_shared and (instance := getattr(item, "instance", None)) is not None:
+            needs = []
+            for marker in item.iter_markers("cluster"):
+                needs += _as_list(marker.kwargs.get("needs", ()))
+            self._require(needs)
+        instance = getattr(item, "instance", None)
+        if self._is_shared and instance is not None:
             instance.shared_cluster = self.cluster
 
     @existing_folder()
@@ -163,10 +174,11 @@ class ClusterRun:
             error = UnsupportedError(str(error))
         elif isinstance(error, pytest.fail.Exception):
             error = AssertionError(str(error))
-        self._error, traceback = error, error.__traceback__ if error else None
+        self._error = error
+        traceback = error.__traceback__ if error else None
         outcome = runner.play(self._scenario, self.cluster)
         if error is not None:
-            error.__traceback__ = traceback
+            error.__traceback__ = traceback  # Raising the error again has added the runner's frames.
         if self._options.keep and outcome.verdict.exit_status:
             return outcome
         return runner.recover(self._scenario, self.cluster, outcome)
@@ -185,10 +197,13 @@ class ClusterRun:
         return runner.violation_so_far(self._scenario, self.cluster, self._recording)
 
     def _end(self, outcome: Finding) -> Run:
-        self._outcome, exit_signal = outcome, None
-        if self._options.keep and (failure := outcome if outcome.verdict.exit_status else self._violation_so_far()):
-            with _uncaptured(self._config):
-                exit_signal = keep_cluster(self.cluster, failure)
+        self._outcome = outcome
+        exit_signal = None
+        if self._options.keep:
+            failure = outcome if outcome.verdict.exit_status else self._violation_so_far()
+            if failure:
+                with _uncaptured(self._config):
+                    exit_signal = keep_cluster(self.cluster, failure)
         run = self._conclude()
         if exit_signal:
             pytest.exit(f"terminated; evidence in {run.folder}")
@@ -205,22 +220,30 @@ def replay_case(item: pytest.Item, system: str | Path) -> None:
     """Run the item's case file. `system` replaces another version, or a system that is not shipped."""
     options = item.config.stash[OPTIONS]
     with as_test_outcome():
-        kind, configured = case_file.read(item.path).system.partition("@")[0], str(system)
-        replaces = kind == configured.partition("@")[0] or (not is_shipped(kind) and configured != BUILT_IN)
-        case = case_file.load(item.path, configured if replaces else None).with_patience(options.patience)
+        case = _load_case(item.path, str(system)).with_patience(options.patience)
         if options.flaw:
             case = msgspec.structs.replace(case, flaw=None if options.flaw == NO_FLAW else options.flaw)
-        world = options.world or ("simulated" if case.system == BUILT_IN and not case.steps else "live")
+        default_world = "simulated" if case.system == BUILT_IN and not case.steps else "live"
+        world = options.world or default_world
         case = case.on(_fetch(item.config, case.system, world))
-        name, own = item.path.name.removesuffix(".case.json"), next(item.path.parent.glob("rounds.py"), None)
-        run = runner.run_case(case, runs=options.runs, world=world, name=name, round_file=own if case.rounds else None)
+        name = item.path.name.removesuffix(".case.json")
+        own_rounds = item.path.with_name("rounds.py")
+        round_file = own_rounds if case.rounds and own_rounds.exists() else None
+        run = runner.run_case(case, runs=options.runs, world=world, name=name, round_file=round_file)
         _report(item, run, may_fail=True)
         for finding in run.findings:  # Passing without one of its faults proves nothing.
             if finding.rule == runner.LEFT_OUT or run.verdict is Verdict.SKIPPED:
                 raise UnsupportedError(finding.reason)
 
 
-def _as_list(needs: Sequence[str]) -> Sequence[str]:
+def _load_case(file: Path, configured: str) -> Case:
+    named = case_file.read(file).system.partition("@")[0]
+    is_other_version = named == configured.partition("@")[0]
+    needs_users_system = not is_shipped(named) and configured != BUILT_IN
+    return case_file.load(file, configured if is_other_version or needs_users_system else None)
+
+
+def _as_list(needs: Sequence[str]) -> list[str]:
     return list(convert(needs, Sequence[str], "needs", MARKER))
 
 
@@ -233,7 +256,8 @@ def _fetch(config: pytest.Config, system: str | Path, world: str) -> str:
         raise UnsupportedError(f"only the bundled node can be simulated, not {name}")
     if world == "live":
         forkserver.preload()
-        if name != BUILT_IN and (reason := why_unavailable()):
+        reason = None if name == BUILT_IN else why_unavailable()
+        if reason:
             raise UnsupportedError(f"third-party systems need the syscall interceptor: {reason}")
         with _uncaptured(config):  # A first build takes a minute.
             fetch_programs(name, spinner=False)
