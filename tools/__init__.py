@@ -1,1 +1,12 @@
-"""Tools for the maintainers of this repository. They are not installed."""
+"""Tools for the maintainers of this repository. They are not installed.
+
+Run one from the root of the repository, as in `python -m tools.calibrate --help`.
+
+* `calibrate`: how soon `explore` finds the known problems of third-party systems.
+* `compare_speed`: the simulator's speed at two commits.
+* `time_sets_and_counters`, `time_transactions`: the time and memory that `check` needs for long histories.
+  `check_timing` has their common parts, and is no command.
+* `ext4.compare`: the model of a power loss against a real kernel in QEMU.
+* `network.compare`: the bench's links against a real kernel with nftables.
+* `network.races`: cuts and heals under load.
+"""

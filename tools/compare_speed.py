@@ -1,10 +1,8 @@
-"""Compare how fast two commits explore: `python tools/compare_speed.py main HEAD`.
+"""Compare how fast two commits explore: `python -m tools.compare_speed main HEAD`.
 
-The commits take turns, so that both see the same load on the machine. Exits with 1 if the second is more than 10%
+The commits alternate, so that both see the same load on the machine. Exits with 1 if the second is more than 10%
 slower than the first. Uncommitted changes are not measured.
 """
-
-from __future__ import annotations
 
 import os
 import re
@@ -50,12 +48,14 @@ def main(old: str, new: str, turns: int, seeds: int) -> None:
         export(old, Path(old_folder))
         export(new, Path(new_folder))
         for _ in range(turns):
-            before, after = speed(Path(old_folder), seeds), speed(Path(new_folder), seeds)
+            before = speed(Path(old_folder), seeds)
+            after = speed(Path(new_folder), seeds)
             click.echo(f"{old}: {before}, {new}: {after} virtual seconds per CPU second")
             ratios.append(after / before)
     ratio = statistics.median(ratios)
     click.echo(f"{new} is {ratio:.2f} times as fast as {old} (median)")
-    sys.exit(ratio < LOWEST_RATIO)
+    if ratio < LOWEST_RATIO:
+        sys.exit(1)
 
 
 if __name__ == "__main__":

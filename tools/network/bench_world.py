@@ -45,7 +45,8 @@ class BenchWorld(World):
         self._end.callback(self.network.close)
         for server in self.servers.values():
             server.start()
-        upkeep = self._end.enter_context(ThreadPoolExecutor(1)).submit(self._maintain)
+        executor = self._end.enter_context(ThreadPoolExecutor(1))
+        upkeep = executor.submit(self._maintain)
         self._end.callback(upkeep.result)
         self._end.callback(self._closing.set)
 

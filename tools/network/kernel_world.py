@@ -17,12 +17,15 @@ from pathlib import Path
 from faults.links import Address, Link
 from tools.network.world import BOTH_WAYS, Action, World
 
+# From Linux's sched.h and if_tun.h.
 CLONE_NEWUSER = 0x10000000
 CLONE_NEWNET = 0x40000000
-TUN = Path("/dev/net/tun")
 TUNSETIFF = 0x400454CA
 TUN_WITHOUT_HEADER = 0x1001
+
+TUN = Path("/dev/net/tun")
 MAX_PACKET_BYTES = 2000
+"""More than the default MTU of 1,500 bytes."""
 SUBNETS = {"a": "10.0.0", "b": "10.0.1"}
 
 
@@ -105,7 +108,8 @@ class KernelWorld(World):
         def write() -> None:
             while True:
                 due_s, packet = packets.get()
-                if (wait_s := due_s - time.monotonic()) > 0:
+                wait_s = due_s - time.monotonic()
+                if wait_s > 0:
                     time.sleep(wait_s)
                 os.write(device, packet)
 

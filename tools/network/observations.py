@@ -39,6 +39,8 @@ def observe(name: str, world: World) -> str:
 
 
 def row(name: str, *, quick: bool = False, differs: str = "") -> Callable[[Steps], Steps]:
+    """Register a function as an `Observation`."""
+
     def register(steps: Steps) -> Steps:
         OBSERVATIONS[name] = Observation(steps, quick, differs)
         return steps
@@ -481,5 +483,5 @@ def delayed_transfer(world: World) -> Iterator[str]:
         sender.submit(world.a.send, size=size)
         received = world.b.count_bytes(EVENT_S, size)
     took_s = time.monotonic() - began_s
-    pace = "slow start" if took_s > 1 else "one trip"
-    yield f"{pace} ({took_s:.1f} s)" if received == size else "incomplete"
+    speed = "slow start" if took_s > 1 else "one trip"
+    yield f"{speed} ({took_s:.1f} s)" if received == size else "incomplete"

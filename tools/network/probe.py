@@ -15,8 +15,10 @@ import time
 SILENCE_S = 2.0
 """The default wait, after which a call reports silence."""
 FLOOD_BYTES = 200_000_000
+"""More than all buffers between the hosts hold. A sender that gets this far never blocks."""
 CHUNK_BYTES = 1 << 16
 NOTABLE_S = 0.09
+"""A result shows its duration only above this, so that none shows as 0.0 s."""
 
 
 class Probe:
@@ -69,7 +71,7 @@ class Probe:
     def count_bytes(self, wait_s: float = 0.5, enough: int = FLOOD_BYTES) -> int:
         """Read until EOF, a silence or `enough` bytes, and return their number."""
         total = 0
-        while total < enough and select.select([self._connection], [], [], wait_s)[0]:
+        while total < enough and self._is_readable(wait_s):
             data = self._connection.recv(CHUNK_BYTES)
             if not data:
                 break
@@ -114,6 +116,10 @@ class Probe:
         self._connection.close()
         self._connection = connection
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+
+    def _is_readable(self, wait_s: float) -> bool:
+        readable, _, _ = select.select([self._connection], [], [], wait_s)
+        return bool(readable)
 
     def _is_writable(self, wait_s: float) -> bool:
         _, writable, _ = select.select([], [self._connection], [], wait_s)

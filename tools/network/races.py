@@ -31,7 +31,9 @@ CONNECT_PAUSE_S = 0.005
 MAX_ENDS = 200
 """Without a limit, a busy machine never catches up: more sockets make cuts slower, which stalls more connections."""
 MAX_SYN_RETRIES = 127
+"""The most that Linux allows, so that no connect gives up during the cuts."""
 SETTLE_S = 10.0
+"""The time in which a deaf socket must be repaired, and an unused descriptor closed."""
 MAX_BACKOFF_S = 120.0
 """TCP's longest pause. Each retransmission may fall into another cut, so deadlines count from the last heal."""
 
@@ -181,9 +183,11 @@ def _leaked(process: psutil.Process, before: int) -> int:
 def _wait_for_zero(count: Callable[[], int], timeout_s: float) -> int:
     """Return 0 as soon as `count` does, or else its last result."""
     deadline_s = time.monotonic() + timeout_s
-    while (remaining := count()) and time.monotonic() < deadline_s:
+    while True:
+        remaining = count()
+        if remaining == 0 or time.monotonic() >= deadline_s:
+            return remaining
         time.sleep(0.02)
-    return remaining
 
 
 @click.command()

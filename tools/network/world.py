@@ -19,6 +19,7 @@ A_TO_B = Link("a", "b")
 B_TO_A = Link("b", "a")
 BOTH_WAYS = (A_TO_B, B_TO_A)
 START_S = 30.0
+"""The time limit for a probe's start, and for each step of a connection without faults."""
 IDLE_S = 0.3
 """The time for delayed acknowledgements to arrive, after which a connection is idle."""
 

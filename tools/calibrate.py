@@ -1,5 +1,4 @@
-#!/usr/bin/env python3
-"""Measure how soon `explore` finds known problems, and that it blames none of their safe twins.
+"""Measure how soon `explore` finds known problems, and that their safe twins pass.
 
 Prints the table of docs/finding-bugs.md. Run it on quiet cores, in the environment of .ci/databases. It takes hours.
 """
@@ -9,6 +8,8 @@ import json
 import subprocess
 import sys
 
+SEEDS_PER_SEARCH = 1000
+TIME_PER_SEARCH = "10m"
 POSTGRES = "patroni@workload=transactions@synchronous=true@level={}@declares={}"
 ROWS = {
     "etcd_no_fsync": ("etcd@no_fsync=true", "etcd"),
@@ -42,19 +43,21 @@ ROWS = {
 """Each system with a known problem, and its safe twin, if it has one."""
 
 
-def explore(system: str, first_seed: int, limit: str) -> str:
+def explore(system: str, first_seed: int) -> str:
     """Run one search, and return its cell of the table."""
-    options = ["--system", system, "--seeds", f"{first_seed}-{first_seed + 999}", "--for", limit, "--no-shrink"]
-    done = subprocess.run(
-        [sys.executable, "-m", "bench", "explore", *options, "--json"], stdout=subprocess.PIPE, check=False
-    )
+    seeds = f"{first_seed}-{first_seed + SEEDS_PER_SEARCH - 1}"
+    options = ["--system", system, "--seeds", seeds, "--for", TIME_PER_SEARCH, "--no-shrink", "--json"]
+    done = subprocess.run([sys.executable, "-m", "bench", "explore", *options], stdout=subprocess.PIPE, check=False)
     if not done.stdout:
         return "did not run"
     summary = json.loads(done.stdout)["summary"]
-    found = "".join(f": {violation['name']}" for violation in summary["violations"][:1])
-    undecided = f", {summary['undecided']} UNKNOWN" if summary["undecided"] else ""
     cases = sum(summary["cases"].values())
-    return f"{summary['verdict']} after {summary['seconds']:.0f} s, {cases} cases{undecided}{found}"
+    cell = f"{summary['verdict']} after {summary['seconds']:.0f} s, {cases} cases"
+    if summary["undecided"]:
+        cell += f", {summary['undecided']} UNKNOWN"
+    if summary["violations"]:
+        cell += f": {summary['violations'][0]['name']}"
+    return cell
 
 
 def main() -> None:
@@ -67,9 +70,11 @@ def main() -> None:
         parser.error(f"there is no row {', '.join(unknown)}")
     rows = [ROWS[name] for name in options.rows or ROWS]
     for system, _ in rows:
-        print(f"| `{system}` |", *(f"{explore(system, seed, '10m')} |" for seed in options.first_seeds), flush=True)
-    for twin in dict.fromkeys(twin for _, twin in rows if twin and not options.no_twins):
-        print(f"| `{twin}` | {explore(twin, 0, '10m')} |", flush=True)
+        cells = [f"{explore(system, seed)} |" for seed in options.first_seeds]
+        print(f"| `{system}` |", *cells, flush=True)
+    if not options.no_twins:
+        for twin in dict.fromkeys(twin for _, twin in rows if twin):
+            print(f"| `{twin}` | {explore(twin, 0)} |", flush=True)
 
 
 if __name__ == "__main__":
