@@ -36,8 +36,8 @@ def write(since_s: float, until_s: float, response: Response = OK, *tries: Try) 
         pytest.param([write(4, math.inf, LOST)], [(4, 9)], id="pending"),
         pytest.param([Operation(0, "n1", Get("k"), LOST, 1, 9)], [], id="a read"),
         *(
-            pytest.param([write(1, 2, Response(Outcome.FAILED, it)), write(1.5, 3)], [(1, 2), (2, 3)], id=it)
-            for it in Put.REFUSALS
+            pytest.param([write(1, 2, Response(Outcome.FAILED, reason)), write(1.5, 3)], [(1, 2), (2, 3)], id=reason)
+            for reason in Put.REFUSALS
         ),
     ],
 )
@@ -55,4 +55,6 @@ def test_a_run_needs_enough_successes(served: int, failed: int, reads: int, find
     calls = [(put, ok)] * served + [(put, lost)] * failed + [(Invoke("get", access=Access.FRESH_READ), ok)] * reads
     history = tuple(Operation(0, "n1", request, response, 0.0, 1.0) for request, response in calls)
     found = too_few_successes(Evidence(history, {}, ()))
-    assert [(it.verdict, "1 of 100 writes" in it.reason) for it in found] == [(Verdict.UNKNOWN, True)] * findings
+    assert [(finding.verdict, "1 of 100 writes" in finding.reason) for finding in found] == [
+        (Verdict.UNKNOWN, True)
+    ] * findings

@@ -22,11 +22,12 @@ from tests.unit.bench.records import NODES, active, in_order
 def check(records: Iterable[Record], expected: tuple[Expected, ...] | None = ()) -> list[Finding]:
     """Return the findings, after searching each logged line as a live run does."""
     timeline: list[Record] = [*(Started(0, node) for node in NODES), ScenarioEnded(100)]
-    for it in records:
-        if not isinstance(it, Logged):
-            timeline.append(it)
-        elif found := LogPatterns().search(it.line, [entry.log for entry in expected or () if entry.log]):
-            timeline.append(Logged(it.at_s, it.node, it.line, found.pattern * found.is_panic, found.expected))
+    for record in records:
+        if not isinstance(record, Logged):
+            timeline.append(record)
+        elif found := LogPatterns().search(record.line, [entry.log for entry in expected or () if entry.log]):
+            panic = found.pattern if found.is_panic else ""
+            timeline.append(Logged(record.at_s, record.node, record.line, panic, found.expected))
     return crashes(Evidence((), {}, in_order(*timeline), expected=expected))
 
 
@@ -63,7 +64,10 @@ CRASH_AND_TWIN: dict[str, tuple[list[Record], list[Record]]] = {
 
 @pytest.mark.parametrize("name", CRASH_AND_TWIN)
 def test_the_defaults_separate_a_crash_from_its_twin(name: str) -> None:
-    assert [[it.verdict for it in check(records)] for records in CRASH_AND_TWIN[name]] == [["CRASH"], ["VALID"]]
+    assert [[finding.verdict for finding in check(records)] for records in CRASH_AND_TWIN[name]] == [
+        ["CRASH"],
+        ["VALID"],
+    ]
 
 
 @pytest.mark.parametrize(
@@ -120,13 +124,16 @@ def test_each_kind_of_crash_has_one_finding() -> None:
 def test_damage_covers_an_exit_only_until_the_node_is_back_in_service(server: str, verdict: str) -> None:
     served = Operation(0, server, Invoke("add"), Response(Outcome.OK), 15, 15.1)
     timeline = in_order(*active(DamagedFile("n1"), 1, 2), Started(2, "n1"), EXIT)
-    assert [it.verdict for it in crashes(Evidence((served,), {}, timeline))] == [verdict]
+    assert [finding.verdict for finding in crashes(Evidence((served,), {}, timeline))] == [verdict]
 
 
 def test_exits_with_one_status_are_one_finding_only_if_their_exceptions_match() -> None:
     lines = "java.io.IOException: epoch 16", "java.lang.IllegalStateException: gap", "java.io.IOException: epoch 17"
     found = check(Exited(20, node, 1, line) for node, line in zip(NODES, lines, strict=True))
-    assert [it.rule for it in found] == ["status 1, IOException: epoch", "status 1, IllegalStateException: gap"]
+    assert [finding.rule for finding in found] == [
+        "status 1, IOException: epoch",
+        "status 1, IllegalStateException: gap",
+    ]
 
 
 def test_a_panic_in_two_forms_is_one_finding_although_the_node_is_killed_before_it_exits() -> None:
@@ -162,12 +169,12 @@ def test_a_disk_fault_covers_only_the_panics_of_its_own_time() -> None:
     before = [Logged(16, "n1", "panic: two leaders"), *FULL, PANIC]
     after = [*FULL, Logged(23, "n1", PANIC.line), Logged(27, "n1", "panic: two leaders"), Killed(27.5, "n1")]
     for records in ([*before, EXIT], [*before, Killed(20, "n1")], after):
-        assert [(it.verdict, it.rule) for it in check(records)] == [("CRASH", "panic: two leaders")]
+        assert [(finding.verdict, finding.rule) for finding in check(records)] == [("CRASH", "panic: two leaders")]
 
 
 def test_a_known_panic_hides_no_other_panic_of_its_process() -> None:
     known = [Logged(5, "n2", PANIC.line), Logged(16, "n1", PANIC.line), Killed(20, "n1")]
-    assert RACE.line in [it.rule for it in check([*known, RACE])]
+    assert RACE.line in [finding.rule for finding in check([*known, RACE])]
     again = [Killed(6, "n2"), Logged(19, "n1", "panic: two leaders")]
     assert "logged: panic: two leaders" in check([*known, *again])[0].details
 

@@ -106,7 +106,12 @@ def evidence_of(
     traces: Mapping[str, tuple[TraceRecord, ...]], *timeline: Record, history: tuple[Operation, ...] = ()
 ) -> Evidence:
     """Return the evidence of a run in which the bench has recorded each traced start."""
-    starts = [Started(it["at_s"], node) for node, trace in traces.items() for it in trace if it["event"] == "start"]
+    starts = [
+        Started(record["at_s"], node)
+        for node, trace in traces.items()
+        for record in trace
+        if record["event"] == "start"
+    ]
     return Evidence(history, traces, in_order(*timeline, *starts, OVER))
 
 
@@ -359,7 +364,9 @@ def test_an_outage_needs_requests_to_every_node_of_the_majority() -> None:
 @pytest.mark.parametrize(("key", "down", "verdict"), [("", 2, "OUTAGE"), ("k", 1, "OUTAGE"), ("k", 2, "SKIPPED")])
 def test_a_sharded_system_must_survive_the_loss_of_only_one_node(key: str, down: int, verdict: str) -> None:
     timeline = Started(0.0, "n4"), Started(0.0, "n5"), Status(0.5, "n5", 0.5, "Leader", None, key=key)
-    assert check_history(requests(nodes=FIVE), *timeline, *(Killed(1.0, it) for it in FIVE[:down])).verdict == verdict
+    assert (
+        check_history(requests(nodes=FIVE), *timeline, *(Killed(1.0, node) for node in FIVE[:down])).verdict == verdict
+    )
 
 
 @pytest.mark.parametrize(("startup_s", "verdict"), [(1, "OUTAGE"), (7, "SKIPPED")])
@@ -379,7 +386,7 @@ def test_a_short_client_timeout_hides_no_outage() -> None:
 
 @pytest.mark.parametrize(("timeout_s", "is_hung"), [(60, False), (1, True)])
 def test_pending_requests_are_unserved_and_a_hung_client_is_a_note(timeout_s: float, is_hung: bool) -> None:
-    pending = [Operation(0, it.node, PUT, LOST, it.invoked_s, math.inf) for it in requests()]
+    pending = [Operation(0, op.node, PUT, LOST, op.invoked_s, math.inf) for op in requests()]
     finding = check(*pending, traces=LED, settings=Settings(client_timeout_s=timeout_s))
     assert (finding.verdict, "past its timeout" in "".join(finding.notes)) == (Verdict.OUTAGE, is_hung)
 

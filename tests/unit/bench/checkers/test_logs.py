@@ -72,7 +72,7 @@ def test_pattern_of_a_line_survives_toml_and_matches_it_at_any_time(line: str) -
     assert found.match[0] in found.excerpt
     pattern = tomllib.loads(f"entry = {Expected(log=found.pattern)}")["entry"]["log"]
     lines = line.format(time="2027-11-12T23:59:48.25"), "panic: another line"
-    matches = [LogPatterns().search(it, [pattern]) for it in lines]
+    matches = [LogPatterns().search(line, [pattern]) for line in lines]
     assert [match.expected for match in matches if match] == [(pattern,), ()]
 
 

@@ -35,7 +35,9 @@ def test_a_history_is_invalid_exactly_if_brute_force_finds_no_order(model: Model
     rng, verdicts = random.Random(seed), Counter[Verdict]()
     for _ in range(1000):
         calls = random_history(model, rng)
-        legal = has_an_order(model.name, [it for it in calls if it.known], [it for it in calls if not it.known])
+        legal = has_an_order(
+            model.name, [call for call in calls if call.known], [call for call in calls if not call.known]
+        )
         result = check_in_one_pass(calls, model)
         assert result is not None
         assert (result.verdict is not Verdict.INVALID) == legal, calls

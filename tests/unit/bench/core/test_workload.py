@@ -222,7 +222,7 @@ def written(name: str, client: int) -> Iterator[tuple[str, str]]:
         request = generator.send(completed(request, Response(Outcome.OK, modify_index=index)))
 
 
-@pytest.mark.parametrize("name", sorted({it.name for it in KEY_VALUE} - {"counter"}))
+@pytest.mark.parametrize("name", sorted({workload.name for workload in KEY_VALUE} - {"counter"}))
 def test_written_values_are_unique_per_key(name: str) -> None:
     """Unique values let a checker match each read to its write."""
     counted = Counter((*written(name, 1), *written(name, 2)))
@@ -230,7 +230,7 @@ def test_written_values_are_unique_per_key(name: str) -> None:
     assert max(counted.values()) == 1
 
 
-@pytest.mark.parametrize("name", sorted({it.name for it in KEY_VALUE} - {"counter"}))
+@pytest.mark.parametrize("name", sorted({workload.name for workload in KEY_VALUE} - {"counter"}))
 def test_only_retrying_clients_number_and_repeat_writes(name: str) -> None:
     for retries in (True, False):
         generator = make_generator(WORKLOADS[name], 7, random.Random(7), retries=retries)

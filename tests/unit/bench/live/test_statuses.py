@@ -32,7 +32,7 @@ def test_a_status_is_recorded_if_it_adds_evidence(later: list[Status], incarnati
     log.note(status(1), 0)
     for each in later:
         log.note(each, incarnation)
-    assert [it.at_s for it in select(backend.timeline, Status)] == recorded_s
+    assert [status.at_s for status in select(backend.timeline, Status)] == recorded_s
 
 
 def test_digests_are_taken_once_at_an_index_that_all_nodes_have_applied() -> None:
@@ -45,5 +45,5 @@ def test_digests_are_taken_once_at_an_index_that_all_nodes_have_applied() -> Non
             write(cluster, "k")
             for at_once, rounds in (False, 1), (False, 1), (True, 2):
                 log.poll(cluster.nodes, at_once=at_once)
-                digests = [(it.node, it.index) for it in select(cluster.timeline, StateDigest)]
+                digests = [(record.node, record.index) for record in select(cluster.timeline, StateDigest)]
                 assert digests == [("n1", lagging.applied_index), ("n3", lagging.applied_index)] * rounds

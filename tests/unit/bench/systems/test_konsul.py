@@ -212,7 +212,7 @@ BODIES: dict[str, msgspec.json.Decoder[Any]] = {
 }
 
 
-@pytest.mark.parametrize("name", [it.name for it in KEY_VALUE])
+@pytest.mark.parametrize("name", [workload.name for workload in KEY_VALUE])
 def test_node_accepts_all_workload_requests(name: str) -> None:
     """Clients retry until they get a definite outcome, so a malformed request would loop forever."""
     workload = WORKLOADS[name].generator(1, random.Random(1))

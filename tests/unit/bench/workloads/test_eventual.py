@@ -62,7 +62,7 @@ def test_an_anomaly_is_named(history: list[Operation], check: str, text: str) ->
     ],
 )
 def test_stale_reads_and_any_winner_of_a_conflict_pass(history: list[Operation]) -> None:
-    assert {*problems(history, Verdict.VALID), "newer_writes_win"} == {it.__name__ for it in EVENTUAL.all_checks}
+    assert {*problems(history, Verdict.VALID), "newer_writes_win"} == {check.__name__ for check in EVENTUAL.all_checks}
     assert problems(history, Verdict.SKIPPED).keys() == {"newer_writes_win"}
 
 

@@ -115,7 +115,7 @@ def test_a_node_is_read_until_it_has_delivered_and_is_empty_and_no_message_is_mi
 )
 def test_a_queue_beside_the_default_workload_is_checked_too(checks: list[str], verdicts: list[str]) -> None:
     findings = check_all([BUILT_IN_CHECKS[name] for name in checks], as_evidence([got(1, "junk")]))
-    assert [it.verdict for it in findings if it.check not in (*checks, "no_node_crashes")] == verdicts
+    assert [finding.verdict for finding in findings if finding.check not in (*checks, "no_node_crashes")] == verdicts
 
 
 def test_a_client_sends_no_dequeue_during_an_outage() -> None:

@@ -38,13 +38,17 @@ class Program:
         self.folder, self.recorder, self.files = folder, recorder, dict[str, int]()
 
     def call(self, name: str, *arguments: str | int) -> int:
-        paths = {it: ctypes.create_string_buffer(bytes(self.folder / it)) for it in arguments if isinstance(it, str)}
-        numbers = [ctypes.addressof(paths[it]) if isinstance(it, str) else it for it in arguments]
+        names = [argument for argument in arguments if isinstance(argument, str)]
+        paths = {path: ctypes.create_string_buffer(bytes(self.folder / path)) for path in names}
+        numbers = [
+            ctypes.addressof(paths[argument]) if isinstance(argument, str) else argument for argument in arguments
+        ]
         self.recorder.record(Call(0, threading.get_native_id(), name, (*numbers, *[0] * (6 - len(numbers)))))
         return int(getattr(LIBC, name)(*map(ctypes.c_long, numbers)))
 
     def play(self, call: str, name: str = "", *rest: str) -> None:
-        file, sizes = self.files.get(name, -1), [KIB * int(it) for it in rest[:2] if it.isdigit()]
+        file = self.files.get(name, -1)
+        sizes = [KIB * int(word) for word in rest[:2] if word.isdigit()]
         match call:
             case "create" | "open":
                 self.play("close", name)

@@ -89,7 +89,9 @@ def test_fault_begins_and_ends_in_the_simulator_or_is_refused(fault: AnyFault) -
             backend.pass_time(cluster.now_s + 0.5)
             ended_s = began_s if fault.IS_INSTANT else cluster.now_s
         assert targets
-        periods = [(it.fault, it.target, it.since_s, it.until_s) for it in fault_periods(cluster.timeline)]
+        periods = [
+            (period.fault, period.target, period.since_s, period.until_s) for period in fault_periods(cluster.timeline)
+        ]
         assert periods == [(fault, target, began_s, ended_s) for target in targets]
         assert (set(backend.processes.faults.states.values()), set(cluster.network.state().values())) == (
             {HEALTHY},

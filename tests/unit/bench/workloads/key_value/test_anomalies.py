@@ -101,7 +101,7 @@ def test_a_later_deletion_does_not_turn_a_stale_read_into_a_lost_write() -> None
 
 
 def test_the_check_of_durability_does_not_lead_a_stale_read() -> None:
-    assert [it.check for it in findings_of(STALE)] == ["linearizable"]
+    assert [finding.check for finding in findings_of(STALE)] == ["linearizable"]
 
 
 def test_the_notes_leave_out_the_faults_of_earlier_rounds() -> None:
@@ -115,7 +115,7 @@ def test_the_notes_leave_out_the_faults_of_earlier_rounds() -> None:
 def test_only_a_node_that_keeps_crashing_explains_an_outage(exit_s: float, verdicts: list[str]) -> None:
     ending = RecoveryEnded(60, 10, Stall(30, "n1 did not serve", ("n1",)), "none")
     found = findings_of([OLD], Started(0, "n1"), Exited(exit_s, "n1", 1, "fatal: bad record"), ending)
-    assert [it.verdict for it in found] == verdicts
+    assert [finding.verdict for finding in found] == verdicts
     assert found[0].reason == "n1 exited with status 1 after it logged: fatal: bad record"
     assert "n1 did not serve" in " ".join([found[-1].reason, *found[-1].notes])
 

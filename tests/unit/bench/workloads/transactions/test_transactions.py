@@ -88,7 +88,7 @@ def test_an_anomaly_is_named_from_its_level_up_and_its_twin_passes(
 )
 def test_a_longer_cycle_needs_its_real_time_edge(name: str, spans: list[tuple[int, int]], text: str) -> None:
     overlapping = history(text)
-    ordered = sorted(overlapping, key=lambda it: spans[it["process"]][it["type"] == "ok"])
+    ordered = sorted(overlapping, key=lambda op: spans[op["process"]][op["type"] == "ok"])
     assert [anomaly.name for anomaly in check_history(ordered, STRICT).anomalies] == [name]
     assert check_history(overlapping, STRICT).verdict is Verdict.VALID
 
@@ -151,24 +151,24 @@ def test_strong_levels_add_the_order_of_a_process_or_real_time(
 def test_sessions_need_processes_but_no_invocations() -> None:
     completions = history("x+1; x=")[1::2]
     assert check_history(completions, "strong-session-serializable").verdict is Verdict.INVALID
-    anonymous = [{"type": "ok", "value": it["value"]} for it in completions]
+    anonymous = [{"type": "ok", "value": op["value"]} for op in completions]
     assert check_history(anonymous, "strong-session-serializable").verdict is Verdict.UNKNOWN
     assert check_history(anonymous, SERIALIZABLE).verdict is Verdict.VALID
 
 
 def has_an_execution(operations: list[dict[str, Any]], level: str) -> bool:
     """Return whether some order of commits gives each transaction a snapshot that explains it, by brute force."""
-    commits = [it | {"completed": at} for at, it in enumerate(operations) if it["type"] == "ok"]
+    commits = [op | {"completed": at} for at, op in enumerate(operations) if op["type"] == "ok"]
 
     def precedes(a: Any, b: Any) -> bool:
         applies = a["process"] == b["process"] if "session" in level else level.startswith("strong")
         return bool(applies and a["completed"] < b["invoked"])
 
     def appended(transactions: Any, key: str) -> list[int]:
-        return [step[2] for it in transactions for step in it["value"] if step[:2] == ["append", key]]
+        return [step[2] for transaction in transactions for step in transaction["value"] if step[:2] == ["append", key]]
 
     def explains(order: Any, start: int, at: int) -> bool:
-        if (level.endswith(SERIALIZABLE) and start < at) or any(precedes(it, order[at]) for it in order[start:]):
+        if (level.endswith(SERIALIZABLE) and start < at) or any(precedes(later, order[at]) for later in order[start:]):
             return False
         return all(
             value == appended(order[:start], key) if function == "r" else not appended(order[start:at], key)
@@ -189,14 +189,16 @@ def history_with_old_snapshots(rng: random.Random) -> list[dict[str, Any]]:
     while left or pending:
         if (process := rng.randrange(3)) in pending:
             operations.append(done := pending.pop(process) | {"type": "ok"})
-            states.append(states[-1] | {key: [*states[-1][key], it] for f, key, it in done["value"] if f == "append"})
+            states.append(
+                states[-1] | {key: [*states[-1][key], element] for f, key, element in done["value"] if f == "append"}
+            )
         elif left:
             snapshot, left = rng.choice(states[-3:]), left - 1
             steps: list[Any] = [["r", key, snapshot[key]] for key in rng.sample("xy", rng.randint(0, 2))]
             steps += [["append", rng.choice("xy"), left]] * (rng.random() < 0.7)
             pending[process] = {"process": process, "type": "invoke", "value": steps, "invoked": len(operations)}
             operations.append(pending[process])
-    final = {"process": 3, "value": [["r", *it] for it in states[-1].items()], "invoked": len(operations)}
+    final = {"process": 3, "value": [["r", *item] for item in states[-1].items()], "invoked": len(operations)}
     return [*operations, final | {"type": "invoke"}, final | {"type": "ok"}]
 
 
@@ -270,7 +272,10 @@ def test_a_missing_or_unknown_level_gets_a_suggestion(tmp_path: Path, options: l
 
 def run_of(*calls: tuple[Transact, Any], **guarantees: str) -> Evidence:
     """Return a run of one transaction after another, each with its result or outcome."""
-    responses = [Response(it) if isinstance(it, Outcome) else request.response_to(it, ()) for request, it in calls]
+    responses = [
+        Response(result) if isinstance(result, Outcome) else request.response_to(result, ())
+        for request, result in calls
+    ]
     operations = (Operation(0, "n1", calls[at][0], response, at, at + 0.5) for at, response in enumerate(responses))
     return Evidence(tuple(operations), {}, (), guarantees=guarantees)
 
