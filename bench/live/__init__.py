@@ -1,18 +1,18 @@
 """The `bench.core.backend.Backend` of real processes on this machine.
 
-Each cluster has one Toxiproxy, which carries N*(N-1) directed links between nodes and one client link per node. Users
-get the addresses of the client links, so ``cut client n1`` also affects their own curl. The bench reads node status
-from the real ports, which no network fault affects.
+Toxiproxy carries the N*(N-1) directed links between a cluster's nodes, and one client link per node. Users get the
+addresses of the client links, so ``cut client n1`` also affects their own curl. The bench reads node status from the
+real ports, which no network fault affects.
 
 Read from the top. `backend` connects the parts, and none imports it.
 
 * `layout`, `ports`, `files`: the addresses and folders of a cluster. `capabilities`: the faults that it supports.
 * `node`: one node's process. `rlimits` and `versions` are two of its faults.
-* `links`: Toxiproxy and datagrams, with `message_counts` and `bypasses`. `disks`: the data folders.
+* `links`: Toxiproxy and datagrams, with `bypasses`. `disks`: the data folders.
 * `membership`: joins. `triggers`: faults at a file call or a log line.
 * `processes`: the starts, stops and exits of all nodes.
 * `connections`, `workers`: the bench's clients. `external_clients`: all others. `waiting`, `startup`: waits.
-* `statuses`, `log`, `watchdog`: the observers of statuses, output and the bench itself.
+* `statuses`, `log`, `watchdog`: the observers of statuses, output and the bench itself. `monitoring`: Prometheus.
 * `backend`: `LiveBackend` and `LiveCluster`.
 
 This package reaches nodes only through `bench.systems.protocol`.

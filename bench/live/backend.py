@@ -67,8 +67,12 @@ T = TypeVar("T")
 
 MAX_OPEN_FILES = 1 << 16
 """High because each client has a connection to each node."""
-MAX_LOAD_PER_CORE, LOAD_INTERVAL_S = 4.0, 5.0
+MAX_LOAD_PER_CORE = 4.0
+"""A higher load average is recorded, so that the finding for an outage can name it as a possible cause."""
+LOAD_INTERVAL_S = 5.0
+"""The least time between two such records. Linux updates the load average every 5 s."""
 PROMETHEUS_BASE = 9090
+"""The first port to try, which is Prometheus's default."""
 DECLARE_FULL_DISK = 'use up --full-disk, or needs=["full_disk"] in a scenario or test'
 
 
@@ -94,8 +98,10 @@ class LiveBackend(Backend):
         self._monitoring: contextlib.ExitStack | None = None
         """Stops Prometheus with the cluster. None unless the cluster is open."""
         self._restart_s = 0.0
+        """The time that a restarted node gets before any deadline applies."""
         self._starting_until_s = 0.0
         self._backoff_until_s = 0.0
+        """The time until which TCP may stay silent after the last heal."""
         self._load_noted_s = 0.0
         self._nodes: dict[str, LiveNode] = {}
         """Empty until the cluster is opened, which assigns the ports. The parts share this dictionary."""
@@ -188,16 +194,24 @@ class LiveBackend(Backend):
         return time.monotonic() - self.recording.zero_s
 
     def evidence(self) -> Evidence:
-        claims = self.supports("lease"), self.system.guarantees, self.system.expected
         return Evidence(
-            tuple(self.history), {}, tuple(self.timeline), self.plan.settings, *claims, spares=self.plan.spares
+            tuple(self.history),
+            {},
+            tuple(self.timeline),
+            self.plan.settings,
+            self.supports("lease"),
+            self.system.guarantees,
+            self.system.expected,
+            spares=self.plan.spares,
         )
 
     def why_unsupported(self, need: str) -> str | None:
         return why_unsupported_here(need, self.plan.system) or self.system.why_unsupported(need)
 
     def status(self, node: str) -> NodeStatus | None:
-        since_s, incarnation, key = self.now_s, self._nodes[node].incarnation, self.system.key
+        since_s = self.now_s
+        incarnation = self._nodes[node].incarnation
+        key = self.system.key
         status = self.system.status(self._nodes[node].plan) if self.processes.is_running(node) else None
         if status is not None and incarnation is self._nodes[node].incarnation:
             self.links.proxies.open_links_to(node)
@@ -259,7 +273,8 @@ class LiveBackend(Backend):
 
     def _on_log_line(self, record: logging.LogRecord) -> bool:
         """Look for errors and triggers. As a logging filter, this lets every line pass."""
-        node, line = getattr(record, "node", ""), getattr(record, "printed", record.getMessage())
+        node = getattr(record, "node", "")
+        line = getattr(record, "printed", record.getMessage())
         if node in self.nodes:
             self._errors.scan(node, line)
             self.processes.triggers.on_event(node, line)
@@ -293,7 +308,8 @@ class LiveBackend(Backend):
 
     def _intercept_writes(self, node: str) -> None:
         processes = self.processes
-        self._warn(warning := f"{node} was restarted to intercept its writes; to avoid that, {DECLARE_FULL_DISK}")
+        warning = f"{node} was restarted to intercept its writes; to avoid that, {DECLARE_FULL_DISK}"
+        self._warn(warning)
         self.timeline.record(Remark(self.now_s, warning))
         processes.restart([node])
         with contextlib.suppress(WaitTimeoutError):  # Some systems respond only while they have a majority.
@@ -335,7 +351,8 @@ class LiveBackend(Backend):
             nodes = self._nodes.items()
             return "".join(f"\n  {name}: {self.status(name) or node.describe_unresponsive()}" for name, node in nodes)
 
-        timeout_s = timeout_s * self.plan.settings.patience + round(self.deadline_s(0) - self.now_s)
+        return_s = round(self.deadline_s(0) - self.now_s)  # The time that nodes and links still need to return.
+        timeout_s = timeout_s * self.plan.settings.patience + return_s
         return wait_until(lambda: self.processes.poll(condition, what), what, timeout_s, seen=describe_nodes)
 
     # The first start
@@ -360,13 +377,17 @@ class LiveBackend(Backend):
             if incarnation := node.incarnation:
                 incarnation.printed()  # Reads the lines of the start, which a fault could otherwise overtake.
         began_s = next((start.at_s for start in select(self.timeline, Started)), self.now_s)
-        self.timeline.record(ready := Ready(self.now_s, self.now_s - began_s))
-        self.has_been_ready, self._restart_s = True, ready.restart_s
+        ready = Ready(self.now_s, self.now_s - began_s)
+        self.timeline.record(ready)
+        self.has_been_ready = True
+        self._restart_s = ready.restart_s
 
     def _form_cluster(self) -> None:
-        if not self.has_been_ready and not self.supports("bootstrap_faults"):
-            system, plans = self.system, self.processes.plans
-            form_cluster(self, system.form_cluster(), lambda it: system.why_not_ready(plans[it]), self.recording.log)
+        if self.has_been_ready or self.supports("bootstrap_faults"):
+            return
+        system = self.system
+        plans = self.processes.plans
+        form_cluster(self, system.form_cluster(), lambda node: system.why_not_ready(plans[node]), self.recording.log)
 
 
 class LiveCluster(Cluster):

@@ -12,6 +12,7 @@ from faults.links import CLIENT, LOCALHOST, Link, Route
 from faults.network.sockets import Endpoint, open_sockets
 
 FIRST_EPHEMERAL_PORT = 32768
+"""The start of the range from which Linux picks the ports of outgoing traffic, by default."""
 FIXED_PORT = "; if its number cannot change, add it to fixed_ports"
 
 
@@ -25,7 +26,8 @@ class Bypasses:
     """The bypasses of `routes` found so far. `udp_ports` names the ports that are declared as UDP. Thread-safe."""
 
     def __init__(self, routes: Collection[Route], udp_ports: Collection[str] = ()) -> None:
-        self._routes, self._udp_ports = routes, udp_ports
+        self._routes = routes
+        self._udp_ports = udp_ports
         self._assigned = {route.upstream.port: route.port_name for route in routes}
         self._known_ports = {address.port for route in routes for address in (route.listen, route.upstream)}
         self._intercepted: set[str] = set()
@@ -42,26 +44,38 @@ class Bypasses:
 
         Checks and empties the nodes' `destinations`. For a node that never had any, checks its open TCP connections.
         """
-        owners = {pid: node for node in pids for pid in pids[node]}
         with self._lock:
-            sent = {(node, each.pop()) for node, each in destinations.items() for _ in range(len(each))}
-            self._intercepted |= {node for node, to in sent if to.protocol == "TCP" and to.port in self._known_ports}
+            sent = _drain(destinations)
+            self._intercepted |= {node for node, to in sent if self._is_known(to)}
+            owners = {pid: node for node in pids for pid in pids[node]}
             # The kernel's TCP table takes long to read, and most scans do not need it.
-            protocols = {to.protocol for _, to in sent if to.protocol != "TCP" or to.port not in self._known_ports}
-            protocols |= {"TCP"} if set(owners.values()) - self._intercepted else set()
+            protocols = {to.protocol for _, to in sent if not self._is_known(to)}
+            if set(owners.values()) - self._intercepted:
+                protocols.add("TCP")
             receivers: dict[Endpoint, set[str]] = defaultdict(set)
-            for pid, local, remote in open_sockets(owners, protocols) if protocols else ():
-                if remote:
-                    sent.add((owners[pid], remote))
-                else:
-                    receivers[local].add(owners[pid])
-            new = []
-            for node, destination in sorted(sent, key=lambda it: (it[1].port, it)):  # Requests before their responses.
-                for bypass in self._bypasses(node, destination, receivers):
-                    if (key := (bypass.link, destination.protocol)) not in self._seen:
-                        self._seen.add(key)
-                        new.append(bypass)
-            return new
+            if protocols:
+                for pid, local, remote in open_sockets(owners, protocols):
+                    if remote:
+                        sent.add((owners[pid], remote))
+                    else:
+                        receivers[local].add(owners[pid])
+            return self._note_new(sent, receivers)
+
+    def _is_known(self, to: Endpoint) -> bool:
+        """Return whether the destination is the TCP port of a proxy or of its upstream."""
+        return to.protocol == "TCP" and to.port in self._known_ports
+
+    def _note_new(self, sent: set[tuple[str, Endpoint]], receivers: Mapping[Endpoint, set[str]]) -> list[Bypass]:
+        """Remember and return the new bypasses among these pairs of a node and its destination."""
+        new = []
+        # Sorting by port puts requests before their responses, which go to ephemeral ports.
+        for _, node, destination in sorted((to.port, node, to) for node, to in sent):
+            for bypass in self._bypasses(node, destination, receivers):
+                key = (bypass.link, destination.protocol)
+                if key not in self._seen:
+                    self._seen.add(key)
+                    new.append(bypass)
+        return new
 
     def _bypasses(self, node: str, to: Endpoint, receivers: Mapping[Endpoint, set[str]]) -> Iterator[Bypass]:
         name = self._assigned.get(to.port)
@@ -69,7 +83,8 @@ class Bypasses:
             # A peer's real port, or another node's link.
             for route in self._routes:
                 source, peer = route.link
-                if source != CLIENT and peer != node and to.reaches(route.upstream if source == node else route.listen):
+                forbidden = route.upstream if source == node else route.listen
+                if source != CLIENT and peer != node and to.reaches(forbidden):
                     yield Bypass(Link(node, peer), f"{to}; give the node only the addresses in {{peers}}")
             if name is not None:
                 return
@@ -80,11 +95,20 @@ class Bypasses:
             yield Bypass(Link(node, peer), f"{to}; {_advice(to, name, is_declared=name in self._udp_ports)}")
 
 
+def _drain(destinations: Mapping[str, set[Endpoint]]) -> set[tuple[str, Endpoint]]:
+    """Empty the nodes' sets, and return each node with each of its destinations."""
+    sent = set()
+    for node, endpoints in destinations.items():
+        for _ in range(len(endpoints)):  # Another thread may be adding to the set.
+            sent.add((node, endpoints.pop()))
+    return sent
+
+
 def _advice(destination: Endpoint, name: str | None, *, is_declared: bool) -> str:
     """Say what to write in the description. `name` is the name of the destination's port, if it has one."""
     if destination.protocol != "UDP":
         advice = 'add NAME = "peers" to [ports], and use TCP at {NAME} in place of that address'
-        return advice + FIXED_PORT * (destination.protocol == "TCP")
+        return advice + FIXED_PORT if destination.protocol == "TCP" else advice
     if is_declared:
         return "cuts miss connected UDP sockets and sendmmsg; make the nodes use sendto, sendmsg or TCP"
     if name:

@@ -18,38 +18,39 @@ UNSUPPORTED = {
 
 
 def why_unsupported_here(need: str, system: str) -> str | None:
-    """Return why this machine or the system's name rules out `need` (see `bench.core.capabilities`), or None if it is
-    supported."""
+    """Return why this machine or the system's name rules out a capability, or None if neither does."""
     if need == "upgrades" and len(set(versions_of(system))) < 2:
         return "there is only one version; name two, as in --system etcd@3.5.17,etcd@3.6.14"
     if need in ("packet_drops", "strand"):
         return why_no_packet_drops()
     if need == "clock_jump":
         return wall_clock.why_unavailable()
-    return UNSUPPORTED.get(need) or why_no_interceptor(need) or (why_no_prometheus() if need == "prometheus" else None)
+    if need == "prometheus":
+        return why_no_prometheus()
+    return UNSUPPORTED.get(need) or why_no_interceptor(need)
 
 
 def unsupported_live(system: str) -> frozenset[str]:
     """Return the capabilities that live clusters of `system` lack on every machine. Raises UserError."""
     adapter = find_system(system)
-    return frozenset(UNSUPPORTED).union(filter(adapter.why_unsupported, (*CAPABILITIES, *FUNCTIONS)))
+    lacking = {need for need in (*CAPABILITIES, *FUNCTIONS) if adapter.why_unsupported(need)}
+    return frozenset(UNSUPPORTED) | lacking
 
 
 def unsupported_here(system: str) -> frozenset[str]:
     """Return `unsupported_live`, plus the faults that this machine cannot inject."""
-    return unsupported_live(system) | {
-        need
-        for need in (*NEEDS_INTERCEPTOR, "clock_jump", "upgrades", "packet_drops", "strand")
-        if why_unsupported_here(need, system)
-    }
+    candidates = (*NEEDS_INTERCEPTOR, "clock_jump", "upgrades", "packet_drops", "strand")
+    return unsupported_live(system) | {need for need in candidates if why_unsupported_here(need, system)}
 
 
 def why_no_interceptor(need: str) -> str | None:
     """Return why the syscall interceptor is unavailable, or None if it works or `need` does not use it."""
     why = syscall_probe.why_unavailable() if need in NEEDS_INTERCEPTOR else None
-    if why is None and need == "after_file_calls" and not seccomp.can_stop_after_call():
+    if why is not None:
+        return f"disk faults need the syscall interceptor: {why}"
+    if need == "after_file_calls" and not seccomp.can_stop_after_call():
         return "a fault after a file call needs Linux 5.19 or newer; faults before a call still work"
-    return None if why is None else f"disk faults need the syscall interceptor: {why}"
+    return None
 
 
 def why_no_prometheus() -> str | None:

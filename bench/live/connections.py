@@ -33,7 +33,8 @@ class Connections:
     def end_client(self, client: int | None = None) -> None:
         """Close the connections of one client, or of all. Many libraries keep reconnecting while they are idle."""
         with self._lock:
-            ended = [self._idle.pop(key) for key in list(self._idle) if client in (None, key[0])]
+            keys = [(owner, node) for owner, node in self._idle if client is None or owner == client]
+            ended = [self._idle.pop(key) for key in keys]
         for connection in ended:
             connection.close()
 
@@ -50,6 +51,8 @@ class Connections:
     def _release(self, client: int, node: str, connection: Connection) -> None:
         with self._lock:
             self._idle[client, node] = connection
-            evicted = [self._idle.pop(key) for key in list(self._idle)[: None if self._closed else -MAX_IDLE]]
+            keys = list(self._idle)
+            surplus = keys if self._closed else keys[:-MAX_IDLE]
+            evicted = [self._idle.pop(key) for key in surplus]
         for unused in evicted:
             unused.close()

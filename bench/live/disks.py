@@ -18,6 +18,7 @@ from faults.nodes import Damage
 from faults.processes import managed
 
 COPY = "data-copy"
+"""The name of the copy of a data folder, which is kept beside it."""
 
 
 def power_loss_hits(node: str, loss: DataLoss, *, is_unused: bool) -> Hits:
@@ -27,7 +28,8 @@ def power_loss_hits(node: str, loss: DataLoss, *, is_unused: bool) -> Hits:
         found = "no file that the writes had changed" if loss.files else "no file"
         why = f"the power loss found {found} in the data folder of {node}; make the command keep all data in {{data}}"
         return hits._replace(missed=why, by_chance=not is_unused)
-    for name, why in loss.skipped.items():
+    if loss.skipped:
+        name, why = next(iter(loss.skipped.items()))
         return hits._replace(missed=f"the power loss had to skip the changed file {name} of {node}: {why}")
     return hits
 
@@ -48,8 +50,13 @@ class LiveDisks(Disks):
         restart: Callable[[str], None],
         on_wipe: Callable[[str], None],
     ) -> None:
-        self._nodes, self._system, self._restart, self._on_wipe = nodes, system, restart, on_wipe
-        self._plan, self._history, self._timeline = plan, history, timeline
+        self._nodes = nodes
+        self._system = system
+        self._plan = plan
+        self._history = history
+        self._timeline = timeline
+        self._restart = restart
+        self._on_wipe = on_wipe
         self._not_followed: set[str] = set()
 
     def maintain(self) -> None:
@@ -67,7 +74,7 @@ class LiveDisks(Disks):
     def state(self, node: str) -> dict[object, tuple[int, int]]:
         """Return the size and the time of the last write of each file. A copy keeps both."""
         files = walk(self._nodes[node].plan.data).items()
-        return {path: (it.st_size, it.st_mtime_ns) for path, it in files if stat.S_ISREG(it.st_mode)}
+        return {path: (file.st_size, file.st_mtime_ns) for path, file in files if stat.S_ISREG(file.st_mode)}
 
     def snapshots(self, node: str) -> list[str]:
         plan = self._nodes[node].plan
@@ -79,32 +86,42 @@ class LiveDisks(Disks):
     def prepare_full_disk(self, node: str) -> None:
         live = self._nodes[node]
         live.plan = replace(live.plan, disk_can_fill=True)
-        if live.pid is not None and (interceptor := live.interceptor) and interceptor.space is None:
+        interceptor = live.interceptor if live.pid is not None else None
+        if interceptor and interceptor.space is None:
             self._restart(node)
 
     def expect_power_loss(self, node: str) -> None:
         self._nodes[node].synced.expect_power_loss()
 
     def discard_unsynced(self, node: str) -> Hits:
-        synced, number = self._nodes[node].synced, len(list(select(self._timeline, UnsyncedDataLost)))
+        synced = self._nodes[node].synced
+        number = len(list(select(self._timeline, UnsyncedDataLost)))
         loss = synced.lose_power(random.Random(f"{self._plan.seed}/power loss/{number}"))
         self.maintain()
         self._timeline.record(UnsyncedDataLost(self._timeline.clock(), node, synced.model, loss))
         has_writes = any(op.ok and op.request.access is Access.WRITE for op in self._history)
         is_unused = has_writes and not any(other.synced.was_written() for other in self._nodes.values())
-        stateful = {role for other, role in self._system.roles.items() if self.state(other)}
-        is_stateless = stateful and self._system.roles[node] not in stateful and not (loss.files or is_unused)
-        return Hits(0, "unsynced byte") if is_stateless else power_loss_hits(node, loss, is_unused=is_unused)
+        if self._is_stateless(node) and not loss.files and not is_unused:
+            return Hits(0, "unsynced byte")
+        return power_loss_hits(node, loss, is_unused=is_unused)
+
+    def _is_stateless(self, node: str) -> bool:
+        """Return whether only nodes of other roles have files."""
+        stateful_roles = {role for other, role in self._system.roles.items() if self.state(other)}
+        return bool(stateful_roles) and self._system.roles[node] not in stateful_roles
 
     def copy(self, node: str) -> None:
-        managed.copy(data := self._nodes[node].plan.data, data.with_name(COPY), data.parent)
+        data = self._nodes[node].plan.data
+        managed.copy(data, data.with_name(COPY), data.parent)
         self.copied |= {node}
 
     def restore(self, node: str) -> None:
-        managed.copy((data := self._nodes[node].plan.data).with_name(COPY), data, data.parent)
+        data = self._nodes[node].plan.data
+        managed.copy(data.with_name(COPY), data, data.parent)
 
     def wipe(self, node: str) -> None:
-        managed.wipe(data := self._nodes[node].plan.data, data.parent)
+        data = self._nodes[node].plan.data
+        managed.wipe(data, data.parent)
         self._on_wipe(node)
 
     def prepare_deletion(self, node: str, kind: str) -> Callable[[], None]:
@@ -112,15 +129,18 @@ class LiveDisks(Disks):
             for file in self._system.data_files(self._nodes[node].plan)[kind]:
                 file.unlink(missing_ok=True)
 
-        if kind not in (kinds := self._system.data_files(self._nodes[node].plan)):
+        kinds = self._system.data_files(self._nodes[node].plan)
+        if kind not in kinds:
             raise ValueError(f"{node} has no files called {kind}; there are {', '.join(kinds)}")
         return delete
 
     def damage(self, node: str, damage: Damage, pattern: str) -> int:
-        live, number = self._nodes[node], len(list(select(self._timeline, FileDamaged)))
-        pattern = (pattern == "*" and self._system.checksummed_files) or pattern
+        live = self._nodes[node]
+        number = len(list(select(self._timeline, FileDamaged)))
+        if pattern == "*" and self._system.checksummed_files:
+            pattern = self._system.checksummed_files
         damaged = damage_file(live.plan.data, damage, pattern, random.Random(f"{self._plan.seed}/damage/{number}"))
-        live.synced.assume_synced()  # No later power loss must repair it.
+        live.synced.assume_synced()  # Otherwise a later power loss would repair the damage.
         if damaged is None:
             return 0
         self._timeline.record(FileDamaged(self._timeline.clock(), node, *damaged))

@@ -34,12 +34,16 @@ class ExternalClients:
         self._history = history
         self._get_only_reads = get_only_reads
         self._relays: list[Relay] = []
+        self._unwatched_port: re.Pattern[bytes] | None = None
+        """Matches the client ports that have no relay. None until `relayed` gets the ports."""
 
     @contextlib.contextmanager
     def relayed(self, plans: Mapping[str, NodePlan]) -> Iterator[list[Route]]:
         """Run a relay for each node until the block ends, and yield the routes that lead through them."""
-        ports = (address.port for plan in plans.values() for address in (plan.listen, plan.proxy))
-        self._unwatched_port = re.compile(rf"\b({'|'.join(map(str, ports))})\b".encode())
+        ports = []
+        for plan in plans.values():
+            ports += [str(plan.listen.port), str(plan.proxy.port)]
+        self._unwatched_port = re.compile(rf"\b({'|'.join(ports)})\b".encode())
         with contextlib.ExitStack() as relays:
             routes = []
             for node, plan in plans.items():
@@ -59,7 +63,9 @@ class ExternalClients:
 
     def is_conclusive(self, first_chunk: bytes, chunk: bytes) -> bool:
         """Return False if the request may still take effect, or if its client may continue where no relay sees it."""
-        return bool(FINAL_RESPONSE.match(first_chunk)) and not self._unwatched_port.search(chunk)
+        if not FINAL_RESPONSE.match(first_chunk):
+            return False
+        return self._unwatched_port is None or not self._unwatched_port.search(chunk)
 
 
 class _Connection:

@@ -105,10 +105,12 @@ class LiveLinks(Links):
 
     def client_route(self, node: str, *, recorded: bool = False) -> tuple[Address, Address]:
         plan = self._nodes[node].plan
-        return plan.listen, plan.proxy if recorded else plan.external
+        public = plan.proxy if recorded else plan.external
+        return plan.listen, public
 
     def ports(self, node: str) -> list[str]:
-        return list(self._system.ports_of(node)[1])
+        _, peer_ports = self._system.ports_of(node)
+        return list(peer_ports)
 
     def startup_hint(self) -> str:
         attempts = self.proxies.traffic(self.faults.states, "connection").total()
@@ -141,7 +143,8 @@ class LiveLinks(Links):
                 self._scan_client_links()
             for unit in units:
                 growth = self._traffic(links, unit, port) - before[unit]
-                if amount := sum(growth[link] for link in some):
+                amount = sum(growth[link] for link in some)
+                if amount:
                     return Hits(amount, unit)
             return Hits(0, units[0])
 
@@ -150,18 +153,20 @@ class LiveLinks(Links):
     def _traffic(self, links: Sequence[Link], unit: str, port: str) -> Counter[Link]:
         if unit == "message":
             return self._external.messages.copy()
-        return self._dropped_datagrams.copy() if unit == "datagram" else self.proxies.traffic(links, unit, port)
+        if unit == "datagram":
+            return self._dropped_datagrams.copy()
+        return self.proxies.traffic(links, unit, port)
 
     # Datagrams
 
     def datagram_filters(self, node: str) -> DatagramFilters:
         """Return the filters for the node's interceptor, which drops datagrams because Toxiproxy carries no UDP."""
-        return {
-            address: partial(self._drops, Link(node, peer.name), name)
-            for peer in self._nodes.values()
-            for name, address in peer.plan.ports.items()
-            if peer.name != node and name in self._system.udp_ports
-        }
+        filters = {}
+        for peer in self._nodes.values():
+            for name, address in peer.plan.ports.items():
+                if peer.name != node and name in self._system.udp_ports:
+                    filters[address] = partial(self._drops, Link(node, peer.name), name)
+        return filters
 
     def _drops(self, link: Link, port: str) -> bool:
         state = self.faults.states[link].on_port(port)
@@ -175,8 +180,9 @@ class LiveLinks(Links):
     def scan_bypasses(self) -> frozenset[Link]:
         """Scan all nodes, and return every link whose traffic has bypassed Toxiproxy so far."""
         pids = {name: node.pids() for name, node in self._nodes.items()}
-        used = {name: it.destinations if (it := node.interceptor) else set() for name, node in self._nodes.items()}
-        for bypass in self.bypasses.scan(pids, used):
+        interceptors = {name: node.interceptor for name, node in self._nodes.items()}
+        destinations = {name: interceptor.destinations for name, interceptor in interceptors.items() if interceptor}
+        for bypass in self.bypasses.scan(pids, destinations):
             self._timeline.record(Bypassed(self._timeline.clock(), *bypass))
         self._scan_client_links()
         return self.bypasses.links

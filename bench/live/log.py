@@ -10,8 +10,12 @@ from bench.core.timeline import Logged, Timeline
 from bench.systems.log_format import RunFormatter
 from faults.unpatched import time
 
-LAST_LINES, EXIT_LINES = 5, 20
+LAST_LINES = 5
+"""The lines of a node's output that an error message quotes."""
+EXIT_LINES = 20
+"""The lines that the record of an exit keeps. A crash is named after the innermost exception in them."""
 REPEAT_S = 0.1
+"""A message that repeats within this time is recorded once."""
 MAX_MESSAGES = 10
 """The limit of distinct errors of one node and kind within `REPEAT_S`."""
 
@@ -20,21 +24,25 @@ class ErrorScanner:
     """Records in the timeline the log lines that report an error, or that `expected` names."""
 
     def __init__(self, patterns: LogPatterns, expected: Iterable[Expected], timeline: Timeline) -> None:
-        self._patterns, self._timeline = patterns, timeline
+        self._patterns = patterns
+        self._timeline = timeline
         self._expected = [entry.log for entry in expected if entry.log]
         self._recent: dict[object, dict[str, float]] = {}
         """For each node and kind of line, the times of the messages that were just recorded."""
 
     def scan(self, node: str, line: str) -> None:
         """Record the line if it matters, unless it is a repetition or part of a flood."""
-        if (found := self._patterns.search(line, self._expected)) is None:
+        found = self._patterns.search(line, self._expected)
+        if found is None:
             return
-        now_s, kind = self._timeline.clock(), (node, found.match.re, found.expected)
+        now_s = self._timeline.clock()
+        kind = (node, found.match.re, found.expected)
         recent = {message: at_s for message, at_s in self._recent.get(kind, {}).items() if now_s - at_s < REPEAT_S}
         self._recent[kind] = recent
         if found.message not in recent and len(recent) < MAX_MESSAGES:
             recent[found.message] = now_s
-            self._timeline.record(Logged(now_s, node, found.excerpt, found.pattern * found.is_panic, found.expected))
+            panic = found.pattern if found.is_panic else ""
+            self._timeline.record(Logged(now_s, node, found.excerpt, panic, found.expected))
 
 
 def merged_log_handler(file: Path, zero_s: float) -> logging.Handler:
@@ -52,5 +60,6 @@ def last_lines(output: str, count: int = LAST_LINES) -> str:
 def log_warning(stream: logging.Handler, message: str) -> None:
     """Write a warning from the bench to the merged log."""
     record = logging.LogRecord("bench", logging.WARNING, __file__, 0, message, None, None)
-    record.node, record.created = "-", time.time()
+    record.node = "-"
+    record.created = time.time()
     stream.handle(record)

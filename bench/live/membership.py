@@ -29,7 +29,9 @@ class Membership:
         self._unconfirmed = set(self.waiting)
         """The nodes whose join has not been confirmed."""
         self._wiped: set[str] = set()
+        """The nodes that have lost their data, and are added again before their next start."""
         self._evicted: set[str] = set()
+        """The members that the leader's last status omits, although no request has removed them."""
 
     def _may_have_to_join(self, node: str) -> bool:
         return node in self._unconfirmed or self._backend.roster().was_asked_to_leave(node, self._backend.now_s)
@@ -53,27 +55,35 @@ class Membership:
     def _add(self, node: str, send: Callable[[Request], Response]) -> Response:
         backend = self._backend
         # The node may still be a member that the quorum needs, so it runs until it has certainly left.
-        if (response := send(Leave(node))).outcome is not Outcome.OK:
+        response = send(Leave(node))
+        if response.outcome is not Outcome.OK:
             return response._replace(outcome=Outcome.FAILED)
         with backend.processes.faults.lock:
             self._hold_back(node)
-            was_wiped = self._wiped & {node}
+            was_wiped = node in self._wiped
             with backend.processes.faults.applied([node], DOWN):
                 backend.disks.wipe(node)
                 self._wiped.discard(node)  # This wipe must not begin a second join.
-            self._wiped |= was_wiped
-        if (response := send(Join(node))).outcome is not Outcome.OK:
+            if was_wiped:
+                self._wiped.add(node)
+        response = send(Join(node))
+        if response.outcome is not Outcome.OK:
             return response
         backend.processes.founders.discard(node)
         self.waiting.discard(node)
         backend.processes.start(node)
         timeout_s = backend.plan.settings.client_timeout_s * backend.plan.settings.patience
         try:
-            wait_until(lambda: (it := backend.status(node)) and it.leader and node in it.members, "it votes", timeout_s)
+            wait_until(lambda: self._votes(node), "it votes", timeout_s)
         except WaitTimeoutError as error:
             return Response(Outcome.UNKNOWN, f"{node} was added, but {error}")
         self._unconfirmed.discard(node)
         return response
+
+    def _votes(self, node: str) -> bool:
+        """Return whether the node reports a leader, and itself as a member."""
+        status = self._backend.status(node)
+        return status is not None and bool(status.leader) and node in status.members
 
     def _hold_back(self, node: str) -> None:
         self._backend.timeline.record(HeldBack(self._backend.now_s, node, "it must first be added again"))
@@ -94,10 +104,12 @@ class Membership:
     def _add_wiped(self, node: str) -> None:
         """Add the node through the leader. After a timeout it stays down, and the timeline says so."""
         self._wiped.discard(node)
-        backend, client = self._backend, next(self._backend.client_numbers)
+        backend = self._backend
+        client = next(backend.client_numbers)
 
         def has_joined() -> bool:
-            return (leader := backend.leader()) is not None and backend.call(client, leader.name, Join(node)).ok
+            leader = backend.leader()
+            return leader is not None and backend.call(client, leader.name, Join(node)).ok
 
         try:
             backend.wait_until(has_joined, f"{node} has joined again after it lost its data")

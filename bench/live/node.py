@@ -25,14 +25,17 @@ from faults.syscalls.breakpoints import FileWatcher
 from faults.syscalls.interceptor import SyscallInterceptor
 from faults.unpatched import time
 
-CLOCK_ATTEMPTS, CLOCK_RETRY_S = 5, 0.02
+CLOCK_ATTEMPTS = 5
+"""The retries before a clock jump counts as missed. An attempt can fail because its process is just calling exec."""
+CLOCK_RETRY_S = 0.02
+"""The pause before each retry."""
 DAEMON_HINT = ": it exited with status 0, as a daemon does; run it in the foreground"
 
 
 class LiveNode:
     """A node of `system`. Methods that start or stop it need the lock of `faults`, which has its active faults.
 
-    `has_been_ready` returns a node's present situation, for the record of an exit.
+    `has_been_ready` returns whether the cluster's first start is over, for the record of an exit.
     """
 
     def __init__(
@@ -61,7 +64,7 @@ class LiveNode:
         self._is_port_taken = False
         self._footprint: Footprint | None = None
         self._old_footprint: Footprint | None = None
-        """That of the previous version, until the node is ready with the present one."""
+        """The footprint of the previous version, until the node is ready with the present one."""
         self._exited_s: float | None = None
 
     # State
@@ -77,11 +80,13 @@ class LiveNode:
 
     def pids(self) -> list[int]:
         """Return all processes of the node."""
-        return incarnation.process.pids() if (incarnation := self.incarnation) else []
+        incarnation = self.incarnation
+        return incarnation.process.pids() if incarnation else []
 
     @property
     def interceptor(self) -> SyscallInterceptor | None:
-        return incarnation.process.interceptor if (incarnation := self.incarnation) else None
+        incarnation = self.incarnation
+        return incarnation.process.interceptor if incarnation else None
 
     @property
     def state(self) -> str:
@@ -94,23 +99,30 @@ class LiveNode:
     @property
     def has_exited(self) -> bool:
         """Whether the process has ended but is not reaped yet."""
-        return (incarnation := self.incarnation) is not None and not incarnation.process.alive
+        incarnation = self.incarnation
+        return incarnation is not None and not incarnation.process.alive
 
     def watch(self) -> None:
         """Note the time of an exit, and move the clocks of new processes. Call this periodically."""
-        if self.has_exited and self._exited_s is None and self._faults.lock.acquire(blocking=False):
-            try:
-                if self.has_exited:  # It may just have been restarted.
-                    self._note_exit()
-            finally:
-                self._faults.lock.release()
+        if self.has_exited and self._exited_s is None:
+            self._note_exit_unless_locked()
         if self.faults.clock_offset_s:
             with self._faults.lock:
                 self._set_clock()
 
+    def _note_exit_unless_locked(self) -> None:
+        if not self._faults.lock.acquire(blocking=False):
+            return
+        try:
+            if self.has_exited:  # It may just have been restarted.
+                self._note_exit()
+        finally:
+            self._faults.lock.release()
+
     def is_ready(self) -> bool:
         """Return whether the node responds. Raises DidNotStartError if it has exited."""
-        if (incarnation := self.incarnation) and not incarnation.process.alive:
+        incarnation = self.incarnation
+        if incarnation and not incarnation.process.alive:
             if incarnation.process.exit_code != 0 and not self._is_port_taken:
                 self._check_ports()  # A node can take seconds to listen, and another program may have been faster.
             why = DAEMON_HINT if incarnation.process.exit_code == 0 else ""
@@ -123,7 +135,8 @@ class LiveNode:
     def observe_version(self) -> None:
         """Note the files that the node uses. Once it is ready after an upgrade, record what has changed."""
         with self._faults.lock:
-            if (new := self._footprint) is None or self.pid is None:
+            new = self._footprint
+            if new is None or self.pid is None:
                 return
             old = self._old_footprint if self._old_footprint and self._system.is_ready(self.plan) else None
             new.observe(self.pids())
@@ -135,11 +148,18 @@ class LiveNode:
 
     def describe_unresponsive(self) -> str:
         """Say why the node may not respond. A running node also dumps its stacks into its folder."""
-        if (incarnation := self.incarnation) is None or self.state != "running":
+        incarnation = self.incarnation
+        if incarnation is None or self.state != "running":
             return f"{self.state}, no response"
         incarnation.dump_stacks()
-        why, printed = self._system.why_not_ready(self.plan), incarnation.printed()
-        return f"running, no response{why and f': {why}'}{printed and f'; last output: {last_lines(printed)}'}"
+        why = self._system.why_not_ready(self.plan)
+        printed = incarnation.printed()
+        description = "running, no response"
+        if why:
+            description += f": {why}"
+        if printed:
+            description += f"; last output: {last_lines(printed)}"
+        return description
 
     # Starting and stopping
 
@@ -159,9 +179,11 @@ class LiveNode:
 
     def note_version(self) -> None:
         """Begin to collect the files that the new process uses, if its version differs from the last one's."""
-        launch, last = self._system.launch(self.plan), self._footprint
+        launch = self._system.launch(self.plan)
+        last = self._footprint
         if launch and (last is None or last.version != launch.version):
-            self._footprint, self._old_footprint = Footprint(launch, self.plan.folder), self._old_footprint or last
+            self._footprint = Footprint(launch, self.plan.folder)
+            self._old_footprint = self._old_footprint or last
 
     def _check_ports(self) -> None:
         """Record any program that took one of the node's ports while the node was down."""
@@ -174,14 +196,15 @@ class LiveNode:
         incarnation = self.incarnation
         assert incarnation is not None
         self.observe_version()
-        since_s, grace_s = self._timeline.clock(), STOP_DEADLINE_S * self._cluster_plan.settings.patience
+        since_s = self._timeline.clock()
+        grace_s = STOP_DEADLINE_S * self._cluster_plan.settings.patience
         forced = incarnation.process.stop(grace_s, lambda: self._system.stop(self.plan))
         incarnation.drain_log()
         self.incarnation = None
-        code, printed = incarnation.process.exit_code, last_lines(incarnation.printed())
-        self._timeline.record(
-            ShutDown(self._note_exit(), self.name, code, printed, self._is_first_start, forced, since_s)
-        )
+        code = incarnation.process.exit_code
+        printed = last_lines(incarnation.printed())
+        exited_s = self._note_exit()
+        self._timeline.record(ShutDown(exited_s, self.name, code, printed, self._is_first_start, forced, since_s))
 
     def kill_or_reap(self) -> Exited | None:
         """Kill the node. If it has exited by itself, record and return that instead."""
@@ -193,12 +216,13 @@ class LiveNode:
         incarnation.process.kill()
         incarnation.drain_log()
         self.incarnation = None
-        if (code := incarnation.process.exit_code) == -signal.SIGKILL and not has_exited:
+        code = incarnation.process.exit_code
+        if code == -signal.SIGKILL and not has_exited:
             self._timeline.record(Killed(self._timeline.clock(), self.name))
             return None
-        exited = Exited(
-            self._note_exit(), self.name, code, last_lines(incarnation.printed(), EXIT_LINES), self._is_first_start
-        )
+        exited_s = self._note_exit()
+        printed = last_lines(incarnation.printed(), EXIT_LINES)
+        exited = Exited(exited_s, self.name, code, printed, self._is_first_start)
         self._timeline.record(exited)
         return exited
 
@@ -213,7 +237,8 @@ class LiveNode:
 
     def enforce_on_disk(self, previous: NodeState, state: NodeState) -> None:
         """Fill the disk, or make fsync stall or fail, as `state` requires."""
-        if (interceptor := self.interceptor) is None:
+        interceptor = self.interceptor
+        if interceptor is None:
             return
         if interceptor.space is not None:
             interceptor.space.is_full = state.disk_full
@@ -223,7 +248,8 @@ class LiveNode:
 
     def enforce_on_process(self, previous: NodeState, state: NodeState) -> None:
         """Limit the memory, move the clock, pause or resume, as `state` requires."""
-        if (incarnation := self.incarnation) is None or self.has_exited:
+        incarnation = self.incarnation
+        if incarnation is None or self.has_exited:
             return
         if state.memory_full != previous.memory_full:
             rlimits.limit_memory(self.pids(), is_full=state.memory_full)
@@ -243,7 +269,8 @@ class LiveNode:
         failures = {}
         for pid in self.pids():
             try:
-                if not wall_clock.set_offset(psutil.Process(pid), self.faults.clock_offset_s):
+                has_moved = wall_clock.set_offset(psutil.Process(pid), self.faults.clock_offset_s)
+                if not has_moved:
                     failures[pid] = "it could not be stopped outside the clock's code"
             except (OSError, psutil.Error) as error:  # It may just have exited or called exec. `watch` tries again.
                 failures[pid] = str(error)
@@ -257,7 +284,8 @@ class LiveNode:
                 if failures:
                     time.sleep(CLOCK_RETRY_S)
                     failures = {pid: why for pid, why in self._set_clock().items() if pid in failures}
-        for pid in filter(is_alive, failures):
-            advice = "run a 64-bit program that is dumpable and not setuid"
-            return f"the clock jump did not reach a process of {self.name}: {failures[pid]}; {advice}"
-        return ""
+        missed = next(filter(is_alive, failures), None)
+        if missed is None:
+            return ""
+        advice = "run a 64-bit program that is dumpable and not setuid"
+        return f"the clock jump did not reach a process of {self.name}: {failures[missed]}; {advice}"

@@ -58,7 +58,7 @@ class LiveProcesses(Processes):
         self._log = log
         self.triggers = Triggers(nodes, self.faults, timeline)
         self.on_crash: Literal["raise", "restart", "ignore"] = "raise"
-        """Each crash ends one wait, unless the run is `supervised` or a person controls the cluster."""
+        """The default ends one wait per crash. It is "restart" while `supervised`, and "ignore" for a run by hand."""
         self._unraised: list[Exited] = []
         self._restarts = Counter[str]()
         self._is_closing = False
@@ -78,7 +78,8 @@ class LiveProcesses(Processes):
         return self[node].state == "running"
 
     def responds(self, node: str) -> bool:
-        if is_ready := self[node].is_ready():
+        is_ready = self[node].is_ready()
+        if is_ready:
             self._links.proxies.open_links_to(node)
             self[node].watch()
         return is_ready or node in self._membership.waiting
@@ -86,13 +87,18 @@ class LiveProcesses(Processes):
     def address(self, node: str) -> str:
         return str(self[node].plan.peer)
 
-    def _has_lost_its_memory(self, node: str) -> bool:
+    def _cannot_restart(self, node: str) -> bool:
         return self.starts[node] > 0 and not self.exists(node) and not self._backend.supports("restart")
+
+    def _incarnations(self, nodes: Iterable[str]) -> list[RunningNode]:
+        """Return the unreaped processes of these nodes."""
+        incarnations = [self[node].incarnation for node in nodes]
+        return [incarnation for incarnation in incarnations if incarnation is not None]
 
     # Starting and stopping
 
     def start(self, node: str) -> None:
-        if self._has_lost_its_memory(node):
+        if self._cannot_restart(node):
             self._timeline.record(HeldBack(self._backend.now_s, node, "the system cannot restart a node"))
             return
         if not self._membership.prepare_start(node):
@@ -139,7 +145,7 @@ class LiveProcesses(Processes):
                     self._kill_or_reap(name)
             finally:
                 # An adapter that raises or hangs must not leave the other nodes running.
-                for incarnation in filter(None, [node.incarnation for node in self._nodes.values()]):
+                for incarnation in self._incarnations(self._nodes):
                     incarnation.process.kill()
         for node in self._nodes.values():
             node.synced.close()
@@ -161,14 +167,18 @@ class LiveProcesses(Processes):
             killed.set()
             down.enter_context(self.faults.applied([name], DOWN))
 
-        trigger, killed = Trigger("sync"), threading.Event()
+        trigger = Trigger("sync")
+        killed = threading.Event()
         watch = Watch(trigger, lambda name, event: name == node and trigger.matches(event), kill)
         with contextlib.ExitStack() as down, self.triggers.armed(watch):
             yield killed.is_set
 
     def halt(self, nodes: Collection[str], *, spare_helpers: bool = False) -> None:
-        programs = [incarnation.process for node in nodes if (incarnation := self[node].incarnation)]
-        (pause_all_but_helpers if spare_helpers else pause_all)(programs)
+        programs = [incarnation.process for incarnation in self._incarnations(nodes)]
+        if spare_helpers:
+            pause_all_but_helpers(programs)
+        else:
+            pause_all(programs)
 
     def why_clock_jump_missed(self, node: str) -> str:
         return self[node].why_clock_jump_missed()
@@ -182,7 +192,9 @@ class LiveProcesses(Processes):
 
     @contextlib.contextmanager
     def supervised(self) -> Iterator[None]:
-        previous, self.on_crash, self._unraised = self.on_crash, "restart", []
+        previous = self.on_crash
+        self.on_crash = "restart"
+        self._unraised = []
         try:
             yield
         finally:
@@ -192,13 +204,16 @@ class LiveProcesses(Processes):
         """Return the condition's value. If that is falsy and a node has crashed, raise NodeCrashedError instead."""
         # Look first, so that the condition sees these exits: it may wait for one, or raise DidNotStartError.
         exited = self._exited()
-        if (result := condition()) or self.on_crash == "ignore":
+        result = condition()
+        if result or self.on_crash == "ignore":
             return result
-        for node in () if self._backend.has_been_ready else exited:
-            self.responds(node)  # Raises DidNotStartError.
+        if not self._backend.has_been_ready:
+            for node in exited:
+                self.responds(node)  # Raises DidNotStartError.
         self._reap(exited)
         crashes, self._unraised = self._unraised, []
-        for crash in crashes:
+        if crashes:
+            crash = crashes[0]
             raise NodeCrashedError(
                 f"{crash.node} {crash.phrase} while waiting until: {what}; last output: {last_lines(crash.printed)}"
             )
@@ -217,14 +232,16 @@ class LiveProcesses(Processes):
         """Record the exits of these nodes, and restart those that should run."""
         for node in nodes:
             with self.faults.lock:
-                if not self[node].has_exited or not (exited := self._kill_or_reap(node)):
+                exited = self._kill_or_reap(node) if self[node].has_exited else None
+                if exited is None:
                     continue
                 roster = self._backend.roster()
                 if node not in roster.members or roster.was_asked_to_leave(node, exited.at_s):
                     continue  # The ending starts it if it turns out to be a member.
                 if self.on_crash != "restart" and is_crash(exited, self._backend.evidence()):
                     self._unraised.append(exited)
-                elif (restarts := self._restarts[node]) < MAX_RESTARTS:
+                elif self._restarts[node] < MAX_RESTARTS:
+                    restarts = self._restarts[node]  # `start` resets the count.
                     self.start(node)
                     self._restarts[node] = restarts + 1
 

@@ -17,4 +17,5 @@ def limit_memory(pids: Iterable[int], *, is_full: bool) -> None:
         with contextlib.suppress(psutil.NoSuchProcess):
             process = psutil.Process(pid)
             _, hard = process.rlimit(psutil.RLIMIT_DATA)
-            process.rlimit(psutil.RLIMIT_DATA, (process.memory_info().data if is_full else inherited, hard))
+            soft = process.memory_info().data if is_full else inherited
+            process.rlimit(psutil.RLIMIT_DATA, (soft, hard))

@@ -9,6 +9,7 @@ from bench.core.timeline import Remark
 from faults.nodes import HEALTHY
 
 REMARK_EVERY_S = 5.0
+"""The interval between remarks on a slow start, which a search shows in its progress line."""
 
 
 def form_cluster(backend: Backend, reasons: Iterator[str], why_not_ready: Callable[[str], str], log: Path) -> None:
@@ -22,14 +23,18 @@ def form_cluster(backend: Backend, reasons: Iterator[str], why_not_ready: Callab
             remark_s = backend.now_s + REMARK_EVERY_S
             backend.timeline.record(Remark(backend.now_s, f"the cluster has not started yet: {why}"))
         responding = [backend.processes.responds(node) for node in backend.nodes]
-        return all(responding) and not (why := next(reasons, ""))
+        if not all(responding):
+            return False
+        why = next(reasons, "")
+        return not why
 
     try:
         backend.wait_until(is_formed, "the cluster is ready", UP_DEADLINE_S)
     except DidNotStartError:
         raise
     except WaitTimeoutError:
-        if silent := next((node for node in backend.nodes if not backend.processes.responds(node)), None):
+        silent = next((node for node in backend.nodes if not backend.processes.responds(node)), None)
+        if silent:
             why = f"{silent} has not started: {why_not_ready(silent)}"
         if hint := backend.links.startup_hint():
             why += f"; {hint}"
@@ -38,7 +43,7 @@ def form_cluster(backend: Backend, reasons: Iterator[str], why_not_ready: Callab
 
 
 def await_healthy_nodes(backend: Backend, held_back: Collection[str]) -> None:
-    """Wait until all fault-free nodes respond, but for those `held_back` until a join. Raises WaitTimeoutError.
+    """Wait until all fault-free nodes respond, except those `held_back` until a join. Raises WaitTimeoutError.
 
     Some systems take half a minute to start. Without this wait, short faults would end during startup and clients
     would use only the fastest node. Does not wait if links are cut, because an isolated node may not respond.
@@ -51,5 +56,5 @@ def await_healthy_nodes(backend: Backend, held_back: Collection[str]) -> None:
 
     backend.wait_until(lambda: all(map(backend.processes.responds, healthy())), "every node responds", UP_DEADLINE_S)
     # An open port is not enough: a node that never reports a status has not started or has a faulty adapter.
-    if {*healthy()} == {*backend.nodes} and not held_back:
+    if set(healthy()) == set(backend.nodes) and not held_back:
         backend.wait_until(lambda: all(map(backend.status, healthy())), "every node reports its status", UP_DEADLINE_S)

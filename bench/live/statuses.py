@@ -13,7 +13,10 @@ from bench.core.timeline import DigestFailed, StateDigest, Status
 from faults.errors import UserError
 from faults.links import CLIENT, UP, Link
 
-MIN_PAUSE_S, MAX_PAUSE_S = 0.1, 0.5
+MIN_PAUSE_S = 0.1
+"""The pause between polls just after a change, if the system reports terms."""
+MAX_PAUSE_S = 0.5
+"""The pause between polls while nothing changes, and always if the system reports no terms."""
 PAUSE_SHARE = 0.2
 """The pause between polls, as a share of the time since the last change. Polls cost more CPU time than clients do."""
 PAUSE_FACTOR = 10
@@ -24,11 +27,15 @@ class StatusLog:
     """The recorder of a cluster's statuses. `digest` returns a node's digest at an index, if it can. Thread-safe."""
 
     def __init__(self, backend: Backend, digest: Callable[[str, int], str | None]) -> None:
-        self._backend, self._digest = backend, digest
+        self._backend = backend
+        self._digest = digest
         self._last: dict[str, tuple[Status, object]] = {}
+        """The last recorded status of each node without its times, and the incarnation that reported it."""
         self._leader = ""
-        self._changed_s = self._digests_due_s = 0.0
-        self._digested: object = None
+        self._changed_s = 0.0
+        self._digests_due_s = 0.0
+        self._digested: tuple[int, list[str]] | None = None
+        """The index and the nodes of the last digests."""
         self._have_failed: set[str] = set()
         self._lock = threading.Lock()
 
@@ -37,13 +44,16 @@ class StatusLog:
         content = replace(status, at_s=0, since_s=0, applied_index=status.applied_index if status.digest else 0)
         with self._lock:
             last = self._last.get(status.node)
-            # Two nodes that take turns at reporting the role prove that both lead at once.
+            # Two nodes that alternate in reporting the role prove that both lead at once.
             leader = status.node if status.role == "Leader" and status.term else self._leader
             if last != (content, incarnation) or leader != self._leader:
-                self._last[status.node], self._leader = (content, incarnation), leader
+                self._last[status.node] = (content, incarnation)
+                self._leader = leader
                 self._backend.timeline.record(status)
-            if last and (last[0].role, last[0].term) != (status.role, status.term):
-                self.note_change()
+            if last:
+                previous, _ = last
+                if (previous.role, previous.term) != (status.role, status.term):
+                    self.note_change()
 
     def note_change(self) -> None:
         """Poll often from now on, as after a fault, and slow down while nothing changes."""
@@ -62,25 +72,33 @@ class StatusLog:
         polls.result()
 
     def _poll_until(self, stopping: threading.Event) -> None:
-        backend, polled_s, took_s = self._backend, 0.0, 0.0
+        backend = self._backend
+        polled_s = 0.0
+        took_s = 0.0
         shortest_s = MIN_PAUSE_S if backend.supports("terms") else MAX_PAUSE_S
         while not stopping.wait(shortest_s):
-            pause_s = min(max(PAUSE_SHARE * (backend.now_s - self._changed_s), PAUSE_FACTOR * took_s), MAX_PAUSE_S)
-            if backend.has_been_ready and (began_s := backend.now_s) >= polled_s + pause_s:
+            began_s = backend.now_s
+            quiet_s = began_s - self._changed_s
+            pause_s = min(max(PAUSE_SHARE * quiet_s, PAUSE_FACTOR * took_s), MAX_PAUSE_S)
+            if backend.has_been_ready and began_s >= polled_s + pause_s:
                 # A query could hide a client that bypasses a faulty link: `bench.systems.direct_traffic`.
                 nodes = [node for node in backend.nodes if backend.links.faults.states[Link(CLIENT, node)] == UP]
                 with contextlib.suppress(UserError):  # The recovery's own poll reports a bug in the description.
                     self.poll(nodes)
-                polled_s, took_s = backend.now_s, backend.now_s - began_s
+                polled_s = backend.now_s
+                took_s = polled_s - began_s
 
     def poll(self, nodes: Sequence[str], *, at_once: bool = False) -> None:
         """Query the statuses and, if due or `at_once`, the digests at the highest index that all nodes have applied."""
         backend = self._backend
-        applied = {it.name: it.applied_index for it in map(backend.status, nodes) if it and it.applied_index}
-        index, began_s = min(applied.values(), default=0), backend.now_s
-        is_due = at_once or (self._digested != (index, *applied) and began_s >= self._digests_due_s)
+        statuses = [backend.status(node) for node in nodes]
+        applied = {status.name: status.applied_index for status in statuses if status and status.applied_index}
+        index = min(applied.values(), default=0)
+        began_s = backend.now_s
+        is_new = self._digested != (index, list(applied))
+        is_due = at_once or (is_new and began_s >= self._digests_due_s)
         if is_due and backend.supports("one_leader"):
-            self._digested = index, *applied
+            self._digested = (index, list(applied))
             for node in applied:
                 self._record_digest(node, index)
             self._digests_due_s = backend.now_s + PAUSE_FACTOR * (backend.now_s - began_s)

@@ -13,12 +13,17 @@ from faults.disk.file_calls import FileCall
 from faults.nodes import NodeState
 from faults.syscalls.breakpoints import Breakpoint
 
+MAX_EVENT_LENGTH = 300
+"""The characters of an event that the timeline keeps. A log line can have any length."""
+
 
 class Triggers:
     """The armed watches of a cluster. Each fires at most once, in a thread of its own. Thread-safe."""
 
     def __init__(self, nodes: Mapping[str, LiveNode], faults: ActiveFaults[str, NodeState], timeline: Timeline) -> None:
-        self._nodes, self._faults, self._timeline = nodes, faults, timeline
+        self._nodes = nodes
+        self._faults = faults
+        self._timeline = timeline
         self._armed: list[Watch] = []
         self._firing: dict[Watch, threading.Thread] = {}
         self._errors: dict[Watch, BaseException] = {}
@@ -51,7 +56,8 @@ class Triggers:
         """Fire the first watch that waits for this call or log line, and return the breakpoint for a call."""
         with self._lock:
             waiting = (watch for watch in self._armed if watch not in self._firing)
-            if (watch := next((watch for watch in waiting if watch.accepts(node, event)), None)) is None:
+            watch = next((watch for watch in waiting if watch.accepts(node, event)), None)
+            if watch is None:
                 return None
             point = None if isinstance(event, str) else Breakpoint(after=watch.trigger.after, holds=watch.holds)
             self._firing[watch] = threading.Thread(
@@ -65,7 +71,7 @@ class Triggers:
             self._firing.pop(watch, None)  # Another fault was faster, so the watch waits for the next event.
             return
         try:
-            self._timeline.record(Triggered(self._timeline.clock(), node, watch.trigger, event[:300]))
+            self._timeline.record(Triggered(self._timeline.clock(), node, watch.trigger, event[:MAX_EVENT_LENGTH]))
             watch.fire(node)
         except BaseException as error:  # noqa: BLE001
             self._errors[watch] = error

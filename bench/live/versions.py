@@ -26,9 +26,14 @@ SHELL = re.compile(r"(ba|da|z)?sh|busybox")
 
 
 def first_versions(plan: Plan) -> Iterator[tuple[str, str]]:
-    """Yield each node with its version: from a list with one per node in order, and else the first."""
+    """Yield each node with the version that it starts with, if the plan names several.
+
+    With as many versions as nodes, each node gets its own, in order. Otherwise all get the first.
+    """
     versions = versions_of(plan.system)
-    for position, node in enumerate(plan.nodes if versions[1:] else ()):
+    if len(versions) < 2:
+        return
+    for position, node in enumerate(plan.nodes):
         yield node, versions[position if len(versions) == len(plan.nodes) else 0]
 
 
@@ -45,7 +50,9 @@ class Footprint:
     """The texts and files with which one node has run one version. Files in its own `folder` do not count."""
 
     def __init__(self, launch: Launch, folder: Path) -> None:
-        self.version, self._folder, self._release = launch.version, folder.resolve(), launch.release
+        self.version = launch.version
+        self._folder = folder.resolve()
+        self._release = launch.release
         self._texts = {name: text.replace(str(launch.release), "{release}") for name, text in launch.texts.items()}
         self._paths = {program.resolve() for program in launch.programs}
         for text in launch.texts.values():
@@ -55,28 +62,33 @@ class Footprint:
         """Add the programs and scripts of these processes, and all that they use of the version's folder."""
         for pid in pids:
             with contextlib.suppress(OSError, psutil.Error):
-                process = psutil.Process(pid)
-                program, arguments, folder = Path(process.exe()), process.cmdline()[1:], process.cwd()
-                named = {Path(folder, word).resolve() for word in arguments if os.path.isfile(Path(folder, word))}  # noqa: PTH113
-                self._paths |= {path for path in (program, *named) if not path.is_relative_to(self._folder)}
-                if not SHELL.fullmatch(program.name):  # An interpreter also loads the files beside its script.
-                    self._paths |= {path.parent for path in named if path.is_relative_to(self._release.resolve())}
-                variables = [value for name, value in process.environ().items() if name != "PATH"]
-                self._paths |= self._in_release(
-                    " ".join((*arguments, *variables, Path(f"/proc/{pid}/maps").read_text()))
-                )
+                self._observe_process(psutil.Process(pid))
+
+    def _observe_process(self, process: psutil.Process) -> None:
+        program = Path(process.exe())
+        arguments = process.cmdline()[1:]
+        folder = process.cwd()
+        candidates = [Path(folder, word) for word in arguments]
+        named = {path.resolve() for path in candidates if os.path.isfile(path)}  # noqa: PTH113
+        self._paths |= {path for path in (program, *named) if not path.is_relative_to(self._folder)}
+        if not SHELL.fullmatch(program.name):  # An interpreter also loads the files beside its script.
+            self._paths |= {path.parent for path in named if path.is_relative_to(self._release.resolve())}
+        variables = [value for name, value in process.environ().items() if name != "PATH"]
+        mapped_files = Path(f"/proc/{process.pid}/maps").read_text()
+        self._paths |= self._in_release(" ".join((*arguments, *variables, mapped_files)))
 
     def _in_release(self, text: str) -> set[Path]:
         """Return the paths within the version's folder that the text names."""
         folders = "|".join(re.escape(str(folder)) for folder in (self._release, self._release.resolve()))
-        paths = (
-            Path(match[0]).resolve() for match in re.finditer(f"({folders})(/({WORD.pattern})?|(?![\\w.-]))", text)
-        )
+        # The folder is followed by a path within it, or by nothing that would make it a longer name.
+        pattern = rf"({folders})(/({WORD.pattern})?|(?![\w.-]))"
+        paths = [Path(match[0]).resolve() for match in re.finditer(pattern, text)]
         return {path for path in paths if os.path.exists(path) and not path.is_relative_to(self._folder)}  # noqa: PTH110
 
     def changes_since(self, old: Footprint) -> tuple[str, ...]:
         """Return the names of the texts that differ, or else the first file that is new."""
-        if texts := tuple(name for name, text in self._texts.items() if text != old._texts.get(name)):
+        texts = tuple(name for name, text in self._texts.items() if text != old._texts.get(name))
+        if texts:
             return texts
         for path in sorted(self._paths - old._paths):
             if not any(_has_same_content(path, other) for other in old._paths):
@@ -86,9 +98,15 @@ class Footprint:
 
 def _has_same_content(one: Path, other: Path) -> bool:
     try:
-        if one.samefile(other) or not (one.is_dir() and other.is_dir()):
-            return one.samefile(other) or filecmp.cmp(one, other, shallow=False)
-        names, others = ({path.name for path in folder.iterdir()} - {"__pycache__"} for folder in (one, other))
-        return names == others and all(_has_same_content(one / name, other / name) for name in names)
+        if one.samefile(other):
+            return True
+        if not (one.is_dir() and other.is_dir()):
+            return filecmp.cmp(one, other, shallow=False)
+        names = _names_in(one)
+        return names == _names_in(other) and all(_has_same_content(one / name, other / name) for name in names)
     except OSError:
         return False
+
+
+def _names_in(folder: Path) -> set[str]:
+    return {path.name for path in folder.iterdir()} - {"__pycache__"}

@@ -8,8 +8,14 @@ from faults.unpatched import time
 
 T = TypeVar("T")
 
-FIRST_PAUSE_S, MAX_PAUSE_S = 0.001, 0.02
+FIRST_PAUSE_S = 0.001
+"""The first pause between polls. It doubles after each, so that short waits end promptly and long ones cost little."""
+MAX_PAUSE_S = 0.02
+"""The limit of that doubling."""
+SLOW_POLL_FACTOR = 4
+"""The least pause as a multiple of the poll's duration, so that slow polls do not starve the nodes of CPU."""
 MAX_SLOW_PAUSE_S = 0.1
+"""The limit of the pause after a slow poll."""
 
 
 def wait_until(
@@ -20,14 +26,14 @@ def wait_until(
     Raises WaitTimeoutError. For its message, `what` describes the condition and `seen` returns the current state.
     """
     polled_s = time.monotonic()
-    deadline = polled_s + timeout_s
+    deadline_s = polled_s + timeout_s
     pause_s = FIRST_PAUSE_S
     while not (result := condition()):
-        if time.monotonic() > deadline:
+        if time.monotonic() > deadline_s:
             last_status = seen() if seen is not None else ""
             raise WaitTimeoutError(f"timed out after {timeout_s:g} s waiting until: {what}", last_status)
-        # Sleep longer after a slow poll, so that polling does not starve the nodes of CPU.
-        time.sleep(max(pause_s, min(4 * (time.monotonic() - polled_s), MAX_SLOW_PAUSE_S)))
+        slow_pause_s = min(SLOW_POLL_FACTOR * (time.monotonic() - polled_s), MAX_SLOW_PAUSE_S)
+        time.sleep(max(pause_s, slow_pause_s))
         polled_s = time.monotonic()
         pause_s = min(2 * pause_s, MAX_PAUSE_S)
     return result

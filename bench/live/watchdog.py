@@ -11,6 +11,7 @@ from pathlib import Path
 from faults.unpatched import time
 
 POLL_S = 0.05
+"""The interval between checks. The probe also maintains the links, which need that every 50 ms."""
 STARVED_S = 1.0
 """A wake-up this late means that the bench was starved of CPU or suspended."""
 CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)

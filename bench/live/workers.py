@@ -14,10 +14,15 @@ from faults.unpatched import time
 Call = Callable[[int, str, Request], Operation]
 
 SHUTDOWN_S = 5.0
-BACKOFF_SHARE, MAX_BACKOFF_S = 0.05, 0.5
+"""The longest wait for all clients when the cluster stops. Their threads are daemons, so a stuck one blocks nothing."""
+BACKOFF_SHARE = 0.05
 """The least pause during an outage, as a share of its length so far. Fast retries starve nodes that restart."""
-MAX_REFUSAL_S, REFUSAL_FACTOR = 0.2, 10
-"""A quicker failure is no timeout, so its duration is mostly CPU time. The least pause is this multiple of it."""
+MAX_BACKOFF_S = 0.5
+"""The limit of that pause, and of the one after a refusal."""
+MAX_REFUSAL_S = 0.2
+"""A quicker failure is a refusal and not a timeout, so its duration is mostly CPU time."""
+REFUSAL_FACTOR = 10
+"""The least pause after a refusal, as a multiple of its duration."""
 
 
 class LiveWorkers:
@@ -37,7 +42,8 @@ class LiveWorkers:
         rng: random.Random,
         on_end: Callable[[int], None] = lambda client: None,
     ) -> None:
-        self._call, self._on_end = call, on_end
+        self._call = call
+        self._on_end = on_end
         self._rate = rate
         self._random = rng.random
         self._clients = [
@@ -95,14 +101,18 @@ class LiveWorkers:
         outage_since_s = math.inf
         # `at_once` guarantees one request, because admin clients are often stopped right after they start.
         while client.next_request is not None and (at_once or not self._stopping.is_set()):
-            at_once, sent_s = False, time.monotonic()
+            at_once = False
+            sent_s = time.monotonic()
             is_served = self._send(number, client, client.next_request)
             now_s = time.monotonic()
-            outage_since_s = math.inf if is_served else min(outage_since_s, now_s)
-            refusal_s = 0 if is_served or now_s - sent_s > MAX_REFUSAL_S else now_s - sent_s
-            backoff_s = min(max(BACKOFF_SHARE * (now_s - outage_since_s), REFUSAL_FACTOR * refusal_s), MAX_BACKOFF_S)
-            retry_s = 0 if is_served else self._rate.retry_s
-            self._stopping.wait(max(backoff_s, retry_s, self._rate.wait_s(now_s - sent_s, self._random())))
+            latency_s = now_s - sent_s
+            pause_s = self._rate.wait_s(latency_s, self._random())
+            if is_served:
+                outage_since_s = math.inf
+            else:
+                outage_since_s = min(outage_since_s, now_s)
+                pause_s = max(pause_s, self._rate.retry_s, _backoff_s(now_s - outage_since_s, latency_s))
+            self._stopping.wait(pause_s)
 
     def _send(self, number: int, client: ClientState, request: Request) -> bool:
         """Send the request, and return whether a node served it."""
@@ -113,6 +123,12 @@ class LiveWorkers:
             return False
         client.on_response(operation)
         return operation.is_final
+
+
+def _backoff_s(outage_s: float, latency_s: float) -> float:
+    """Return the least pause after a failure that took `latency_s`, in an outage that has lasted `outage_s`."""
+    refusal_s = latency_s if latency_s <= MAX_REFUSAL_S else 0.0
+    return min(max(BACKOFF_SHARE * outage_s, REFUSAL_FACTOR * refusal_s), MAX_BACKOFF_S)
 
 
 def stop_all(all_workers: Sequence[Workers]) -> None:

@@ -23,7 +23,9 @@ START_DEADLINE_S = 30.0
 RESPONSE_TIMEOUT_S = 10.0
 POLL_TIMEOUT_S = 1.0
 """Short, because the dashboard polls twice a second and can use the previous result."""
+START_POLL_S = 0.02
 TARGET_REFRESH_S = 1.0
+
 GetTargets = Callable[[], Mapping[str, Address]]
 
 
@@ -49,13 +51,20 @@ class Prometheus:
     """A Prometheus process at `address`, whose output goes to `log`."""
 
     def __init__(self, address: Address, log: Path) -> None:
-        self.url, self._address, self._log = f"http://{address}", address, log
+        self.url = f"http://{address}"
+        self._address = address
+        self._log = log
+        self._process: managed.ManagedProcess | None = None
+        """None until `running` starts it."""
         self._last_alerts: list[Alert] = []
         self._stopping = threading.Event()
 
     def __str__(self) -> str:
         """Return the URL, or the reason why the process exited."""
-        return self.url if self._process.alive else self._describe_exit()
+        return self.url if self._is_alive() else self._describe_exit()
+
+    def _is_alive(self) -> bool:
+        return self._process is not None and self._process.alive
 
     # Lifecycle
 
@@ -98,23 +107,27 @@ class Prometheus:
                 return
             except UserError:
                 self._require_alive()
-            time.sleep(0.02)
+            time.sleep(START_POLL_S)
         raise UserError(f"Prometheus did not start within {START_DEADLINE_S:g} s; see {self._log}")
 
     def _watch(self, folder: Path, get_targets: GetTargets, warn: Callable[[str], None]) -> None:
         while not self._stopping.wait(TARGET_REFRESH_S):
-            if not self._process.alive:
+            if not self._is_alive():
                 warn(f"monitoring stopped: Prometheus {self._describe_exit()}")
                 return
             files.write_targets(folder, get_targets())
 
     def _require_alive(self) -> None:
-        if not self._process.alive:
+        if not self._is_alive():
             raise UserError(f"Prometheus {self._describe_exit()}")
 
     def _describe_exit(self) -> str:
-        *_, last = "", *self._log.read_text(errors="replace").splitlines()
-        return f"exited with status {self._process.exit_code}; {last.partition('msg=')[2] or last or 'no output'}"
+        if self._process is None:
+            return "has not been started"
+        lines = self._log.read_text(errors="replace").splitlines()
+        last_line = lines[-1] if lines else ""
+        _, _, message = last_line.partition("msg=")
+        return f"exited with status {self._process.exit_code}; {message or last_line or 'no output'}"
 
     # Queries
 
@@ -131,7 +144,7 @@ class Prometheus:
         """Return the firing alerts, the previous result if the request fails, or [] if the server has exited."""
         with contextlib.suppress(UserError):
             self._last_alerts = self.alerts(POLL_TIMEOUT_S)
-        return self._last_alerts if self._process.alive else []
+        return self._last_alerts if self._is_alive() else []
 
     def fires(self, name: str) -> bool:
         """Return whether this alert is firing for any node. Raises UserError."""
@@ -140,6 +153,7 @@ class Prometheus:
     def _get(self, path: str, timeout_s: float) -> HttpResponse:
         self._require_alive()
         with contextlib.suppress(OSError), contextlib.closing(HttpClient(self._address, timeout_s)) as client:
-            if (response := client.request("GET", path)).status_code == 200:
+            response = client.request("GET", path)
+            if response.status_code == 200:
                 return response
         raise UserError(f"Prometheus at {self.url} does not respond; see {self._log}")
