@@ -22,7 +22,6 @@ from bench.core.workload import OpGenerator, Rate
 from bench.simulated.clients import SimulatedWorkers
 from bench.simulated.invariants import Invariants
 from bench.simulated.mechanisms import SimulatedDisks, SimulatedLinks, SimulatedProcesses
-from bench.simulated.network import NEGLIGIBLE_DELAY_MS
 from bench.simulated.observer import Observer
 from bench.simulated.world import VirtualWorld
 from bench.systems import BUILT_IN, CANNOT_SIMULATE
@@ -35,6 +34,8 @@ T = TypeVar("T")
 
 POLL_S = 0.02
 """Maximum interval between checks of a condition. It is also checked after every state change."""
+NEGLIGIBLE_DELAY_MS = 20
+"""The final check does not wait for messages that arrive within this time. Healthy links always have some."""
 
 
 def observer_for(visibility: Visibility) -> Observer:
@@ -93,7 +94,8 @@ class SimulatedBackend(Backend):
         simulated = self.world.nodes[node]
         if simulated.process is None or simulated.process.paused:
             return None
-        status, now = simulated.process.status, simulated.clock.at(self.now_s)
+        status = simulated.process.status
+        now = simulated.clock.at(self.now_s)
         return NodeStatus(
             name=node,
             role=status.state_at(now),
@@ -110,21 +112,29 @@ class SimulatedBackend(Backend):
 
     def poll_statuses(self, *, at_once: bool = False) -> None:
         """Record each status that leads or has changed, unless the invariants check each one as it is published."""
-        is_needed = at_once or not isinstance(self.world.observer, Invariants)
-        for status in filter(None, map(self._poll_status, self.nodes if is_needed else ())):
-            last = self._last_reported.get(status.node)
-            is_same = last and msgspec.structs.replace(last, at_s=status.at_s, since_s=status.since_s) == status
-            if status.role == "Leader" or not is_same:
-                self._last_reported[status.node] = status
+        if not at_once and isinstance(self.world.observer, Invariants):
+            return
+        for node in self.nodes:
+            status = self._poll_status(node)
+            if status is not None and (status.role == "Leader" or self._has_changed(status)):
+                self._last_reported[node] = status
                 self.timeline.record(status)
+
+    def _has_changed(self, status: Status) -> bool:
+        """Return whether the status differs from the node's last recorded one in more than its times."""
+        last = self._last_reported.get(status.node)
+        return last is None or msgspec.structs.replace(last, at_s=status.at_s, since_s=status.since_s) != status
 
     def _poll_status(self, node: str) -> Status | None:
         """Read the fields directly: this is called often, and `status` takes five times as long."""
-        simulated, now_s = self.world.nodes[node], self.now_s
+        simulated = self.world.nodes[node]
         if simulated.process is None or simulated.process.paused:
             return None
         status = simulated.process.status
-        role, members, digest = status.state_at(simulated.clock.at(now_s)), status.configuration, status.digest.hex()
+        now_s = self.now_s
+        role = status.state_at(simulated.clock.at(now_s))
+        members = status.configuration
+        digest = status.digest.hex()
         return Status(
             now_s, node, now_s, role, status.term, status.applied_index, digest, members.voters, members.learners
         )
@@ -135,10 +145,9 @@ class SimulatedBackend(Backend):
 
     def black_box_evidence(self) -> Evidence:
         """Return the evidence with only the start and stop records of the traces."""
-        lifecycles = {
-            name: tuple(record for record in node.records if record["event"] in ("start", "stop"))
-            for name, node in self.world.nodes.items()
-        }
+        lifecycles = {}
+        for name, node in self.world.nodes.items():
+            lifecycles[name] = tuple(record for record in node.records if record["event"] in ("start", "stop"))
         return Evidence(
             tuple(self.history), lifecycles, tuple(self.timeline), self.plan.settings, spares=self.plan.spares
         )
@@ -171,7 +180,8 @@ class SimulatedBackend(Backend):
                 return self.world.engine.run(until_s)
 
     def wait_until(self, condition: Callable[[], T | None], what: str, timeout_s: float = 20.0) -> T:
-        world, engine = self.world, self.world.engine
+        world = self.world
+        engine = world.engine
         timeout_s *= self.plan.settings.patience
         deadline_s = engine.now + timeout_s
         while True:
@@ -191,8 +201,9 @@ class SimulatedBackend(Backend):
                     pass
 
     def _describe_unresponsive(self, node: str) -> str:
-        paused = self.processes.faults.states[node].paused
-        return f"{'paused' if paused else 'running' if self.processes.exists(node) else 'down'}, no response"
+        if self.processes.faults.states[node].paused:
+            return "paused, no response"
+        return "running, no response" if self.processes.exists(node) else "down, no response"
 
 
 class SimulatedCluster(Cluster):

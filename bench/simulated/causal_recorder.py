@@ -122,23 +122,24 @@ class CausalRecorder(Observer):
         if self._divergence is not None:
             return tuple(self._divergence.entries)
         disks = [disk for disk in self._disks.values() if disk.last_index]
-        for index in range(1, max((disk.last_index for disk in disks), default=0) + 1):
-            if len({disk.terms.get(index) for disk in disks if index > disk.base_index}) > 1:
+        last_index = max((disk.last_index for disk in disks), default=0)
+        for index in range(1, last_index + 1):
+            terms = {disk.terms.get(index) for disk in disks if index > disk.base_index}
+            if len(terms) > 1:
                 return (index,)
         return ()
 
     def add_state(self, node: str, keys: Iterable[str], at_s: float) -> None:
         """Add events for the node's state at `at_s`: its applied index, and the last entry that wrote each key."""
-        writers = {
-            part.key: entry for done_s, entry in self._commands[node] if done_s <= at_s for part in _key_changes(entry)
-        }
-        facts = [
-            f"had {key} from entry {entry.index}: {_describe_entry(entry)}"
-            for key in keys
-            if (entry := writers.get(key))
-        ]
+        writers: dict[str, Entry] = {}
+        for done_s, command in self._commands[node]:
+            if done_s <= at_s:
+                writers |= {part.key: command for part in _key_changes(command)}
+        for key in keys:
+            if entry := writers.get(key):
+                text = f"had {key} from entry {entry.index}: {_describe_entry(entry)}"
+                self._events.append(Event(at_s, (node,), text, Kind.SUMMARY))
         index = next((index for done_s, index in reversed(self._applied[node]) if done_s <= at_s), 0)
-        self._events += [Event(at_s, (node,), text, Kind.SUMMARY) for text in facts]
         text = f"had applied entries up to {index}" if index else "had applied nothing"
         self._events.append(Event(at_s, (node,), text, Kind.SUMMARY, entries=(index,)))
 
@@ -173,8 +174,10 @@ class CausalRecorder(Observer):
     def stepped(self, name: str, raft: Raft, effects: Effects, at_s: float, inbox: Sequence[PeerItem] = ()) -> None:
         for message in inbox:
             self._processed[id(message)] += 1
-            if isinstance(message, Message) and self._record_arrival(message, at_s):
-                self._received(message, raft, at_s)
+            if isinstance(message, Message):
+                is_first_arrival = self._record_arrival(message, at_s)
+                if is_first_arrival:
+                    self._received(message, raft, at_s)
         self.messages.update({id(message): Sent(message, at_s) for message in effects.messages_before_fsync})
         stepped_down = any(isinstance(change, RoleChanged) and change.cause for change in effects.transitions)
         step = _Step(at_s, effects, inbox, never_led=raft.role is not Role.LEADER and not stepped_down)
@@ -208,15 +211,19 @@ class CausalRecorder(Observer):
         self._commands[name].clear()
 
     def applied(self, name: str, entry: Entry, digest: bytes, at_s: float) -> None:
-        again = " again" if self._applied[name] and entry.index <= self._applied[name][-1][1] else ""
-        self._applied[name].append((at_s, entry.index))
+        earlier = self._applied[name]
+        _, last_index = earlier[-1] if earlier else (0.0, 0)
+        again = " again" if entry.index <= last_index else ""
+        earlier.append((at_s, entry.index))
         self._states[entry.index][name] = entry.term, digest
         others = {node: term for node, (term, other) in self._states[entry.index].items() if other != digest}
         if not others or self._divergence is not None:
             return
-        nodes, terms = listed(sorted(others)), set(others.values()) - {entry.term}
+        nodes = listed(sorted(others))
+        terms = set(others.values()) - {entry.term}
         how = f"where {nodes} had applied that of term {min(terms)}" if terms else f"and diverged from {nodes}"
-        first = ", the first after its snapshot" if self._restored.get(name) == entry.index - 1 > 0 else ""
+        follows_snapshot = entry.index > 1 and self._restored.get(name) == entry.index - 1
+        first = ", the first after its snapshot" if follows_snapshot else ""
         text = f"applied entry {entry.index} of term {entry.term}{again}{first}, {how}"
         self._divergence = Event(at_s, (name,), text, Kind.DIVERGED, entries=(entry.index,))
         self._events.append(self._divergence)
@@ -227,11 +234,9 @@ class CausalRecorder(Observer):
 
     def replied(self, name: str, request: ClientCall, response: Response, at_s: float) -> None:
         write = request.request
-        if (
-            not isinstance(write, WriteRequest)
-            or response.outcome is Outcome.UNKNOWN
-            or response.reason in NOT_APPENDED
-        ):
+        if not isinstance(write, WriteRequest):
+            return
+        if response.outcome is Outcome.UNKNOWN or response.reason in NOT_APPENDED:
             return
         ok = response.outcome is Outcome.OK
         index = response.modify_index if ok else self._write_indexes.get((write.client_id, write.sequence))
@@ -247,9 +252,12 @@ class CausalRecorder(Observer):
         self.messages.update({id(message): Sent(message, durable_s) for message in step.effects.messages_after_fsync})
 
     def _appended(self, name: str, entry: Entry, step: _Step) -> Event:
-        terms, index = self._disks[name].terms, entry.index
+        terms = self._disks[name].terms
+        index = entry.index
         verb = "rewrote" if (name, index, entry.term) in self._ever_saved else "appended"
-        text, kind, indexes = f"{verb} entry {index} of term {entry.term}", Kind.LOG_WRITE, [index]
+        text = f"{verb} entry {index} of term {entry.term}"
+        kind = Kind.LOG_WRITE
+        indexes = [index]
         if terms.get(index) not in (None, entry.term):
             text += f" in place of that of term {terms[index]}"
         message = next((item for item in step.inbox if isinstance(item, AppendEntries) and entry in item.entries), None)
@@ -257,7 +265,8 @@ class CausalRecorder(Observer):
             if index > 1 and step.never_led:
                 text += ", although it was not the leader"
             text += f": {_describe_entry(entry)}"
-            kind = Kind.CONFIG_CHANGE if entry.kind is EntryKind.CONFIGURATION and index > 1 else kind
+            if entry.kind is EntryKind.CONFIGURATION and index > 1:
+                kind = Kind.CONFIG_CHANGE
         else:
             text += f" from {message.sender}"
             if message.prev_log_index == index - 1 and terms.get(index - 1) not in (None, message.prev_log_term):
@@ -266,7 +275,8 @@ class CausalRecorder(Observer):
         return Event(step.at_s, (name,), text, kind, (entry.term,), indexes)
 
     def _installed(self, name: str, snapshot: Snapshot, step: _Step) -> Event:
-        index, last_index = snapshot.meta.index, self._disks[name].last_index
+        index = snapshot.meta.index
+        last_index = self._disks[name].last_index
         record = {"event": "snapshot_installed", "at_s": step.at_s, "node": name, "index": index}
         event = event_of(record, electorate=snapshot.meta.configuration.voters, replaced=last_index)
         return event._replace(entries=range(1, max(index, last_index) + 1))
@@ -283,7 +293,8 @@ class CausalRecorder(Observer):
 
     def _add_once(self, event: Event, cause: Message | None = None) -> None:
         """Add an event unless it is a duplicate. If the message `cause` arrived late, append its send time."""
-        if (timeless := event._replace(at_s=0.0)) in self._added:
+        timeless = event._replace(at_s=0.0)
+        if timeless in self._added:
             return
         self._added.add(timeless)
         sent = self.messages.get(id(cause))
@@ -291,7 +302,8 @@ class CausalRecorder(Observer):
         self._events.append(event._replace(text=event.text + late))
 
     def _received(self, message: Message, raft: Raft, at_s: float) -> None:
-        term, campaigns = raft.current_term, raft.role in (Role.CANDIDATE, Role.LEADER)
+        term = raft.current_term
+        campaigns = raft.role in (Role.CANDIDATE, Role.LEADER)
         match message:
             case RequestVoteResponse(granted=True) if campaigns and message.term < term:
                 text = f"received {message.sender}'s vote for term {message.term} in term {term}"
@@ -307,7 +319,8 @@ class CausalRecorder(Observer):
 
     def _mismatch(self, response: AppendEntriesResponse) -> tuple[int, str] | None:
         """Return (index, description) if the response is outdated or refers to an entry on which the logs differ."""
-        leader, follower = self._disks[response.recipient], self._disks[response.sender]
+        leader = self._disks[response.recipient]
+        follower = self._disks[response.sender]
         key = response.recipient, response.sender, response.term
         matched = self._match_indexes[key]
         self._match_indexes[key] = max(matched, response.match_index)
@@ -318,8 +331,10 @@ class CausalRecorder(Observer):
             return None
         claim = "has" if response.success else "rejects the entries after"
         if not response.success and index not in follower.terms:
-            index, claim = response.conflict_index - 1, "ends with"
-        leader_term, follower_term = leader.terms.get(index, "none"), follower.terms.get(index, "none")
+            index = response.conflict_index - 1
+            claim = "ends with"
+        leader_term = leader.terms.get(index, "none")
+        follower_term = follower.terms.get(index, "none")
         if leader_term == follower_term:
             return None
         return index, f"{claim} entry {index} (term {leader_term} on the leader, {follower_term} on the follower)"
@@ -328,7 +343,9 @@ class CausalRecorder(Observer):
         """Yield an event for each entry that was sent to nodes that never stored it."""
         missed: dict[tuple[str, int, int], dict[str, float]] = defaultdict(dict)
         for message, at_s, arrived_s in self.messages.values():
-            for entry in message.entries if isinstance(message, AppendEntries) and arrived_s is None else ():
+            if not isinstance(message, AppendEntries) or arrived_s is not None:
+                continue
+            for entry in message.entries:
                 if (message.recipient, entry.index, entry.term) not in self._ever_saved:
                     missed[message.sender, entry.index, entry.term].setdefault(message.recipient, at_s)
         for (sender, index, term), targets in missed.items():
@@ -341,11 +358,13 @@ def _describe_entry(entry: Entry) -> str:
         return "no-op"
     if entry.kind is EntryKind.CONFIGURATION:
         members = Configuration.from_entry(entry)
-        return f"voters {listed(members.voters)}{f', learners {listed(members.learners)}' if members.learners else ''}"
-    return "; ".join(
-        f"put {part.key} = {short(part.value)}" if isinstance(part, SetKey) else f"delete {part.key}"
-        for part in _key_changes(entry)
-    )
+        learners = f", learners {listed(members.learners)}" if members.learners else ""
+        return f"voters {listed(members.voters)}{learners}"
+    return "; ".join(map(_describe_change, _key_changes(entry)))
+
+
+def _describe_change(change: SetKey | DeleteKey) -> str:
+    return f"put {change.key} = {short(change.value)}" if isinstance(change, SetKey) else f"delete {change.key}"
 
 
 def _key_changes(entry: Entry) -> tuple[SetKey | DeleteKey, ...]:

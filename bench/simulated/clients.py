@@ -21,7 +21,8 @@ class SimulatedWorkers:
         resolve: Callable[[str], str],
     ) -> None:
         self._world = world
-        self._random = world.engine.random(f"workers/{generators[0][0] if generators else ''}").random
+        first_client = generators[0][0] if generators else ""
+        self._random = world.engine.random(f"workers/{first_client}").random
         self._clients = [
             (number, ClientState(generator, nodes, offset)) for offset, (number, generator) in enumerate(generators)
         ]

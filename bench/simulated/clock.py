@@ -26,4 +26,6 @@ class DriftingClock:
     def set_rate(self, rate: float, world_s: float) -> None:
         """Change the rate without a jump in the reading. A rate of 0 stops the clock."""
         assert rate >= 0, "a monotonic clock never goes back"
-        self._local_s, self._world_s, self.rate = self.at(world_s), world_s, rate
+        self._local_s = self.at(world_s)
+        self._world_s = world_s
+        self.rate = rate

@@ -6,6 +6,7 @@ from collections import deque
 import msgspec
 
 RECENT_EVENTS = 2000
+"""The length of `RunDigest.recent`. An explanation needs only the events just before a crash."""
 
 DigestEvent = tuple[float, str, object]
 """(time, node, message or other record). It contains no prose, so rewording an error leaves digests unchanged."""

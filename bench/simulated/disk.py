@@ -11,8 +11,14 @@ import msgspec
 
 from node.raft import Entry, HardState, Snapshot
 
-MIN_LATENCY_S, USUAL_SPREAD_S, MAX_SPIKE_S = 0.0003, 0.002, 0.02
-"""SSD fsync latencies. One fsync in fifty takes up to `MAX_SPIKE_S` longer."""
+MIN_LATENCY_S = 0.0003
+"""The duration of an SSD's fastest fsync."""
+USUAL_SPREAD_S = 0.002
+"""The most that an ordinary fsync takes longer."""
+USUAL_SHARE = 0.98
+"""The share of ordinary fsyncs. The other one in fifty has a latency spike."""
+MAX_SPIKE_S = 0.02
+"""The most that a spike adds."""
 
 NO_SPACE = "no space left on device"
 IO_ERROR = "input/output error"
@@ -43,7 +49,8 @@ class Content:
             self.hard_state = write.hard_state
         if write.snapshot is not None:
             self.snapshot = write.snapshot
-            self.base_index, self.base_term = write.snapshot.meta.index, write.snapshot.meta.term
+            self.base_index = write.snapshot.meta.index
+            self.base_term = write.snapshot.meta.term
             self.entries = list(write.entries)
         elif write.entries:
             del self.entries[write.entries[0].index - self.base_index - 1 :]
@@ -51,7 +58,8 @@ class Content:
 
     def compact(self, first_kept: int) -> None:
         """Delete the entries before `first_kept` that the snapshot covers."""
-        dropped = min(first_kept - 1, self.snapshot.meta.index if self.snapshot else 0) - self.base_index
+        snapshot_index = self.snapshot.meta.index if self.snapshot else 0
+        dropped = min(first_kept - 1, snapshot_index) - self.base_index
         if dropped > 0:
             self.base_term = self.entries[dropped - 1].term
             self.base_index += dropped
@@ -81,8 +89,10 @@ class SimulatedDisk:
         assert self._pending is None, "a write is already pending"
         self._pending = write
         chance = self._rng.random()
-        usual_s = MIN_LATENCY_S + USUAL_SPREAD_S * chance * chance
-        return self.extra_s + (usual_s if chance < 0.98 else usual_s + MAX_SPIKE_S * self._rng.random())
+        latency_s = MIN_LATENCY_S + USUAL_SPREAD_S * chance * chance
+        if chance >= USUAL_SHARE:
+            latency_s += MAX_SPIKE_S * self._rng.random()
+        return self.extra_s + latency_s
 
     def sync(self) -> Save:
         """Complete the pending write and return it."""
@@ -109,12 +119,16 @@ class SimulatedDisk:
         Without `torn`, the whole write survives with probability 1/2.
         """
         write, self._pending = self._pending, None
-        if write is None or (self._rng.random() < 0.5 and not torn):
+        if write is None:
             return None
+        is_lost = self._rng.random() < 0.5
         if torn:
             if self.transactional or write.snapshot is not None:
                 return None
-            write = Save(None, write.entries[: self._rng.randint(0, len(write.entries))])
+            kept = self._rng.randint(0, len(write.entries))
+            write = Save(None, write.entries[:kept])
+        elif is_lost:
+            return None
         self._synced.apply(write)
         return write
 

@@ -46,7 +46,8 @@ class Environment:
         self.changed = True
 
     def reset_connections(self, node: str) -> None:
-        for call in [call for call in self._outstanding.values() if call.node == node]:
+        broken = [call for call in self._outstanding.values() if call.node == node]
+        for call in broken:
             call.answered = True
             self._settle(call, requests.CONNECTION_LOST)
 

@@ -35,7 +35,9 @@ class SimulatedHttpServer:
     __slots__ = ("_deferred", "_draw_random", "_name", "_process", "_unsent", "_waiting", "_world")
 
     def __init__(self, process: Process, draw_random: Callable[[], float]) -> None:
-        self._process, self._name, self._world = process, process.name, process.world
+        self._process = process
+        self._name = process.name
+        self._world = process.world
         self._draw_random = draw_random
         self._waiting: dict[int, ClientCall] = {}
         """Requests that the server has not answered."""
@@ -68,7 +70,8 @@ class SimulatedHttpServer:
         Only responses that depend on a lease are delayed. Delaying others would only slow exploration, by 1%.
         """
         request: ClientCall = answer.to
-        if self._waiting.pop(id(request), None) is None or request.answered:
+        waiting = self._waiting.pop(id(request), None)
+        if waiting is None or request.answered:
             return
         world = self._world
         if answer.error is None:
@@ -99,7 +102,8 @@ class SimulatedHttpServer:
             callback(argument)
 
     def _handle(self, request: ClientCall) -> None:
-        process, engine = self._process, self._world.engine
+        process = self._process
+        engine = self._world.engine
         _, http_request, server_request = parse_request(request.request)
         if isinstance(server_request, Reply):
             self._reject(request, server_request)
@@ -128,7 +132,8 @@ class SimulatedHttpServer:
             self._unless_paused(self._respond, answer)
 
     def _on_timeout(self, request: ClientCall) -> None:
-        world, process = self._world, self._process
+        world = self._world
+        process = self._process
         if process.dead or request.answered or id(request) not in self._waiting:
             return
         if not process.paused:

@@ -55,7 +55,8 @@ class SimulatedLinks(Links):
 
 class SimulatedDisks(Disks):
     def __init__(self, nodes: Mapping[str, SimulatedNode], compacts_after: int) -> None:
-        self._nodes, self._compacts_after = nodes, compacts_after
+        self._nodes = nodes
+        self._compacts_after = compacts_after
         self._backups: dict[str, Content] = {}
 
     def compacts_after(self) -> int:
@@ -106,18 +107,24 @@ class SimulatedProcesses(Processes):
 
     def reap(self) -> list[str]:
         down = [node for node in self._backend.nodes if not self.exists(node)]
-        for node in (node for node in down if self.faults.states[node] == HEALTHY):
-            own = (
-                it for it in reversed(self._backend.timeline) if isinstance(it, Started | Stopped) and it.node == node
-            )
-            if isinstance(next(own, None), Started):
+        for node in down:
+            if self.faults.states[node] == HEALTHY and self._is_recorded_as_running(node):
                 self._backend.timeline.record(Exited(self._backend.now_s, node, printed="it stopped by itself"))
         return down
+
+    def _is_recorded_as_running(self, node: str) -> bool:
+        """Return whether the timeline has a start of the node, and no stop after it."""
+        for record in reversed(self._backend.timeline):
+            if isinstance(record, Started | Stopped) and record.node == node:
+                return isinstance(record, Started)
+        return False
 
     @contextlib.contextmanager
     def killed_during_fsync(self, node: str) -> Iterator[Callable[[], bool]]:
         simulated = self._nodes[node]
-        pending, crashed, killed = ExitStack(), ExitStack(), False
+        pending = ExitStack()
+        crashed = ExitStack()
+        killed = False
 
         def crash_torn() -> None:
             nonlocal killed
@@ -162,7 +169,8 @@ class SimulatedProcesses(Processes):
 
     def _enforce(self, node: str, previous: NodeState, state: NodeState) -> None:
         simulated = self._nodes[node]
-        simulated.disk.full, simulated.disk.extra_s = state.disk_full, state.disk_latency_ms / 1000
+        simulated.disk.full = state.disk_full
+        simulated.disk.extra_s = state.disk_latency_ms / 1000
         if state.fsync_fails != previous.fsync_fails:
             simulated.disk.fails_next = state.fsync_fails
         if state.fsync_callbacks != previous.fsync_callbacks:
@@ -175,8 +183,12 @@ class SimulatedProcesses(Processes):
         if state.paused != previous.paused:
             # A resumed node processes its inbox immediately.
             with self.running_nodes():
-                (simulated.pause if state.paused else simulated.resume)()
-        if state.may_start and (not previous.may_start or previous.fsync_fails > state.fsync_fails):
+                if state.paused:
+                    simulated.pause()
+                else:
+                    simulated.resume()
+        fsync_has_healed = previous.fsync_fails and not state.fsync_fails
+        if state.may_start and (not previous.may_start or fsync_has_healed):
             self.start(node)
 
     def _check_drift(self) -> None:
@@ -202,12 +214,15 @@ class SimulatedProcesses(Processes):
         if self.exists(node) or not self.faults.states[node].may_start:
             return
         plan = self._backend.plan
-        bootstrap, start_s = node in self.founders and node == plan.members[0], plan.settings.start_s
+        bootstrap = node in self.founders and node == plan.members[0]
+        start_s = plan.settings.start_s
         if not start_s:
             self._start_process(node, bootstrap)
             return
-        self._booting[node] = boot = next(self._boots)
-        self._world.engine.after(start_s * (1 + self._boot_random.random()), self._on_booted, (node, boot, bootstrap))
+        boot = next(self._boots)
+        self._booting[node] = boot
+        boot_s = start_s * (1 + self._boot_random.random())
+        self._world.engine.after(boot_s, self._on_booted, (node, boot, bootstrap))
 
     def _on_booted(self, booted: tuple[str, int, bool]) -> None:
         node, boot, bootstrap = booted
@@ -243,7 +258,8 @@ class SimulatedProcesses(Processes):
         """Stop the node whose code raised the error. Return False if it came from elsewhere."""
         where = traceback.extract_tb(error.__traceback__)[-1]
         scopes = [frame.f_locals for frame, _ in traceback.walk_tb(error.__traceback__)]
-        owners = [it for scope in scopes if isinstance(it := scope.get("self"), Process | SimulatedNode)]
+        receivers = [scope.get("self") for scope in scopes]
+        owners = [receiver for receiver in receivers if isinstance(receiver, Process | SimulatedNode)]
         if NODE_PACKAGE not in Path(where.filename).parents or not owners:
             return False
         entry = scopes[-1].get("entry")

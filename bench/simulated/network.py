@@ -2,8 +2,8 @@
 
 A link delivers messages in order. *Blackhole* and *refuse* drop new and in-flight messages, and *hold* delivers them
 after healing. There is no TCP, so a blackhole differs from a live one (docs/partitions.md#in-the-simulator).
-Noise drops, duplicates or reorders single messages. As with
-`node.transport`, a node receives a `ConnectionChanged` when one of its outgoing connections closes.
+Noise drops, duplicates or reorders single messages. As with `node.transport`, a node receives a `ConnectionChanged`
+when one of its outgoing connections closes.
 
 Peer links have the buffer limits of `node.transport`. Only faulty links enforce them, because only there do messages
 stay in flight for long.
@@ -25,8 +25,10 @@ from node.peers import Origin
 from node.raft.messages import AnyMessage
 from node.rounds import ConnectionChanged, PeerUnreachable
 
-MIN_LATENCY_S, USUAL_SPREAD_S = 0.0002, 0.0012
-"""The latency through a proxy on one machine."""
+MIN_LATENCY_S = 0.0002
+"""The least latency through a proxy on one machine."""
+USUAL_SPREAD_S = 0.0012
+"""The most that a message on a healthy link takes longer. Most take much less."""
 MAX_REORDER_S = 0.3
 """Maximum extra delay of a reordered or duplicated message."""
 KIB = 1024
@@ -38,8 +40,7 @@ RESPONSE_TIMEOUT_S = 5.0
 DETECTOR_ERROR_RATE = 0.1
 """Probability of each failure detector error: missing a lost peer, detecting it late, or a false alarm."""
 MAX_DETECTION_DELAY_S = 0.3
-
-NEGLIGIBLE_DELAY_MS = 20
+"""Maximum delay of a late detection or a false alarm."""
 
 LOSSY_CUTS = (Mode.BLACKHOLE, Mode.REFUSE)
 
@@ -137,17 +138,20 @@ class SimulatedLink:
     def send(self, item: Any) -> None:
         if self.faulty:
             self.attempted += 1
-            if self.state.cut not in LOSSY_CUTS and self.random() >= self.state.loss:
+            is_lost = self.state.cut in LOSSY_CUTS or self.random() < self.state.loss
+            if not is_lost:
                 self._enqueue(item)
             return
         chance = self.random()
-        engine, stream = self.engine, self.stream
+        engine = self.engine
+        stream = self.stream
         when_s = engine.now + MIN_LATENCY_S + USUAL_SPREAD_S * chance * chance * chance
         stream.last_s = max(when_s, stream.last_s)
         engine.at(stream.last_s, stream.arrive, item)
 
     def _enqueue(self, item: Any) -> None:
-        bounds, size = self.bounds, _wire_size(item)
+        bounds = self.bounds
+        size = _wire_size(item)
         if bounds is not None:
             if self.stream.is_stuck(self.engine.now):
                 self.reset()
@@ -159,11 +163,15 @@ class SimulatedLink:
         self._write(item, size)
 
     def _has_room(self, size: int) -> bool:
-        in_flight, bounds = self.stream.unanswered_bytes, self.bounds
+        in_flight = self.stream.unanswered_bytes
+        bounds = self.bounds
         return not in_flight or bounds is None or in_flight + size <= bounds.unanswered_bytes
 
     def _write(self, item: Any, size: int) -> None:
-        engine, state, stream, chance = self.engine, self.state, self.stream, self.random()
+        engine = self.engine
+        state = self.state
+        stream = self.stream
+        chance = self.random()
         when_s = engine.now + MIN_LATENCY_S + USUAL_SPREAD_S * chance * chance * chance
         jitter_ms = state.jitter_ms * (2 * self.random() - 1)
         when_s += max(0.0, state.latency_ms + jitter_ms) / 1000
@@ -188,7 +196,8 @@ class SimulatedLink:
             self._write(item, _wire_size(item))
 
     def set_state(self, state: LinkState) -> None:
-        former, self.state = self.state, state
+        former = self.state
+        self.state = state
         if former.cut is not state.cut:
             if state.cut is Mode.BLACKHOLE:
                 self.close()
@@ -217,9 +226,10 @@ class SimulatedLink:
         chance = self.random()
         reports_unreachable = chance >= DETECTOR_ERROR_RATE if peer_down else chance < DETECTOR_ERROR_RATE
         if reports_unreachable:
-            late_s = (
-                MAX_DETECTION_DELAY_S * self.random() if chance < 2 * DETECTOR_ERROR_RATE else USUAL_SPREAD_S * chance
-            )
+            if chance < 2 * DETECTOR_ERROR_RATE:
+                late_s = MAX_DETECTION_DELAY_S * self.random()
+            else:
+                late_s = USUAL_SPREAD_S * chance
             self.engine.after(2 * MIN_LATENCY_S + late_s, self.notify_sender, PeerUnreachable(self.link.target))
 
     def _resend_pending(self) -> None:
@@ -258,10 +268,10 @@ class SimulatedNetwork:
         self.links = {link: connect(link) for link in links}
         self.responses = {name: connect(Link(name, CLIENT)) for name in names}
         """Links from each node back to its clients. They share the client link's cuts, but not its delays."""
-        self.from_node = {
-            name: {link.target: self.links[link] for link in links if link.source == name} for name in (*names, CLIENT)
-        }
+        self.from_node: dict[str, dict[str, SimulatedLink]] = {name: {} for name in (*names, CLIENT)}
         """source -> target -> link."""
+        for link, simulated in self.links.items():
+            self.from_node[link.source][link.target] = simulated
 
     def deliver_to(self, receivers: Mapping[str, Receive]) -> None:
         """Register the callbacks for messages. A node's callback also gets the loss of a connection to a peer."""
@@ -277,7 +287,7 @@ class SimulatedNetwork:
                 simulated.reset()
 
     def reset(self, links: Collection[Link]) -> None:
-        """Reset the connections of these links. That of a blackholed link is reset when it heals."""
+        """Reset the connections of these links. A blackholed link is reset only when it heals."""
         uncut = [link for link in links if self.faults.states[link].cut is not Mode.BLACKHOLE]
         for link in uncut:
             self.links[link].reset()
@@ -291,7 +301,8 @@ class SimulatedNetwork:
 
     def settled_s(self) -> float:
         """Return when the last message now in flight between nodes arrives."""
-        return max((it.stream.last_s for link, it in self.links.items() if link.source != CLIENT), default=0.0)
+        arrivals_s = [simulated.stream.last_s for link, simulated in self.links.items() if link.source != CLIENT]
+        return max(arrivals_s, default=0.0)
 
     def _enforce(self, previous: Mapping[Link, LinkState]) -> None:
         broken = []
@@ -300,7 +311,8 @@ class SimulatedNetwork:
             if link.source == CLIENT:
                 self.links[link].set_state(replace(wanted, loss=0.0, reordering=0.0))
                 self.responses[link.target].set_state(LinkState(cut=wanted.cut))
-                broken += [link.target] if _closes_connections(former.cut, wanted.cut) else []
+                if _closes_connections(former.cut, wanted.cut):
+                    broken.append(link.target)
             else:
                 self.links[link].set_state(wanted)
         self._on_change(broken)

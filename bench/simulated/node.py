@@ -29,6 +29,10 @@ MAX_CLOCK_OFFSET_S = 1000.0
 """Maximum offset between clocks. It is large to expose code that compares the clocks of different nodes."""
 NOT_DIGESTED = (Applied, Leased)
 """Frequent trace records that the run digest omits, because other events determine them."""
+CONNECTION_LOG_LINES = {
+    ConnectionChanged: "lost a connection to {}",
+    PeerUnreachable: "cannot reach {}",
+}
 
 
 class ObservedMachine(StateMachine):
@@ -41,7 +45,8 @@ class ObservedMachine(StateMachine):
 
     def apply(self, entry: Entry) -> Result | None:
         result = super().apply(entry)
-        observer, now_s = self._world.observer, self._world.engine.now
+        observer = self._world.observer
+        now_s = self._world.engine.now
         observer.applied(self._name, entry, self.digest, now_s)
         if result is not None:
             observer.performed(self._name, entry, result, self.store, now_s)
@@ -56,8 +61,9 @@ class SimulatedNode:
         self.name = name
         self._world = world
         self.draw_random = rng.random
-        low, high = 1 - world.settings.clock_spread, 1 + world.settings.clock_spread
-        self.clock = DriftingClock(initial_s=MAX_CLOCK_OFFSET_S * rng.random(), rate=rng.uniform(low, high))
+        initial_s = MAX_CLOCK_OFFSET_S * rng.random()
+        spread = world.settings.clock_spread
+        self.clock = DriftingClock(initial_s=initial_s, rate=rng.uniform(1 - spread, 1 + spread))
         self.disk = SimulatedDisk(world.engine.random(f"disk/{name}"))
         self.address = initial_address(name)
         """The address that the node advertises to its peers."""
@@ -99,7 +105,8 @@ class SimulatedNode:
         self.process.step(() if first is None else (Bootstrap(first),))
 
     def _load_server(self) -> Server:
-        settings, content = self._world.settings, self.disk.load()
+        settings = self._world.settings
+        content = self.disk.load()
         now = self.clock.at(self._world.engine.now)
         parts = self._world.parts
         machine = ObservedMachine(self.name, self._world)
@@ -185,7 +192,8 @@ class SimulatedNode:
 
     def receive(self, item: Any) -> None:
         """Handle a peer message, client request or connection event."""
-        process, world = self.process, self._world
+        process = self.process
+        world = self._world
         if type(item) is Envelope:
             if process is not None:
                 world.run_digest.note((world.engine.now, self.name, item.messages[0]))
@@ -204,9 +212,8 @@ class SimulatedNode:
 
     def fsync_started(self, took_s: float) -> None:
         if self.at_next_fsync is not None:
-            self._world.engine.after(
-                took_s * self.draw_random(), self._during_fsync, (self.process, self.at_next_fsync)
-            )
+            delay_s = took_s * self.draw_random()
+            self._world.engine.after(delay_s, self._during_fsync, (self.process, self.at_next_fsync))
 
     def _during_fsync(self, planned: tuple[Process, Callable[[], None]]) -> None:
         process, action = planned
@@ -215,7 +222,8 @@ class SimulatedNode:
 
     def trace(self, records: Sequence[Transition]) -> None:
         """Append the records to the trace as a real node writes them, with times on the world's clock."""
-        when, world = self.clock.when, self._world
+        when = self.clock.when
+        world = self._world
         for record in records:
             line = msgspec.to_builtins(record)
             line["at_s"] = when(record.at_s)
@@ -232,7 +240,8 @@ class SimulatedNode:
         """Send the messages, dropping those whose address does not route to the recipient."""
         assert self.process is not None
         origin = Origin(self.name, self.process.status.cluster_id, self.address, client_address(self.address))
-        links, routes = self._links, self._world.addresses
+        links = self._links
+        routes = self._world.addresses
         for message in messages:
             to = message.recipient
             link = links.get(to)
@@ -249,9 +258,3 @@ class SimulatedNode:
         elif self._http is not None:
             self._http.finish()
         self.crash()
-
-
-CONNECTION_LOG_LINES = {
-    ConnectionChanged: "lost a connection to {}",
-    PeerUnreachable: "cannot reach {}",
-}

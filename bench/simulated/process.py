@@ -16,6 +16,7 @@ from bench.simulated.clock import DriftingClock
 from bench.simulated.disk import DiskError, Save, SimulatedDisk
 from bench.simulated.environment import Environment
 from bench.simulated.network import Envelope
+from bench.simulated.observer import PeerItem
 from node.client_requests import ClientResponse
 from node.raft import Effects, Raft, Snapshot, Transition
 from node.raft.messages import AnyMessage
@@ -133,9 +134,12 @@ class Process:
         now = self.clock.at(self.world.engine.now)
         server = self.server
         effects = server.step(items, now)
-        peer_items = [
-            it.messages[0] if type(it) is Envelope else it for it in items if type(it) in (Envelope, PeerUnreachable)
-        ]
+        peer_items: list[PeerItem] = []
+        for item in items:
+            if type(item) is Envelope:
+                peer_items.append(item.messages[0])
+            elif type(item) is PeerUnreachable:
+                peer_items.append(item)
         self.world.observer.stepped(self.name, server.raft, effects, self.world.engine.now, peer_items)
         if effects.has_changes and effects.must_save:
             if effects.early_message_count:
@@ -187,7 +191,8 @@ class Process:
 
     def _carry_out(self, effects: Effects, now: float) -> None:
         """Carry out the effects of a durable step, in the order of the fields of `RoundOutput`."""
-        host, world = self.host, self.world
+        host = self.host
+        world = self.world
         output = self.server.saved(now)
         if effects.snapshot is not None:
             self.report_restored()
@@ -229,8 +234,8 @@ class Process:
 
     def _arm_timer(self) -> None:
         """Reschedule the timer if the deadline moved earlier. A timer that fires too early rearms itself."""
-        deadline_s = self._deadline_s = self.server.deadline
-        when_s = self.clock.when(deadline_s)
+        self._deadline_s = self.server.deadline
+        when_s = self.clock.when(self._deadline_s)
         if when_s < self._timer_s:
             # Rounding can fire the timer just before the deadline; time must still advance.
             self._timer_s = max(when_s, self.world.engine.now + RESOLUTION_S)

@@ -57,7 +57,9 @@ def _body_of(sent: http_request.HttpRequest, endpoint: Endpoint) -> object:
 def _endpoint_at(method: str, path: str) -> tuple[Endpoint, str]:
     for endpoint in ENDPOINTS:
         prefix, has_parameter, _ = endpoint.path.partition("<")
-        if method == endpoint.method and (path.startswith(prefix) if has_parameter else path == prefix):
+        if method != endpoint.method:
+            continue
+        if path == prefix or (has_parameter and path.startswith(prefix)):
             return endpoint, path.removeprefix(prefix)
     raise LookupError(f"no endpoint for {method} {path}")
 

@@ -19,6 +19,7 @@ from node.flaws import Parts
 from node.raft import Configuration
 
 POLL_S = 0.05
+"""The interval at which `drain_requests` looks for open requests."""
 
 
 class VirtualWorld(Environment):
@@ -39,7 +40,7 @@ class VirtualWorld(Environment):
         self.history = history or History()
         self.nodes = {name: SimulatedNode(name, self) for name in names}
         receivers = {name: node.receive for name, node in self.nodes.items()}
-        self.network.deliver_to({CLIENT: lambda call_and_response: self._settle(*call_and_response)} | receivers)
+        self.network.deliver_to({CLIENT: self._on_response, **receivers})
 
     def initial_configuration(self, members: Iterable[str]) -> Configuration:
         return Configuration.first((name, initial_address(name)) for name in members)
@@ -71,6 +72,10 @@ class VirtualWorld(Environment):
         self._outstanding[id(call)] = call
         self.network.from_node[CLIENT][node].send(call)
         self.engine.after(self.settings.client_timeout_s, self._time_out, call)
+
+    def _on_response(self, delivery: tuple[ClientCall, Response]) -> None:
+        call, response = delivery
+        self._settle(call, response)
 
     def _time_out(self, call: ClientCall) -> None:
         self._settle(call, requests.NO_RESPONSE)

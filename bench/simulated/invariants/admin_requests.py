@@ -37,7 +37,8 @@ def transfer_target_is_up_to_date(ledger: Ledger, step: Step) -> None:
     for message in step.effects.messages:
         if not isinstance(message, TimeoutNow) or step.name not in step.voters or message.recipient in ledger.wiped:
             continue
-        disk, log = ledger.disks.get(message.recipient, Disk()), step.log
+        disk = ledger.disks.get(message.recipient, Disk())
+        log = step.log
         if disk.term <= step.term and not disk.holds(log.last_index, log.last_term):
             reason = f"{step.name} sends TimeoutNow to {message.recipient}, whose log ends at {disk.last_index}"
             violated(

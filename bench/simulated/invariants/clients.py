@@ -27,7 +27,8 @@ def state_machines_agree(ledger: Ledger, name: str, index: int, content: bytes) 
 def commands_are_deterministic(ledger: Ledger, name: str, index: int, result: Result, store: KeyValueStore) -> None:
     """A command yields the same result and values on every server and in every incarnation."""
     first = ledger.applied[index]
-    if (result, tuple([store.get(key) for key in first.keys])) != (first.result, first.values):
+    values = tuple([store.get(key) for key in first.keys])
+    if result != first.result or values != first.values:
         reason = f"{name} applied entry {index}: {_outcome(result)}; others: {_outcome(first.result)}"
         violated(commands_are_deterministic, reason, [name], index)
 
@@ -55,7 +56,8 @@ def _must_change_nothing(ledger: Ledger, name: str, again: AppliedCommand) -> No
     write = f"write {again.sequence} of {again.client_id}"
     first = ledger.writes.get((again.client_id, again.sequence), again)
     superseded = again.sequence < ledger.sequences[again.client_id]
-    if again.result != (Result(Decision.SUPERSEDED, 0) if superseded else first.result):
+    expected = Result(Decision.SUPERSEDED, 0) if superseded else first.result
+    if again.result != expected:
         reason = f"{name} applied {write} at {first.log_index}: {_outcome(first.result)}; again at {again.log_index}"
         violated(
             writes_take_effect_once, f"{reason}: {_outcome(again.result)}", [name], first.log_index, again.log_index

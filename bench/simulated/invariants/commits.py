@@ -11,8 +11,9 @@ from node.raft.transitions import Committed, MembershipChanged, Role, RoleChange
 def committed_is_on_a_majority(ledger: Ledger, step: Step) -> None:
     """An entry is durable on a majority of the voters when the leader commits it (QuorumLog)."""
     for commit, voters in _leader_commits(step):
-        index, term = commit.commit_index, commit.entry_term
-        holders = [name for name in voters if (disk := ledger.disks.get(name)) and disk.holds(index, term)]
+        index = commit.commit_index
+        term = commit.entry_term
+        holders = [name for name in voters if name in ledger.disks and ledger.disks[name].holds(index, term)]
         if not has_majority(holders, voters):
             reason = (
                 f"{step.name} commits entry {index} of term {term}, stored on {listed(holders)} of {listed(voters)}"
@@ -22,7 +23,8 @@ def committed_is_on_a_majority(ledger: Ledger, step: Step) -> None:
 
 def _leader_commits(step: Step) -> Iterator[tuple[Committed, tuple[str, ...]]]:
     """Yield each commit that the server made as leader, with the voters at that point of the step."""
-    role, voters = step.before.role, step.before.voters
+    role = step.before.role
+    voters = step.before.voters
     for change in step.effects.transitions:
         if isinstance(change, RoleChanged):
             role = change.role

@@ -8,6 +8,7 @@ from node.raft.transitions import MembershipChanged, Role, RoleChanged, TermChan
 from node.rounds import PeerUnreachable
 
 EPSILON_S = 1e-6
+"""The allowance for rounding. A deferred vote is granted exactly when the timeout expires."""
 
 
 def leader_stickiness(ledger: Ledger, step: Step) -> None:
@@ -18,18 +19,20 @@ def leader_stickiness(ledger: Ledger, step: Step) -> None:
     if _leader_may_be_gone(step):
         return
     before = step.before
-    contact_s, last_vote = before.contact_s, before.last_vote
+    contact_s = before.contact_s
+    last_vote = before.last_vote
     for message in step.effects.messages:
         if isinstance(message, RequestVoteResponse) and message.granted:
             elapsed_s = step.now_s - contact_s
             vote = (message.recipient, message.term)
-            transfer, repeated = vote in ledger.transfer_targets, vote == last_vote
-            if _within_timeout(before, elapsed_s) and not (transfer or repeated):
+            is_exempt = vote in ledger.transfer_targets or vote == last_vote
+            if _within_timeout(before, elapsed_s) and not is_exempt:
                 reason = (
                     f"{step.name} voted for {message.recipient} {elapsed_s:.3f} s after its last leader contact or vote"
                 )
                 violated(leader_stickiness, reason, [step.name, message.recipient])
-            contact_s, last_vote = step.now_s, vote
+            contact_s = step.now_s
+            last_vote = vote
         elif any(accepts(message, item) for item in step.inbox):
             contact_s = step.now_s
 
@@ -61,16 +64,18 @@ def no_disruptive_candidates(ledger: Ledger, step: Step) -> None:
 
     The higher term alone would depose the leader. Leadership transfers are exempt.
     """
-    before, role = step.before, step.before.role
+    before = step.before
+    role = before.role
     for change in step.effects.transitions:
         if isinstance(change, RoleChanged):
             role = change.role
-        elif (
-            isinstance(change, TermChanged)
-            and (candidate := _disruptive_candidate(ledger, step, change.term)) is not None
-        ):
+        elif isinstance(change, TermChanged):
+            candidate = _disruptive_candidate(ledger, step, change.term)
+            if candidate is None:
+                continue
             reason = f"{step.name} adopted term {change.term} from {candidate}"
-            left_s, elapsed_s = before.lease_until_s - step.now_s, step.now_s - before.contact_s
+            left_s = before.lease_until_s - step.now_s
+            elapsed_s = step.now_s - before.contact_s
             if role is Role.LEADER and left_s > 0:
                 violated(
                     no_disruptive_candidates,
@@ -86,7 +91,6 @@ def no_disruptive_candidates(ledger: Ledger, step: Step) -> None:
 
 
 def _within_timeout(server: ServerState, elapsed_s: float) -> bool:
-    """Allow for rounding, because a deferred vote is granted exactly when the timeout expires."""
     return elapsed_s < server.raft.timing.heartbeat_timeout_s - EPSILON_S
 
 

@@ -36,6 +36,7 @@ from node.raft.transitions import Role
 from node.rounds import PeerUnreachable
 
 STORM_WINDOW_S = 5.0
+"""The period over which an idle server's sends are counted. Without one, heartbeats alone would reach any limit."""
 
 
 @dataclass(slots=True)
@@ -56,9 +57,11 @@ class Disk:
 
     def save(self, write: Save) -> None:
         if write.hard_state is not None:
-            self.term, self.voted_for = write.hard_state.current_term, write.hard_state.voted_for
+            self.term = write.hard_state.current_term
+            self.voted_for = write.hard_state.voted_for
         if write.snapshot is not None:
-            self.base_index = self.last_index = write.snapshot.meta.index
+            self.base_index = write.snapshot.meta.index
+            self.last_index = write.snapshot.meta.index
             self.terms.clear()
             self.keep(write.snapshot)
         for entry in write.entries:
@@ -204,7 +207,8 @@ class Ledger:
     def configurations_since(self, index: int) -> Iterator[Configuration]:
         """Yield the committed configurations that were active at `index` or later, newest first."""
         for entry_index, _ in reversed(self.configurations):
-            yield Configuration.from_entry(self.entries[entry_index, self.committed[entry_index]][1])
+            _, entry = self.entries[entry_index, self.committed[entry_index]]
+            yield Configuration.from_entry(entry)
             if entry_index <= index:
                 return
 
@@ -232,12 +236,10 @@ class Ledger:
         for item in step.inbox:
             if isinstance(item, (Heartbeat, PeerUnreachable, SteppedDown)):
                 step.before.note_leader_signal(item, step.now_s)
-            elif (
-                isinstance(item, (AppendEntries, InstallSnapshot))
-                and item.term >= voted_in
-                and (item.term == step.term or any(accepts(message, item) for message in step.effects.messages))
-            ):
-                step.before.note_heard(item.sender, step.now_s)
+            elif isinstance(item, (AppendEntries, InstallSnapshot)) and item.term >= voted_in:
+                is_from_leader = item.term == step.term or any(accepts(sent, item) for sent in step.effects.messages)
+                if is_from_leader:
+                    step.before.note_heard(item.sender, step.now_s)
 
     def note_entries(self, step: Step) -> None:
         entries = step.effects.entries
@@ -260,8 +262,10 @@ class Ledger:
 
     def note_state(self, step: Step) -> None:
         before = step.before
-        before.role, before.term = step.role, step.term
-        before.configuration_index, before.voters = step.configuration_index, step.voters
+        before.role = step.role
+        before.term = step.term
+        before.configuration_index = step.configuration_index
+        before.voters = step.voters
         if step.role is not Role.LEADER:
             before.lease_until_s = -math.inf
 
@@ -283,7 +287,8 @@ class Ledger:
         """Record a wipe, or a rollback to a backup, which also counts as losing the disk."""
         self.wiped.add(name)
         self.traces.lose_disk(name)
-        disk = self.disks[name] = Disk(base_index=content.base_index, last_index=content.base_index)
+        disk = Disk(base_index=content.base_index, last_index=content.base_index)
+        self.disks[name] = disk
         disk.save(Save(content.hard_state, tuple(content.entries)))
         if content.snapshot is not None:
             disk.keep(content.snapshot)
@@ -303,7 +308,8 @@ class Ledger:
     def note_send(self, name: str, effects: Effects, at_s: float) -> None:
         server = self.servers[name]
         if effects.entries or at_s > server.window_start_s + STORM_WINDOW_S:
-            server.sends_without_progress, server.window_start_s = 0, at_s
+            server.sends_without_progress = 0
+            server.window_start_s = at_s
         server.sends_without_progress += 1
 
 

@@ -25,10 +25,10 @@ def no_needless_timeouts(ledger: Ledger, name: str, request: ClientRequest, busy
     `busy` server may not have read the request yet.
     """
     is_leader = ledger.servers[name].role is Role.LEADER
-    is_local = isinstance(request, MakeSnapshot) or (
-        isinstance(request, Read) and request.consistency is Consistency.DEFAULT
-    )
-    if not busy and (is_local or not (is_leader or isinstance(request, TransferLeadership))):
+    is_stale_read = isinstance(request, Read) and request.consistency is Consistency.DEFAULT
+    is_local = is_stale_read or isinstance(request, MakeSnapshot)
+    may_wait = not is_local and (is_leader or isinstance(request, TransferLeadership))
+    if not busy and not may_wait:
         reason = f"{name}, {'the' if is_leader else 'not the'} leader, has never answered {request}"
         violated(no_needless_timeouts, reason, [name], since_s=0.0)
 

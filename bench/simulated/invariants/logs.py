@@ -9,7 +9,8 @@ from node.raft import Entry, Raft, Role, Snapshot
 
 def state_is_persisted(ledger: Ledger, step: Step) -> None:
     """Term, vote and log are durable before the server responds (Figure 2, persistent state)."""
-    disk, log = ledger.disks[step.name], step.log
+    disk = ledger.disks[step.name]
+    log = step.log
     if disk.term != step.term or disk.voted_for != step.voted_for:
         violated(
             state_is_persisted,
@@ -24,8 +25,10 @@ def state_is_persisted(ledger: Ledger, step: Step) -> None:
 
 def restart_recovers_synced_state(ledger: Ledger, name: str, raft: Raft) -> None:
     """A server restarts with exactly the term, vote and log that it had synced."""
-    disk, log = ledger.disks.get(name, Disk()), raft.log
-    kept = {index: log.term_at(index) for index in range(max(log.first_index, disk.base_index + 1), log.last_index + 1)}
+    disk = ledger.disks.get(name, Disk())
+    log = raft.log
+    first_index = max(log.first_index, disk.base_index + 1)
+    kept = {index: log.term_at(index) for index in range(first_index, log.last_index + 1)}
     synced = {index: term for index, term in disk.terms.items() if index >= log.first_index}
     if kept != synced or (raft.current_term, raft.voted_for) != (disk.term, disk.voted_for):
         reason = f"{name} restarted in term {raft.current_term} with entries up to {log.last_index}"
@@ -46,7 +49,8 @@ def only_conflicts_are_truncated(
     """
     disk = ledger.disks[name]
     if snapshot is not None:
-        meta, kept = snapshot.meta, {entry.index for entry in entries}
+        meta = snapshot.meta
+        kept = {entry.index for entry in entries}
         dropped = [index for index in disk.terms if index > meta.index and index not in kept]
         if dropped and disk.terms.get(meta.index) == meta.term:
             reason = (
@@ -113,12 +117,10 @@ def match_index_is_durable(ledger: Ledger, step: Step) -> None:
     """
     former = step.before.matches
     for name, match_index in step.matches.items():
-        if (
-            name in ledger.wiped
-            or match_index == former.get(name)
-            or (disk := ledger.disks.get(name)) is None
-            or disk.term > step.term
-        ):
+        if name in ledger.wiped or match_index == former.get(name):
+            continue
+        disk = ledger.disks.get(name)
+        if disk is None or disk.term > step.term:
             continue
         if match_index > step.log.base_index and not disk.holds(match_index, step.log.term_at(match_index)):
             reason = f"{step.name} counts {name} as having entry {match_index} of term {step.log.term_at(match_index)}"

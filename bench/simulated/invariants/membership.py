@@ -10,7 +10,8 @@ from node.raft.transitions import MembershipChanged, Role
 
 def configuration_is_in_log(ledger: Ledger, step: Step) -> None:
     """The active configuration is still in the log (thesis 4.1, CCF's LogConfigurationConsistent)."""
-    index, log = step.configuration_index, step.log
+    index = step.configuration_index
+    log = step.log
     if index <= log.base_index:
         return
     if index > log.last_index or log[index].kind is not EntryKind.CONFIGURATION:

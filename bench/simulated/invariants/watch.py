@@ -29,7 +29,8 @@ ELECTION_MESSAGES = frozenset((RequestVoteResponse, PreVoteResponse, TimeoutNow)
 
 def check_step(ledger: Ledger, step: Step) -> None:
     """Check a durable step and record it. Most steps change little, so each invariant runs only if it could fail."""
-    before, effects = step.before, step.effects
+    before = step.before
+    effects = step.effects
     if effects.has_changes:
         logs.state_is_persisted(ledger, step)
         membership.campaigns_until_removal_commits(ledger, step)
@@ -120,11 +121,13 @@ class Invariants(Observer):
         self.ledger.disks[name].save(write)
         if write.snapshot is not None:
             self._check_state_machine(name, write.snapshot.meta.index, write.snapshot.data)
-        if (step := self._pending.pop(name, None)) is not None:
+        step = self._pending.pop(name, None)
+        if step is not None:
             check_step(self.ledger, step)
 
     def traced(self, name: str, record: TraceRecord, at_s: float) -> None:
-        if (breach := self.ledger.traces.check(name, record)) is not None:
+        breach = self.ledger.traces.check(name, record)
+        if breach is not None:
             raise ViolationError(**vars(finding_of(breach, ())))
 
     def leased(self, name: str, lease: Leased, at_s: float) -> None:
@@ -164,7 +167,8 @@ class Invariants(Observer):
         self.ledger.servers[name].sends_without_progress = 0
 
     def answered(self, name: str, request: ClientCall, answer: ClientResponse, at_s: float) -> None:
-        ledger, position = self.ledger, answer.position
+        ledger = self.ledger
+        position = answer.position
         if isinstance(request.request, Get | GetAll):
             assert position is not None
             freshness = request.freshness
@@ -176,7 +180,8 @@ class Invariants(Observer):
                 clients.linearizable_reads_use_no_lease(ledger, name, answer)
         elif position is not None:
             clients.acknowledged_is_committed(ledger, name, position.index, position.term, request.required_index)
-        if (invariant := admin_requests.BY_REQUEST_TYPE.get(type(request.request))) is not None:
+        invariant = admin_requests.BY_REQUEST_TYPE.get(type(request.request))
+        if invariant is not None:
             invariant(ledger, name, request, answer.value)
 
     def timed_out(self, name: str, request: ClientCall, busy: bool, at_s: float) -> None:
