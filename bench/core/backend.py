@@ -167,11 +167,8 @@ class Backend(abc.ABC):
         self.client_numbers = itertools.count()
         self.client_timeouts_s: dict[int, float] = {}
         """The timeout of each live client that does not use the one in the settings."""
-
-    @property
-    def violation(self) -> ViolationError | None:
+        self.violation: ViolationError | None = None
         """The first violated invariant, kept in case the scenario catches it. Only the simulator has invariants."""
-        return None
 
     @abc.abstractmethod
     def evidence(self) -> Evidence:

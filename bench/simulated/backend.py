@@ -70,21 +70,21 @@ class SimulatedBackend(Backend):
             history=history,
             observer=observer,
         )
-        self.processes: SimulatedProcesses = SimulatedProcesses(self.world, plan, self)
+        self.processes: SimulatedProcesses = SimulatedProcesses(self.world, plan, self, self._on_violation)
         disks = SimulatedDisks(self.world.nodes, plan.settings.snapshot_threshold)
         mechanisms = Mechanisms(self.processes, disks, SimulatedLinks(self.world))
         super().__init__(plan, history, timeline, mechanisms, needs=needs, left_out=left_out)
         self._last_reported: dict[str, Status] = {}
+
+    def _on_violation(self, error: ViolationError) -> None:
+        if self.violation is None:
+            self.violation = error
 
     # Inspection
 
     @property
     def now_s(self) -> float:
         return self.world.engine.now
-
-    @property
-    def violation(self) -> ViolationError | None:
-        return self.processes.violation
 
     def why_unsupported(self, need: str) -> str | None:
         return NOT_SIMULATED.get(need) or why_no_function(need)

@@ -74,13 +74,19 @@ class SimulatedDisks(Disks):
 
 
 class SimulatedProcesses(Processes):
-    """The nodes of a `world`. The `backend` sends their joins, and lets time pass while one stops."""
+    """The nodes of a `world`. The `backend` sends their joins, and lets time pass while one stops.
 
-    def __init__(self, world: VirtualWorld, plan: Plan, backend: Backend) -> None:
+    `on_violation` gets each violated invariant before it is raised.
+    """
+
+    def __init__(
+        self, world: VirtualWorld, plan: Plan, backend: Backend, on_violation: Callable[[ViolationError], None]
+    ) -> None:
         super().__init__(plan.nodes, plan.members)
         self._world = world
         self._nodes = world.nodes
         self._backend = backend
+        self._on_violation = on_violation
         self._base_rates = {name: node.clock.rate for name, node in self._nodes.items()}
         self._check_drift()
         self._boot_random = self._world.engine.random("boots")
@@ -90,8 +96,6 @@ class SimulatedProcesses(Processes):
         self._address_counter = itertools.count(1)
         self.crash_indexes: tuple[int, ...] = ()
         """The log index that a node was handling when it last raised an exception, if known."""
-        self.violation: ViolationError | None = None
-        """The first violation that `running_nodes` has seen."""
 
     def is_running(self, node: str) -> bool:
         return node in self._booting or self._nodes[node].running
@@ -248,7 +252,7 @@ class SimulatedProcesses(Processes):
             yield
         except ViolationError as error:
             error.finding = replace(error.finding, at_s=self._backend.now_s)
-            self.violation = self.violation or error
+            self._on_violation(error)
             raise
         except Exception as error:
             if not self._crash_at(error):
