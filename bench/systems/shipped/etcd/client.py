@@ -20,6 +20,13 @@ Items = list[tuple[str, str | None, int | None]]
 
 NO_EFFECT = (3, 5, 6, 7, 9, 11, 12, 16)
 """gRPC codes of requests without effect. Not 8: etcd can return "database space exceeded" for an applied write."""
+WATCH_WAIT_S = 0.05
+"""How long a read of the log waits for new events before it returns none."""
+WATCH_BYTES = 1 << 22
+"""The most that a read of the log takes from its watch."""
+QUICK_READ_S = 0.3
+"""The timeout of a linearizable read within `status`, which has one second for all of its requests."""
+
 confirmed_terms: dict[str, int] = {}
 """The last term in which a node was confirmed as leader, by its folder."""
 watches = WeakKeyDictionary[HttpClient, dict[int, Iterator[Any]]]()
@@ -41,7 +48,9 @@ def send(http: HttpClient, path: str, body: object = None, method: str = "POST")
     response = http.request(method, path, json.dumps(body or {}).encode())
     result = response.json()
     if response.status_code != 200:
-        raise (RejectedError if result.get("code") in NO_EFFECT else HTTPException)(result.get("message"))
+        if result.get("code") in NO_EFFECT:
+            raise RejectedError(result.get("message"))
+        raise HTTPException(result.get("message"))
     return result
 
 
@@ -55,9 +64,10 @@ def encode(text: str) -> str:
 
 
 def value_and_revision(found: dict[str, Any]) -> tuple[str | None, int | None]:
-    for pair in found.get("kvs", ()):
-        return b64decode(pair.get("value", "")).decode(), int(pair["mod_revision"])
-    return None, None
+    pairs = found.get("kvs")
+    if not pairs:
+        return None, None
+    return b64decode(pairs[0].get("value", "")).decode(), int(pairs[0]["mod_revision"])
 
 
 def get(http: HttpClient, key: str, linearizable: bool, fields: Fields) -> tuple[str | None, int | None]:
@@ -74,18 +84,25 @@ def get_all(http: HttpClient, keys: list[str]) -> dict[str, str]:
 
 def set_all(http: HttpClient, items: Items, if_absent: str = "nothing to delete") -> int | Response:
     """Write all items if their revisions match, and otherwise read the keys. A value of None deletes its key."""
-    compare, writes, reads = [], [], []
+    compare = []
+    writes = []
+    reads = []
     for key, value, expected in items:
-        pair = {"key": encode(key)} if value is None else {"key": encode(key), "value": encode(value)}
-        writes.append({"request_delete_range" if value is None else "request_put": pair})
+        encoded_key = encode(key)
+        if value is None:
+            writes.append({"request_delete_range": {"key": encoded_key}})
+        else:
+            writes.append({"request_put": {"key": encoded_key, "value": encode(value)}})
         if expected is not None:
-            compare.append({"key": pair["key"], "target": "MOD", "result": "EQUAL", "mod_revision": expected})
-            reads.append({"request_range": {"key": pair["key"]}})
+            compare.append({"key": encoded_key, "target": "MOD", "result": "EQUAL", "mod_revision": expected})
+            reads.append({"request_range": {"key": encoded_key}})
     body = send(http, "/v3/kv/txn", {"compare": compare, "success": writes, "failure": reads})
     results = body.get("responses", ())
     if not body.get("succeeded"):
-        current = value_and_revision(results[0]["response_range"])[1] or 0
-        return Response(Outcome.FAILED, "cas mismatch", modify_index=None if results[1:] else current)
+        _, revision = value_and_revision(results[0]["response_range"])
+        if len(results) > 1:  # No single revision stands for several keys.
+            return Response(Outcome.FAILED, "cas mismatch")
+        return Response(Outcome.FAILED, "cas mismatch", modify_index=revision or 0)
     # Deleting a missing key creates no revision, so the header's revision belongs to another write.
     if not any("response_put" in result or "deleted" in result["response_delete_range"] for result in results):
         return Response(Outcome.FAILED, if_absent)
@@ -109,42 +126,66 @@ def append(http: HttpClient, value: str) -> int | Response:
 
 
 def read(http: HttpClient, start: int, fields: Fields) -> list[tuple[int, bytes]]:
-    stream = watches.get(http, {}).get(start) or watch(Address.parse(fields["public"]), max(start, 1))
+    """Return the next entries of the client's watch. Open a new watch unless the old one has reached `start`."""
+    stream = watches.get(http, {}).get(start)
+    if stream is None:
+        stream = watch(Address.parse(fields["public"]), max(start, 1))
     entries = [(int(event["kv"]["mod_revision"]), b64decode(event["kv"]["value"])) for event in next(stream)]
-    watches[http] = {entries[-1][0] + 1 if entries else start: stream}
+    next_start = entries[-1][0] + 1 if entries else start
+    watches[http] = {next_start: stream}
     return entries
 
 
 def watch(address: Address, revision: int) -> Iterator[Any]:
-    body, rest = json.dumps({"create_request": {"key": encode("log"), "start_revision": revision}}), b""
+    """Yield the events that have arrived since the last time, possibly none, until etcd closes the connection."""
+    body = json.dumps({"create_request": {"key": encode("log"), "start_revision": revision}})
+    unparsed = b""
     with socket.create_connection(address, 1) as stream:
         stream.sendall(f"POST /v3/watch HTTP/1.0\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode())
-        while (data := stream.recv(1 << 22) if select.select([stream], [], [], 0.05)[0] else None) != b"":
-            *lines, rest = (rest + (data or b"")).split(b"\n")
-            yield [it for line in lines if line[:1] == b"{" for it in json.loads(line)["result"].get("events", ())]
+        while True:
+            readable, _, _ = select.select([stream], [], [], WATCH_WAIT_S)
+            if readable:
+                data = stream.recv(WATCH_BYTES)
+                if not data:
+                    return
+                unparsed += data
+            *lines, unparsed = unparsed.split(b"\n")
+            events = []
+            for line in lines:
+                if line.startswith(b"{"):  # The other lines are HTTP headers.
+                    events += json.loads(line)["result"].get("events", ())
+            yield events
 
 
 def transact(http: HttpClient, steps: list[tuple[str, str, int]]) -> object:
     """Read all keys at one revision, and write the longer lists unless one of the keys has changed since."""
     keys = list({key for _, key, _ in steps})
     found = send(http, "/v3/kv/txn", {"success": [{"request_range": {"key": encode(key)}} for key in keys]})
-    old = {key: value_and_revision(it["response_range"]) for key, it in zip(keys, found["responses"], strict=True)}
-    written, lists = dict[str, str](), []
+    old_texts = {}
+    compare = []
+    for key, result in zip(keys, found["responses"], strict=True):
+        value, revision = value_and_revision(result["response_range"])
+        old_texts[key] = value or ""
+        compare.append({"key": encode(key), "target": "MOD", "mod_revision": revision or 0})
+    written: dict[str, str] = {}
+    lists = []
     for function, key, element in steps:
-        text = written.get(key, old[key][0] or "")
+        text = written.get(key, old_texts[key])
         if function == "append":
             written[key] = f"{text} {element}"
         else:
             lists.append(text.split())
-    compare = [{"key": encode(key), "target": "MOD", "mod_revision": old[key][1] or 0} for key in keys]
-    puts = [{"request_put": {"key": encode(key), "value": encode(text)}} for key, text in written.items()]
-    if puts and not send(http, "/v3/kv/txn", {"compare": compare, "success": puts}).get("succeeded"):
-        raise RejectedError("conflict")
+    if written:
+        puts = [{"request_put": {"key": encode(key), "value": encode(text)}} for key, text in written.items()]
+        commit = send(http, "/v3/kv/txn", {"compare": compare, "success": puts})
+        if not commit.get("succeeded"):
+            raise RejectedError("conflict")
     return lists
 
 
 def status(http: HttpClient, fields: Fields) -> dict[str, object]:
-    reported, members = send(http, "/v3/maintenance/status"), send_to(fields["peer"], "/members")
+    reported = send(http, "/v3/maintenance/status")
+    members = send_to(fields["peer"], "/members")
     leader, term = leader_and_term(reported)
     role = "Follower"
     if leader == int(reported["header"]["member_id"]):
@@ -153,15 +194,18 @@ def status(http: HttpClient, fields: Fields) -> dict[str, object]:
     behind = int(reported.get("raftAppliedIndex", 0)) < int(reported.get("raftIndex", 0)) or role == "Candidate"
     revision = int(reported["header"].get("revision", 0))
     # After a snapshot from the leader, the applied index is stale until the next entry (etcd-io/etcd#22529).
-    if behind and role == "Follower" and (newest := newest_revision(fields)):
-        behind, revision = False, newest
+    if behind and role == "Follower":
+        newest = newest_revision(fields)
+        if newest:
+            behind = False
+            revision = newest
     return {
         "leader": [member["peerURLs"] for member in members if member["id"] == leader],
         "role": role,
         "term": term,
         "members": members,
         "revision": revision,
-        "last_revision": revision + behind,
+        "last_revision": revision + 1 if behind else revision,
     }
 
 
@@ -172,7 +216,8 @@ def leader_and_term(reported: dict[str, Any]) -> tuple[int, int]:
 def newest_revision(fields: Fields) -> int | None:
     """Return the revision of a linearizable read, or None if the node does not serve one at once."""
     with contextlib.suppress(OSError, HTTPException, RejectedError):
-        return int(send_to(fields["client"], "/v3/kv/range", {"key": encode("any")}, "POST", 0.3)["header"]["revision"])
+        found = send_to(fields["client"], "/v3/kv/range", {"key": encode("any")}, "POST", QUICK_READ_S)
+        return int(found["header"]["revision"])
     return None
 
 
@@ -193,8 +238,9 @@ def dequeue(http: HttpClient) -> str | None:
     """Take the first key under queue/. Of several clients that try to delete it, only one gets its value."""
     first = {"key": encode("queue/"), "range_end": encode("queue0"), "limit": 1, "keys_only": True}
     while pairs := send(http, "/v3/kv/range", first).get("kvs"):
-        for pair in send(http, "/v3/kv/deleterange", {"key": pairs[0]["key"], "prev_kv": True}).get("prev_kvs", ()):
-            return b64decode(pair["value"]).decode()
+        deleted = send(http, "/v3/kv/deleterange", {"key": pairs[0]["key"], "prev_kv": True}).get("prev_kvs")
+        if deleted:
+            return b64decode(deleted[0]["value"]).decode()
     return None
 
 
@@ -215,7 +261,8 @@ def join(http: HttpClient, target: Fields, fields: Fields) -> None:
 
 
 def leave(http: HttpClient, target: Fields, fields: Fields) -> None:
-    if (member := member_id(fields, target)) is not None:
+    member = member_id(fields, target)
+    if member is not None:
         send(http, "/v3/cluster/member/remove", {"ID": str(member)})
 
 

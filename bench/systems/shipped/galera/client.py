@@ -16,12 +16,15 @@ def put(db: Connection, key: str, value: str) -> None:
 
 
 def get(db: Connection, key: str, linearizable: bool) -> object:
-    (cursor := db.cursor()).execute("SET wsrep_sync_wait = %s", [int(linearizable)])
-    return cursor.fetchone()[0] if cursor.execute("SELECT v FROM kv WHERE k = %s", [key]) else None
+    cursor = db.cursor()
+    cursor.execute("SET wsrep_sync_wait = %s", [int(linearizable)])
+    found = cursor.execute("SELECT v FROM kv WHERE k = %s", [key])
+    return cursor.fetchone()[0] if found else None
 
 
 def transact(db: Connection, steps: list[tuple[str, str, int]], fields: dict[str, str]) -> object:
-    cursor, lists = db.cursor(), []
+    lists = []
+    cursor = db.cursor()
     cursor.execute("SET wsrep_sync_wait = 1, tx_isolation = %s", [fields["level"]])
     db.begin()
     for function, key, element in steps:

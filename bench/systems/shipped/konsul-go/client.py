@@ -26,22 +26,31 @@ def init(http: HTTPConnection, fields: dict[str, str]) -> None:
 
 
 def get(http: HTTPConnection, key: str, linearizable: bool) -> tuple[str | None, int | None]:
-    found = send(http, "GET", f"/kv/{quote(key, safe='')}?metadata=true{'&consistent=true' * linearizable}")
+    query = "metadata=true&consistent=true" if linearizable else "metadata=true"
+    found = send(http, "GET", f"/kv/{quote(key, safe='')}?{query}")
     return (found["value"], found["modify_index"]) if found else (None, None)
 
 
 def cas(http: HTTPConnection, key: str, value: str, expected: int) -> object:
     stored = send(http, "PUT", f"/kv/{quote(key, safe='')}", {"value": value, "cas": expected})
-    return stored and stored["modify_index"]
+    return None if stored is None else stored["modify_index"]
 
 
 def delete(http: HTTPConnection, key: str, expected: int | None) -> bool | Response:
     """Delete only at a known index, because Konsul does not report whether the key existed."""
-    while (index := get(http, key, True)[1] if expected is None else expected) is not None:
-        deleted = send(http, "DELETE", f"/kv/{quote(key, safe='')}?cas={index}") is not None
-        if deleted or expected is not None:
-            return deleted
-    return Response(Outcome.FAILED, "key not found")
+    if expected is not None:
+        return delete_at(http, key, expected)
+    while True:
+        _, index = get(http, key, linearizable=True)
+        if index is None:
+            return Response(Outcome.FAILED, "key not found")
+        if delete_at(http, key, index):
+            return True
+
+
+def delete_at(http: HTTPConnection, key: str, index: int) -> bool:
+    """Delete the key if it has this index, and return whether it had."""
+    return send(http, "DELETE", f"/kv/{quote(key, safe='')}?cas={index}") is not None
 
 
 def set_all(http: HTTPConnection, items: list[tuple[str, str, int | None]]) -> bool:

@@ -14,24 +14,30 @@ def put(mongo: MongoClient, key: str, value: str) -> None:
 def get(mongo: MongoClient, key: str, linearizable: bool) -> object:
     concern = ReadConcern("linearizable" if linearizable else "majority")
     document = mongo.bench.get_collection("kv", read_concern=concern).find_one({"_id": key})
-    return document and document["value"]
+    return document["value"] if document else None
 
 
 def transact(mongo: MongoClient, steps: list[tuple[str, str, int]]) -> object:
-    lists, kv = [], mongo.bench.kv
+    lists = []
+    kv = mongo.bench.kv
     with mongo.start_session() as session, session.start_transaction(ReadConcern("snapshot")):
         for function, key, element in steps:
             if function == "append":
                 kv.update_one({"_id": key}, {"$push": {"list": element}}, upsert=True, session=session)
             else:
-                lists.append((kv.find_one({"_id": key}, session=session) or {}).get("list"))
+                document = kv.find_one({"_id": key}, session=session)
+                lists.append(document.get("list") if document else None)
     return lists
 
 
 def init(mongo: MongoClient, fields: dict[str, str]) -> None:
     members = [{"_id": number, "host": host} for number, host in enumerate(fields["members"].split(","))]
-    timeouts = {"electionTimeoutMillis": 1000, "heartbeatIntervalMillis": 300, "heartbeatTimeoutSecs": 1}
-    settings = timeouts | {"catchUpTimeoutMillis": 1000}
+    settings = {
+        "electionTimeoutMillis": 1000,
+        "heartbeatIntervalMillis": 300,
+        "heartbeatTimeoutSecs": 1,
+        "catchUpTimeoutMillis": 1000,
+    }
     mongo.admin.command("replSetInitiate", {"_id": "bench", "members": members, "settings": settings})
 
 
@@ -53,17 +59,22 @@ def members(mongo: MongoClient) -> object:
     return mongo.admin.command("hello").get("hosts", [])
 
 
-def join(mongo: MongoClient, target: dict[str, str], *, stays: bool = True) -> None:
+def reconfigure(mongo: MongoClient, target: dict[str, str], *, is_member: bool) -> None:
     config = mongo.admin.command("replSetGetConfig")["config"]
-    others = [member for member in config["members"] if member["host"] != target["client"]]
-    config["members"] = others + [{"_id": int(target["n"]) - 1, "host": target["client"]}] * stays
+    config["members"] = [member for member in config["members"] if member["host"] != target["client"]]
+    if is_member:
+        config["members"].append({"_id": int(target["n"]) - 1, "host": target["client"]})
     mongo.admin.command("replSetReconfig", config | {"version": config["version"] + 1})
+
+
+def join(mongo: MongoClient, target: dict[str, str]) -> None:
+    reconfigure(mongo, target, is_member=True)
 
 
 def leave(mongo: MongoClient, target: dict[str, str]) -> None:
     if leader(mongo) == target["client"]:  # A primary cannot remove itself. Its successor gets the retry.
         mongo.admin.command("replSetStepDown", 10, secondaryCatchUpPeriodSecs=1)
-    join(mongo, target, stays=False)
+    reconfigure(mongo, target, is_member=False)
 
 
 def transfer(mongo: MongoClient, target: dict[str, str]) -> None:

@@ -4,7 +4,10 @@ import json
 
 from nats import NATS
 
-END_OF_BATCH, NO_MESSAGE = "204", "404"
+# The statuses that end the replies to a direct get.
+END_OF_BATCH = "204"
+NO_MESSAGE = "404"
+
 STREAM = {"name": "LOG", "subjects": ["log"], "allow_direct": True}
 
 
@@ -16,48 +19,59 @@ async def connect(host: str, port: int, timeout_s: float) -> NATS:
 
 async def init(nats: NATS, fields: dict[str, str]) -> None:
     await nats.jetstream(timeout=1).add_stream(**STREAM, num_replicas=int(fields["size"]))
-    await place(nats, {*fields["nodes"].split(",")})
+    await place(nats, set(fields["nodes"].split(",")))
 
 
 async def append(nats: NATS, value: str) -> object:
-    return (await nats.jetstream().publish("log", value.encode())).seq
+    acknowledgement = await nats.jetstream().publish("log", value.encode())
+    return acknowledgement.seq
 
 
 async def read(nats: NATS, start: int) -> list[tuple[int, bytes]]:
     """Get a batch directly, from any replica."""
-    inbox, entries = await nats.subscribe(nats.new_inbox()), list[tuple[int, bytes]]()
+    inbox = await nats.subscribe(nats.new_inbox())
     request = {"seq": max(start, 1), "next_by_subj": "log", "batch": 500}
     await nats.publish("$JS.API.DIRECT.GET.LOG", json.dumps(request).encode(), inbox.subject)
-    while "Status" not in (headers := (message := await inbox.next_msg(2)).headers):
+    entries = []
+    sequence = 0
+    while True:
+        message = await inbox.next_msg(2)
+        headers = message.headers
+        if "Status" in headers:
+            break
         # Replies travel at most once, so each names the one before it.
-        assert int(headers["Nats-Last-Sequence"]) == (entries[-1][0] if entries else 0), "a reply was dropped"
-        entries.append((int(headers["Nats-Sequence"]), message.data))
+        assert int(headers["Nats-Last-Sequence"]) == sequence, "a reply was dropped"
+        sequence = int(headers["Nats-Sequence"])
+        entries.append((sequence, message.data))
     await inbox.unsubscribe()
     assert headers["Status"] in (END_OF_BATCH, NO_MESSAGE), headers
     return entries
 
 
 async def leader(nats: NATS) -> object:
-    return (await nats.jetstream().stream_info("LOG")).cluster.leader
+    stream = await nats.jetstream().stream_info("LOG")
+    return stream.cluster.leader
 
 
 async def members(nats: NATS) -> list[str]:
-    cluster = (await nats.jetstream().stream_info("LOG")).cluster
-    return [cluster.leader, *(replica.name for replica in cluster.replicas or ())]
+    stream = await nats.jetstream().stream_info("LOG")
+    followers = [replica.name for replica in stream.cluster.replicas or ()]
+    return [stream.cluster.leader, *followers]
 
 
 async def place(nats: NATS, servers: set[str]) -> None:
     """Take a step towards a stream on exactly these servers. NATS chooses each new one, so callers must retry."""
     if len(await members(nats)) != len(servers):
         await nats.jetstream().update_stream(**STREAM, num_replicas=len(servers))
-    for unwanted in sorted({*await members(nats)} - servers)[:1]:
-        await nats.request("$JS.API.STREAM.PEER.REMOVE.LOG", json.dumps({"peer": unwanted}).encode(), 2)
-    assert {*await members(nats)} == servers
+    unwanted = set(await members(nats)) - servers
+    if unwanted:
+        await nats.request("$JS.API.STREAM.PEER.REMOVE.LOG", json.dumps({"peer": min(unwanted)}).encode(), 2)
+    assert set(await members(nats)) == servers
 
 
 async def join(nats: NATS, target: dict[str, str]) -> None:
-    await place(nats, {*await members(nats), target["node"]})
+    await place(nats, set(await members(nats)) | {target["node"]})
 
 
 async def leave(nats: NATS, target: dict[str, str]) -> None:
-    await place(nats, {*await members(nats)} - {target["node"]})
+    await place(nats, set(await members(nats)) - {target["node"]})

@@ -19,9 +19,12 @@ def put(db: Connection, key: str, value: str) -> None:
 
 
 def get(db: Connection, key: str, linearizable: bool) -> object:
-    # Only a write waits for the synchronous standby, which proves that this node is still the primary.
-    rewrite = "INSERT INTO kv VALUES (%s) ON CONFLICT (k) DO UPDATE SET v = kv.v RETURNING v"
-    return db.execute(rewrite if linearizable else "SELECT max(v) FROM kv WHERE k = %s", (key,)).fetchone()[0]
+    if linearizable:
+        # Only a write waits for the synchronous standby, which proves that this node is still the primary.
+        query = "INSERT INTO kv VALUES (%s) ON CONFLICT (k) DO UPDATE SET v = kv.v RETURNING v"
+    else:
+        query = "SELECT max(v) FROM kv WHERE k = %s"  # `max` returns a row even for a missing key.
+    return db.execute(query, (key,)).fetchone()[0]
 
 
 def transact(db: Connection, steps: list[tuple[str, str, int]], fields: dict[str, str]) -> object:
@@ -35,7 +38,7 @@ def transact(db: Connection, steps: list[tuple[str, str, int]], fields: dict[str
                 db.execute(APPEND, (key, str(element)))
             else:
                 row = db.execute("SELECT v FROM kv WHERE k = %s", (key,)).fetchone()
-                lists.append(row and row[0].split())
+                lists.append(row[0].split() if row else None)
     return lists
 
 

@@ -18,8 +18,11 @@ def put(db: Connection, key: str, value: str) -> None:
 
 
 def get(db: Connection, key: str, linearizable: bool) -> object:
-    row = db.execute("SELECT v FROM kv WHERE k = %s" + " FOR SHARE" * linearizable, (key,)).fetchone()
-    return row and row[0]  # A standby refuses FOR SHARE.
+    query = "SELECT v FROM kv WHERE k = %s"
+    if linearizable:
+        query += " FOR SHARE"  # A standby refuses this.
+    row = db.execute(query, (key,)).fetchone()
+    return row[0] if row else None
 
 
 def ready(db: Connection, fields: dict[str, str]) -> bool:

@@ -20,8 +20,9 @@ def init(db: Redis, fields: dict[str, str]) -> None:
     db.replicaof("NO", "ONE")
     db.config_rewrite()
     db.wait(len(sentinels) - 1, 0)  # Sentinel looks for replicas at once, and then only every 10 s.
+    quorum = len(sentinels) // 2 + 1
     for sentinel in sentinels:
-        sentinel.sentinel_monitor("bench", fields["client.host"], fields["client.port"], len(sentinels) // 2 + 1)
+        sentinel.sentinel_monitor("bench", fields["client.host"], fields["client.port"], quorum)
         sentinel.sentinel_set("bench", "down-after-milliseconds", 1000)
         sentinel.sentinel_set("bench", "failover-timeout", 3000)
 
@@ -33,5 +34,8 @@ def ready(db: Redis, fields: dict[str, str]) -> object:
 
 
 def leader(db: Redis) -> object:
+    """Return True on the primary. On a replica, return the primary's port, or None while their link is down."""
     info = db.info("replication")
-    return info["role"] == "master" or (info["master_port"] if info["master_link_status"] == "up" else None)
+    if info["role"] == "master":
+        return True
+    return info["master_port"] if info["master_link_status"] == "up" else None

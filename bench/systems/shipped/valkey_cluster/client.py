@@ -16,10 +16,16 @@ def get(db: Valkey, key: str, linearizable: bool) -> object:
 
 
 def ready(db: Valkey) -> bool:
-    """Return whether the node knows a primary and a replica of each shard."""
-    return db.cluster("INFO")["cluster_state"] == "ok" and all(len(shard) > 3 for shard in db.cluster("SLOTS"))
+    """Return whether the node lists a primary and a replica of each shard."""
+    if db.cluster("INFO")["cluster_state"] != "ok":
+        return False
+    # A shard is its first slot, its last slot, its primary, and then its replicas.
+    return all(len(shard) > 3 for shard in db.cluster("SLOTS"))
 
 
 def leader(db: Valkey, key: str) -> object:
     slot = db.cluster("KEYSLOT", key)
-    return next((primary[1] for first, last, primary, *_ in db.cluster("SLOTS") if first <= slot <= last), None)
+    for first, last, primary, *_ in db.cluster("SLOTS"):
+        if first <= slot <= last:
+            return primary[1]  # Its port.
+    return None

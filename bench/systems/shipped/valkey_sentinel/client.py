@@ -26,10 +26,14 @@ def init(db: Valkey, fields: dict[str, str]) -> None:
 
 
 def ready(db: Valkey, fields: dict[str, str]) -> bool:
-    known = [Valkey.from_url(url).sentinel_master("bench") for url in fields["members...:sentinel"].split()]
-    return all((it["num-slaves"], it["num-other-sentinels"]) == (1, 2) for it in known)
+    """Return whether each Sentinel has discovered the replica and both other Sentinels."""
+    views = [Valkey.from_url(url).sentinel_master("bench") for url in fields["members...:sentinel"].split()]
+    return all(view["num-slaves"] == 1 and view["num-other-sentinels"] == 2 for view in views)
 
 
 def leader(db: Valkey) -> object:
+    """Return True on the primary. On a replica, return the primary's port, or None while their link is down."""
     info = db.info("replication")
-    return info["role"] == "master" or (info["master_port"] if info["master_link_status"] == "up" else None)
+    if info["role"] == "master":
+        return True
+    return info["master_port"] if info["master_link_status"] == "up" else None

@@ -12,14 +12,17 @@ def connect(host: str, port: int, timeout_s: float) -> str:
 def call(url: str, method: str, path: str, token: str = "bench", **body: object) -> Any:
     response = requests.request(method, f"{url}/{path}", json=body, headers={"X-Vault-Token": token}, timeout=60)
     response.raise_for_status()
-    return response.content and response.json()
+    return response.json() if response.content else b""
 
 
 def init(url: str, fields: dict[str, str]) -> None:
-    if not (keys := Path(fields["shared"], "keys.json")).exists():
-        keys.write_text(json.dumps(call(url, "PUT", "sys/init", secret_shares=1, secret_threshold=1)))
+    keys_file = Path(fields["shared"], "keys.json")
+    if not keys_file.exists():
+        keys = call(url, "PUT", "sys/init", secret_shares=1, secret_threshold=1)
+        keys_file.write_text(json.dumps(keys))
     started(url, fields)
-    if "kv/" not in call(url, "GET", "sys/mounts", root := json.loads(keys.read_text())["root_token"]):
+    root = json.loads(keys_file.read_text())["root_token"]
+    if "kv/" not in call(url, "GET", "sys/mounts", root):
         call(url, "POST", "sys/mounts/kv", root, type="kv")
     call(url, "POST", "sys/storage/raft/autopilot/configuration", root, server_stabilization_time="1s")
     call(url, "POST", "auth/token/create", root, id="bench")
@@ -27,14 +30,17 @@ def init(url: str, fields: dict[str, str]) -> None:
 
 def started(url: str, fields: dict[str, str]) -> None:
     """Unseal the node. One that is joining must get the key only once: see findings/vault_unseal/README.md."""
-    status, sent = call(url, "GET", "sys/seal-status"), Path(fields["folder"], "joining")
+    status = call(url, "GET", "sys/seal-status")
+    sent = Path(fields["folder"], "joining")
     if status["sealed"] and (fields["unseal"] == "repeat" or not sent.exists()):
         key = json.loads(Path(fields["shared"], "keys.json").read_text())["keys"][0]
-        if (status := call(url, "PUT", "sys/unseal", key=key))["sealed"]:
+        status = call(url, "PUT", "sys/unseal", key=key)
+        if status["sealed"]:
             sent.touch()
     assert not status["sealed"], "still sealed"
     sent.unlink(missing_ok=True)
 
 
 def ready(url: str) -> bool:
-    return all(it["voter"] for it in call(url, "GET", "sys/storage/raft/configuration")["data"]["config"]["servers"])
+    servers = call(url, "GET", "sys/storage/raft/configuration")["data"]["config"]["servers"]
+    return all(server["voter"] for server in servers)

@@ -16,8 +16,10 @@ def put(zk: KazooClient, key: str, value: str) -> None:
 
 
 def get(zk: KazooClient, key: str, linearizable: bool, fields: dict[str, str]) -> bytes | None:
-    if linearizable:  # `sync` is not enough: a deposed leader serves it without a quorum (ZOOKEEPER-1675).
-        _ = zk.sync("/") if fields["reads"] == "sync" else zk.set("/", b"")
+    if linearizable and fields["reads"] == "sync":
+        zk.sync("/")
+    elif linearizable:
+        zk.set("/", b"")  # `sync` is not enough: a deposed leader serves it without a quorum (ZOOKEEPER-1675).
     try:
         return bytes(zk.get(key)[0])
     except NoNodeError:
@@ -33,8 +35,9 @@ def members(zk: KazooClient) -> object:
 
 
 def join(zk: KazooClient, target: dict[str, str]) -> None:
-    zk.reconfig(f"server.{target['n']}={target['quorum']}:{target['election.port']};{target['client']}", None, None)
+    server = f"server.{target['n']}={target['quorum']}:{target['election.port']};{target['client']}"
+    zk.reconfig(joining=server, leaving=None, new_members=None)
 
 
 def leave(zk: KazooClient, target: dict[str, str]) -> None:
-    zk.reconfig(None, target["n"], None)
+    zk.reconfig(joining=None, leaving=target["n"], new_members=None)

@@ -136,11 +136,9 @@ def test_lists_become_several_arguments_or_lines() -> None:
     assert fill("{each:server.{n}={data}}\n${{HOME}}", fields) == "server.1=my data\nserver.2=my data\n${HOME}"
 
 
-@pytest.mark.parametrize("name", sorted(SHIPPED.keys() - {"etcd", "konsul-go"}))
-def test_a_shipped_description_has_at_most_sixty_lines_or_seventy_with_transactions(name: str) -> None:
+@pytest.mark.parametrize("name", SHIPPED)
+def test_a_shipped_description_loads_by_its_name(name: str) -> None:
     assert find_system(name).name == name
-    lines = [line for file in SHIPPED[name].glob("*.*") for line in file.read_text().splitlines() if line]
-    assert len(lines) <= (70 if any(line.startswith("def transact") for line in lines) else 60)
 
 
 def test_a_name_keeps_its_options_and_makes_paths_absolute(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
