@@ -38,11 +38,11 @@ NAMES = (BUILT_IN, *SHIPPED)
 RELEASE = r"[0-9]+(\.[0-9]+){1,3}(-?(alpha|beta|rc|RC)\.?[0-9]+)?"
 """A published version. It excludes Go's pseudo-versions, which can name a commit of anybody's fork."""
 PLAIN_OPTION = "[a-z_]+=[a-z0-9]+(-[a-z0-9]+)*"
-"""An option whose value is one word, which adds nothing to the command line or the file that it goes into."""
+"""An option whose value is a single word, and so cannot inject anything into a command line or a file."""
 
 
 def is_shipped(name: str) -> bool:
-    """Return whether the name has only a shipped system, its releases and plain options: no path or command."""
+    """Return whether the name has only a shipped system, its releases and plain options, and no path or command."""
     kinds = "|".join(NAMES)
     return all(re.fullmatch(f"({kinds})(@{RELEASE})?(@{PLAIN_OPTION})*", version) for version in versions_of(name))
 
@@ -90,16 +90,23 @@ def absolute_name(name: str) -> str:
 
 def versions_of(name: str) -> list[str]:
     """Split ``etcd@3.5.17,etcd@3.6.14``. A comma separates versions only before a repetition of the system's name."""
-    return re.split(f",(?={re.escape(re.split('[@,]', name)[0])}(?:[@,]|$))", name)
+    kind = re.split("[@,]", name)[0]
+    return re.split(f",(?={re.escape(kind)}(?:[@,]|$))", name)
 
 
 def title_of(name: str, version: str = "") -> str:
     """Return one system's name, version and options for display. The version defaults to the release in the name."""
     kind, variants = (COMMAND, []) if name.startswith(f"{COMMAND}@") else _parse(name)
     kind = Path(kind.removesuffix("/system.toml")).name.removesuffix(".toml")
-    version = version or next((it for it in variants if re.fullmatch(RELEASE, it)), "")
-    options = ", ".join(re.sub("=.*/", "=", it.rstrip("/")) for it in variants if re.match(r"\w+=", it))
-    return " ".join(filter(None, [kind, version, options and f"({options})"]))
+    if not version:
+        version = next((variant for variant in variants if re.fullmatch(RELEASE, variant)), "")
+    options = [variant for variant in variants if re.match(r"\w+=", variant)]
+    words = [kind, version]
+    if options:
+        # Of a value that is a path, only the last part is shown.
+        shortened = ", ".join(re.sub("=.*/", "=", option.rstrip("/")) for option in options)
+        words.append(f"({shortened})")
+    return " ".join(word for word in words if word)
 
 
 def is_same_system(name: str, other: str) -> bool:
@@ -113,13 +120,17 @@ def _parse(name: str) -> tuple[str, list[str]]:
     if is_path(name):
         # The path may itself contain "@", as Jenkins's workspaces do.
         for count in range(len(variants), 0, -1):
-            if Path(longer := "@".join((kind, *variants[:count]))).exists():
-                kind, variants = longer, variants[count:]
+            longer = "@".join((kind, *variants[:count]))
+            if Path(longer).exists():
+                kind = longer
+                variants = variants[count:]
                 break
         kind = str(Path(kind).absolute())
-    if kind != COMMAND and variants and "/" in variants[0].partition("=")[0]:
+    if kind == COMMAND:
+        return kind, variants
+    if variants and "/" in variants[0].partition("=")[0]:  # A program or its folder, and not an option.
         variants[0] = str(Path(variants[0]).absolute())
-    return kind, [variant for variant in variants if variant or kind == COMMAND]
+    return kind, [variant for variant in variants if variant]
 
 
 def _create(factory: str, *arguments: str | Path) -> System:

@@ -18,7 +18,7 @@ SOURCES = (".toml", ".py", ".sh")
 
 @dataclass(frozen=True)
 class Bundle:
-    """A system's name, and for a user's description its file and the files below its folder that it mentions."""
+    """A system's name and, for a user's description, its file and the files in its folder that it mentions."""
 
     name: str = field(compare=False)
     files: dict[str, tuple[bytes, bool]]
@@ -27,17 +27,21 @@ class Bundle:
     @classmethod
     def of(cls, name: str) -> Bundle:
         """Read the files of the system with this absolute name. Raises OSError."""
-        if (path := description_path(name)) is None:
+        path = description_path(name)
+        if path is None:
             return cls(name, {})
-        folder, names = (path, ["system.toml"]) if os.path.isdir(path) else (path.parent, [path.name])  # noqa: PTH112
-        for source in (folder / file for file in names if file.endswith(SOURCES)):
-            words = re.findall(r"[\w.-]+(?:/[\w.-]+)*", source.read_text(errors="replace"))
-            mentioned = {
-                os.path.normpath(word + suffix) for word in words for suffix in ("", ".py") if ".." not in word
-            }
-            # Path.is_file raises for a name that is too long.
-            names += sorted(file for file in mentioned - set(names) if os.path.isfile(folder / file))  # noqa: PTH113
-        return cls(name, {file: ((folder / file).read_bytes(), os.access(folder / file, os.X_OK)) for file in names})
+        description = path / "system.toml" if os.path.isdir(path) else path  # noqa: PTH112
+        folder = description.parent
+        names = [description.name]
+        for source in names:  # The list grows during the loop, so mentioned files are searched too.
+            if source.endswith(SOURCES):
+                mentioned = _possible_file_names(folder / source) - set(names)
+                # Path.is_file raises for a name that is too long.
+                names += sorted(file for file in mentioned if os.path.isfile(folder / file))  # noqa: PTH113
+        files = {}
+        for file in names:
+            files[file] = (folder / file).read_bytes(), os.access(folder / file, os.X_OK)
+        return cls(name, files)
 
     @property
     def digest(self) -> str:
@@ -58,7 +62,19 @@ class Bundle:
         return self.name_at(folder)
 
     def name_at(self, folder: Path) -> str:
-        if (path := description_path(self.name)) is None:
+        """Return the name that the system has if its files are in `folder`."""
+        path = description_path(self.name)
+        if path is None:
             return self.name
         description = folder / next(iter(self.files))
         return ",".join(f"{description}{version.removeprefix(str(path))}" for version in versions_of(self.name))
+
+
+def _possible_file_names(source: Path) -> set[str]:
+    """Return each word of a file that could be a relative path, also with ".py" for a module that it imports."""
+    names = set()
+    for word in re.findall(r"[\w.-]+(?:/[\w.-]+)*", source.read_text(errors="replace")):
+        if ".." not in word:
+            names.add(os.path.normpath(word))
+            names.add(os.path.normpath(f"{word}.py"))
+    return names

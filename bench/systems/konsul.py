@@ -17,6 +17,18 @@ from faults.network.http_client import HttpResponse
 
 MODULE = "node"
 STATUS_TIMEOUT_S = 1.0
+"""`System.status` waits for about a second."""
+LIMITS = (
+    "bytes_per_message",
+    "entries_in_flight",
+    "bytes_in_flight",
+    "entries_applied_at_once",
+    "snapshot_chunk_bytes",
+    "snapshot_bytes_in_flight",
+    "unanswered_bytes",
+    "waiting_messages",
+)
+"""Settings passed by name in KONSUL_RAFT_LIMITS."""
 
 
 class KonsulSystem(System):
@@ -43,9 +55,10 @@ class KonsulSystem(System):
         self, node: NodePlan, cluster: Plan, *, peers: Mapping[str, NodePlan], bootstrap: bool, stream: logging.Handler
     ) -> NodeProcess:
         # Only the first member bootstraps. The others receive the configuration from it.
-        bootstrap = bootstrap and node.name == cluster.members[0]
-        env = environment(node, cluster, [peers[member] for member in cluster.members] if bootstrap else [])
-        return NodeProcess(MODULE, node, env, stream)
+        initial_members = []
+        if bootstrap and node.name == cluster.members[0]:
+            initial_members = [peers[member] for member in cluster.members]
+        return NodeProcess(MODULE, node, environment(node, cluster, initial_members), stream)
 
     # Client requests
 
@@ -141,19 +154,6 @@ def environment(node: NodePlan, cluster: Plan, initial_members: Sequence[NodePla
         peers = ",".join(f"{member.name}@{member.peer}" for member in initial_members)
         variables |= {"KONSUL_RAFT_BOOTSTRAP": "true", "KONSUL_RAFT_PEERS": peers}
     return variables
-
-
-LIMITS = (
-    "bytes_per_message",
-    "entries_in_flight",
-    "bytes_in_flight",
-    "entries_applied_at_once",
-    "snapshot_chunk_bytes",
-    "snapshot_bytes_in_flight",
-    "unanswered_bytes",
-    "waiting_messages",
-)
-"""Settings passed by name in KONSUL_RAFT_LIMITS."""
 
 
 def _duration(seconds: float) -> str:

@@ -49,8 +49,10 @@ def why_no_function(need: str) -> str | None:
         return "the bundled node is linearizable"
     if need == "packet_loss":
         return "the bundled node sends no datagrams"
-    is_missing = need == "perform" or (need in FUNCTIONS and all(need not in it.needs for it in KEY_VALUE))
-    return f"the bundled node has no function {need}" if is_missing else None
+    is_of_other_workload = need in FUNCTIONS and not any(need in workload.needs for workload in KEY_VALUE)
+    if need == "perform" or is_of_other_workload:
+        return f"the bundled node has no function {need}"
+    return None
 
 
 def build_request(request: Request, addresses: Mapping[str, Address]) -> HttpRequest:
@@ -61,8 +63,9 @@ def build_request(request: Request, addresses: Mapping[str, Address]) -> HttpReq
         case Cas(key=key, value=value, expected_index=expected):
             return HttpRequest("PUT", _path(key), {"value": value, "cas": expected, **_request_id(request)})
         case Delete(key=key, expected_index=expected):
-            query = urlencode({**({} if expected is None else {"cas": expected}), **_request_id(request)})
-            return HttpRequest("DELETE", f"{_path(key)}{'?' if query else ''}{query}")
+            condition = {} if expected is None else {"cas": expected}
+            query = urlencode(condition | _request_id(request))
+            return HttpRequest("DELETE", f"{_path(key)}?{query}" if query else _path(key))
         case SetAll(items=items):
             return _batch("set", request, {"items": {item.key: item.value for item in items}})
         case DeleteAll(items=items):
@@ -153,9 +156,11 @@ class StatusBody(msgspec.Struct):
 
 
 # Created at import: msgspec prepares a type on first use, and crashes if two threads do that at once.
-ERROR, STATUS = Decoder(ErrorBody), Decoder(StatusBody)
+ERROR = Decoder(ErrorBody)
+STATUS = Decoder(StatusBody)
 
 Parser = tuple[Decoder[Any], Callable[[Any], Response]]
+"""The decoder of a successful response's body, and the function that converts its result."""
 WRITE_PARSER: Parser = Decoder(StoredBody), lambda body: Response(Outcome.OK, modify_index=body.modify_index)
 ADMIN_PARSER: Parser = Decoder(DoneBody), lambda body: Response(Outcome.OK)
 PARSERS: Mapping[type, Parser] = {

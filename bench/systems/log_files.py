@@ -9,6 +9,7 @@ from pathlib import Path
 
 CHUNK_BYTES = 1 << 20
 COMPARED_BYTES = 256
+"""How many of the last bytes read must still be in a file. Its size alone hides a truncation once it has regrown."""
 
 
 class LogFiles:
@@ -18,7 +19,9 @@ class LogFiles:
     """
 
     def __init__(self, patterns: Sequence[str], folder: Path, excluded: Path) -> None:
-        self._patterns, self._folder, self._excluded = patterns, folder, excluded
+        self._patterns = patterns
+        self._folder = folder
+        self._excluded = excluded
         self.unmatched = list(patterns)
         """The wildcards that have not matched any file yet."""
         self._files: dict[int, io.FileIO] = {}
@@ -26,7 +29,8 @@ class LogFiles:
         self._last_read: dict[int, bytes] = {}
         self._open_new()
         for inode, file in self._files.items():
-            file.seek(max(0, file.seek(0, os.SEEK_END) - COMPARED_BYTES))
+            size = file.seek(0, os.SEEK_END)
+            file.seek(max(0, size - COMPARED_BYTES))
             self._last_read[inode] = file.readall()
 
     def read(self) -> Iterator[tuple[int, bytes]]:
@@ -34,7 +38,8 @@ class LogFiles:
         self._open_new()
         for inode, file in self._files.items():
             last = self._last_read.get(inode, b"")
-            if os.pread(file.fileno(), len(last), file.tell() - len(last)) != last:  # The file was truncated.
+            stored = os.pread(file.fileno(), len(last), file.tell() - len(last))
+            if stored != last:  # The file was truncated.
                 file.seek(0)
                 self._last_read[inode] = b""
             while data := file.read(CHUNK_BYTES):
@@ -48,8 +53,13 @@ class LogFiles:
     def _open_new(self) -> None:
         for pattern in self._patterns:
             for name in glob.glob(pattern, root_dir=self._folder, recursive=True):  # noqa: PTH207
-                path = self._folder / name
                 with contextlib.suppress(FileNotFoundError):  # It was just rotated.
-                    if path.is_file() and path != self._excluded and (inode := path.stat().st_ino) not in self._files:
-                        self._files[inode] = io.FileIO(path)
+                    self._open_if_new(self._folder / name)
                 self.unmatched = [other for other in self.unmatched if other != pattern]
+
+    def _open_if_new(self, path: Path) -> None:
+        if not path.is_file() or path == self._excluded:
+            return
+        inode = path.stat().st_ino
+        if inode not in self._files:
+            self._files[inode] = io.FileIO(path)

@@ -56,7 +56,8 @@ class NodeProcess:
     """
 
     def __init__(self, module: str, node: "NodePlan", env: Mapping[str, str], stream: logging.Handler) -> None:
-        name, interceptor = node.name, None if syscall_probe.why_unavailable() else node.interceptor({})
+        name = node.name
+        interceptor = None if syscall_probe.why_unavailable() else node.interceptor({})
         self._output = node.folder / "stdout.log"
         self._output_offset = self._output.stat().st_size if self._output.exists() else 0
         """The size in bytes of earlier incarnations' output."""

@@ -20,9 +20,11 @@ from faults.processes.managed import ManagedProcess, launch_program
 from faults.unpatched import time
 
 POLL_S = 0.05
+"""The pause between two reads of the output, so that the reader does not wake for each line."""
 IDLE_S = 1.0
 """The longest wait for output. Log files cannot be waited for, so they are polled."""
 TAIL_BYTES = 64 * 1024
+"""The amount of the latest output that `ProgramProcess.printed` returns."""
 MAX_LINE_CHARS = 2000
 """Longer lines are truncated in the cluster log, but not in the node's own file."""
 PIPE_BYTES = 1 << 20
@@ -34,8 +36,7 @@ BUSY_BYTES = 1 << 16
 class ProgramProcess:
     """A `bench.systems.protocol.RunningNode` that runs a program.
 
-    `log_files` are wildcards for further logs, whose
-    new lines count as output.
+    `log_files` are wildcards for further logs, whose new lines count as output.
     """
 
     def __init__(
@@ -55,7 +56,8 @@ class ProgramProcess:
         """The unfinished last line of each source, by file descriptor."""
         self._log_files = LogFiles(log_files, node.folder, self._output)
         self._pipe_lock = threading.Lock()
-        self.name, self._stream = node.name, stream
+        self.name = node.name
+        self._stream = stream
         self._log(f"runs as: {shlex.join(argv)}")
         interceptor = node.interceptor(node.dial, log_files)
         self._pipe, self._writer, pipe_path = _open_pipe()
@@ -86,7 +88,8 @@ class ProgramProcess:
         output.register(self._pipe, select.POLLIN)
         while not self._exited.wait(pause_s):
             output.poll(1000 * self._idle_s)
-            pause_s = 0 if self._forward_available() >= BUSY_BYTES else POLL_S
+            forwarded = self._forward_available()
+            pause_s = 0 if forwarded >= BUSY_BYTES else POLL_S
         self._forward_available()
         with self._pipe_lock:
             self._pipe.close()
@@ -103,7 +106,8 @@ class ProgramProcess:
                 return 0
             for source, chunk in self._log_files.read():
                 self._forward(source, chunk)
-            if not (data := self._pipe.read(PIPE_BYTES)):
+            data = self._pipe.read(PIPE_BYTES)
+            if not data:
                 return 0
             # The watchdog reports a full disk. If this thread ended, the program would block on its output.
             with contextlib.suppress(OSError), self._output.open("ab") as output:
@@ -115,7 +119,8 @@ class ProgramProcess:
         self._tail = (self._tail + data)[-TAIL_BYTES:]
         *lines, partial = (self._partial_lines.get(source, b"") + data).split(b"\n")
         if len(partial) > PIPE_BYTES:  # The parts of an endless line overlap, so that no error is cut in two.
-            lines, partial = [*lines, partial], partial[-MAX_LINE_CHARS:]
+            lines.append(partial)
+            partial = partial[-MAX_LINE_CHARS:]
         self._partial_lines[source] = partial
         for line in lines:
             self._on_line(line.decode(errors="replace").rstrip())
@@ -127,7 +132,8 @@ class ProgramProcess:
         """Write to the cluster log. `printed` is the program's whole line, which is searched for errors."""
         record = logging.LogRecord("log", level, __file__, 0, text[:MAX_LINE_CHARS], None, None)
         record.created = time.time()  # A test may have frozen the clock that `logging` reads.
-        record.node, record.printed = self.name, printed
+        record.node = self.name
+        record.printed = printed
         self._stream.handle(record)
 
 

@@ -75,7 +75,9 @@ class NodePlan:
 
     def interceptor(self, dial: Mapping[Address, Address], log_files: Sequence[str] = ()) -> SyscallInterceptor:
         """Return the interceptor for an incarnation. `log_files` are wildcards within the node's folder."""
-        space = DiskSpace(self.data, [self.folder / pattern for pattern in log_files]) if self.disk_can_fill else None
+        space = None
+        if self.disk_can_fill:
+            space = DiskSpace(self.data, [self.folder / pattern for pattern in log_files])
         return SyscallInterceptor(dial, self.synced, space, self.watcher, self.datagram_filters)
 
 
@@ -87,7 +89,7 @@ class Launch(NamedTuple):
     """The folder of the version's programs."""
     programs: Sequence[Path]
     texts: Mapping[str, str]
-    """The arguments, variables and files, each under a name for people."""
+    """The arguments, variables and files, by a name to display."""
 
 
 class RunningNode(Protocol):
@@ -209,7 +211,7 @@ class System(abc.ABC):
 
     def running_helpers(self, node: NodePlan) -> AbstractContextManager[Callable[[], Iterable[str]]]:
         """Run the cluster's helper programs until the block ends. Its value describes each helper that has exited."""
-        return nullcontext(tuple)
+        return nullcontext(lambda: ())
 
     def is_ready(self, node: NodePlan) -> bool:
         """Return whether the node has started, with or without a quorum."""
@@ -239,9 +241,10 @@ class System(abc.ABC):
     def watch_direct_clients(
         self, addresses: Collection[Address], is_relay: Callable[[int], bool]
     ) -> Collection[Address]:
-        """Watch these `NodePlan.listen` from now on, and return the previous ones that a client has used directly.
+        """Watch for clients that bypass their links, and connect to these `NodePlan.listen` addresses directly.
 
-        `is_relay` returns whether the socket with an inode is a part of a client link.
+        Returns those addresses of the previous call that a client has used since.
+        `is_relay` takes a socket's inode, and returns whether that socket is a part of a client link.
         """
         return ()
 

@@ -39,7 +39,8 @@ class HttpConnection:
 
     def __init__(self, address: Address, timeout_s: float, build: Build, parse: Parse) -> None:
         self._client = HttpClient(address, timeout_s)
-        self._build, self._parse = build, parse
+        self._build = build
+        self._parse = parse
 
     def call(self, request: Request) -> Response:
         http = self._build(request)

@@ -1,9 +1,10 @@
-"""Systems that a TOML file describes, with plain Python functions where HTTP is not spoken.
+"""Systems that a TOML file describes, with plain Python functions for protocols other than HTTP.
 
 docs/your-database.md is the manual, and `bench/systems/shipped` has examples.
 
 * `schema`, `templates`: the file, and the fields in braces. `definition`: the file with its client functions.
 * `capabilities`: what each key or function enables. `probes`: the checks of a new cluster.
 * `system`: the adapter. `node`: one running node. `status`: its queries. `releases`: a version's programs.
-* `http`, `functions`: the two kinds of client.
+* `http`, `functions`: the two kinds of client. `queries`: requests to a node that may hang.
+* `helpers`: the programs that run once per cluster.
 """

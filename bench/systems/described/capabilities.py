@@ -21,17 +21,30 @@ class Requirement(NamedTuple):
 
 def _keys(names: str, capability: str, advice: str) -> Requirement:
     """Require all of these keys, functions or status fields."""
-    has, advice = ", ".join(f"`{name}`" for name in names.split()), f"the description does not cover {advice}"
-    return Requirement(has, (capability,), advice, lambda it: it.covered.issuperset(names.split()))
+    keys = names.split()
+    return Requirement(
+        ", ".join(f"`{key}`" for key in keys),
+        (capability,),
+        f"the description does not cover {advice}",
+        lambda definition: definition.covered.issuperset(keys),
+    )
 
 
 def _request(name: str) -> Requirement:
     """Require the HTTP template or the client function of a request."""
     table = f"[{name}] for HTTP, or " if hasattr(Description, name) else ""
     advice = f"the description does not cover {name}; add {table}a function {name} in a client file"
-    return Requirement(
-        f"`{name}`", (name,), advice, lambda it: name in templates_of(it.description) or name in it.functions
-    )
+
+    def is_met(definition: Definition) -> bool:
+        return name in templates_of(definition.description) or name in definition.functions
+
+    return Requirement(f"`{name}`", (name,), advice, is_met)
+
+
+def _has_only_commands(definition: Definition) -> bool:
+    """Return whether the description has nothing for which the bench must wait when it starts a cluster."""
+    description = definition.description
+    return not (description.client or description.put or description.actions or description.ready)
 
 
 # These two widen a search, but no scenario needs them.
@@ -45,55 +58,55 @@ REQUIREMENTS = (
         "no `client`, `put`, `ready` or action",
         ("bootstrap_faults",),
         "no fault begins before the cluster is ready",
-        lambda it: not (it.description.client or it.description.put or it.description.actions or it.description.ready),
+        _has_only_commands,
     ),
     Requirement(
         'no `consistency = "eventual"`',
         ("strong_consistency",),
         'the description has consistency = "eventual"',
-        lambda it: it.guarantees.get("consistency") != "eventual",
+        lambda definition: definition.guarantees.get("consistency") != "eventual",
     ),
     Requirement(
         '`consistency = "eventual"`',
         ("eventual_consistency",),
         'the description lacks consistency = "eventual"',
-        lambda it: it.guarantees.get("consistency") == "eventual",
+        lambda definition: definition.guarantees.get("consistency") == "eventual",
     ),
     Requirement(
         'a port for `"peers over udp"`',
         ("packet_loss",),
         'no port is for datagrams; if nodes send any, mark it "peers over udp" in [ports]',
-        lambda it: it.description.udp_ports,
+        lambda definition: definition.description.udp_ports,
     ),
     Requirement(
         "no `leader` that takes a key",
         ("one_leader", "identical_nodes", "terms", "applied_index", "transfer", "damaged_files"),
         "the system has a leader per shard",
-        lambda it: not it.is_sharded,
+        lambda definition: not definition.is_sharded,
     ),
     Requirement(
         "no `roles`",
         ("identical_nodes", "join", "leave"),
         "the description has roles",
-        lambda it: not it.description.roles,
+        lambda definition: not definition.description.roles,
     ),
     Requirement(
         "no role with fewer than three nodes",
         ("damaged_files",),
         "one node is no minority of a role with fewer than three",
-        lambda it: all(role.count >= 3 for role in it.description.roles.values()),
+        lambda definition: all(role.count >= 3 for role in definition.description.roles.values()),
     ),
     Requirement(
         "no `join_arguments`",
         ("running_spares",),
         "a node cannot run before it is a member",
-        lambda it: it.description.join_arguments is None,
+        lambda definition: definition.description.join_arguments is None,
     ),
     Requirement(
         'no `unsupported = ["restart"]`',
         (*NEEDS_INTERCEPTOR, "damaged_files", "older_disk", "lost_files", "upgrades", "shutdown"),
         "the description lists restart as unsupported",
-        lambda it: "restart" not in it.description.unsupported,
+        lambda definition: "restart" not in definition.description.unsupported,
     ),
     *map(_request, FUNCTIONS),
     _keys("leader", "leader", "finding the leader; add [leader] or a function leader"),

@@ -20,17 +20,21 @@ class Definition:
     """The keys, functions and actions that the user has defined, and their positions for error messages."""
 
     def __init__(self, description: Description, source: Path, variants: Sequence[str]) -> None:
-        self.description, self._source = description, source
+        self.description = description
+        self._source = source
         self.folder = source.parent if source.is_file() else source
         self.release = Release(description, self.folder, variants)
         self.guarantees = dict(self._read_guarantees())
 
     def _read_guarantees(self) -> Iterator[tuple[str, str]]:
         for key, values in GUARANTEES.items():
-            if value := fill(getattr(self.description, key), self.release.fields).replace(" ", "-"):
-                if value not in values:
-                    raise self.error_at(key, f"there is no {key} {value!r}; there are {', '.join(values)}")
-                yield key, value
+            template = getattr(self.description, key)
+            value = fill(template, self.release.fields).replace(" ", "-")
+            if not value:
+                continue
+            if value not in values:
+                raise self.error_at(key, f"there is no {key} {value!r}; there are {', '.join(values)}")
+            yield key, value
 
     @cached_property
     def client(self) -> ClientFile | None:
@@ -41,22 +45,29 @@ class Definition:
         if not (self.folder / description.client).is_file():
             raise self.error_at("client", f"there is no file {self.folder / description.client}")
         client = ClientFile(self.folder / description.client, description.requires)
-        named = (
-            action.client or name for name, action in description.actions.items() if not action.path + action.command
-        )
-        served = {*client.functions, *templates_of(description)}
-        functions = [[need for need in it.needs if need in FUNCTIONS] for it in (*WORKLOADS.values(), *VARIANTS)]
-        closest = max(functions, key=lambda needs: len(served.intersection(needs)) / len(needs))
-        for name in ("connect", *(need for need in closest if need not in served and not client.workload), *named):
+        for name in self._required_functions(client):
             if name not in client.functions:
                 raise self.error_at("client", f"{description.client} has no function {name}; define it in that file")
         return client
 
+    def _required_functions(self, client: ClientFile) -> list[str]:
+        """Return `connect`, the functions that the closest workload lacks, and those that actions refer to."""
+        required = ["connect"]
+        if not client.workload:
+            served = {*client.functions, *templates_of(self.description)}
+            required += [name for name in _functions_of_closest_workload(served) if name not in served]
+        for name, action in self.description.actions.items():
+            if not action.path and not action.command:
+                required.append(action.client or name)
+        return required
+
     @cached_property
     def actions(self) -> Mapping[str, Action]:
-        functions = {name: Action(client=name) for name in ACTIONS if name in self.functions and name != "status"}
-        tables = self.description.actions.items()
-        return functions | {name: table if table.sources else replace(table, client=name) for name, table in tables}
+        """The actions that the client file or the description defines. A table overrides a function of its name."""
+        actions = {name: Action(client=name) for name in ACTIONS if name in self.functions and name != "status"}
+        for name, table in self.description.actions.items():
+            actions[name] = table if table.sources else replace(table, client=name)
+        return actions
 
     @property
     def functions(self) -> Collection[str]:
@@ -72,7 +83,8 @@ class Definition:
     @cached_property
     def is_sharded(self) -> bool:
         """Whether the query for the leader takes a key."""
-        if (action := self.actions.get("leader")) is None:
+        action = self.actions.get("leader")
+        if action is None:
             return False
         if self.client and action.client:
             return self.client.takes(action.client, "key")
@@ -80,7 +92,10 @@ class Definition:
 
     def at(self, key: str, problem: str) -> str:
         """Prefix a problem with the position of the key in the description."""
-        return f"{locate(self._source, f'at {key}: {problem}')}: {problem}" if self._source.is_file() else problem
+        if not self._source.is_file():
+            return problem
+        position = locate(self._source, f"at {key}: {problem}")
+        return f"{position}: {problem}"
 
     def error_at(self, key: str, problem: str) -> UserError:
         return UserError(self.at(key, problem))
@@ -90,4 +105,14 @@ class Definition:
         if self.client and problem.startswith(self.client.file.name):
             return problem
         is_function = not getattr(self.description, name, None)
-        return f"{self.client.locate(name)}: {problem}" if self.client and is_function else self.at(name, problem)
+        if self.client and is_function:
+            return f"{self.client.locate(name)}: {problem}"
+        return self.at(name, problem)
+
+
+def _functions_of_closest_workload(served: set[str]) -> list[str]:
+    """Return the functions of the built-in workload that has the largest share of its functions in `served`."""
+    candidates = []
+    for workload in (*WORKLOADS.values(), *VARIANTS):
+        candidates.append([need for need in workload.needs if need in FUNCTIONS])
+    return max(candidates, key=lambda functions: len(served.intersection(functions)) / len(functions))

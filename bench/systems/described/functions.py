@@ -47,17 +47,18 @@ class ClientFile:
             module = execute_file(file)
         except UserCodeError as error:
             cause = error.__cause__ or error
-            advice = f"; {requires or 'install it with pip'}" if isinstance(cause, ModuleNotFoundError) else ""
-            raise UserError(f"{file.parent}/{self.describe(cause)}{advice}") from None
+            message = f"{file.parent}/{self.describe(cause)}"
+            if isinstance(cause, ModuleNotFoundError):
+                message += f"; {requires or 'install it with pip'}"
+            raise UserError(message) from None
         self.functions = {
             name: function
             for name, function in inspect.getmembers(module, inspect.isfunction)
             if function.__module__ == module.__name__
         }
-        self.workload = own_workload(
-            vars(module), self.locate("generator") if "generator" in self.functions else file.name
-        )
-        self._parameters = {name: inspect.signature(it).parameters for name, it in self.functions.items()}
+        generator_position = self.locate("generator") if "generator" in self.functions else file.name
+        self.workload = own_workload(vars(module), generator_position)
+        self._parameters = {name: inspect.signature(function).parameters for name, function in self.functions.items()}
         self.definitely_failed = getattr(module, "DEFINITELY_FAILED", ())
         kinds = self.definitely_failed if isinstance(self.definitely_failed, tuple) else [self.definitely_failed]
         if not all(map(inspect.isclass, kinds)):
@@ -73,13 +74,19 @@ class ClientFile:
 
     def describe(self, error: BaseException, function: str = "") -> str:
         """Return an exception as one line, with its position in the file."""
-        lines = [
-            frame.lineno for frame in traceback.extract_tb(error.__traceback__) if frame.filename == str(self.file)
-        ]
-        where = f"{self.file.name}:{lines[-1]}" if lines else self.locate(function) if function else self.file.name
-        return " ".join(f"{where}: {type(error).__name__}: {error}".split()).rstrip(":")[:MAX_REASON_CHARS]
+        frames = traceback.extract_tb(error.__traceback__)
+        lines = [frame.lineno for frame in frames if frame.filename == str(self.file)]
+        if lines:
+            where = f"{self.file.name}:{lines[-1]}"
+        elif function:
+            where = self.locate(function)
+        else:
+            where = self.file.name
+        one_line = " ".join(f"{where}: {type(error).__name__}: {error}".split())
+        return one_line.rstrip(":")[:MAX_REASON_CHARS]
 
     def is_bug(self, error: BaseException) -> bool:
+        """Return whether an exception comes from a mistake in the user's code, and not from a node."""
         modules = (frame.f_globals.get("__name__", "") for frame, _ in traceback.walk_tb(error.__traceback__))
         if any(f"{module}.".startswith(MOCKS) for module in modules):
             return True
@@ -93,12 +100,16 @@ class FunctionConnection:
     """A `bench.systems.protocol.Connection` that calls the functions. `fields` are the node's template fields."""
 
     def __init__(self, client: ClientFile, address: Address, fields: Mapping[str, str], timeout_s: float) -> None:
-        self._client, self._address, self._fields, self._timeout_s = client, address, fields, timeout_s
+        self._client = client
+        self._address = address
+        self._fields = fields
+        self._timeout_s = timeout_s
         self._connected: Future[Any] | None = None
 
     def call(self, request: Request) -> Response:
         """Call the function that has the request's name. It may return a `Response` in place of a result."""
-        client, function = self._client, request.function
+        client = self._client
+        function = request.function
         if function not in client.functions:
             raise UnsupportedError(f"{client.file.name} has no function {function}, for {request.describe()}")
         try:
@@ -115,7 +126,9 @@ class FunctionConnection:
 
     def invoke(self, function: str, *arguments: object) -> Any:
         """Connect if necessary, and call the function. Raises CallError, or UserError for a bug in the function."""
-        return self._result(function, self._start(function, self.open(), *arguments), Outcome.UNKNOWN)
+        connection = self.open()
+        call = self._start(function, connection, *arguments)
+        return self._result(function, call, Outcome.UNKNOWN)
 
     def open(self) -> Any:
         """Connect if necessary, and return the user's connection. Raises as `invoke` does."""
@@ -130,16 +143,20 @@ class FunctionConnection:
     def _result(self, function: str, call: Future[Any], outcome: Outcome) -> Any:
         """Wait for the result. If there is none, raise a CallError with this outcome."""
         client = self._client
-        if not wait([call], self._timeout_s).done:
+        finished, _ = wait([call], self._timeout_s)
+        if not finished:
             self.close()
             raise CallError(f"{client.locate(function)}: {function} timed out after {self._timeout_s:g} s", outcome)
-        if (error := call.exception()) is None:
+        error = call.exception()
+        if error is None:
             return call.result()
         reason = client.describe(error, function)
         if isinstance(error, client.definitely_failed) and function != "connect":
             raise CallError(reason, Outcome.FAILED)
         self.close()
-        raise UserError(reason) if client.is_bug(error) else CallError(reason, outcome)
+        if client.is_bug(error):
+            raise UserError(reason)
+        raise CallError(reason, outcome)
 
     def close(self) -> None:
         """Close in the background, as soon as `connect` has returned. A broken connection often fails to close."""
@@ -172,7 +189,10 @@ def in_thread(function: Callable[[], object]) -> Future[Any]:
 
 
 def _awaited(result: object) -> object:
-    return asyncio.run_coroutine_threadsafe(result, _event_loop()).result() if inspect.iscoroutine(result) else result
+    """Run the result of an `async` function to its end, and return any other result unchanged."""
+    if inspect.iscoroutine(result):
+        return asyncio.run_coroutine_threadsafe(result, _event_loop()).result()
+    return result
 
 
 @cache

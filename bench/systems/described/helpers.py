@@ -21,26 +21,34 @@ POLL_S = 0.02
 def running(
     commands: tuple[str, ...], folder: Path, node: NodePlan, fields: Fields, where: str
 ) -> Iterator[Callable[[], list[str]]]:
-    """Do what `System.running_helpers` says, once their ports listen. Raises UserError, prefixed by `where`."""
+    """Run the helpers during the block, which begins once their ports listen. Raises UserError, prefixed by `where`.
+
+    The block's value is a function that describes each helper that has exited.
+    """
     node.shared.mkdir(parents=True, exist_ok=True)
-    env, log = {**os.environ, "PATH": search_path(fields)}, node.shared / "helpers.log"
+    env = {**os.environ, "PATH": search_path(fields)}
+    log = node.shared / "helpers.log"
     with contextlib.ExitStack() as stops:
         helpers = []
-        for program, *arguments in (fill_command(command, fields) for command in commands):
+        for command in commands:
+            program, *arguments = fill_command(command, fields)
             argv = [find_program(program, folder, fields), *arguments]
-            helpers.append((program, launch_program(argv, env=env, output=log, name="helper", folder=folder)))
-            stops.callback(helpers[-1][1].kill)
+            process = launch_program(argv, env=env, output=log, name="helper", folder=folder)
+            stops.callback(process.kill)
+            helpers.append((program, process))
 
         def exits() -> list[str]:
-            exited = ((program, helper.exit_code) for program, helper in helpers if not helper.alive)
             return [
-                f"{where}: {name} exited with status {status}; keep it in the foreground, and see {log}"
-                for name, status in exited
+                f"{where}: {name} exited with status {helper.exit_code}; keep it in the foreground, and see {log}"
+                for name, helper in helpers
+                if not helper.alive
             ]
 
         deadline_s = time.monotonic() + LISTEN_DEADLINE_S
         while silent := [name for name, address in node.helper_ports.items() if not is_listening(address)]:
-            if exits() or time.monotonic() > deadline_s:
-                raise UserError(next(iter(exits()), f"{where}: nothing listens at {{{silent[0]}}}; see {log}"))
+            if exited := exits():
+                raise UserError(exited[0])
+            if time.monotonic() > deadline_s:
+                raise UserError(f"{where}: nothing listens at {{{silent[0]}}}; see {log}")
             time.sleep(POLL_S)
         yield exits

@@ -7,6 +7,7 @@ import shlex
 from base64 import b64decode, b64encode
 from collections.abc import Callable
 from functools import cache, partial
+from http import HTTPStatus
 from typing import Any
 from urllib.parse import quote
 
@@ -25,7 +26,10 @@ from bench.workloads.key_value.requests import MISMATCH
 from faults.links import Address
 from faults.network.http_client import LENGTH_HEADERS, HttpResponse
 
-SUCCESSFUL, REDIRECTIONS = range(200, 300), range(300, 400)
+SUCCESSFUL = range(200, 300)
+REDIRECTIONS = range(300, 400)
+QUOTED_BODY_BYTES = 200
+"""The part of an error's body that the history keeps."""
 
 
 def templates_of(description: Description) -> dict[str, RequestSpec]:
@@ -57,10 +61,15 @@ def build_request(description: Description, request: Request) -> HttpRequest:
 def curl_command(description: Description, address: Address, request: Request) -> str:
     http = build_request(description, request)
     header_values, content = http.encode()
-    method = ["-X", http.method] if http.method != "GET" else []
-    headers = [word for name, value in header_values.items() for word in ("-H", f"{name}: {value}")]
-    body = ["-d", content.decode()] if content else []
-    return shlex.join(["curl", *method, *headers, *body, f"http://{address}{http.path}"])
+    argv = ["curl"]
+    if http.method != "GET":
+        argv += ["-X", http.method]
+    for name, value in header_values.items():
+        argv += ["-H", f"{name}: {value}"]
+    if content:
+        argv += ["-d", content.decode()]
+    argv.append(f"http://{address}{http.path}")
+    return shlex.join(argv)
 
 
 def parse_response(description: Description, request: Request, status: int, content: bytes) -> Response:
@@ -71,10 +80,9 @@ def parse_response(description: Description, request: Request, status: int, cont
         return Response(Outcome.FAILED, MISMATCH)
     if status not in (template.ok_statuses or SUCCESSFUL):
         outcome = Outcome.FAILED if status in (template.failed_statuses or REDIRECTIONS) else Outcome.UNKNOWN
-        body = " ".join(content[:200].decode(errors="replace").split())
-        return Response(
-            outcome, f"status {status}", message=body, redirect_to="another node" * (status in REDIRECTIONS)
-        )
+        body = " ".join(content[:QUOTED_BODY_BYTES].decode(errors="replace").split())
+        redirect_to = "another node" if status in REDIRECTIONS else ""
+        return Response(outcome, f"status {status}", message=body, redirect_to=redirect_to)
     if problem := error_in(content, template.error):
         return Response(Outcome.UNKNOWN, f"status {status}, {problem}")
     try:
@@ -91,10 +99,11 @@ def _parse_success(template: RequestSpec, content: bytes) -> Response:
     value = None
     if isinstance(template, GetRequest):
         value = extract(content, template.value)
-        value = b64decode(str(value)).decode() if template.base64 and value is not None else value
-    return Response(
-        Outcome.OK, result=None if value is None else str(value), modify_index=None if index is None else int(index)
-    )
+        if template.base64 and value is not None:
+            value = b64decode(str(value)).decode()
+    result = None if value is None else str(value)
+    modify_index = None if index is None else int(index)
+    return Response(Outcome.OK, result=result, modify_index=modify_index)
 
 
 def error_in(content: bytes, json_path: str) -> str:
@@ -117,9 +126,9 @@ def extract(content: bytes, json_path: str) -> Any:
 
 
 def wrong_path(key: str, json_path: str, content: bytes) -> str:
-    return (
-        f"the JSON path `{json_path}` does not find the {key} in {content.decode(errors='replace')!r:.500}; correct it"
-    )
+    """Return the message for a JSON path that finds nothing in a response."""
+    body = content.decode(errors="replace")
+    return f"the JSON path `{json_path}` does not find the {key} in {body!r:.500}; correct it"
 
 
 @cache
@@ -129,8 +138,6 @@ def _compiled(json_path: str) -> ParsedResult:
 
 class DescribedConnection(HttpConnection):
     """A connection that passes each request to its action, or else to its HTTP template, or else to its function."""
-
-    last_body, _has_length = b"", True
 
     def __init__(
         self,
@@ -142,20 +149,29 @@ class DescribedConnection(HttpConnection):
     ) -> None:
         def parse(request: Request, response: HttpResponse) -> Response:
             self.last_body = response.content if response.status_code in SUCCESSFUL else b""
-            self._has_length = response.status_code == 204 or not response.headers.keys().isdisjoint(LENGTH_HEADERS)
+            has_length_header = not response.headers.keys().isdisjoint(LENGTH_HEADERS)
+            self._has_length = has_length_header or response.status_code == HTTPStatus.NO_CONTENT
             return parse_response(description, request, response.status_code, response.content)
 
         super().__init__(client, timeout_s, partial(build_request, description), parse)
-        self._description, self._functions, self._act = description, functions, act
+        self._description = description
+        self._functions = functions
+        self._act = act
+        self.last_body = b""
+        """The body of the last HTTP response, if that was successful."""
+        self._has_length = True
+        """Whether the last HTTP response stated its length, so that a missing body would have been noticed."""
 
     def call(self, request: Request) -> Response:
         if isinstance(request, AdminRequest):
             return self._act(request)
-        if self._functions is None or request.function in templates_of(self._description):
-            response = super().call(request)
+        if self._functions is not None and request.function not in templates_of(self._description):
+            return self._functions.call(request)
+        response = super().call(request)
+        if response.result == "" and not self.last_body and not self._has_length:
             # A server that is killed after its headers seems to have sent an empty value, but cannot do so twice.
-            return response if response.result != "" or self.last_body or self._has_length else super().call(request)
-        return self._functions.call(request)
+            return super().call(request)
+        return response
 
     def close(self) -> None:
         super().close()

@@ -33,7 +33,9 @@ from faults.processes.managed import run_program
 from faults.unpatched import time
 
 QUERY_TIMEOUT_S = 1.0
+"""`System.status` waits for about a second."""
 RETRY_S = 0.1
+"""The pause between two attempts of the action `started`."""
 ADDRESS = re.compile(r"[\w.-]+:\d+")
 
 Fields = Mapping[str, str]
@@ -57,13 +59,22 @@ def template_fields(
     fields = {**common, **node_fields(node, peers)}
     for name, peer in peers.items():
         fields |= {f"{field}:{name}": value for field, value in node_fields(peer, peers).items()}
-    groups = {"": members} | {f":{role}": [it for it in members if roles.get(it) == role] for role in description.roles}
+    groups = {"": members}
+    for role in description.roles:
+        groups[f":{role}"] = [member for member in members if roles.get(member) == role]
+
+    def list_item(name: str) -> str:
+        template = description.for_node(name).each or str(peers[name].peer)
+        return fill(template, fields | node_fields(peers[name], peers))
+
     for suffix, group in groups.items():
-        fields |= {f"nodes{suffix}": ",".join(group), f"size{suffix}": str(len(group))}
-        for field, names in {"members": group, "peers": [name for name in group if name != node.name]}.items():
-            formats = ((description.for_node(name).each or str(peers[name].peer), peers[name]) for name in names)
-            items = [fill(each, fields | node_fields(peer, peers)) for each, peer in formats]
-            fields |= {f"{field}{suffix}": description.separator.join(items), f"{field}...{suffix}": " ".join(items)}
+        fields[f"nodes{suffix}"] = ",".join(group)
+        fields[f"size{suffix}"] = str(len(group))
+        others = [name for name in group if name != node.name]
+        for field, names in (("members", group), ("peers", others)):
+            items = [list_item(name) for name in names]
+            fields[f"{field}{suffix}"] = description.separator.join(items)
+            fields[f"{field}...{suffix}"] = " ".join(items)
     return fields
 
 
@@ -74,22 +85,38 @@ def search_path(fields: Fields) -> str:
 
 def find_program(program: str, folder: Path, fields: Fields) -> str:
     """Return the absolute path of a program in `folder` or on PATH. Raises UserError."""
-    executable = shutil.which(folder / program if "/" in program else program, path=search_path(fields))
-    if executable is None and "/" not in program:
+    is_path = "/" in program
+    executable = shutil.which(folder / program if is_path else program, path=search_path(fields))
+    if executable is not None:
+        return str(Path(executable).absolute())
+    if not is_path:
         raise UserError(f"there is no program {program} on PATH")
-    if executable is None:
-        raise UserError(f"{folder / program} {'is not executable' if (folder / program).exists() else 'is not there'}")
-    return str(Path(executable).absolute())
+    problem = "is not executable" if (folder / program).exists() else "is not there"
+    raise UserError(f"{folder / program} {problem}")
 
 
 def follow_version(file: Path, old: str, new: str) -> None:
     """Change the lines of a file that depend on the version, and keep the program's own edits if possible."""
     if old == new or not file.exists():
         return
-    lines, olds, news = file.read_text().split("\n"), old.split("\n"), new.split("\n")
-    changes = {before: after for before, after in zip(olds, news, strict=False) if before != after}
-    can_edit = len(olds) == len(news) and changes.keys() <= set(lines) - set(news)
-    file.write_text("\n".join(changes.get(line, line) for line in lines) if can_edit else new)
+    lines = file.read_text().split("\n")
+    old_lines = old.split("\n")
+    new_lines = new.split("\n")
+    changes = {before: after for before, after in zip(old_lines, new_lines, strict=False) if before != after}
+    replaceable = set(lines) - set(new_lines)
+    if len(old_lines) == len(new_lines) and replaceable.issuperset(changes):
+        file.write_text("\n".join(changes.get(line, line) for line in lines))
+    else:
+        file.write_text(new)
+
+
+def _write_missing_files(files: Mapping[Path, str]) -> None:
+    """Write the files that do not exist. The others stay, because some programs store their role in them."""
+    missing = [file for file in files if not file.exists()]
+    for file in missing:
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.touch(mode=0o600)
+        file.write_text(files[file])
 
 
 class DescribedNode(ProgramProcess):
@@ -106,11 +133,15 @@ class DescribedNode(ProgramProcess):
         traffic: DirectTraffic,
     ) -> None:
         self._traffic = traffic
-        self._folder, self._client, self._plan, self._fields = folder, client, plan, fields
+        self._folder = folder
+        self._client = client
+        self._plan = plan
+        self._fields = fields
         self._session = ThreadLocalSession()
         self._queries = Queries(QUERY_TIMEOUT_S)
         self._idle: queue.SimpleQueue[FunctionConnection] = queue.SimpleQueue()
-        self._started_sign, self._has_started = fill(_started_sign(description), fields), False
+        self._started_sign = fill(_started_sign(description), fields)
+        self._has_started = False
         self.why_unfinished = ""
         """Why the action after the start has not succeeded yet, or ""."""
         self.last_query = ""
@@ -121,12 +152,7 @@ class DescribedNode(ProgramProcess):
         argv = commands[0] if len(commands) == 1 else supervisor.command_for(commands)
         for needed in plan.data, plan.shared:
             needed.mkdir(parents=True, exist_ok=True)
-        files = {plan.folder / name: fill(text, fields) for name, text in description.files.items()}
-        # Existing files stay, because some programs store their role in their configuration.
-        for file in [file for file in files if not file.exists()]:
-            file.parent.mkdir(parents=True, exist_ok=True)
-            file.touch(mode=0o600)
-            file.write_text(files[file])
+        _write_missing_files({plan.folder / name: fill(text, fields) for name, text in description.files.items()})
         literal = {name: glob.escape(value) for name, value in fields.items()}
         logs = [fill(pattern, literal) for pattern in description.log.files]
         super().__init__(argv, node=plan, stream=stream, env=self._env, folder=folder, log_files=logs)
@@ -146,12 +172,18 @@ class DescribedNode(ProgramProcess):
         Omit `timeout_s` for a frequent query.
         """
         if action.client:
-            return self.invoke(action.client, [it for it in (target, key) if it is not None], timeout_s)
-        fields = {**self._fields, **{f"{name}:target": value for name, value in (target or {}).items()}}
-        fields |= {} if key is None else {"key": key}
-        if timeout_s is None and not action.command:
+            arguments = [argument for argument in (target, key) if argument is not None]
+            return self.invoke(action.client, arguments, timeout_s)
+        fields = dict(self._fields)
+        if target:
+            fields |= {f"{name}:target": value for name, value in target.items()}
+        if key is not None:
+            fields["key"] = key
+        if action.command:
+            return self._run(action, fields, timeout_s or QUERY_TIMEOUT_S)
+        if timeout_s is None:
             return self._queries.run(action.path, lambda: self._request(action, fields, QUERY_TIMEOUT_S))
-        return (self._run if action.command else self._request)(action, fields, timeout_s or QUERY_TIMEOUT_S)
+        return self._request(action, fields, timeout_s or QUERY_TIMEOUT_S)
 
     def _connect(self, timeout_s: float) -> FunctionConnection:
         """Return a connection that bypasses the links."""
@@ -183,12 +215,14 @@ class DescribedNode(ProgramProcess):
         except OSError as error:
             raise CallError(str(error)) from error
         if done.returncode:
-            last_line = (done.stderr or done.stdout).decode(errors="replace").strip().rpartition("\n")[2]
+            output = (done.stderr or done.stdout).decode(errors="replace")
+            last_line = output.strip().rpartition("\n")[2]
             raise CallError(f"{Path(argv[0]).name} exited with status {done.returncode}: {last_line or 'no output'}")
         return done.stdout
 
     def _request(self, action: Action, fields: Fields, timeout_s: float) -> bytes:
-        path, body = fill(action.path, fields), fill_table(action.body, fields)
+        path = fill(action.path, fields)
+        body = fill_table(action.body, fields)
         url = path if "://" in path else f"http://{self._plan.listen}{path}"
         try:
             with self._traffic.action(self._plan.listen):
@@ -247,8 +281,11 @@ class DescribedNode(ProgramProcess):
         if not self._is_polled:
             return f"it has not written {self._started_sign!r}"
         pids = self.process.pids()
-        sockets = (tcp for tcp in psutil.net_connections("tcp") if tcp.pid in pids and tcp.status == psutil.CONN_LISTEN)
-        listens = ", ".join(sorted(str(Address(*tcp.laddr)) for tcp in sockets if tcp.laddr)) or "no address"
+        addresses = []
+        for tcp in psutil.net_connections("tcp"):
+            if tcp.pid in pids and tcp.status == psutil.CONN_LISTEN and tcp.laddr:
+                addresses.append(str(Address(*tcp.laddr)))
+        listens = ", ".join(sorted(addresses)) or "no address"
         return f"nothing responds at {self._started_sign}; it listens at {listens}"
 
     def close_idle_connections(self) -> None:
@@ -265,6 +302,8 @@ def _started_sign(description: Description) -> str:
     """Return the address, URL or log text that shows that a node has started: by default, a port that it uses."""
     if description.ready and isinstance(description.ready, str):
         return description.ready
-    client, peer = map(description.first_port_for, ("clients", "peers"))
-    is_used = f"{{{client}" in f"{description.command}{description.env}{description.files}"
-    return f"{{{client if is_used else peer}}}"
+    client_port = description.first_port_for("clients")
+    peer_port = description.first_port_for("peers")
+    templates = f"{description.command}{description.env}{description.files}"
+    port = client_port if "{" + client_port in templates else peer_port
+    return "{" + port + "}"

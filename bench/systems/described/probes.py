@@ -21,11 +21,15 @@ from bench.systems.described.schema import GetRequest
 from bench.systems.protocol import Connection, NodePlan
 from faults.errors import UserError
 
-PROBE_NAME, PROBE_TEXT = "bench-ready", "yes"
+PROBE_NAME = "bench-ready"
+"""The key of the write that tests a new cluster."""
+PROBE_TEXT = "yes"
+"""The value of that write."""
 
 
 def why_action_fails(definition: Definition, name: str, node: DescribedNode, timeout_s: float) -> str:
-    action, client = definition.actions[name], definition.client
+    action = definition.actions[name]
+    client = definition.client
     try:
         result = node.perform(action, timeout_s)
     except CallError as error:
@@ -49,34 +53,46 @@ def why_no_service(definition: Definition, connections: Iterable[Connection], wo
     reasons = []
     for connection in connections:
         with contextlib.closing(connection):
-            reasons.append(_why_not_served(definition, connection, workload))
-        if not reasons[-1]:
+            reason = _why_not_served(definition, connection, workload)
+        if not reason:
             return ""
+        reasons.append(reason)
     return "; ".join(dict.fromkeys(reasons))
 
 
 def _why_not_served(definition: Definition, client: Connection, workload: Workload) -> str:
     """Send a write and read it back. These requests are not recorded, so they must not affect any check."""
-    write, read = workload.write, workload.read
-    first_reads = workload.unread(Evidence((), {}, ()), (), 0.0)
-    requests = [write(PROBE_NAME, PROBE_TEXT), read(PROBE_NAME)] if write and read else first_reads
-    for request in requests:
+    if workload.write is None or workload.read is None:
+        return _why_reads_fail(definition, client, workload)
+    write = workload.write(PROBE_NAME, PROBE_TEXT)
+    read = workload.read(PROBE_NAME)
+    for request in (write, read):
         response = client.call(request)
-        if write and read and isinstance(client, DescribedConnection):
+        if isinstance(client, DescribedConnection):
             _check_paths(definition, request.function, response, client.last_body)
         if response.outcome is not Outcome.OK:
             return definition.at_action(request.function, response.reason or response.outcome)
-    if not (write and read) or response.result == PROBE_TEXT:
+    if response.result == PROBE_TEXT:
         return ""
-    wrong_value = f"returned {response.result!r:.80} after a {requests[0].function} of {PROBE_TEXT!r}"
-    return definition.at_action(request.function, f"{request.function} {wrong_value}")
+    problem = f"{read.function} returned {response.result!r:.80} after a {write.function} of {PROBE_TEXT!r}"
+    return definition.at_action(read.function, problem)
+
+
+def _why_reads_fail(definition: Definition, client: Connection, workload: Workload) -> str:
+    """Send the final reads of an empty history, for a workload that cannot read a single write back."""
+    for request in workload.unread(Evidence((), {}, ()), (), 0.0):
+        response = client.call(request)
+        if response.outcome is not Outcome.OK:
+            return definition.at_action(request.function, response.reason or response.outcome)
+    return ""
 
 
 def _check_paths(definition: Definition, function: str, response: Response, body: bytes) -> None:
     """Raise UserError if the response shows that a JSON path is wrong. A value that is missing may only be late."""
     template = templates_of(definition.description).get(function)
     if isinstance(template, GetRequest) and response.result != PROBE_TEXT:
-        if re.search(rb"\b(%s|%s)\b" % (PROBE_TEXT.encode(), b64encode(PROBE_TEXT.encode())), body):
+        written = PROBE_TEXT.encode()
+        if re.search(rb"\b(%s|%s)\b" % (written, b64encode(written)), body):
             raise definition.error_at(function, wrong_path(f"value {PROBE_TEXT!r}", template.value, body))
     elif template and template.index and response.outcome is Outcome.OK and response.modify_index is None:
         raise definition.error_at(function, wrong_path("index", template.index, body))
@@ -93,8 +109,10 @@ def why_no_leader(
         return definition.at_action(action, problem)
     if all(statuses.values()) and leader_among(statuses.values()):
         return ""
-    if named := {status.leader for status in statuses.values() if status} & {*without_clients}:
+    reported_leaders = {status.leader for status in statuses.values() if status}
+    if named := reported_leaders & set(without_clients):
         problem = f"`leader` names {named.pop()}, to which no client connects; remove it, and aim faults at the role"
         raise UserError(definition.at_action(action, problem))
+    # Prefer a node whose query failed, and then one that is queried at all.
     node = min(statuses, key=lambda node: (statuses[node] is not None, node in without_clients))
     return definition.at_action(action, f"{nodes[node].last_query} (on {node})")

@@ -11,6 +11,7 @@ from bench.systems.described.functions import CallError, in_thread
 from faults.unpatched import time
 
 SHORT_WAIT_S = 0.05
+"""The wait for a query whose last attempt timed out. A node that has recovered usually responds within it."""
 
 
 class Queries:
@@ -23,20 +24,26 @@ class Queries:
 
     def run(self, key: Hashable, query: Callable[[], Any]) -> Any:
         """Return the query's result. Raises CallError, without the wait if the last one with this key timed out."""
-        if (error := self._overdue.get(key)) is None:
+        error = self._overdue.get(key)
+        if error is None:
             return self._timed(key, query)
         if key not in self._background or self._background[key].done():
-            call = self._background[key] = in_thread(lambda: self._timed(key, query))
-            if wait([call], SHORT_WAIT_S).done:
+            call = in_thread(lambda: self._timed(key, query))
+            self._background[key] = call
+            finished, _ = wait([call], SHORT_WAIT_S)
+            if finished:
                 return call.result()
         raise CallError(str(error), error.response.outcome)
 
     def _timed(self, key: Hashable, query: Callable[[], Any]) -> Any:
-        has_timed_out, deadline_s = False, time.monotonic() + self._timeout_s
+        """Run the query, and record whether it timed out."""
+        deadline_s = time.monotonic() + self._timeout_s
+        has_timed_out = False
         try:
             return query()
         except CallError as error:
-            if has_timed_out := time.monotonic() >= deadline_s:
+            has_timed_out = time.monotonic() >= deadline_s
+            if has_timed_out:
                 self._overdue[key] = CallError(str(error), error.response.outcome)
             raise
         finally:

@@ -35,9 +35,11 @@ from faults.kinds.base import ANY, ROLES
 D = TypeVar("D", bound="Description")
 
 MAX_FILE_BYTES = 1024 * 1024
+"""Far more than any description has. A larger file was named by mistake, and is not read to its end."""
 FIELDS = ("node", "n", "role", "size", "data", "folder", "shared", "release", "python", "bootstrap")
 """A node's template fields, besides its addresses and the options. docs/your-database.md explains them."""
 LISTS = ("nodes", "peers", "members", "peers...", "members...")
+"""The template fields that list several nodes."""
 GUARANTEES = {
     "isolation": RUN_LEVELS,
     "delivery": ("at-least-once", "at-most-once", "exactly-once"),
@@ -57,8 +59,12 @@ class _Table(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     @property
     def paths(self) -> dict[str, str]:
         """The JSON paths of results that are set, by key."""
-        keys = (key for kind in type(self).__mro__ for key, hint in get_annotations(kind).items() if hint == "JsonPath")
-        return {key: getattr(self, key) for key in keys if getattr(self, key)}
+        paths = {}
+        for kind in type(self).__mro__:
+            for key, hint in get_annotations(kind).items():
+                if hint == "JsonPath" and getattr(self, key):
+                    paths[key] = getattr(self, key)
+        return paths
 
 
 class RequestSpec(_Table, frozen=True, kw_only=True):
@@ -120,7 +126,8 @@ class Action(_Table, frozen=True, kw_only=True):
 
     @property
     def sources(self) -> int:
-        return sum(map(bool, (self.path, self.command, self.client)))
+        """How many of `path`, `command` and `client` are set."""
+        return len([source for source in (self.path, self.command, self.client) if source])
 
 
 class LeaderAction(Action, frozen=True, kw_only=True):
@@ -156,7 +163,7 @@ class Role(_Table, frozen=True, kw_only=True):
 
     count: int
     clients: bool = True
-    """Whether clients connect to these nodes. Only those that they do get the actions, apart from `started`."""
+    """Whether clients connect to these nodes. If not, `started` is the only action that runs on them."""
     command: Command = ""
     ports: Ports = {}
     env: dict[str, str] = {}
@@ -250,12 +257,20 @@ class Description(_Table, frozen=True, kw_only=True):
     def commands(self) -> list[str]:
         """The commands of a node or, if only the roles have any, of all roles."""
         given = [self.command] if self.command else [role.command for role in self.roles.values()]
-        return [each for command in given for each in ([command] if isinstance(command, str) else command)] or [""]
+        commands = []
+        for command in given:
+            if isinstance(command, str):
+                commands.append(command)
+            else:
+                commands.extend(command)
+        return commands or [""]
 
     @property
     def node_roles(self) -> dict[str, str]:
         """The role of each node, or nothing without roles."""
-        names = (name for name, role in self.roles.items() for _ in range(role.count))
+        names = []
+        for name, role in self.roles.items():
+            names += [name] * role.count
         return {f"n{number}": name for number, name in enumerate(names, 1)}
 
     @property
@@ -264,7 +279,8 @@ class Description(_Table, frozen=True, kw_only=True):
 
     def for_node(self, node: str) -> Description:
         """Return the description with the keys of the node's role."""
-        if (role := self.roles.get(self.node_roles.get(node, ""))) is None:
+        role = self.roles.get(self.node_roles.get(node, ""))
+        if role is None:
             return self
         texts = {key: getattr(role, key) for key in ("command", "each", "ready") if getattr(role, key)}
         ports = role.ports | self.ports | role.ports  # The role's come first.
@@ -278,14 +294,17 @@ class Description(_Table, frozen=True, kw_only=True):
 
     @property
     def actions(self) -> dict[str, Action]:
-        tables = {name: action for name in ACTIONS if isinstance(action := getattr(self, name), Action)}
+        values = {name: getattr(self, name) for name in ACTIONS}
+        tables = {name: value for name, value in values.items() if isinstance(value, Action)}
         return tables | self.operations
 
     @property
     def all_ports(self) -> dict[str, str]:
         """The use of each port, including those of the roles."""
-        tables = self.ports, *(role.ports for role in self.roles.values())
-        return {name: use for ports in tables for name, use in ports.items()}
+        ports: dict[str, str] = dict(self.ports)
+        for role in self.roles.values():
+            ports.update(role.ports)
+        return ports
 
     @property
     def helper_ports(self) -> list[str]:
@@ -305,51 +324,69 @@ class Description(_Table, frozen=True, kw_only=True):
     def __post_init__(self) -> None:
         self.first_port_for("clients")
         self.first_port_for("peers")
-        problems = self._template_problems(), self._command_problems(), self._path_problems(), self._other_problems()
-        for location, problem in itertools.chain(*problems):
+        problems = itertools.chain(
+            self._template_problems(), self._command_problems(), self._path_problems(), self._other_problems()
+        )
+        if first := next(problems, None):
+            location, problem = first
             raise UserError(f"at {location}: {problem}")
 
     @staticmethod
     def _addresses(ports: Iterable[str]) -> list[str]:
         return [f"{name}{part}" for name in ports for part in ("", ".host", ".port")]
 
-    def _template_problems(self) -> Iterator[tuple[str, str]]:
-        own = [*FIELDS, *self._addresses([*self.all_ports, "public"]), *self.options]
-        known = dict.fromkeys(
-            ("command", "join_arguments", "env", "files", "roles", "operations", *ACTIONS), (*own, *LISTS)
-        ) | {
+    def _node_fields(self) -> list[str]:
+        """Return the template fields that have a value for each node."""
+        return [*FIELDS, *self._addresses([*self.all_ports, "public"]), *self.options]
+
+    def _fields_by_key(self) -> dict[str, list[str]]:
+        """Return the fields that the templates under each key may use."""
+        own = self._node_fields()
+        keys_of_nodes = ("command", "join_arguments", "env", "files", "roles", "operations", *ACTIONS)
+        return {
+            **{key: [*own, *LISTS] for key in keys_of_nodes},
             "helpers": ["shared", "release", "python", *self.options, *self._addresses(self.helper_ports)],
             "leader": [*own, *LISTS, "key"],
             "each": own,
             "log.files": own,
             "install": ["version", "release", "python"],
             **{key: ["release", "python", *self.options] for key in ("probe", "version")},
-            **{key: [*self.options] for key in GUARANTEES},
+            **{key: list(self.options) for key in GUARANTEES},
             "get": ["key"],
             "put": ["key", "value"],
             "cas": ["key", "value", "expected"],
         }
-        for location, names in known.items():
-            for field in sorted(fields_in(msgspec.to_builtins(attrgetter(location)(self)))):
-                valid = [*names, *(settings_fields(Settings()) if "node" in names else ())]
+
+    def _template_problems(self) -> Iterator[tuple[str, str]]:
+        for location, names in self._fields_by_key().items():
+            templates = msgspec.to_builtins(attrgetter(location)(self))
+            for field in sorted(fields_in(templates)):
+                valid = list(names)
+                if "node" in names:
+                    valid.extend(settings_fields(Settings()))
                 name, _, role = field.partition(":")
                 if name in (*LISTS, "size") and role not in ("", *self.roles):
                     yield location, f"there is no role `{role}`; there are {', '.join(self.roles) or 'none'}"
                 if name not in valid:
-                    choices = ", ".join(f"{{{name}}}" for name in get_close_matches(field, valid) or names)
+                    suggestions = get_close_matches(field, valid) or names
+                    choices = ", ".join(f"{{{suggestion}}}" for suggestion in suggestions)
                     yield location, f"there is no field {{{field}}}; try {choices}, or double the braces"
+        all_fields = [*self._node_fields(), *LISTS]
         for table in ("options", "ports"):
             for name in getattr(self, table):
-                if [*own, *LISTS].count(name) > 1:
+                if all_fields.count(name) > 1:
                     yield f"{table}.{name}", f"there is already a field {name}; choose another name"
 
     def _command_problems(self) -> Iterator[tuple[str, str]]:
         optional = {f"{name}.command": action.command for name, action in self.actions.items()}
         optional |= {"install": self.install, "probe": self.probe, "join_arguments": self.join_arguments or ""}
-        if not self.command and not (self.roles and all(role.command for role in self.roles.values())):
+        each_role_has_one = self.roles and all(role.command for role in self.roles.values())
+        if not self.command and not each_role_has_one:
             yield "roles" if self.roles else "command", "there is no `command`; set it to the command of one node"
-        commands = [item for item in optional.items() if item[1]] + [("helpers", helper) for helper in self.helpers]
-        for location, command in (*(("command", command) for command in self.commands), *commands):
+        commands = [("command", command) for command in self.commands]
+        commands += [(location, command) for location, command in optional.items() if command]
+        commands += [("helpers", helper) for helper in self.helpers]
+        for location, command in commands:
             try:
                 if not shlex.split(command):
                     yield location, "the command is empty"
@@ -358,7 +395,9 @@ class Description(_Table, frozen=True, kw_only=True):
 
     def _path_problems(self) -> Iterator[tuple[str, str]]:
         for name, table in {"put": self.put, "get": self.get, "cas": self.cas, **self.actions}.items():
-            for path in filter(None, (table.error, *table.paths.values())) if table else ():
+            if table is None:
+                continue
+            for path in filter(None, (table.error, *table.paths.values())):
                 try:
                     jmespath.compile(to_jmespath(path))
                 except jmespath.exceptions.JMESPathError:
@@ -381,14 +420,16 @@ class Description(_Table, frozen=True, kw_only=True):
                 yield name, "set one of path, command and client"
             if action.client and not self.client:
                 yield name, 'there is no client file; add client = "client.py" at the top'
+        total_count = sum(role.count for role in self.roles.values())
         for name, role in self.roles.items():
-            if role.count < 1 or sum(it.count for it in self.roles.values()) > MAX_NODES:
+            if role.count < 1 or total_count > MAX_NODES:
                 yield f"roles.{name}.count", f"give each role a node, and all roles at most {MAX_NODES} nodes"
         if self.roles and not any(role.clients for role in self.roles.values()):
             yield "roles", "clients connect to no role; remove one `clients = false`"
         if self.roles and self.nodes not in (1, len(self.node_roles)):
             yield "nodes", f"the roles have {len(self.node_roles)} nodes, not {self.nodes}; remove this key"
-        for name in self.fixed_ports.keys() - (self.all_ports.keys() - {*self.helper_ports}):
+        node_ports = self.all_ports.keys() - set(self.helper_ports)
+        for name in self.fixed_ports.keys() - node_ports:
             yield "fixed_ports", f"no node has a port `{name}`; add it to [ports]"
         for name in self.roles.keys() & {*ROLES, ANY}:
             yield f"roles.{name}", f"the bench has its own meaning for {name}; choose another name"
@@ -419,7 +460,9 @@ def read(file: Path) -> Description:
     except OSError as error:
         raise UserError(f"{file} cannot be read: {error.strerror}") from error
     except UserError as error:
-        raise UserError(f"{file if 'invalid TOML' in str(error) else locate(file, str(error))}: {error}") from error
+        # The parser's own message has the line of a syntax error.
+        position = file if "invalid TOML" in str(error) else locate(file, str(error))
+        raise UserError(f"{position}: {error}") from error
 
 
 def locate(file: Path, problem: str) -> str:
@@ -427,17 +470,32 @@ def locate(file: Path, problem: str) -> str:
 
     TOML parsers keep no positions, so this searches for each key in turn, and then for the quoted name.
     """
-    location, quoted = re.match(r"at ([\w.]+)", problem), re.search(r"\{[\w.:-]+\}|(?<=[`'])[^`' ]+(?=[`'])", problem)
-    keys = location[1].split(".") if location else []
-    patterns = [rf"(?m)^[ \t]*\[*(\w+\.)*{key} *[]=.]|[{{,] *{key} *=" for key in keys]
-    if quoted and "Expected" not in problem:
-        patterns.append(rf"(?m)^[^#\n]*(?<!\w){re.escape(quoted[0])}" + r" *[]=]" * ("unknown field" in problem))
     with file.open("rb") as stream:
-        text, position = encodings.decode(stream.read(MAX_FILE_BYTES)), None
-    for pattern in patterns:
+        text = encodings.decode(stream.read(MAX_FILE_BYTES))
+    position = None
+    for pattern in _patterns_of(problem):
         if match := re.compile(pattern).search(text, position or 0):
             position = match.start()
-    return str(file) if position is None else f"{file}:{len(text[: position + 1].splitlines())}"
+    if position is None:
+        return str(file)
+    line = len(text[: position + 1].splitlines())
+    return f"{file}:{line}"
+
+
+def _patterns_of(problem: str) -> list[str]:
+    """Return a regular expression for each key of the problem's location, and one for the name that it quotes."""
+    patterns = []
+    if location := re.match(r"at ([\w.]+)", problem):
+        for key in location[1].split("."):
+            at_start_of_line = rf"^[ \t]*\[*(\w+\.)*{key} *[]=.]"
+            in_inline_table = rf"[{{,] *{key} *="
+            patterns.append(f"(?m){at_start_of_line}|{in_inline_table}")
+    quoted = re.search(r"\{[\w.:-]+\}|(?<=[`'])[^`' ]+(?=[`'])", problem)
+    if quoted and "Expected" not in problem:  # Such a message quotes a type, which is not in the file.
+        outside_comments = rf"(?m)^[^#\n]*(?<!\w){re.escape(quoted[0])}"
+        as_key = r" *[]=]" if "unknown field" in problem else ""
+        patterns.append(outside_comments + as_key)
+    return patterns
 
 
 def decode_inline(text: str) -> InlineDescription:
@@ -450,7 +508,8 @@ def _decode(decode: Callable[[], D], form: str) -> D:
         return decode()
     except msgspec.ValidationError as error:
         problem, _, location = str(error).partition(" - at `$.")
-        problem += _choices(location := location.rstrip("`"), problem)
+        location = location.rstrip("`")
+        problem += _choices(location, problem)
         raise UserError(f"at {location}: {problem}" if location else problem) from None
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
         raise UserError(f"invalid {form}: {error}") from None
@@ -462,6 +521,16 @@ def _choices(location: str, problem: str) -> str:
         return "; list the exits, log lines and outages that are by design in expected, above the first [table]"
     if re.fullmatch(r"expected.*\.(exit|outage)", location):
         return '; give a number without quotes, or exit = "hang", or outage = "any"'
+    kind = _type_at(location)
+    if isinstance(kind, inspect.LiteralType):
+        return f"; the values are {', '.join(map(repr, kind.values))}"
+    if isinstance(kind, inspect.StructType) and problem.startswith(("Object contains", "Expected")):
+        return f"; the keys are {', '.join(field.encode_name for field in kind.fields)}"
+    return ""
+
+
+def _type_at(location: str) -> inspect.Type:
+    """Return the type that the schema has at a location. Of a union, return the table if it has one."""
     kind = inspect.type_info(Description)
     for key in re.findall(r"\[\d*|\w+", location):
         if isinstance(kind, inspect.StructType):
@@ -472,11 +541,7 @@ def _choices(location: str, problem: str) -> str:
             kind = kind.item_type
         if isinstance(kind, inspect.UnionType):
             kind = next((option for option in kind.types if isinstance(option, inspect.StructType)), kind)
-    if isinstance(kind, inspect.LiteralType):
-        return f"; the values are {', '.join(map(repr, kind.values))}"
-    if isinstance(kind, inspect.StructType) and problem.startswith(("Object contains", "Expected")):
-        return f"; the keys are {', '.join(field.encode_name for field in kind.fields)}"
-    return ""
+    return kind
 
 
 def to_jmespath(path: str) -> str:

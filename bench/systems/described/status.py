@@ -1,6 +1,5 @@
 """The status of a described node, from the results of its actions `leader`, `members` and `status`."""
 
-import itertools
 import re
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
@@ -19,8 +18,11 @@ from faults.links import LOCALHOST
 from faults.unpatched import time
 
 QUERIES = ("leader", "members", "status")
+"""The actions that make up a status, in the order in which they run."""
 MAY_BE_OMITTED = ("learners", "snapshot_index")
+"""The fields whose absence from a response is no sign of a wrong JSON path."""
 NUMBERS = ("term", "last_index", "commit_index", "applied_index", "snapshot_index")
+"""The fields of `NodeStatus` that are integers."""
 
 
 class StatusReader:
@@ -35,10 +37,13 @@ class StatusReader:
     ) -> None:
         """`unqueried` has the roles of the nodes that no client connects to. They count as following the leader."""
         self._unqueried = unqueried
-        self._actions, self._peers, self._running = actions, peers, running
+        self._actions = actions
+        self._peers = peers
+        self._running = running
         self._names_by_id: dict[str, str] = {}
         """Node names by the ID that each node reports for itself."""
         self._leader_since_s: dict[DescribedNode, float] = {}
+        """For each node that reports itself leader, the time at which it began to."""
         self.wrong_paths: dict[str, tuple[str, str]] = {}
         """The action and the problem, for each node whose last response lacked the key of a plain JSON path."""
 
@@ -61,26 +66,34 @@ class StatusReader:
         if reported.get("own_id") is not None:
             self._names_by_id[str(reported["own_id"])] = node
         leader = self._leader_in(reported.get("leader"), node)
-        role = UNKNOWN_ROLE if leader is None else "Leader" if leader == node else "Follower"
         members = sorted(set(self.nodes_in(reported["members"]))) if "members" in reported else default_members
-        is_inferred = {"leader": reported.get("leader") is False, "addresses": "members" not in reported}
-        is_inferred |= {"learners": "learners" not in reported, "applied_index": node in self._unqueried}
         return NodeStatus(
             name=node,
-            role=str(reported.get("role") or role).capitalize() if "role" in reported else role,
+            role=_role(reported, node, leader),
             leader=leader,
             addresses={name: str(self._peers[name].peer) for name in members},
             learners=tuple(sorted(set(self.nodes_in(reported.get("learners"))))),
-            inferred=tuple(filter(is_inferred.__getitem__, is_inferred)),
+            inferred=self._inferred_fields(reported, node),
             **numbers,
         )
+
+    def _inferred_fields(self, reported: Mapping[str, Any], node: str) -> tuple[str, ...]:
+        is_inferred = {
+            "leader": reported.get("leader") is False,
+            "addresses": "members" not in reported,
+            "learners": "learners" not in reported,
+            "applied_index": node in self._unqueried,
+        }
+        return tuple(field for field in is_inferred if is_inferred[field])
 
     def _query(self, running: DescribedNode, key: str | None) -> dict[str, Any]:
         """Return the reported values by field. An action without JSON paths gives the field of its own name."""
         reported = {}
         self.wrong_paths.pop(running.name, None)
-        for name in filter(self._actions.__contains__, QUERIES):
-            action = self._actions[name]
+        for name in QUERIES:
+            action = self._actions.get(name)
+            if action is None:
+                continue
             result = running.perform(action, key=key if name == "leader" else None)
             if name != "members":
                 running.last_query = f"the query for the {name} returned {result!r:.100}"
@@ -90,31 +103,63 @@ class StatusReader:
             content = result if isinstance(result, bytes) else msgspec.json.encode(result, enc_hook=str)
             for field, path in action.paths.items():
                 reported[field] = extract(content, path)
-                is_due = reported[field] is None and field not in MAY_BE_OMITTED and to_jmespath(path) != path
-                # JMESPath returns None both for null and for a missing key.
-                if is_due and extract(re.sub(rb":\s*null", b":0", content), path) is None:
+                if reported[field] is None and field not in MAY_BE_OMITTED and _lacks_key(content, path):
                     self.wrong_paths[running.name] = name, wrong_path(field, path, content)
         return reported
 
     def _leader_in(self, reported: object, node: str) -> str | None:
         """Return the leader's name. If nodes report only whether they lead, followers follow the newest leader."""
-        named = (node if reported else None) if isinstance(reported, bool) else next(self.nodes_in(reported), None)
+        named: str | None
+        if reported is True:
+            named = node
+        elif reported is False:
+            named = None
+        else:
+            named = next(self.nodes_in(reported), None)
         if named == node:
             self._leader_since_s.setdefault(self._running[node], time.monotonic())
         else:
             self._leader_since_s.pop(self._running[node], None)
-        if reported is not False:
-            return named
-        leaders = {running: at_s for running, at_s in self._leader_since_s.copy().items() if running.process.alive}
-        return max(leaders, key=leaders.__getitem__).name if leaders else None
+        return self._newest_leader() if reported is False else named
+
+    def _newest_leader(self) -> str | None:
+        since_s = self._leader_since_s.copy()  # Other threads change it.
+        alive = [running for running in since_s if running.process.alive]
+        if not alive:
+            return None
+        return max(alive, key=lambda running: since_s[running]).name
 
     def nodes_in(self, result: object) -> Iterator[str]:
         """Yield the nodes whose ID, name, own host or own port number occurs in the result of a query."""
         text = result.decode(errors="replace") if isinstance(result, bytes) else str(result)
+        known = self._names_by_address_part() | {name: name for name in self._peers} | self._names_by_id
+        words = (text.strip(), *re.findall(r"[\w.-]+", text))
+        return (known[word] for word in words if word in known)
+
+    def _names_by_address_part(self) -> dict[str, str]:
+        """Return the node's name for each host and port number that belongs to one node only."""
         owners: dict[str, set[str]] = defaultdict(set)
         for peer in self._peers.values():
-            for part in itertools.chain(*peer.ports.values(), [peer.proxy.port]):
-                owners[str(part)].add(peer.name)
-        known = {part: names.pop() for part, names in owners.items() if len(names) == 1 and part != LOCALHOST}
-        known |= {name: name for name in self._peers} | self._names_by_id
-        return (known[word] for word in (text.strip(), *re.findall(r"[\w.-]+", text)) if word in known)
+            for host, port in peer.ports.values():
+                owners[host].add(peer.name)
+                owners[str(port)].add(peer.name)
+            owners[str(peer.proxy.port)].add(peer.name)
+        return {part: names.pop() for part, names in owners.items() if len(names) == 1 and part != LOCALHOST}
+
+
+def _role(reported: Mapping[str, Any], node: str, leader: str | None) -> str:
+    """Return the role that the node reports, or else the one that follows from its leader."""
+    if reported.get("role"):
+        return str(reported["role"]).capitalize()
+    if leader is None:
+        return UNKNOWN_ROLE
+    return "Leader" if leader == node else "Follower"
+
+
+def _lacks_key(content: bytes, path: str) -> bool:
+    """Return whether a plain path finds no key, as opposed to a null. JMESPath returns None for both."""
+    is_plain = to_jmespath(path) != path
+    if not is_plain:
+        return False
+    without_nulls = re.sub(rb":\s*null", b":0", content)
+    return extract(without_nulls, path) is None

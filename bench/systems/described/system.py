@@ -51,7 +51,9 @@ from faults.links import Address
 from faults.processes.syscall_probe import why_unavailable
 
 ACTION_TIMEOUT_S = 20.0
+"""The timeout of the action `stop`, before it is multiplied by the patience."""
 PROBE_TIMEOUT_S = 5.0
+"""The timeout of one attempt of `started`, `ready` or a first request, before it is multiplied by the patience."""
 LAUNCHER = re.compile(r"(ba|da|z)?sh|env|python[\d.]*|java|node|ruby|perl|erl|dotnet")
 """Programs whose presence says nothing about the system that they run."""
 
@@ -65,11 +67,16 @@ class DescribedSystem(System):
     def __init__(self, description: Description, source: Path, variants: Sequence[str] = ()) -> None:
         self.roles = description.node_roles
         self.without_clients = description.without_clients
-        self.helper_ports, self.operations = description.helper_ports, list(description.operations)
+        self.helper_ports = description.helper_ports
+        self.operations = list(description.operations)
         self.udp_ports = description.udp_ports
-        self.patience, self.disk, self.log_patterns = description.patience, description.disk, description.log
-        self.expected, self.fixed_ports = description.expected, description.fixed_ports
-        self.nodes, self.speaks_http = len(self.roles) or description.nodes, description.put is not None
+        self.fixed_ports = description.fixed_ports
+        self.patience = description.patience
+        self.disk = description.disk
+        self.log_patterns = description.log
+        self.expected = description.expected
+        self.nodes = len(self.roles) or description.nodes
+        self.speaks_http = description.put is not None
         self.get_only_reads = description.put is not None and description.put.method.upper() != "GET"
         self.checksummed_files = description.checksummed_files
         self.joins_before_start = description.join_arguments is not None
@@ -77,8 +84,10 @@ class DescribedSystem(System):
         picked = [variant for variant in variants if variant.startswith(PICKS_WORKLOAD)]
         self._picked = picked[-1].removeprefix(PICKS_WORKLOAD) if picked else None
         self._definition = Definition(description, source, [variant for variant in variants if variant not in picked])
-        self.release, self.guarantees = self._definition.release, self._definition.guarantees
-        self._is_initialised, self._traffic = False, DirectTraffic()
+        self.release = self._definition.release
+        self.guarantees = self._definition.guarantees
+        self._is_initialised = False
+        self._traffic = DirectTraffic()
         self._nodes: dict[str, DescribedNode] = {}
         self._peers: dict[str, NodePlan] = {}
         self._releases: dict[str, Release] = {}
@@ -90,7 +99,8 @@ class DescribedSystem(System):
         if self._picked is None:
             return own
         served = served_workloads(partial(why_lacking, self._definition)).values()
-        known = {workload.name: workload for workload in (*filter(None, [own]), *served)}
+        known = {own.name: own} if own else {}
+        known |= {workload.name: workload for workload in served}
         if self._picked not in known:
             kind = self.name.partition("@")[0]
             raise UserError(
@@ -100,37 +110,43 @@ class DescribedSystem(System):
 
     @cached_property
     def _statuses(self) -> StatusReader:
-        return StatusReader(
-            self._definition.actions, self._peers, self._nodes, {it: self.roles[it] for it in self.without_clients}
-        )
+        unqueried = {node: self.roles[node] for node in self.without_clients}
+        return StatusReader(self._definition.actions, self._peers, self._nodes, unqueried)
 
     def why_unsupported(self, need: str) -> str | None:
         if need == "workload":
             return None if supported_workloads(self) else why_lacking(self._definition, "put", "get")
         if need == "single_writes":
-            is_own = (workload := default_workload(self)).write is None
-            return f"the workload {workload.name} has no single writes" if is_own else self.why_unsupported("workload")
-        if self._picked and need in FUNCTIONS and (chosen := self.chosen_workload) and need not in chosen.needs:
-            return f"the workload {chosen.name} does not use {need}"
+            workload = default_workload(self)
+            if workload.write is None:
+                return f"the workload {workload.name} has no single writes"
+            return self.why_unsupported("workload")
+        if self._picked and need in FUNCTIONS:
+            chosen = self.chosen_workload
+            if chosen and need not in chosen.needs:
+                return f"the workload {chosen.name} does not use {need}"
         return why_lacking(self._definition, need)
 
     def follows(self, setting: str) -> bool:
         client = self._definition.client
         prefix = "heartbeat" if setting == "heartbeat_timeout_s" else setting  # It has fields in milliseconds too.
-        return f"settings.{prefix}" in f"{self._description}{client.file.read_bytes() if client else ''!r}"
+        field = f"settings.{prefix}"
+        client_source = client.file.read_bytes() if client else b""
+        return field in str(self._description) or field.encode() in client_source
 
     def check_unsupported(self, known: Collection[str]) -> None:
-        for name in sorted({*self._description.unsupported} - {*known}):
-            problem = f"there is no capability or round {name!r}; there are {', '.join(known)}"
+        if unknown := set(self._description.unsupported) - set(known):
+            problem = f"there is no capability or round {min(unknown)!r}; there are {', '.join(known)}"
             raise self._definition.error_at("unsupported", problem)
 
     # Processes
 
     def fetch(self, progress: Progress) -> None:
         """Install the version, if one is named, and check that programs and libraries exist. Raises UserError."""
-        if (reason := why_unavailable()) is not None:
+        reason = why_unavailable()
+        if reason is not None:
             raise UserError(f"cannot intercept the command's system calls: {reason}")
-        _ = self.chosen_workload
+        _ = self.chosen_workload  # Loads the client file, which imports its libraries.
         self.release.install(progress)
         for key, find in (("command", self.release.programs), ("probe", self.release.probe)):
             try:
@@ -166,21 +182,26 @@ class DescribedSystem(System):
         version.fetch(lambda _: None)
         self._plan = cluster
         self._peers |= peers
-        (first, *others), members = version.commands_of(node.name), cluster.members
+        first, *others = version.commands_of(node.name)
+        members = cluster.members
         if self.joins_before_start and not bootstrap:
-            first, members = f"{first} {self._description.join_arguments}", self._members_with(node)
+            first = f"{first} {self._description.join_arguments}"
+            members = self._members_with(node)
         description = replace(self._description.for_node(node.name), command=[first, *others])
         fields = self._fields(node, members, bootstrap=bootstrap)
-        previous, self._releases[node.name] = self._releases.get(node.name, version.release), version.release
+        previous_release = self._releases.get(node.name, version.release)
+        self._releases[node.name] = version.release
+        previous_fields = {**fields, **previous_release.fields}
         try:
             for name, text in description.files.items():
-                follow_version(node.folder / name, fill(text, {**fields, **previous.fields}), fill(text, fields))
+                follow_version(node.folder / name, old=fill(text, previous_fields), new=fill(text, fields))
             self._nodes[node.name] = DescribedNode(
                 description, self._definition.folder, self._definition.client, node, fields, stream, self._traffic
             )
         except UserError as error:
             raise self._definition.error_at("command", str(error)) from None
-        self._begin_after_start([node.name] if self._is_initialised else [])
+        if self._is_initialised:
+            self._begin_started_action(node.name)
         return self._nodes[node.name]
 
     def commands_of(self, node: str) -> list[str]:
@@ -188,55 +209,55 @@ class DescribedSystem(System):
 
     def check_size(self, size: int) -> None:
         if self.roles and size != len(self.roles):
-            raise self._definition.error_at(
-                "roles", f"the roles have {len(self.roles)} nodes, not {size}; use that number"
-            )
+            problem = f"the roles have {len(self.roles)} nodes, not {size}; use that number"
+            raise self._definition.error_at("roles", problem)
         if size < self.nodes:
-            raise self._definition.error_at(
-                "nodes", f"the cluster needs at least {self.nodes} nodes, not {size}; use more"
-            )
+            problem = f"the cluster needs at least {self.nodes} nodes, not {size}; use more"
+            raise self._definition.error_at("nodes", problem)
 
     def ports_of(self, node: str) -> tuple[str, Sequence[str]]:
         description = self._description.for_node(node)
         ports = dict.fromkeys((description.first_port_for("peers"), *description.ports))
         return description.first_port_for("clients"), [name for name in ports if name not in self.helper_ports]
 
-    def _begin_after_start(self, nodes: Iterable[str]) -> None:
-        for node in nodes if "started" in self._definition.actions else ():
-            self._nodes[node].begin_after_start(
-                self._definition.actions["started"], PROBE_TIMEOUT_S * self._plan.settings.patience
-            )
+    def _begin_started_action(self, node: str) -> None:
+        if "started" in self._definition.actions:
+            timeout_s = PROBE_TIMEOUT_S * self._plan.settings.patience
+            self._nodes[node].begin_after_start(self._definition.actions["started"], timeout_s)
 
     def running_helpers(self, node: NodePlan) -> AbstractContextManager[Callable[[], Iterable[str]]]:
         fields = {**self.release.fields, **node_fields(node, {node.name: node})}
-        return helpers.running(
-            self._description.helpers, self._definition.folder, node, fields, self._definition.at("helpers", "a helper")
-        )
+        where = self._definition.at("helpers", "a helper")
+        return helpers.running(self._description.helpers, self._definition.folder, node, fields, where)
 
     def launch(self, node: NodePlan) -> Launch:
-        version, fields, description = self._version_of(node), self._fields(node), self._description.for_node(node.name)
+        version = self._version_of(node)
+        fields = self._fields(node)
+        description = self._description.for_node(node.name)
         commands = [fill_command(command, fields) for command in version.commands_of(node.name)]
-        templates = {f"${name}": text for name, text in description.env.items() if name != "PATH"} | description.files
-        texts = {name: fill(text, fields) for name, text in templates.items()}
-        texts["arguments"] = " ".join(word for command in commands for word in command[1:])
+        variables = {f"${name}": text for name, text in description.env.items() if name != "PATH"}
+        texts = {name: fill(text, fields) for name, text in (variables | description.files).items()}
+        texts["arguments"] = " ".join(word for _, *arguments in commands for word in arguments)
         programs = [Path(find_program(command[0], self._definition.folder, fields)) for command in commands]
         name = versions_of(version.name)[0]
         return Launch(name, self._definition.folder / fields["release"], programs, texts)
 
     def _members_with(self, node: NodePlan) -> tuple[str, ...]:
         """Return the current members for a node that has just joined. A node that has data does not need them."""
-        others = () if node.data.exists() else (peer for peer in self._peers.values() if peer.name != node.name)
-        members = members_of(status for status in map(self.status, others) if status and node.name in status.members)
-        return tuple(members or dict.fromkeys((*self._plan.members, node.name)))
+        if not node.data.exists():
+            statuses = [self.status(peer) for peer in self._peers.values() if peer.name != node.name]
+            members = members_of(status for status in statuses if status and node.name in status.members)
+            if members:
+                return tuple(members)
+        return tuple(dict.fromkeys((*self._plan.members, node.name)))
 
     def stop(self, node: NodePlan) -> bool:
         if "stop" not in self._definition.actions or node.name in self.without_clients:
             return False
+        timeout_s = ACTION_TIMEOUT_S * self._plan.settings.patience
         # Many servers close the connection instead of responding. SIGTERM follows if the node keeps running.
         with contextlib.suppress(CallError):
-            self._nodes[node.name].perform(
-                self._definition.actions["stop"], ACTION_TIMEOUT_S * self._plan.settings.patience
-            )
+            self._nodes[node.name].perform(self._definition.actions["stop"], timeout_s)
         return True
 
     def is_ready(self, node: NodePlan) -> bool:
@@ -244,7 +265,8 @@ class DescribedSystem(System):
         return running is not None and running.has_started() and not running.why_unfinished
 
     def why_not_ready(self, node: NodePlan) -> str:
-        if (running := self._nodes.get(node.name)) is None:
+        running = self._nodes.get(node.name)
+        if running is None:
             return ""
         if running.why_unfinished and running.has_started():
             return self._definition.at_action("started", running.why_unfinished)
@@ -252,37 +274,60 @@ class DescribedSystem(System):
 
     def form_cluster(self) -> Iterator[str]:
         members = [node for node in self._plan.members if node not in self.without_clients]
-        definition, peers, patience = self._definition, self._peers, self._plan.settings.patience
+        patience = self._plan.settings.patience
         timeout_s = PROBE_TIMEOUT_S * patience
-        if "init" in definition.actions:
-            while why := probes.why_action_fails(definition, "init", self._nodes[members[0]], UP_DEADLINE_S * patience):
-                yield why
+        if "init" in self._definition.actions:
+            yield from self._wait_for_action("init", members[0], UP_DEADLINE_S * patience)
         self._is_initialised = True
-        self._begin_after_start(self._nodes)
+        yield from self._wait_for_started_actions()
+        if "ready" in self._definition.actions:
+            for node in members:
+                yield from self._wait_for_action("ready", node, timeout_s)
+        workloads = supported_workloads(self)
+        if workloads:
+            yield from self._wait_for_service(workloads[0], members, timeout_s)
+        if "leader" in self._definition.covered:
+            has_written = bool(workloads) and workloads[0].write is not None
+            yield from self._wait_for_leader(members, has_written)
+
+    def _wait_for_action(self, name: str, node: str, timeout_s: float) -> Iterator[str]:
+        """Repeat an action until it succeeds. Like the other `_wait_for` methods, yield why each attempt failed."""
+        while why := probes.why_action_fails(self._definition, name, self._nodes[node], timeout_s):
+            yield why
+
+    def _wait_for_started_actions(self) -> Iterator[str]:
+        for node in list(self._nodes):
+            self._begin_started_action(node)
         for node, running in list(self._nodes.items()):
             while running.why_unfinished:
-                yield definition.at_action("started", f"{running.why_unfinished} (on {node})")
-        for node in members if "ready" in definition.actions else ():
-            while why := probes.why_action_fails(definition, "ready", self._nodes[node], timeout_s):
-                yield why
-        for workload in supported_workloads(self)[:1]:
-            plans = [peers[node] for node in members]
-            for plan in plans if workload.name == OWN else ():  # Any request of the user's could change the state.
-                assert definition.client is not None
-                while why := probes.why_no_connection(definition.client, plan, self._fields(plan), timeout_s):
+                yield self._definition.at_action("started", f"{running.why_unfinished} (on {node})")
+
+    def _wait_for_service(self, workload: Workload, members: Sequence[str], timeout_s: float) -> Iterator[str]:
+        plans = [self._peers[node] for node in members]
+        if workload.name == OWN:  # Only connect to each node: any request of the user's could change the state.
+            client = self._definition.client
+            assert client is not None
+            for plan in plans:
+                while why := probes.why_no_connection(client, plan, self._fields(plan), timeout_s):
                     yield why
-            while why := probes.why_no_service(
-                definition, (self.connect(it, peers, timeout_s) for it in plans), workload
-            ):
-                yield why
-        while "leader" in definition.covered:
-            statuses = {node: self.status(peers[node]) for node in self._plan.members}
+        while True:
+            connections = (self.connect(plan, self._peers, timeout_s) for plan in plans)
+            why = probes.why_no_service(self._definition, connections, workload)
+            if not why:
+                return
+            yield why
+
+    def _wait_for_leader(self, members: Sequence[str], has_written: bool) -> Iterator[str]:
+        while True:
+            statuses = {node: self.status(self._peers[node]) for node in self._plan.members}
             wrong_paths = self._statuses.wrong_paths.copy()
             # A node may omit its leader before an election, but not all nodes after an acknowledged write.
-            if wrong_paths.keys() >= {*members} and any(it.write for it in supported_workloads(self)[:1]):
-                raise definition.error_at(*wrong_paths[members[0]])
-            if not (why := probes.why_no_leader(definition, statuses, self._nodes)):
-                break
+            if has_written and all(node in wrong_paths for node in members):
+                action, problem = wrong_paths[members[0]]
+                raise self._definition.error_at(action, problem)
+            why = probes.why_no_leader(self._definition, statuses, self._nodes)
+            if not why:
+                return
             yield why
 
     # Client requests
@@ -294,17 +339,25 @@ class DescribedSystem(System):
         return DescribedConnection(self._description, node.proxy, timeout_s, functions, act)
 
     def _administer(self, node: str, timeout_s: float, request: AdminRequest) -> Response:
-        if (reason := self.why_unsupported(request.function)) is not None:
+        """Perform an operator's request with the description's action for it."""
+        reason = self.why_unsupported(request.function)
+        if reason is not None:
             raise UnsupportedError(reason)
         if node not in self._nodes:
             return Response(Outcome.FAILED, f"{node} has not started")
-        target, fields, name = "", None, request.function
+        name = request.function
+        target = ""
+        fields = None
         if isinstance(request, Perform):
             name = require_known("operation", request.name, self.operations)
         elif not isinstance(request, TakeSnapshot):
-            any_other = next((other for other in self._plan.members if other != node), node)
-            target = (request.to or any_other) if isinstance(request, Transfer) else request.node
-            fields = node_fields(self._peers[require_known("node", target, self._peers)], self._peers)
+            if isinstance(request, Transfer):
+                any_other = next((other for other in self._plan.members if other != node), node)
+                target = request.to or any_other
+            else:
+                target = request.node
+            require_known("node", target, self._peers)
+            fields = node_fields(self._peers[target], self._peers)
         try:
             self._nodes[node].perform(self._definition.actions[name], timeout_s, fields)
         except CallError as error:
@@ -320,9 +373,12 @@ class DescribedSystem(System):
         return self._traffic.watch(addresses, is_relay)
 
     def examples(self, node: NodePlan) -> Sequence[str]:
-        description, requests = self._description, (Put("greeting", "hello"), Get("greeting"))
-        templates = templates_of(description)
-        commands = [curl_command(description, node.external, it) for it in requests if it.function in templates]
+        templates = templates_of(self._description)
+        commands = [
+            curl_command(self._description, node.external, request)
+            for request in (Put("greeting", "hello"), Get("greeting"))
+            if request.function in templates
+        ]
         return commands or [f"clients reach {node.name} at {node.external}"]
 
     # Node status
@@ -332,13 +388,13 @@ class DescribedSystem(System):
         return self._statuses.read(node.name, self._plan.members, key) if self.is_ready(node) else None
 
     def digest(self, node: NodePlan, index: int) -> str | None:
-        if "digest" in self._definition.functions:
-            try:
-                digest = self._nodes[node.name].invoke("digest", [index])
-            except CallError as error:
-                raise NoDigestError(str(error)) from error
-            return None if digest is None else str(digest)
-        return None
+        if "digest" not in self._definition.functions:
+            return None
+        try:
+            digest = self._nodes[node.name].invoke("digest", [index])
+        except CallError as error:
+            raise NoDigestError(str(error)) from error
+        return None if digest is None else str(digest)
 
     # Data files
 

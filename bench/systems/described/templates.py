@@ -16,9 +16,15 @@ from bench.core.case import Settings
 from faults.errors import UserError
 
 NAME = r"\w[\w.-]*(?::[\w.-]+)?"
+"""A field's name and its optional argument."""
 FIELD = re.compile(rf"\{{({NAME}|\{{{NAME}\}})\}}")
+"""``{name}``, or the escaped ``{{name}}``. The group lacks the outer braces."""
 EACH = re.compile(r"\{each(?: (\w+))?:((?:[^{}]|\{(?:[^{}]|\{[^{}]*\})*\})*)\}")
+"""``{each ROLE:TEXT}``. The groups are the optional role, and the text, which may nest braces two deep."""
 ARGUMENT_LIST = re.compile(r"\{(\w+\.\.\.(?::\w+)?)\}")
+"""A field such as ``{peers...}``, which gives several arguments of a command."""
+HEARTBEATS_PER_TIMEOUT = 10
+"""The usual ratio of a Raft election timeout to the interval of heartbeats, as in etcd's defaults."""
 
 
 def fields_in(template: object) -> set[str]:
@@ -38,8 +44,10 @@ def fields_in(template: object) -> set[str]:
 def settings_fields(settings: Settings) -> dict[str, str]:
     """Return the fields such as ``settings.snapshot_threshold``, for programs that follow the bench's profiles."""
     timeout_ms = round(settings.heartbeat_timeout_s * 1000)
-    derived = {"heartbeat_timeout_ms": timeout_ms, "heartbeat_interval_ms": max(1, timeout_ms // 10)}
-    return {f"settings.{name}": str(value) for name, value in (msgspec.structs.asdict(settings) | derived).items()}
+    values = msgspec.structs.asdict(settings)
+    values["heartbeat_timeout_ms"] = timeout_ms
+    values["heartbeat_interval_ms"] = max(1, timeout_ms // HEARTBEATS_PER_TIMEOUT)
+    return {f"settings.{name}": str(value) for name, value in values.items()}
 
 
 def fill(template: str, fields: Mapping[str, object]) -> str:
@@ -54,16 +62,21 @@ def fill_command(template: str, fields: Mapping[str, object]) -> list[str]:
 
 
 def _expand_each(template: str, fields: Mapping[str, object]) -> str:
-    """Turn ``{each:x={n}}`` into the lines ``x={n:n1}``, ``x={n:n2}`` and so on."""
+    """Expand ``{each:x={n}}`` to the lines ``x={n:n1}``, ``x={n:n2}`` and so on."""
 
     def for_node(text: str, node: str) -> str:
-        owners = node, fields.get("node")  # A port that only this node has must not pass for the other's.
-        per_node = {name for name in FIELD.findall(text) if any(f"{name}:{owner}" in fields for owner in owners)}
-        return FIELD.sub(lambda match: f"{{{match[1]}:{node}}}" if match[1] in per_node else match[0], text)
+        def qualify(match: re.Match[str]) -> str:
+            name = match[1]
+            # A port that only the template's own node has must raise an error, and not pass for that of `node`.
+            is_per_node = f"{name}:{node}" in fields or f"{name}:{fields.get('node')}" in fields
+            return f"{{{name}:{node}}}" if is_per_node else match[0]
+
+        return FIELD.sub(qualify, text)
 
     def for_nodes(match: re.Match[str]) -> str:
-        nodes = _value(f"nodes:{match[1]}", fields) if match[1] else fields.get("nodes", "")
-        return "\n".join(for_node(match[2], node) for node in str(nodes).split(","))
+        role, text = match.groups()
+        nodes = _value(f"nodes:{role}", fields) if role else fields.get("nodes", "")
+        return "\n".join(for_node(text, node) for node in str(nodes).split(","))
 
     return EACH.sub(for_nodes, template)
 
