@@ -3,4 +3,5 @@
 * `api`: the HTTP server. `commands`: its commands. `client`: their caller. `dashboard`: the live page.
 * `registry`: the running clusters. `serving`: a cluster's server, its entry there, and its shutdown.
 * `background`, `event_feed`: the clients that a user starts, and recent events.
+* `command_log`: the record of the user's commands, from which a test is derived.
 """

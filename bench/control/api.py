@@ -9,7 +9,7 @@ import hmac
 import secrets
 import socket
 import threading
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any
 
 import msgspec
@@ -78,21 +78,14 @@ def control_app(token: str, commands: Mapping[str, Command], *blueprints: Bluepr
 
     @app.before_request
     def authorize() -> None:
-        if request.blueprint == PAGE:
-            return
-        offered = request.headers.get("Authorization", "").removeprefix("Bearer ")
-        if offered in keys and request.path == TOKEN_PATH:
-            keys.remove(offered)
-        elif not hmac.compare_digest(offered.encode(), token.encode()):
-            raise Unauthorized("the token is wrong")
-        origin = request.headers.get("Origin")
-        if origin not in (None, f"http://{request.host}"):
-            raise Forbidden(f"requests from origin {origin} are not allowed; see: {PROGRAM} status --open")
+        if request.blueprint != PAGE:
+            _authorize(token, keys)
 
     @app.post("/key")
     def new_key() -> Response:
         """Return a single-use key for the browser's URL. A token in the URL would be visible to others in `ps`."""
-        keys.add(key := secrets.token_urlsafe(32))
+        key = secrets.token_urlsafe(32)
+        keys.add(key)
         return _json_response({"key": key})
 
     @app.post(TOKEN_PATH)
@@ -104,18 +97,36 @@ def control_app(token: str, commands: Mapping[str, Command], *blueprints: Bluepr
         if name not in commands:
             raise NotFound(f"there is no command {name}")
         _, perform = commands[name]
-        try:
-            return _json_response(perform(decoders[name].decode(request.get_data() or b"{}")))
-        except (ValueError, msgspec.MsgspecError, ProcessLookupError) as error:
-            return _json_response({"error": str(error)}, 400)
-        except OSError as error:
-            reason = describe_os_error(error)
-            if reason is None:
-                raise
-            return _json_response({"error": f"the bench process failed: {reason}"}, 500)
+        return _command_response(decoders[name], perform)
 
     app.register_error_handler(HTTPException, _error_response)
     return app
+
+
+def _authorize(token: str, keys: set[str]) -> None:
+    """Reject the request unless it has the token or spends one of `keys`, and comes from no other website."""
+    offered = request.headers.get("Authorization", "").removeprefix("Bearer ")
+    if offered in keys and request.path == TOKEN_PATH:
+        keys.remove(offered)
+    elif not hmac.compare_digest(offered.encode(), token.encode()):
+        raise Unauthorized("the token is wrong")
+    origin = request.headers.get("Origin")
+    if origin not in (None, f"http://{request.host}"):
+        raise Forbidden(f"requests from origin {origin} are not allowed; see: {PROGRAM} status --open")
+
+
+def _command_response(decoder: msgspec.json.Decoder[Any], perform: Callable[[Any], object]) -> Response:
+    """Perform a command with the arguments in the request's body, and return its result or its error."""
+    try:
+        arguments = decoder.decode(request.get_data() or b"{}")
+        return _json_response(perform(arguments))
+    except (ValueError, msgspec.MsgspecError, ProcessLookupError) as error:
+        return _json_response({"error": str(error)}, 400)
+    except OSError as error:
+        reason = describe_os_error(error)
+        if reason is None:
+            raise
+        return _json_response({"error": f"the bench process failed: {reason}"}, 500)
 
 
 def _error_response(error: HTTPException) -> Response:

@@ -10,6 +10,7 @@ from bench.core.phrases import counted
 from bench.core.workload import Rate
 
 RATE_WINDOW_S = 1.0
+"""One second, so that the number of operations in the window is their rate."""
 
 
 class BackgroundWorkload:
@@ -40,7 +41,8 @@ class BackgroundWorkload:
     def _stop(self) -> None:
         if self._workers is not None:
             self._workers.stop()
-        self._workers, self._state = None, {"workload": None, "clients": 0}
+        self._workers = None
+        self._state = {"workload": None, "clients": 0}
 
     def state(self) -> dict[str, Any]:
         """Return the current workload and the number of writes and admin requests acknowledged in the last second."""

@@ -3,6 +3,7 @@
 import json
 import sys
 from contextlib import closing
+from http import HTTPStatus
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -37,7 +38,7 @@ def send_command(cluster: str, command: str, **arguments: object) -> dict[str, A
             body = json.loads(response.content)
         except (OSError, ValueError) as error:
             raise UserError(f"the bench of {cluster} (pid {entry.pid}) does not respond: {error}") from error
-    if response.status_code != 200:
+    if response.status_code != HTTPStatus.OK:
         raise UserError(str(body.get("error")))
     for warning in body.pop("warnings", ()):
         print(f"bench: {warning}", file=sys.stderr)

@@ -33,7 +33,9 @@ def _state(cluster: Cluster) -> Commanded:
     statuses = {node: cluster.status(node) for node in cluster.nodes if has_one_leader and cluster.is_running(node)}
     responding = [status for status in statuses.values() if status]
     leader = elected_leader(responding)
-    followers = (status.name for status in responding if leader and status.leader == leader != status.name)
+    followers = []
+    if leader:
+        followers = [status.name for status in responding if status.leader == leader and status.name != leader]
     return Commanded(
         at_s=cluster.now_s,
         since_s=cluster.now_s,

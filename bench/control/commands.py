@@ -39,7 +39,9 @@ NAMES = (
     *("status", "resolve", "nodes", "get", "put", "delete", "workload", "member", "down"),
     *("inject", "heal", "restart", "resume", "copy-disk"),
 )
+"""The commands. Each is a method of `Commands`, with "_" for "-"."""
 STATUS_EVENTS = 50
+"""The number of recent events in a status."""
 Command = tuple[Any, Callable[[Any], dict[str, Any]]]
 """The type of a command's arguments, and the function that performs it."""
 
@@ -58,50 +60,32 @@ class Commands:
     def _command(self, name: str) -> Command:
         """Wrap the method with this name as a command. Its parameters become the fields of the request."""
         method = getattr(self, name.replace("-", "_"))
-        parameters = inspect.signature(method, eval_str=True).parameters.values()
-        fields = [(p.name, p.annotation, msgspec.NODEFAULT if p.default is p.empty else p.default) for p in parameters]
+        fields = []
+        for parameter in inspect.signature(method, eval_str=True).parameters.values():
+            default = msgspec.NODEFAULT if parameter.default is parameter.empty else parameter.default
+            fields.append((parameter.name, parameter.annotation, default))
 
         def perform(request: msgspec.Struct) -> dict[str, Any]:
             earlier = len(self._backend.warnings)
-            return {**method(**msgspec.structs.asdict(request)), "warnings": self._backend.warnings[earlier:]}
+            result = method(**msgspec.structs.asdict(request))
+            return {**result, "warnings": self._backend.warnings[earlier:]}
 
         return msgspec.defstruct(name, fields, kw_only=True, forbid_unknown_fields=True), perform
 
     def status(self, *, scan_bypasses: bool = True) -> dict[str, Any]:
         """Return the state of nodes, links, alerts and background activity. `scan_bypasses` makes it slower."""
-        cluster, links = self._cluster, self._backend.links
+        cluster = self._cluster
+        links = self._backend.links
         statuses = cluster.statuses()
-        members, leader = _reported_members(statuses.values()), leader_among(statuses.values())
+        members = _reported_members(statuses.values())
+        leader = leader_among(statuses.values())
         state = links.proxies.state()
         bypassed = links.scan_bypasses() if scan_bypasses else links.bypasses.links
-        descriptions = {link: f"{state[link]}{', bypassed' * (link in bypassed)}" for link in state}
+        descriptions = {link: f"{state[link]}, bypassed" if link in bypassed else str(state[link]) for link in state}
         labels = {str(link): link_label(state[link], bypassed=link in bypassed) for link in state}
-        rows, has_progress = [], cluster.why_unsupported("applied_index") is None
-        for node in cluster.nodes:
-            status, process = statuses[node], cluster.backend.processes[node]
-            faults = [it.fault for it in cluster.injector.active(node) if not isinstance(it.fault, Pause)]
-            address = str(process.plan.external)
-            rows.append(
-                {
-                    "node": node,
-                    "pid": process.pid,
-                    "state": process.state,
-                    "faults": [
-                        fault.state for fault in faults if process.pid or not isinstance(fault, Stop | FailedFsync)
-                    ],
-                    "version": version.name if (version := process.plan.version) else None,
-                    "member": members.get(node),
-                    "role": status.role if status else None,
-                    "term": (status.term or None) if status and cluster.why_unsupported("terms") is None else None,
-                    "leader": status.leader if status and "leader" not in status.inferred else None,
-                    "commit_index": status.commit_index if status and has_progress else None,
-                    "applied_index": status.applied_index if status and has_progress else None,
-                    "http": f"http://{address}" if cluster.backend.system.speaks_http else None,
-                    "address": address,
-                    "folder": str(process.plan.folder),
-                }
-            )
-        recording, prometheus = cluster.backend.recording, self._backend.prometheus
+        rows = [self._node_row(node, statuses[node], members.get(node)) for node in cluster.nodes]
+        recording = self._backend.recording
+        prometheus = self._backend.prometheus
         firing = prometheus.poll_alerts() if prometheus else []
         return {
             "nodes": rows,
@@ -111,7 +95,7 @@ class Commands:
             "waiting": [f"{fault.phrase} {fault.on}" for fault in cluster.injector.waiting()],
             "link_labels": {link: text for link, text in labels.items() if text},
             "groups": groups_of(cluster.nodes, [link for link in state if state[link].cut]),
-            "prometheus": prometheus and str(prometheus),
+            "prometheus": str(prometheus) if prometheus else None,
             "alerts": [
                 {"alert": alert.name, "severity": alert.severity, "words": alert.description} for alert in firing
             ],
@@ -121,12 +105,41 @@ class Commands:
             "log": str(recording.log),
         }
 
+    def _node_row(self, node: str, status: NodeStatus | None, member: str | None) -> dict[str, Any]:
+        """Return a node's entry in the status. A value that the node has not reported is None."""
+        cluster = self._cluster
+        process = self._backend.processes[node]
+        faults = [injection.fault for injection in cluster.injector.active(node)]
+        # The process's state already shows a pause, or the fault that has ended the process.
+        hidden = (Pause,) if process.pid else (Pause, Stop, FailedFsync)
+        has_terms = cluster.why_unsupported("terms") is None
+        has_progress = cluster.why_unsupported("applied_index") is None
+        version = process.plan.version
+        address = str(process.plan.external)
+        return {
+            "node": node,
+            "pid": process.pid,
+            "state": process.state,
+            "faults": [fault.state for fault in faults if not isinstance(fault, hidden)],
+            "version": version.name if version else None,
+            "member": member,
+            "role": status.role if status else None,
+            "term": status.term if status and has_terms and status.term else None,
+            "leader": status.leader if status and "leader" not in status.inferred else None,
+            "commit_index": status.commit_index if status and has_progress else None,
+            "applied_index": status.applied_index if status and has_progress else None,
+            "http": f"http://{address}" if self._backend.system.speaks_http else None,
+            "address": address,
+            "folder": str(process.plan.folder),
+        }
+
     def workload(
         self,
         workload: str | None = None,
         clients: Annotated[int, msgspec.Meta(ge=1, le=64)] = 3,
         rate_per_s: Annotated[float, msgspec.Meta(gt=0, le=10_000)] = 10.0,
     ) -> dict[str, Any]:
+        """Start or replace the background clients, or stop them if `workload` is None."""
         stop = [steps.StopClients()] if self._workload.state()["workload"] else []
         with recording_commands(self._cluster) as commands:
             if workload is None:
@@ -146,7 +159,8 @@ class Commands:
 
     def inject(self, fault: AnyFault) -> dict[str, Any]:
         """Begin a fault, and return its nodes or links. After a power loss, `losses` has each node's lost data."""
-        cluster, first_record = self._cluster, len(self._cluster.timeline)
+        cluster = self._cluster
+        first_record = len(cluster.timeline)
         if isinstance(fault, NodeFault) and not (fault.on or fault.OUTLASTS_RESTART or isinstance(fault, DamagedFile)):
             for node in map(cluster.resolve, fault.named()):
                 if not self._backend.processes.exists(node):
@@ -156,18 +170,22 @@ class Commands:
                 fault = fault.renamed(cluster.resolve)
             targets = cluster.begin(fault)
             commands.append(steps.Inject(_on_targets(fault, targets)))
-        losses = [f"{it.node} {it.phrase}" for it in select(cluster.timeline[first_record:], UnsyncedDataLost)]
-        damaged = "".join(f"{it.node} {it.phrase}" for it in select(cluster.timeline[first_record:], FileDamaged))
-        ends = select(cluster.timeline[first_record:], FaultEnded) if fault.IS_INSTANT else ()
-        affected = {end.hits.unit: end.hits.amount for end in ends if end.hits}
+        records = cluster.timeline[first_record:]
+        losses = [f"{loss.node} {loss.phrase}" for loss in select(records, UnsyncedDataLost)]
+        damaged = "".join(f"{damage.node} {damage.phrase}" for damage in select(records, FileDamaged))
+        affected = {}
+        if fault.IS_INSTANT:
+            affected = {end.hits.unit: end.hits.amount for end in select(records, FaultEnded) if end.hits}
         return {"targets": list(map(str, targets)), "losses": losses, "damaged": damaged, "affected": affected}
 
     def resume(self, node: str | None = None) -> dict[str, Any]:
         """End the pause of a node, or of all nodes."""
         paused = self._backend.blockers().paused
         nodes = paused if node is None else [self._cluster.resolve(node)]
-        if not nodes or nodes[0] not in paused:
-            raise ValueError(f"cannot resume: {f'{nodes[0]} is not' if nodes else 'no node is'} paused")
+        if not nodes:
+            raise ValueError("cannot resume: no node is paused")
+        if nodes[0] not in paused:
+            raise ValueError(f"cannot resume: {nodes[0]} is not paused")
         with recording_commands(self._cluster) as commands:
             commands += [steps.Heal(self._cluster.resume(name), only=Pause.__name__) for name in nodes]
         return {"nodes": nodes}
@@ -192,7 +210,7 @@ class Commands:
             finally:
                 if self._backend.processes.starts[node] > starts:  # A start that fails may be the bug.
                     commands.append(steps.Restart(node, wipe, older, without))
-        events = [f"{it.node} {it.phrase}" for it in select(self._cluster.timeline[first_record:], Triggered)]
+        events = [f"{event.node} {event.phrase}" for event in select(cluster.timeline[first_record:], Triggered)]
         return {"node": node, "is_running": self._backend.processes.exists(node), "triggered": events}
 
     def copy_disk(self, node: str) -> dict[str, Any]:
@@ -218,8 +236,14 @@ class Commands:
 
     def member(self, action: Literal["join", "leave", "transfer", "snapshot"], node: str) -> dict[str, Any]:
         node = self._cluster.resolve(node)
-        requests: dict[str, AdminRequest] = {"join": Join(node), "leave": Leave(node), "transfer": Transfer(node)}
-        target, request = (node, TakeSnapshot()) if action == "snapshot" else ("leader", requests[action])
+        requests: dict[str, AdminRequest] = {
+            "join": Join(node),
+            "leave": Leave(node),
+            "transfer": Transfer(node),
+            "snapshot": TakeSnapshot(),
+        }
+        request = requests[action]
+        target = node if action == "snapshot" else "leader"
         self._backend.require(request.function)
         with recording_commands(self._cluster) as commands:
             operation = self._cluster.client(target).call(request)
@@ -241,12 +265,16 @@ class Commands:
         return operation
 
     def _first_node(self, name: str | None) -> str:
+        """Return the node that gets a request first: the named one, or else the leader, or else any that runs."""
         cluster = self._cluster
         running = [node for node in self._backend.with_clients(cluster.nodes) if cluster.is_running(node)]
-        if name is None and not running:
+        if name is not None:
+            node = cluster.resolve(name)
+        elif running:
+            leader = cluster.leader()
+            node = leader.name if leader is not None else running[0]
+        else:
             raise ValueError("no node is running; resume or restart one")
-        leader = cluster.leader() if name is None else None
-        node = cluster.resolve(name) if name is not None else leader.name if leader is not None else running[0]
         if not self._backend.processes.exists(node):
             raise ValueError(
                 f"{node} is down, so no request was sent; use another node, or start it with: restart {node}"
@@ -255,7 +283,7 @@ class Commands:
 
     def heal(self, node: str | None = None, links: tuple[Link, ...] = (), only: str | None = None) -> dict[str, Any]:
         """End the faults of `node`, or on `links`, or else on all links. `only` names a fault class."""
-        cluster, backend = self._cluster, self._backend
+        cluster = self._cluster
         kind = FAULTS[require_known("fault", only, FAULTS)] if only else Fault
         if node is not None:
             node = cluster.resolve(node)
@@ -265,15 +293,10 @@ class Commands:
             return {"node": node}
         before = cluster.network.state()
         affected = cluster.injector.hits(links or before.keys(), kind)
-        lasting = {
-            link
-            for injection in cluster.injector.active()
-            if isinstance(injection.fault, Strand) and injection.fault.forever
-            for link in injection.targets
-        }
+        lasting = self._links_stranded_forever()
         waiting = [] if links else [fault for fault in cluster.injector.waiting() if isinstance(fault, kind)]
         with recording_commands(cluster) as commands:
-            cluster.injector.heal(cluster.nodes, waiting.__contains__)
+            cluster.injector.heal(cluster.nodes, lambda fault: fault in waiting)
             cluster.network.heal(links or None, kind)
             after = cluster.network.state()
             healed = sorted(link for link in after if after[link] != before[link])
@@ -284,10 +307,17 @@ class Commands:
             "links": list(map(str, healed)),
             "still_faulty": {str(link): str(after[link]) for link in healed if after[link] != UP},
             "still_silent": [str(link) for link in healed if link in lasting and not after[link].stranded],
-            "bypassed": sorted(map(str, backend.links.scan_bypasses().intersection(healed))),
+            "bypassed": sorted(map(str, self._backend.links.scan_bypasses().intersection(healed))),
             "affected": affected,
             "cancelled": [f"{fault.phrase} {fault.on}" for fault in waiting],
         }
+
+    def _links_stranded_forever(self) -> set[Target]:
+        links: set[Target] = set()
+        for injection in self._cluster.injector.active():
+            if isinstance(injection.fault, Strand) and injection.fault.forever:
+                links.update(injection.targets)
+        return links
 
     def down(self, by: str = "a control API client") -> dict[str, Any]:
         """Request shutdown, and return the nodes that will stop."""
@@ -320,4 +350,6 @@ def _reported_members(statuses: Iterable[NodeStatus | None]) -> dict[str, str]:
     """Return the kind of each reported member: ``voter``, ``learner``, or ``yes`` if its kind is unknown."""
     reported = [status for status in statuses if status and "addresses" not in status.inferred]
     members = members_of(reported)
-    return dict.fromkeys(members, "yes") if any("learners" in status.inferred for status in reported) else members
+    if any("learners" in status.inferred for status in reported):
+        return dict.fromkeys(members, "yes")
+    return members

@@ -15,6 +15,7 @@ from bench.core.timeline import FaultBegan, Record, select
 LINE = re.compile(r"(\S+) +(\d+\.\d+) ([A-Z]+) +\S+: (.*)")
 """The first line of a `bench.live.log` record: node, time, level, message."""
 DEFAULT_LEVEL = "INFO"
+"""The level that an event's message leaves out."""
 MAX_EVENTS = 300
 TAIL_BYTES = 64 * 1024
 """Maximum number of bytes read from the end of the log at once."""
@@ -48,7 +49,8 @@ class EventFeed:
             return [event for event in self._events if event.number > number]
 
     def _read_timeline(self) -> Iterator[tuple[float, str, str]]:
-        first, self._read_records = self._read_records, len(self._timeline)
+        first = self._read_records
+        self._read_records = len(self._timeline)
         records = self._timeline[first : self._read_records]
         self._faults |= {began.number: began for began in select(records, FaultBegan)}
         for event in of_timeline(records[-MAX_EVENTS:], self._faults):
@@ -56,11 +58,13 @@ class EventFeed:
 
     def _read_log(self) -> Iterator[tuple[float, str, str]]:
         with self._log.open("rb") as log:
-            log.seek(max(self._read_bytes, log.seek(0, os.SEEK_END) - TAIL_BYTES))
+            size = log.seek(0, os.SEEK_END)
+            log.seek(max(self._read_bytes, size - TAIL_BYTES))
             new = log.read()
             # Leave an incomplete last line for the next read.
             complete = new[: new.rfind(b"\n") + 1]
             self._read_bytes = log.tell() - len(new) + len(complete)
-        for match in filter(None, map(LINE.fullmatch, complete.decode(errors="replace").splitlines())):
-            node, at_s, level, message = match.groups()
-            yield float(at_s), node, message if level == DEFAULT_LEVEL else f"{level}: {message}"
+        for line in complete.decode(errors="replace").splitlines():
+            if match := LINE.fullmatch(line):
+                node, at_s, level, message = match.groups()
+                yield float(at_s), node, message if level == DEFAULT_LEVEL else f"{level}: {message}"

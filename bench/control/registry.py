@@ -104,7 +104,8 @@ def is_taken(name: str) -> bool:
 def running() -> dict[str, RegistryEntry]:
     """Return the running clusters, sorted by name."""
     names = sorted(file.stem for file in (state_folder() / "clusters").glob("*.json"))
-    return {name: entry for name in names if NAME.fullmatch(name) and (entry := look_up(name))}
+    entries = {name: look_up(name) for name in names if NAME.fullmatch(name)}
+    return {name: entry for name, entry in entries.items() if entry is not None}
 
 
 def _file(name: str) -> Path:

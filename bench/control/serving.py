@@ -8,6 +8,8 @@ import signal
 from collections.abc import Callable, Iterator
 from functools import partial
 
+from flask import Blueprint
+
 from bench.control import registry
 from bench.control.api import LoopbackServer, control_app
 from bench.control.commands import Commands
@@ -19,9 +21,12 @@ from bench.runs import store
 from bench.runs.checking import recheck
 from bench.workloads import default_workload
 
-STATUS_TTL_S, PICTURE_TTL_S = 0.4, 1.0
-"""Cache lifetimes for the dashboard. A fault that begins or ends invalidates the status early."""
+STATUS_TTL_S = 0.4
+"""How long the dashboard's status is cached. A fault that begins or ends invalidates it early."""
+PICTURE_TTL_S = 1.0
+"""How long the dashboard's timeline is cached."""
 CHECK_TTL_S = 1.0
+"""How long the result of the dashboard's checks is cached."""
 CHECK_CPU_BUDGET = 0.1
 """The share of a core for checks while a page is open. Each reads the whole run, so they become rarer as it grows."""
 SIGNALS = {signal.SIGINT: "Ctrl-C", signal.SIGTERM: "SIGTERM", signal.SIGHUP: "SIGHUP"}
@@ -55,11 +60,7 @@ def serving(name: str, cluster: LiveCluster, shutdown: Shutdown) -> Iterator[Com
     """Serve the control API and list the cluster in the registry during the block. Call this in `registry.reserved`."""
     token = secrets.token_urlsafe(32)
     commands = Commands(cluster, lambda by: shutdown.put(f"taken down by: {by}"))
-    status = shared(partial(commands.status, scan_bypasses=False), STATUS_TTL_S, lambda: len(cluster.injector.active()))
-    recent = RecentActivity(cluster, {node: cluster.backend.processes[node].plan.trace for node in cluster.nodes})
-    violation = shared(partial(_violation_so_far, cluster), CHECK_TTL_S, cpu_budget=CHECK_CPU_BUDGET)
-    views = cluster_blueprint(status, shared(recent.picture, PICTURE_TTL_S), commands.feed.after, violation)
-    server = LoopbackServer(control_app(token, commands.table, views))
+    server = LoopbackServer(control_app(token, commands.table, _dashboard(cluster, commands)))
     cluster.backend.processes.on_crash = "ignore"
     server.start()
     try:
@@ -71,6 +72,17 @@ def serving(name: str, cluster: LiveCluster, shutdown: Shutdown) -> Iterator[Com
         server.stop()
 
 
+def _dashboard(cluster: LiveCluster, commands: Commands) -> Blueprint:
+    """Return the dashboard's routes, with a cache for each value that all open pages share."""
+    quick_status = partial(commands.status, scan_bypasses=False)
+    status = shared(quick_status, STATUS_TTL_S, version=lambda: len(cluster.injector.active()))
+    traces = {node: cluster.backend.processes[node].plan.trace for node in cluster.nodes}
+    picture = shared(RecentActivity(cluster, traces).picture, PICTURE_TTL_S)
+    violation = shared(partial(_violation_so_far, cluster), CHECK_TTL_S, cpu_budget=CHECK_CPU_BUDGET)
+    return cluster_blueprint(status, picture, commands.feed.after, violation)
+
+
 def _violation_so_far(cluster: LiveCluster) -> Finding | None:
     run = store.read(cluster.backend.recording.folder)
-    return first_violation(recheck(run, default_workload(cluster.backend).all_checks).findings.all)
+    result = recheck(run, default_workload(cluster.backend).all_checks)
+    return first_violation(result.findings.all)

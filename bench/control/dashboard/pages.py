@@ -43,17 +43,22 @@ EventsAfter = Callable[[int], Sequence[tuple[int, float, str, str]]]
 
 
 def shared(
-    compute: Callable[[], T], ttl_s: float, version: Callable[[], int] = int, cpu_budget: float = CPU_BUDGET
+    compute: Callable[[], T], ttl_s: float, version: Callable[[], int] | None = None, cpu_budget: float = CPU_BUDGET
 ) -> Callable[[], T]:
     """Cache `compute` for all open pages: until `version` changes, or for `ttl_s`, or longer if it is expensive."""
-    lock, cached, due_s = threading.Lock(), dict[int, T](), 0.0
+    lock = threading.Lock()
+    cached: dict[int, T] = {}  # The latest value only, by its version.
+    due_s = 0.0
 
     def get() -> T:
         nonlocal cached, due_s
         with lock:
-            if (current := version()) not in cached or time.monotonic() >= due_s:
-                began_s, cached = time.thread_time(), {current: compute()}
-                due_s = time.monotonic() + max(ttl_s, (time.thread_time() - began_s) / cpu_budget)
+            current = version() if version else 0
+            if current not in cached or time.monotonic() >= due_s:
+                began_s = time.thread_time()
+                cached = {current: compute()}
+                cpu_s = time.thread_time() - began_s
+                due_s = time.monotonic() + max(ttl_s, cpu_s / cpu_budget)
             return cached[current]
 
     return get
@@ -86,6 +91,7 @@ def cluster_blueprint(
     events_after: EventsAfter,
     violation: Callable[[], Finding | None],
 ) -> Blueprint:
+    """Return the routes that serve a cluster's data."""
     blueprint = Blueprint("cluster", __name__)
 
     @blueprint.get("/poll")

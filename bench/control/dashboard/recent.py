@@ -66,7 +66,8 @@ class _Trace:
         """Return the records since `at_s`, plus earlier `STATE_EVENTS`."""
         for line in self._new_lines():
             with contextlib.suppress(msgspec.MsgspecError):  # A kill can truncate a line.
-                if (record := _decode(line))["event"] not in IGNORED_EVENTS:
+                record = _decode(line)
+                if record["event"] not in IGNORED_EVENTS:
                     self._records.append(record)
         self._records = [
             record for record in self._records if record["at_s"] >= at_s or record["event"] in STATE_EVENTS
@@ -78,8 +79,19 @@ class _Trace:
         if not self._file.exists() or self._file.stat().st_size == self._read_bytes:
             return []
         with self._file.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as trace:
-            offset, self._read_bytes = self._read_bytes, trace.rfind(b"\n") + 1
-            first = max(offset, trace.rfind(b"\n", 0, max(0, self._read_bytes - TAIL_BYTES)) + 1)
-            state_offsets = sorted(trace.rfind(f'"event":"{event}"'.encode(), offset, first) for event in STATE_EVENTS)
-            lines = [trace[trace.rfind(b"\n", 0, at) + 1 : trace.find(b"\n", at)] for at in state_offsets if at >= 0]
-            return lines + trace[first : self._read_bytes].splitlines()
+            start = self._read_bytes
+            end = _start_of_line(trace, len(trace))
+            self._read_bytes = end
+            tail = max(start, _start_of_line(trace, max(0, end - TAIL_BYTES)))
+            return _latest_state_lines(trace, start, tail) + trace[tail:end].splitlines()
+
+
+def _latest_state_lines(trace: mmap.mmap, start: int, end: int) -> list[bytes]:
+    """Return the last line of each of `STATE_EVENTS` between two offsets, in the order of the trace."""
+    offsets = [trace.rfind(f'"event":"{event}"'.encode(), start, end) for event in STATE_EVENTS]
+    found = sorted(offset for offset in offsets if offset >= 0)
+    return [trace[_start_of_line(trace, offset) : trace.find(b"\n", offset)] for offset in found]
+
+
+def _start_of_line(trace: mmap.mmap, offset: int) -> int:
+    return trace.rfind(b"\n", 0, offset) + 1
