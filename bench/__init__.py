@@ -1,7 +1,7 @@
 """A local test bench for Raft and other replicated systems.
 
-A run opens a cluster, executes a scenario (a Python function) or a case (a fault schedule and a workload), and checks
-the evidence. `bench.core.verdict.Verdict` lists the results.
+A run opens a cluster, executes a scenario (a Python function) or a case (rounds or a fault schedule, with a workload),
+and checks the evidence. `bench.core.verdict.Verdict` lists the results.
 
 * `core`: operations, cases, evidence, verdicts, and the protocol of a backend. Start reading here.
 * `cluster`: the interface of tests, and the ending of every run. `workloads`: what clients send.

@@ -23,9 +23,9 @@ def main() -> None:
             file=sys.stderr,
         )
         sys.exit(2)
-    from bench.commands.main import main
+    from bench.commands import main as commands  # Only now, because it needs the packages.
 
-    main()
+    commands.main()
 
 
 if __name__ == "__main__":

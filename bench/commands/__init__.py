@@ -1,4 +1,19 @@
-"""The commands that `bench.commands.main` lists. Each parses its arguments, calls the bench, and prints the result.
+"""The command line. Each command parses its arguments, calls the bench, and prints the result.
 
-Shared helpers: `options` (arguments), `output` (terminal output), `ci_output` (JSON and JUnit), `errors`.
+`GROUPS` in `main` is the table of all commands, and names the module of each. The command `power-off` is listed with
+the module `faults`, so it is the click command `power_off_command` in `faults.py`.
+
+To add a command:
+
+1. Write the function `NAME_command` in the module of related commands, or in a new one. Declare it with
+   `options.cluster_command` if it acts on a running cluster, or else with `click.command` and an example as its
+   epilog. Its docstring is its `--help`. Raise UserError for a mistake of the user's.
+2. Add its row to `GROUPS`.
+3. Mention it in README.md or docs/. A test checks that, and that the help explains each option.
+
+A command on a running cluster runs in another process than the cluster. It calls `bench.control.client.send_command`,
+which a method of `bench.control.commands.Commands` serves; list a new method in `NAMES` there.
+
+Shared helpers: `options` (arguments), `output` (terminal output), `ci_output` (JSON and JUnit), `errors` (messages and
+exit statuses), `prerequisites` (fetching programs).
 """

@@ -82,14 +82,16 @@ def check_command(
         calls = _read_history(run) if is_file else calls_of(store.find(runs_path(), run).evidence().history)
         for line in history_formats.WRITERS[to](calls):
             click.echo(line)
-    elif is_file and isolation is not None:
-        sys.exit(_check_transactions(run, isolation).exit_status)
+        return
+    if is_file and isolation is not None:
+        verdict = _check_transactions(run, isolation)
     elif is_file:
-        sys.exit(_check_history(run, _find_model(model or "kv"), limit_ms / 1000).exit_status)
+        verdict = _check_history(run, _find_model(model or "kv"), limit_ms / 1000)
     elif model is not None:
         raise UserError(f"--model is for a file with a history, and {run} is not a file")
     else:
-        sys.exit(_check_run(store.find(runs_path(), run), scenarios, system).exit_status)
+        verdict = _check_run(store.find(runs_path(), run), scenarios, system)
+    sys.exit(verdict.exit_status)
 
 
 def _check_run(run: StoredRun, scenarios: Path | None, system: str | None) -> Verdict:
@@ -97,15 +99,18 @@ def _check_run(run: StoredRun, scenarios: Path | None, system: str | None) -> Ve
     if state is RunState.RUNNING and run.manifest.kind is not RunKind.UP:
         raise UserError(f"{run.id} is {terminal.outcome(run)}; check it when it has ended")
     own_checks = _checks_of(scenarios, run.manifest.name) if scenarios else ()
-    own_checks += default_workload(find_system(system)).all_checks if system else ()
+    if system:
+        own_checks += default_workload(find_system(system)).all_checks
     out = console()
     with out.status("checking"):
         result = recheck(run, own_checks)
-    changed = [it for it in result.stored.all if it not in result.findings.all] if result.stored else []
     distinct = distinct_violations(result.findings.all)
     shown = [finding for finding in result.findings.all if not finding.is_secondary or finding in distinct]
-    originally = (f"originally {it.verdict} {it.check}: {it.reason}" for it in changed)
-    print_lines(out, "\n".join(f"  {line}" for line in (*terminal.findings(shown), *originally)))
+    lines = list(terminal.findings(shown))
+    if result.stored:
+        changed = [finding for finding in result.stored.all if finding not in result.findings.all]
+        lines += [f"originally {finding.verdict} {finding.check}: {finding.reason}" for finding in changed]
+    print_lines(out, "\n".join(f"  {line}" for line in lines))
     if run.manifest.machine.code != code_digest():
         print_lines(out, "the run was recorded by another version of the bench")
     comparison = ", same as the stored findings" if result.agrees else f", originally: {terminal.outcome(run)}"
@@ -148,13 +153,15 @@ def _observes_state(call: Call, model: Model) -> bool:
         return is_read
     if call.response not in (None, call.value):
         return True
-    return (state := model.step(model.initial, call)) is ILLEGAL or model.step(state, call) is ILLEGAL
+    state = model.step(model.initial, call)
+    return state is ILLEGAL or model.step(state, call) is ILLEGAL
 
 
 def _check_transactions(file: str, isolation: str) -> Verdict:
     require_known("isolation level", isolation, transactions.LEVELS)
     result = _parse_file(file, lambda text: transactions.check_history(text, isolation))
-    return _print_result(result.verdict, result.reason, (line for it in result.anomalies for line in it.lines()))
+    details = (line for anomaly in result.anomalies for line in anomaly.lines())
+    return _print_result(result.verdict, result.reason, details)
 
 
 def _print_result(verdict: Verdict, reason: str, details: Iterable[str]) -> Verdict:
@@ -171,7 +178,9 @@ def _linearize(calls: list[Call], model: Model, seconds: float) -> Linearizabili
     try:
         with time_limit(seconds + 1):
             result = check_in_one_pass(calls, model) or check_linearizable(calls, model, budget)
-            if result.verdict is not Verdict.VALID or any(_observes_state(it, model) for it in calls if it.known):
+            if result.verdict is not Verdict.VALID:
+                return result
+            if any(_observes_state(call, model) for call in calls if call.known):
                 return result
         reason = "no read succeeded, so no write was checked; add final reads"
     except TimeLimitError:

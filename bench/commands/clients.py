@@ -34,7 +34,8 @@ def get_command(key: str, node: str | None, consistency: str, name: str) -> None
 
     The request passes through the client links, with their faults, and is recorded in the history.
     """
-    click.echo(send_command(name, "get", key=check_key(key), node=node, freshness=CONSISTENCIES[consistency])["value"])
+    read = send_command(name, "get", key=check_key(key), node=node, freshness=CONSISTENCIES[consistency])
+    click.echo(read["value"])
 
 
 # Unknown options are ignored, so that -5 is a value.
@@ -61,7 +62,8 @@ def delete_command(key: str, node: str | None, name: str) -> None:
 
     Returns when a node acknowledges the deletion.
     """
-    click.echo(f"{key} is deleted, {_acknowledged(send_command(name, 'delete', key=check_key(key), node=node))}")
+    deleted = send_command(name, "delete", key=check_key(key), node=node)
+    click.echo(f"{key} is deleted, {_acknowledged(deleted)}")
 
 
 @cluster_command("workload register --clients 5")
@@ -90,7 +92,8 @@ def member_command(action: str, node: str, name: str) -> None:
 
     `up --spare` starts nodes that can join. The command returns when the change is done.
     """
-    click.echo(f"{send_command(name, 'member', action=action, node=node)['node']} {MEMBER_RESULTS[action]}")
+    response = send_command(name, "member", action=action, node=node)
+    click.echo(f"{response['node']} {MEMBER_RESULTS[action]}")
 
 
 def _acknowledged(written: dict[str, object]) -> str:

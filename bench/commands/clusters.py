@@ -63,7 +63,9 @@ def _stop(name: str, options: str) -> None:
         if run.manifest.kind is not RunKind.UP:
             # The process of `run --keep` outlives its cluster.
             return run.state is not RunState.RUNNING
-        return not registry.is_taken(name) or registry.look_up(name) not in (entry, None)
+        if not registry.is_taken(name):
+            return True
+        return registry.look_up(name) not in (entry, None)  # A new cluster has taken the name.
 
     with console().status("stopping and checking"):
         wait_until(has_stopped, f"{name} has stopped (it is safe to kill -9 its process)", DOWN_DEADLINE_S)

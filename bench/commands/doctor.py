@@ -3,6 +3,7 @@
 import platform
 import sys
 from collections.abc import Callable
+from typing import NamedTuple
 
 import click
 from rich.markup import escape
@@ -22,6 +23,14 @@ from faults.network.borrowed import why_no_packet_drops
 from faults.processes import syscall_probe, wall_clock
 
 
+class Row(NamedTuple):
+    """The result of checking one prerequisite."""
+
+    item: str
+    ok: bool
+    detail: str
+
+
 @click.command("doctor", epilog=f"Example: {PROGRAM} doctor --system mydb.toml")
 @system_option
 def doctor_command(system: str | None) -> None:
@@ -29,31 +38,44 @@ def doctor_command(system: str | None) -> None:
 
     The exit status is 2 if a cluster cannot be started; with --system, a cluster of that system.
     """
+    required = _environment()
+    optional = []
+    if system:
+        required += [_system(version) for version in versions_of(system)]
+    else:
+        optional += [_system(name) for name in NAMES]
+    optional += [_probe("Prometheus", find_prometheus), _partitions(), _interceptor(), _clock()]
+
     table = Table(box=None, pad_edge=False)
     for heading in ("item", "", "detail"):
         table.add_column(heading, overflow="fold")
-    rows = [*_environment(), *map(_system, versions_of(system) if system else ())]
-    systems = map(_system, () if system else NAMES)
-    for group, missing_colour in (
-        (rows, "red"),
-        ([*systems, _probe("Prometheus", find_prometheus), _partitions(), _interceptor(), _clock()], "dim"),
-    ):
-        for item, ok, detail in group:
-            mark = "?" if detail.startswith("not checked") else "[green]ok[/]" if ok else f"[{missing_colour}]no[/]"
-            table.add_row(escape(item), mark, escape(detail))
+    for row in required:
+        table.add_row(*_cells(row, missing_colour="red"))
+    for row in optional:
+        table.add_row(*_cells(row, missing_colour="dim"))
     console().print(table)
-    sys.exit(0 if all(ok for _, ok, _ in rows) else 2)
+    sys.exit(0 if all(row.ok for row in required) else 2)
 
 
-def _probe(item: str, find: Callable[[], object]) -> tuple[str, bool, str]:
+def _cells(row: Row, missing_colour: str) -> tuple[str, str, str]:
+    if row.detail.startswith("not checked"):
+        mark = "?"
+    elif row.ok:
+        mark = "[green]ok[/]"
+    else:
+        mark = f"[{missing_colour}]no[/]"
+    return escape(row.item), mark, escape(row.detail)
+
+
+def _probe(item: str, find: Callable[[], object]) -> Row:
     """Return the item's row, with the result of `find` or its error as the detail."""
     try:
-        return item, True, str(find())
+        return Row(item, True, str(find()))
     except UserError as error:
-        return item, False, str(error)
+        return Row(item, False, str(error))
 
 
-def _system(name: str) -> tuple[str, bool, str]:
+def _system(name: str) -> Row:
     with console(stderr=True).status(escape(f"looking for {name}")):
         return _probe(f"system {name}", lambda: find_system(name).installation(lambda _: None))
 
@@ -65,24 +87,24 @@ def _toxiproxy() -> object:
         return f"the first `up` or `run` will fetch it\n{error}"
 
 
-def _interceptor() -> tuple[str, bool, str]:
+def _interceptor() -> Row:
     """Probe the syscall interceptor. Disk faults need it, as do programs whose peer addresses are not configurable."""
     reason = syscall_probe.why_unavailable()
-    return "syscall interceptor (seccomp)", reason is None, reason or "disk and link faults work for any program"
+    return Row("syscall interceptor (seccomp)", reason is None, reason or "disk and link faults work for any program")
 
 
-def _partitions() -> tuple[str, bool, str]:
+def _partitions() -> Row:
     reason = why_no_packet_drops()
     detail = NoPacketDrops(0, reason).effect if reason else "cuts and power losses drop packets"
-    return "real partitions", reason is None, detail
+    return Row("real partitions", reason is None, detail)
 
 
-def _clock() -> tuple[str, bool, str]:
+def _clock() -> Row:
     reason = wall_clock.why_unavailable()
-    return "clock jumps", reason is None, reason or "the wall clock of any program can be moved"
+    return Row("clock jumps", reason is None, reason or "the wall clock of any program can be moved")
 
 
-def _environment() -> list[tuple[str, bool, str]]:
+def _environment() -> list[Row]:
     """Check the folders and variables that `up` and `run` need."""
     return [
         _probe("version", lambda: f"sources {code_digest()[:8]}, Python {platform.python_version()}"),

@@ -30,7 +30,7 @@ def reporting_errors() -> Iterator[None]:
         _print_error(f"{error.format_message().rstrip('.')}{hint}")
         sys.exit(2)
     except KeyboardInterrupt as error:
-        number = next(iter(error.args), signal.SIGINT)
+        number = error.args[0] if error.args else signal.SIGINT
         by = "" if number == signal.SIGINT else f" by {signal.Signals(number).name}"
         # After SIGHUP there may be no terminal to write to.
         with contextlib.suppress(OSError):
@@ -45,7 +45,8 @@ def reporting_errors() -> Iterator[None]:
     except (click.exceptions.Exit, BrokenPipeError):
         raise  # click handles these.
     except Exception as error:  # noqa: BLE001  Python would exit with 1, which means INVALID.
-        if isinstance(error, OSError) and (message := describe_os_error(error)):
+        message = describe_os_error(error) if isinstance(error, OSError) else None
+        if message:
             _print_error(message)
         else:
             traceback.print_exc()
@@ -53,4 +54,5 @@ def reporting_errors() -> Iterator[None]:
 
 
 def _print_error(message: str) -> None:
-    click.echo("\n".join(map(printable, f"bench: {message}".split("\n"))), err=True)
+    lines = f"bench: {message}".split("\n")
+    click.echo("\n".join(printable(line) for line in lines), err=True)

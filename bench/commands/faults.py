@@ -40,7 +40,9 @@ from faults.links import CLIENT, Link, Mode
 from faults.phrases import listed
 
 HEALABLE = {"cut": Cut, "delay": Delay, "limit": Bandwidth, "drop": PacketLoss, "strand": Strand}
+"""The fault for each value of `heal --only`."""
 ALL = "all"
+"""The word for all nodes."""
 
 
 def _one_port(context: click.Context, option: click.Parameter, names: tuple[str, ...]) -> str:
@@ -63,9 +65,11 @@ def _set_trigger(context: click.Context, option: click.Parameter, value: str | N
         return
     if "trigger" in context.meta:
         raise click.UsageError("--before, --after and --on-log are mutually exclusive; choose one")
-    call, _, path = value.partition(" ")
-    is_call = option.name != "on_log"
-    context.meta["trigger"] = Trigger(call, path or "*", option.name == "after") if is_call else Trigger(log=value)
+    if option.name == "on_log":
+        context.meta["trigger"] = Trigger(log=value)
+    else:
+        call, _, path = value.partition(" ")
+        context.meta["trigger"] = Trigger(call, path or "*", option.name == "after")
 
 
 TRIGGERS = [
@@ -89,17 +93,21 @@ def _inject(cluster: str, fault: AnyFault) -> dict[str, Any]:
     elif isinstance(fault, LinkFault):
         click.echo(f"{fault.state}: {', '.join(targets)}")
     else:
-        click.echo(f"{listed(targets)} {'are' if targets[1:] else 'is'} {fault.state}")
+        verb = "are" if len(targets) > 1 else "is"
+        click.echo(f"{listed(targets)} {verb} {fault.state}")
     return response
 
 
 def _print_hits(amounts: Mapping[str, int]) -> None:
     if amounts:
-        click.echo(f"affected by the faults: {listed([counted(amount, unit) for unit, amount in amounts.items()])}")
+        hits = [counted(amount, unit) for unit, amount in amounts.items()]
+        click.echo(f"affected by the faults: {listed(hits)}")
 
 
 def _heal_node(cluster: str, node: str, kind: type[Fault]) -> str:
-    return str(send_command(cluster, "heal", node=node, only=kind.__name__)["node"])
+    """End a node's faults of one kind, and return the node's name."""
+    response = send_command(cluster, "heal", node=node, only=kind.__name__)
+    return str(response["node"])
 
 
 @cluster_command("kill leader --during-fsync", *TRIGGERS)
@@ -130,7 +138,9 @@ def power_off_command(nodes: tuple[str, ...], name: str) -> None:
     The nodes are killed, and each of their files returns to its content at its last sync. Their peers and clients get
     no packet from them, not even a close. `restart` starts a node again.
     """
-    for loss in _inject(name, PowerLoss(tuple(_nodes_that_are_up(name, nodes))))["losses"]:
+    targets = _nodes_that_are_up(name, nodes)
+    response = _inject(name, PowerLoss(tuple(targets)))
+    for loss in response["losses"]:
         click.echo(loss)
 
 
@@ -146,9 +156,18 @@ def pause_command(nodes: tuple[str, ...], name: str) -> None:
 @click.argument("nodes", nargs=-1)
 def resume_command(nodes: tuple[str, ...], name: str) -> None:
     """Resume NODES, or all paused nodes, with SIGCONT."""
-    for node in [None] if nodes in ((), (ALL,)) else _resolved(name, nodes):
-        for resumed in send_command(name, "resume", node=node)["nodes"]:
-            click.echo(f"{resumed} is resumed")
+    if nodes in ((), (ALL,)):
+        _resume(name, None)
+    else:
+        for node in _resolved(name, nodes):
+            _resume(name, node)
+
+
+def _resume(cluster: str, node: str | None) -> None:
+    """Resume a node or, for None, all paused nodes."""
+    response = send_command(cluster, "resume", node=node)
+    for resumed in response["nodes"]:
+        click.echo(f"{resumed} is resumed")
 
 
 @cluster_command("restart n1 --wipe")
@@ -171,13 +190,18 @@ def restart_command(
     if system is not None:
         from bench.commands.prerequisites import fetch_programs  # Slow to import.
 
-        fetch_programs(system := absolute_name(system))
+        system = absolute_name(system)
+        fetch_programs(system)
     for node in _resolved(name, nodes):
         response = send_command(name, "restart", system=system, node=node, wipe=wipe, older=older, without=without)
         for event in response["triggered"]:
             click.echo(f"a fault began when {event}")
-        why_down = "is down again" if response["triggered"] else "did not start; see its log"
-        click.echo(f"{response['node']} {'is restarted' if response['is_running'] else why_down}")
+        if response["is_running"]:
+            click.echo(f"{response['node']} is restarted")
+        elif response["triggered"]:
+            click.echo(f"{response['node']} is down again")
+        else:
+            click.echo(f"{response['node']} did not start; see its log")
 
 
 @cluster_command("disk leader slow 100ms", *TRIGGERS)
@@ -196,11 +220,17 @@ def disk_command(node: str, action: str, latency: int | None, name: str) -> None
     if (action == "slow") != (latency is not None):
         raise click.UsageError("slow takes a latency such as 100ms, and the other actions take none")
     if action == "copy":
-        click.echo(f"the disk of {send_command(name, 'copy-disk', node=node)['node']} is copied")
-    elif latency == 0:
-        click.echo(f"the disk of {_heal_node(name, node, SlowDisk)} is fast again")
+        response = send_command(name, "copy-disk", node=node)
+        click.echo(f"the disk of {response['node']} is copied")
+    elif action == "full":
+        _inject(name, FullDisk(node))
+    elif action == "fail":
+        _inject(name, FailedFsync(node))
+    elif latency:
+        _inject(name, SlowDisk(node, latency))
     else:
-        _inject(name, SlowDisk(node, latency) if latency else FullDisk(node) if action == "full" else FailedFsync(node))
+        healed = _heal_node(name, node, SlowDisk)
+        click.echo(f"the disk of {healed} is fast again")
 
 
 @cluster_command("damage n2 truncate --file '*.wal'")
@@ -212,7 +242,8 @@ def damage_command(node: str, damage: str, file: str, name: str) -> None:
 
     Only a minority of the nodes can be damaged. `restart` starts the node again, which it may refuse.
     """
-    response = send_command(name, "inject", fault=msgspec.to_builtins(DamagedFile(node, Damage(damage), file)))
+    fault = DamagedFile(node, Damage(damage), file)
+    response = send_command(name, "inject", fault=msgspec.to_builtins(fault))
     (node,) = response["targets"]
     if not response["damaged"]:
         raise UserError(f"{node} was killed, but not damaged: no file {file} in its data folder has data; name another")
@@ -243,7 +274,8 @@ def clock_command(node: str, offset: int, name: str) -> None:
     if offset_s:
         _inject(name, ClockJump(node, offset_s))
     else:
-        click.echo(f"the wall clock of {_heal_node(name, node, ClockJump)} is right again")
+        healed = _heal_node(name, node, ClockJump)
+        click.echo(f"the wall clock of {healed} is right again")
 
 
 @cluster_command("isolate leader --mode hold", mode_option, port_option, *TRIGGERS)
@@ -299,7 +331,8 @@ def reset_command(sides: tuple[str, ...], name: str) -> None:
 
     The bytes on their way are lost. During a cut, the nodes see the reset only when it heals.
     """
-    _print_hits(_inject(name, Reset(**_sides(name, sides)))["affected"])
+    response = _inject(name, Reset(**_sides(name, sides)))
+    _print_hits(response["affected"])
 
 
 # Unknown options are ignored, so that -5ms is refused as a negative duration and not as an unknown option.
@@ -356,9 +389,13 @@ def heal_command(sides: tuple[str, ...], only: str | None, name: str) -> None:
         links = _links_between(name, sides)
     elif sides and sides[0] != ALL:
         links = _links_between(name, [sides[0], f"{ALL},{CLIENT}"])
-    response = send_command(name, "heal", links=links, only=only and HEALABLE[only].__name__)
-    healed = [f"{link}{' (bypassed)' * (link in response['bypassed'])}" for link in response["links"]]
-    lines = [f"healed: {', '.join(healed)}"] * bool(healed) + [f"cancelled: {it}" for it in response["cancelled"]]
+    kind = HEALABLE[only].__name__ if only else None
+    response = send_command(name, "heal", links=links, only=kind)
+    lines = []
+    if response["links"]:
+        healed = [f"{link} (bypassed)" if link in response["bypassed"] else link for link in response["links"]]
+        lines.append(f"healed: {', '.join(healed)}")
+    lines += [f"cancelled: {fault}" for fault in response["cancelled"]]
     click.echo("\n".join(lines) or NOTHING_TO_HEAL)
     _print_hits(response["affected"])
     if silent := response["still_silent"]:
@@ -378,7 +415,7 @@ def _names(group: str) -> list[str]:
 
 
 def _resolved(cluster: str, groups: Sequence[str]) -> list[str]:
-    """Return the nodes that the words mean now, before a fault changes who leads. Raises UserError."""
+    """Return the nodes that the words mean now, before a fault changes the leader. Raises UserError."""
     nodes: list[str] = []
     for name in (name for group in groups for name in _names(group)):
         if name == ALL:
@@ -395,7 +432,8 @@ def _nodes_that_are_up(cluster: str, groups: Sequence[str]) -> list[str]:
     names = [name for group in groups for name in _names(group)]
     if len(names) == 1 and ALL not in names:
         return names  # The bench resolves a role itself, and notes it in the timeline.
-    down = [] if "trigger" in click.get_current_context().meta else send_command(cluster, "nodes")["down"]
+    has_trigger = "trigger" in click.get_current_context().meta  # Such a fault can wait for its node to start.
+    down = [] if has_trigger else send_command(cluster, "nodes")["down"]
     nodes = [node for node in _resolved(cluster, names) if node not in down]
     for node in down:
         if node in names or not nodes:
@@ -415,10 +453,11 @@ def _sides(cluster: str, sides: Sequence[str], *, both_ways: bool = True) -> dic
 def _links_between(cluster: str, sides: Sequence[str], *, both_ways: bool = True) -> tuple[Link, ...]:
     if len(sides) > 2:
         raise click.UsageError(f"a link has two sides, not {' '.join(sides)!r}; write a group as n1,n2")
-    near, far = (_resolved(cluster, [side]) for side in sides)
+    near = _resolved(cluster, [sides[0]])
+    far = _resolved(cluster, [sides[1]])
     links = {Link(source, target) for source in near for target in far if source != target}
     if not links:
         raise UserError(f"there is no link from {near[0]} to itself; name two different nodes")
     if both_ways:
-        links = {each for link in links for each in cuts.between(*link)}
+        links = {direction for link in links for direction in cuts.between(*link)}
     return tuple(sorted(links))

@@ -64,10 +64,12 @@ def keep_cluster(cluster: Cluster, finding: Finding) -> int | None:
     assert isinstance(cluster, LiveCluster)
     cluster.injector.keep_on_failure.keep_faults()
     cluster.backend.stop_recording()
-    name, shutdown = f"kept-{os.getpid()}", Shutdown()
+    name = f"kept-{os.getpid()}"
+    shutdown = Shutdown()
     with handled(SIGNALS, shutdown.on_signal), registry.reserved(name), serving(name, cluster, shutdown) as commands:
         _print_instructions(name, commands.status(), finding, cluster.backend.recording.folder)
-        print_last(f"{shutdown.wait()}; checking the run")
+        reason = shutdown.wait()
+        print_last(f"{reason}; checking the run")
     return None if shutdown.signal_number == signal.SIGINT else shutdown.signal_number
 
 

@@ -59,7 +59,7 @@ GROUPS = {
         "measure": ("measure", "Measure failover, start, latency and throughput."),
     },
     "Search": {
-        "explore": ("explore", "Run random fault schedules until one fails."),
+        "explore": ("explore", "Search for bugs by injecting faults under load."),
         "shrink": ("shrink", "Reduce a failing case."),
         "replay": ("replay", "Run a case again and explain it."),
         "bugs": ("bugs", "List the known bugs, or run a seeded one."),
@@ -74,6 +74,7 @@ GROUPS = {
 COMMANDS = {name: module for group in GROUPS.values() for name, (module, _) in group.items()}
 HELP = ["-h", "--help"]
 GC_THRESHOLD = 20_000
+"""The number of new objects between two garbage collections. `main` says why it is above Python's default."""
 
 
 class _LazyGroup(click.Group):
@@ -113,13 +114,18 @@ def cli() -> None:
 
 def _starts_nodes(arguments: Sequence[str]) -> bool:
     match arguments:
-        case [_, *more] if {*HELP, "--detach"} & set(more):
+        case [_, *more] if any(word in HELP or word == "--detach" for word in more):
             return False
         case ["up" | "measure", *_]:
             return True
         case ["run", *more]:
             return "simulated" not in more
     return False
+
+
+def _may_use_bundled_node(arguments: Sequence[str]) -> bool:
+    chooses_system = "--system" in arguments or "--command" in arguments
+    return not chooses_system or any("konsul" in word for word in arguments)
 
 
 def main() -> None:
@@ -131,5 +137,5 @@ def main() -> None:
 
         with reporting_errors():
             # The forkserver imports the node on another core while this process imports the bench.
-            preload(node={"--system", "--command"}.isdisjoint(sys.argv) or "konsul" in " ".join(sys.argv[1:]))
+            preload(node=_may_use_bundled_node(sys.argv[1:]))
     cli(prog_name=PROGRAM)

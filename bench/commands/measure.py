@@ -14,7 +14,7 @@ from bench import PROGRAM
 from bench.commands.options import profile_option, refuse, runs_folder
 from bench.commands.output import console
 from bench.commands.prerequisites import fetch_programs
-from bench.core.case import plan
+from bench.core.case import Plan, plan
 from bench.report.benchmarks import Series, svg
 from bench.runs.benchmarks import FAULTS, MEASUREMENTS, sample_interleaved
 from bench.runs.manifest import this_machine
@@ -38,9 +38,9 @@ def measure_command(
     Each sample comes from a live cluster of three nodes. Samples alternate between systems. Ctrl-C prints the
     results so far. docs/performance.md defines the measurements.
     """
-    if names and not {"failover", "election"} & {*names}:
+    if names and "failover" not in names and "election" not in names:
         refuse("is for failover and election; measure one of them, or leave the option out", "--fault")
-    plans = [plan(max(3, it.nodes), profile=profile, system=it.name) for it in map(find_system, dict.fromkeys(systems))]
+    plans = [_plan_for(system, profile) for system in dict.fromkeys(systems)]
     picture = runs_folder().absolute() / f"measured-{datetime.now(UTC):%Y%m%dT%H%M%SZ}.svg"
     for system in systems:
         server = fetch_programs(system=system)
@@ -59,6 +59,12 @@ def measure_command(
     finally:
         _print(results, picture, as_json)
         picture.write_text(svg(results), encoding="utf-8")
+
+
+def _plan_for(name: str, profile: str) -> Plan:
+    """Return the plan of a cluster of three nodes, or of more if the system needs them."""
+    system = find_system(name)
+    return plan(max(3, system.nodes), profile=profile, system=system.name)
 
 
 def _print(results: list[Series], picture: Path, as_json: bool) -> None:

@@ -26,9 +26,13 @@ VERDICT_COLOURS = {
     Verdict.SKIPPED: "dim",
 }
 ALERT = "bold red"
+"""The style of a firing alert's name."""
 EVENTS_SHOWN = 8
+"""The number of recent events below a table that is kept up to date."""
 PIPE_WIDTH = 200
+"""The width of tables when the output is not a terminal."""
 DEFAULT_WIDTH = 80
+"""The width of the link matrix when the output is not a terminal."""
 UNWRAPPED = ("/", PROGRAM)
 """Prefixes of lines that users copy, which are never wrapped."""
 
@@ -46,7 +50,8 @@ def print_lines(out: Console, lines: str, *, beside: str = "") -> None:
     """
     for line in map(printable, lines.splitlines()):
         text = line.lstrip(" ")
-        head = Text.from_markup(beside) + line[: len(line) - len(text)]
+        indent = line.removesuffix(text)
+        head = Text.from_markup(beside) + indent
         shown = _coloured(text)
         if not out.is_terminal or text.startswith(UNWRAPPED):
             out.print(head + shown, soft_wrap=True)
@@ -79,7 +84,8 @@ def write_report(folder: Path) -> None:
 def _coloured(text: str) -> Text:
     """Colour a leading verdict. Markup would drop a backslash before a bracket, even if it is escaped."""
     word = text.partition(" ")[0]
-    return Text.assemble((word, VERDICT_COLOURS[Verdict(word)] if word in set(Verdict) else ""), text[len(word) :])
+    colour = VERDICT_COLOURS[Verdict(word)] if word in set(Verdict) else ""
+    return Text.assemble((word, colour), text.removeprefix(word))
 
 
 COLUMNS = {
@@ -98,10 +104,26 @@ NUMERIC_COLUMNS = ("pid", "term", "commit", "applied")
 
 def cluster_table(status: Mapping[str, Any], *, with_events: bool = False) -> RenderableType:
     """Render a row per node, then node faults, link faults, firing alerts and, optionally, recent events."""
+    rows = status["nodes"]
+    parts: list[RenderableType] = [_node_table(rows)]
+    parts += [Text(f"{row['node']} runs {row['version']}") for row in rows if row.get("version")]
+    for row in rows:
+        parts += [f"{row['node']} is {fault}" for fault in row.get("faults", ())]
+    parts += [f"waiting: {fault}" for fault in status.get("waiting", ())]
+    parts.append(_Links(status))
+    if status.get("prometheus"):
+        parts.append(f"Prometheus: {status['prometheus']}")
+    parts += [Text.assemble((alert["alert"], ALERT), f": {alert['words']}") for alert in status.get("alerts", ())]
+    if with_events:
+        parts += [_event_line(*event) for event in status["events"][-EVENTS_SHOWN:]]
+    return Group(*parts)
+
+
+def _node_table(rows: Iterable[Mapping[str, Any]]) -> Table:
     table = Table(box=None, pad_edge=False)
     for heading in COLUMNS:
         table.add_column(heading, justify="right" if heading in NUMERIC_COLUMNS else "left", no_wrap=True)
-    for row in status["nodes"]:
+    for row in rows:
         role = role_of(row)
         cells = {
             **row,
@@ -109,13 +131,7 @@ def cluster_table(status: Mapping[str, Any], *, with_events: bool = False) -> Re
             "role": f"[{ROLE_COLOURS.get(role, 'white')}]{escape(role)}[/]",
         }
         table.add_row(*("-" if cells[field] is None else str(cells[field]) for field in COLUMNS.values()))
-    alerts = (Text.assemble((item["alert"], ALERT), f": {item['words']}") for item in status.get("alerts", ()))
-    prometheus = [f"Prometheus: {status['prometheus']}"] if status.get("prometheus") else []
-    events = [_event_line(*item) for item in status["events"][-EVENTS_SHOWN:]] if with_events else []
-    faults = [f"{row['node']} is {fault}" for row in status["nodes"] for fault in row.get("faults", ())]
-    faults += [f"waiting: {fault}" for fault in status.get("waiting", ())]
-    versions = [f"{row['node']} runs {row['version']}" for row in status["nodes"] if row.get("version")]
-    return Group(table, *map(Text, versions), *faults, _Links(status), *prometheus, *alerts, *events)
+    return table
 
 
 def watch(out: Console, statuses: Iterable[Mapping[str, Any]]) -> None:
@@ -142,7 +158,9 @@ def _event_line(at_s: float, subject: str, text: str) -> Text:
 
 def role_of(row: Mapping[str, Any]) -> str:
     """Return the node's role, or its process state if it reported no role."""
-    return str(row["role"] or ("no response" if row["state"] == "running" else row["state"]))
+    if row["role"]:
+        return str(row["role"])
+    return "no response" if row["state"] == "running" else str(row["state"])
 
 
 @dataclass(frozen=True)

@@ -16,6 +16,7 @@ from bench.control.client import find, send_command
 from faults.errors import UserError
 
 POLL_S = 0.2
+"""The pause between two updates of `status --watch` or `logs --follow`."""
 
 
 @cluster_command("status --watch")
@@ -33,7 +34,8 @@ def status_command(view: str | None, name: str) -> None:
         case "page":
             click.echo(entry.page())
             # Other users can read a browser's command line, so it gets a single-use key instead of the token.
-            webbrowser.open(entry.page(send_command(name, "key")["key"]))
+            key = send_command(name, "key")["key"]
+            webbrowser.open(entry.page(key))
         case "leader":
             click.echo(send_command(name, "resolve", node="leader")["node"])
         case "json":
@@ -57,10 +59,17 @@ def _statuses(name: str, entry: registry.RegistryEntry) -> Iterator[dict[str, An
 @click.argument("node", required=False)
 def logs_command(follow: bool, node: str | None, name: str) -> None:
     """Print the logs of all nodes in one stream, or those of NODE."""
-    prefix = f"{send_command(name, 'resolve', node=node)['node']} " if node else ""
-    with Path(send_command(name, "status")["log"]).open() as log:
-        while (line := log.readline()) or (follow and registry.look_up(name)):
-            if not line:
+    prefix = ""
+    if node:
+        resolved = send_command(name, "resolve", node=node)["node"]
+        prefix = f"{resolved} "
+    file = Path(send_command(name, "status")["log"])
+    with file.open() as log:
+        while True:
+            if line := log.readline():
+                if line.startswith(prefix):
+                    click.echo(line, nl=False)
+            elif follow and registry.look_up(name):
                 time.sleep(POLL_S)
-            elif line.startswith(prefix):
-                click.echo(line, nl=False)
+            else:
+                return

@@ -62,8 +62,12 @@ if TYPE_CHECKING:
 OUTPUT_CLOSED = "ended because its output was closed"
 FIRST_WRITE_KEY = "bench-first"
 REPLICATION_DEADLINE_S = 5.0
+"""The wait for the first write to reach another node, after which `up` warns and continues."""
 REFRESH_S = 0.3
+"""The pause between two updates of the table."""
 DETACH_DEADLINE_S = 600
+"""The wait for the background process to register its cluster, after which it is terminated."""
+DETACH_POLL_S = 0.02
 MAX_AUTO_CHECK_BYTES = 16 * 1024 * 1024
 """The most evidence that is checked on exit; checking it takes a few seconds."""
 MAX_AUTO_REPORT_BYTES = 64 * 1024 * 1024
@@ -130,22 +134,36 @@ def up_command(
     state_folder()
     if alerts_faster != 1 and not prometheus:
         raise click.UsageError("--alerts-faster needs Prometheus; add --prometheus")
-    if prometheus and (missing := why_no_prometheus()) is not None:
-        if not detach:  # The background process warns, and its output is shown.
-            print_lines(console(stderr=True), f"bench: running without Prometheus: {missing}")
-        prometheus = False
-    if spare and (reason := find_system(system or BUILT_IN).why_unsupported("join")) is not None:
-        raise click.UsageError(f"--spare is for nodes that may join: {reason}")
-    if flaw and (reason := find_system(system or BUILT_IN).why_unsupported("flaws")) is not None:
-        raise click.UsageError(f"--flaw is for the bundled node: {reason}")
-    settings = Settings().with_patience(patience or find_system(system or BUILT_IN).patience).with_disk(disk)
-    cluster_plan = plan(nodes, spare=spare, profile=profile, settings=settings, system=system or BUILT_IN, flaw=flaw)
+    if prometheus:
+        # With --detach, the background process warns, and its output is shown.
+        prometheus = _has_prometheus(warn=not detach)
+    system = system or BUILT_IN
+    if spare:
+        _require(system, "join", "--spare is for nodes that may join")
+    if flaw:
+        _require(system, "flaws", "--flaw is for the bundled node")
+    settings = Settings().with_patience(patience or find_system(system).patience).with_disk(disk)
+    cluster_plan = plan(nodes, spare=spare, profile=profile, settings=settings, system=system, flaw=flaw)
     if detach:
         _detach(name, cluster_plan.system)
         return
     with registry.reserved(name):
         speedup = alerts_faster if prometheus else None
         _run(cluster_plan, runs, UpOptions(name, detached, full_disk, profile, patience, speedup))
+
+
+def _has_prometheus(*, warn: bool) -> bool:
+    missing = why_no_prometheus()
+    if missing is not None and warn:
+        print_lines(console(stderr=True), f"bench: running without Prometheus: {missing}")
+    return missing is None
+
+
+def _require(system: str, capability: str, problem: str) -> None:
+    """Raise a usage error that begins with `problem` if the system lacks a capability."""
+    reason = find_system(system).why_unsupported(capability)
+    if reason is not None:
+        raise click.UsageError(f"{problem}: {reason}")
 
 
 def _run(cluster_plan: Plan, runs: Path, options: UpOptions) -> None:
@@ -160,14 +178,16 @@ def _run(cluster_plan: Plan, runs: Path, options: UpOptions) -> None:
     for number in SIGNALS:
         if signal.getsignal(number) is not signal.SIG_IGN:  # As under nohup.
             signal.signal(number, shutdown.on_signal)
-    check_unsupported(system := find_system(cluster_plan.system))
+    system = find_system(cluster_plan.system)
+    check_unsupported(system)
     with store.Recording(runs, _manifest(cluster_plan, system, options)) as recording:
         needs = ["full_disk"] if options.full_disk else []
         cluster = LiveCluster(cluster_plan, recording, system=system, server=toxiproxy, needs=needs)
         with contextlib.ExitStack() as exits:
             with out.status(f"starting {len(cluster_plan.nodes)} nodes and Toxiproxy"):
                 exits.enter_context(cluster)
-            print_last(_serve(cluster, options, shutdown, out, fetch_s))
+            reason = _serve(cluster, options, shutdown, out, fetch_s)
+            print_last(reason)
             record_last_state(cluster)
             cluster.injector.end_scenario()
         recording.finish(store.Findings())
@@ -194,7 +214,8 @@ def _manifest(cluster_plan: Plan, system: System, options: UpOptions) -> Manifes
 def _conclude(run: store.StoredRun, system: System) -> None:
     """Check the run and write its report, as far as that is quick, and print the result."""
     if run.evidence_bytes <= MAX_AUTO_CHECK_BYTES:
-        run = by_hand.store_result(run, recheck(run, default_workload(system).all_checks).findings)
+        result = recheck(run, default_workload(system).all_checks)
+        run = by_hand.store_result(run, result.findings)
     print_last("\n".join(map(printable, result_by_hand(run))))
     if run.size_bytes <= MAX_AUTO_REPORT_BYTES:
         write_report(run.folder)
@@ -224,9 +245,11 @@ def _serve(cluster: LiveCluster, options: UpOptions, shutdown: Shutdown, out: Co
     with serving(options.name, cluster, shutdown) as commands:
         try:
             _print_instructions(cluster, options.name, leader, seconds, out)
-            # Without a terminal, print the table once and do not poll the nodes.
             announce = partial(_announce_exits, cluster, out)
-            watch(out, _statuses_until(shutdown, commands, announce) if out.is_terminal else [commands.status()])
+            if out.is_terminal:
+                watch(out, _statuses_until(shutdown, commands, announce))
+            else:
+                watch(out, [commands.status()])  # Print the table once, and do not poll the nodes.
             return shutdown.wait(announce)
         except (BrokenPipeError, SystemExit):  # rich ends the program when its reader is gone.
             return OUTPUT_CLOSED
@@ -247,9 +270,10 @@ def _first_write(cluster: LiveCluster) -> str | None:
     cluster.backend.aim_at(FIRST_WRITE_KEY)
     backend = cluster.backend
     candidates = [cluster.wait_for_leader()] if backend.supports("leader") else backend.with_clients(cluster.nodes)
-    return next(
-        (node for node in candidates if cluster.client(node).put(FIRST_WRITE_KEY, "write").outcome is Outcome.OK), None
-    )
+    for node in candidates:
+        if cluster.client(node).put(FIRST_WRITE_KEY, "write").outcome is Outcome.OK:
+            return node
+    return None
 
 
 def _setup_problems(cluster: LiveCluster, writer: str) -> Iterator[str]:
@@ -261,7 +285,8 @@ def _setup_problems(cluster: LiveCluster, writer: str) -> Iterator[str]:
         try:
             cluster.wait_until(lambda: reader.get(FIRST_WRITE_KEY).value, "replication", REPLICATION_DEADLINE_S)
         except WaitTimeoutError:
-            if not (read := reader.get(FIRST_WRITE_KEY)).ok:
+            read = reader.get(FIRST_WRITE_KEY)
+            if not read.ok:
                 yield f"replication was not verified: {read.node} serves no reads ({read.reason})"
             elif not read.value:
                 problem = f"the cluster does not replicate: {read.node} lacks the write that {writer} acknowledged"
@@ -299,7 +324,8 @@ def _detach(name: str, system: str) -> None:
     """Run this command again in a new session, and return once its cluster is registered, after the first write."""
     # Fetch in the foreground, where the user sees the progress.
     fetch_programs(system=system)
-    argv = [sys.executable, *("--detached" if word == "--detach" else word for word in sys.orig_argv[1:])]
+    arguments = ["--detached" if word == "--detach" else word for word in sys.orig_argv[1:]]
+    argv = [sys.executable, *arguments]
     # An unlinked file needs no cleanup, however the processes end.
     with tempfile.TemporaryFile() as output:
         child = subprocess.Popen(argv, stdin=subprocess.DEVNULL, stdout=output, stderr=output, start_new_session=True)
@@ -334,5 +360,5 @@ def _wait_until_registered(child: subprocess.Popen[bytes], name: str) -> Path | 
             return Path(entry.folder)
         if time.monotonic() > deadline_s:
             child.terminate()
-        time.sleep(0.02)
+        time.sleep(DETACH_POLL_S)
     return None
