@@ -14,8 +14,10 @@ from bench.core.verdict import Finding, Verdict
 
 MAX_RETRY_DELAY_S = 1.0
 """The longest pause after a failed write that still counts as part of an outage. Workload clients pause less."""
-ENOUGH_OPERATIONS, ENOUGH_SHARE = 20, 0.05
-"""Either suffices. A share alone would depend on how fast requests fail during an outage."""
+ENOUGH_OPERATIONS = 20
+"""This many successes suffice. A share alone would depend on how fast requests fail during an outage."""
+ENOUGH_SHARE = 0.05
+"""Fewer successes suffice if they are this share of all operations."""
 
 
 class Gap(NamedTuple):
@@ -36,9 +38,13 @@ def too_few_successes(evidence: Evidence) -> list[Finding]:
     for noun, operations in ("write", writes), ("operation", sent):
         errors = Counter(operation.reason or "no response" for operation in operations if not operation.is_final)
         served = len(operations) - errors.total()
-        if served < ENOUGH_OPERATIONS <= len(operations) and served < ENOUGH_SHARE * len(operations):
-            reason = f"only {served} of {counted(len(operations), noun)} succeeded, so little was checked (most common "
-            reason += f"error: {errors.most_common(1)[0][0]}); check the client, or slow the schedule with --patience"
+        has_enough = served >= ENOUGH_OPERATIONS or served >= ENOUGH_SHARE * len(operations)
+        if len(operations) >= ENOUGH_OPERATIONS and not has_enough:
+            error, _ = errors.most_common(1)[0]
+            reason = (
+                f"only {served} of {counted(len(operations), noun)} succeeded, so little was checked "
+                f"(most common error: {error}); check the client, or slow the schedule with --patience"
+            )
             return [Finding("enough_operations_succeed", Verdict.UNKNOWN, reason)]
     return []
 
@@ -58,10 +64,9 @@ def _gaps(writes: list[Operation], end_s: float) -> Iterator[Gap]:
     """Yield the gaps in each period of demand. A refusal by the state machine counts as an acknowledgement."""
     acknowledged_s = sorted(write.completed_s for write in writes if write.is_final)
     for since_s, until_s in _demand_periods(writes, end_s):
-        within = acknowledged_s[
-            bisect.bisect_right(acknowledged_s, since_s) : bisect.bisect_left(acknowledged_s, until_s)
-        ]
-        boundaries_s = [since_s, *within, until_s]
+        first = bisect.bisect_right(acknowledged_s, since_s)
+        end = bisect.bisect_left(acknowledged_s, until_s)
+        boundaries_s = [since_s, *acknowledged_s[first:end], until_s]
         yield from (Gap(after_s - before_s, before_s) for before_s, after_s in itertools.pairwise(boundaries_s))
 
 
@@ -76,5 +81,6 @@ def _demand_periods(writes: list[Operation], end_s: float) -> list[tuple[float, 
             spans.append((since_s, max(until_s, completed_s)))
         else:
             spans.append((write.invoked_s, completed_s))
-        demand_until_s = max(demand_until_s, completed_s + (0.0 if write.is_final else MAX_RETRY_DELAY_S))
+        retry_delay_s = 0.0 if write.is_final else MAX_RETRY_DELAY_S
+        demand_until_s = max(demand_until_s, completed_s + retry_delay_s)
     return spans

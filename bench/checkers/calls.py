@@ -22,26 +22,40 @@ def violation(check: str, reason: str, *operations: Operation) -> Finding:
     return Finding(check, Verdict.INVALID, reason, operations[-1].completed_s, details).citing(*operations)
 
 
-def as_calls(
-    operations: Iterable[Operation], duplicated: Callable[[Operation], bool] = lambda _: False
-) -> Iterator[Call]:
+def as_calls(operations: Iterable[Operation], duplicated: Callable[[Operation], bool] | None = None) -> Iterator[Call]:
     """Yield a call for each fresh read that succeeded, and for each write that took effect or may have.
 
     A write that the state machine refused has observed the state, and gets the response False. A write that the network
     may have `duplicated` adds a second call of unknown outcome. A call's value is the only argument, or else all.
     """
     for op in operations:
-        request, known = op.request, op.outcome is not Outcome.UNKNOWN
-        is_write = request.access is Access.WRITE
-        if not is_write and not (request.access is Access.FRESH_READ and op.ok):
+        is_write = op.request.access is Access.WRITE
+        is_observed_read = op.request.access is Access.FRESH_READ and op.ok
+        if not is_write and not is_observed_read:
             continue
-        value = arguments[0] if len(arguments := request.arguments) == 1 else arguments or None
-        response, times = op.outcome is not Outcome.FAILED and op.value, (op.invoked_s, op.completed_s)
-        call = Call(op.client, request.function, value, response, *times, None, known, op.modify_index, op)
-        if op.is_final or not known:
+        call = _as_call(op)
+        if op.is_final or not call.known:
             yield call
-        if is_write and duplicated(op):
+        if is_write and duplicated is not None and duplicated(op):
             yield call._replace(client=("again", op.client, op.invoked_s), response=None, known=False, version=None)
+
+
+def _as_call(op: Operation) -> Call:
+    arguments = op.request.arguments
+    value = arguments[0] if len(arguments) == 1 else (arguments or None)
+    response = False if op.outcome is Outcome.FAILED else op.value
+    known = op.outcome is not Outcome.UNKNOWN
+    return Call(
+        op.client,
+        op.request.function,
+        value,
+        response,
+        op.invoked_s,
+        op.completed_s,
+        known=known,
+        version=op.modify_index,
+        source=op,
+    )
 
 
 def describe_call(call: Call) -> str:
@@ -53,13 +67,17 @@ def check_calls(check: str, calls: Sequence[Call], model: Model) -> Finding:
     """Return the finding of the named check: whether calls from `as_calls` are linearizable under the model."""
     if not calls:
         return Finding(check, Verdict.UNKNOWN, "the history has no write or fresh read")
-    result = check_linearizable(calls, model, replace(BUDGET, steps=BUDGET.steps + STEPS_PER_CALL * len(calls)))
-    if (found := result.counterexample) is None:
+    budget = replace(BUDGET, steps=BUDGET.steps + STEPS_PER_CALL * len(calls))
+    result = check_linearizable(calls, model, budget)
+    found = result.counterexample
+    if found is None:
         return Finding(check, result.verdict, result.reason)
-    involved = (call.source for call in (*found.order[-1:], *found.overlapping, found.call))
+    wrong = found.call.source
+    request = wrong.request.describe()
+    response = phrases.outcome(wrong.response, with_result=True)
+    reason = f"not linearizable: no order of the calls lets {wrong.node} respond to {request} with: {response}"
+    involved = (*found.order[-1:], *found.overlapping, found.call)
+    finding = violation(check, reason, *(call.source for call in involved))
     shown = (call for _, section, _ in found.sections() for call in section)
     cited = tuple(Cited(call.source.client, call.invoked_s, found.note_on(call)) for call in shown)
-    wrong, response = found.call.source, phrases.outcome(found.call.source.response, with_result=True)
-    reason = f"not linearizable: no order of the calls lets {wrong.node} respond to {wrong.request.describe()} with: "
-    finding = violation(check, reason + response, *involved)
     return replace(finding, at_s=found.call.completed_s, details=tuple(found.lines(describe_call)), operations=cited)

@@ -4,6 +4,7 @@ import math
 import re
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
+from typing import NamedTuple
 
 from bench.checkers.fault_coverage import bypass_reason
 from bench.core.evidence import Evidence
@@ -24,7 +25,7 @@ from bench.core.timeline import (
     UnsyncedDataLost,
 )
 from bench.core.verdict import Finding, Verdict, distinct_violations
-from faults.kinds import Cut, DamagedFile, DiskLoss, Fault, PowerLoss, Stop
+from faults.kinds import Cut, DamagedFile, DiskLoss, Fault, PowerLoss, Stop, Target
 from faults.links import Link, Mode
 from faults.phrases import describe_links, listed
 
@@ -32,129 +33,202 @@ AFTERMATH_S = 5.0
 """The time, times the patience, for which a fault or a log line counts as recent."""
 HUNG_MARGIN_S = 2.0
 """A client is hung if it waits this much longer than its timeout."""
-MAX_NOTES_OF_A_KIND, MAX_FAULT_NOTES = 3, 5
+MAX_NOTES_OF_A_KIND = 3
+"""The limit for notes on the bench's failures, and for those on the faults at an earlier request."""
+MAX_FAULT_NOTES = 5
+"""The limit for notes on recent faults. A random schedule can have dozens."""
 TOGETHER_S = 0.2
 """Equal faults that end within this time share a note."""
 HOLD_NOTE = "this arose under a hold, which is a stalled proxy and not a partition: it accepts connections and bytes"
 INTERRUPTED = re.compile(r"\bEINTR\b|[Ii]nterrupted system call")
 
 
+class RecentFault(NamedTuple):
+    """A fault with its period on one node or link."""
+
+    fault: Fault
+    period: Period
+
+
 def aftermath_s(evidence: Evidence) -> float:
+    """Return the time for which a fault or a log line counts as recent in this run."""
     return AFTERMATH_S * evidence.settings.patience
 
 
-def recent_faults(
-    evidence: Evidence, nodes: Collection[str], since_s: float, until_s: float
-) -> list[tuple[Fault, Period]]:
+def recent_faults(evidence: Evidence, nodes: Collection[str], since_s: float, until_s: float) -> list[RecentFault]:
     """Return the faults of these nodes, or of all, that were active in the interval or just before. Latest first."""
     since_s -= aftermath_s(evidence) + evidence.restart_s
-    effective = with_lasting_strands(fault_periods(evidence.timeline))
-    periods = (period for period in effective if period.since_s <= until_s and since_s <= period.until_s)
-    own = [(it.fault, it) for it in periods if it.fault and (not nodes or {*nodes} & {*it.nodes})]
-    return sorted(own, key=lambda pair: (-min(pair[1].until_s, until_s), -pair[1].since_s))
+    faults = []
+    for period in with_lasting_strands(fault_periods(evidence.timeline)):
+        is_recent = period.since_s <= until_s and since_s <= period.until_s
+        concerns_nodes = not nodes or any(node in nodes for node in period.nodes)
+        if period.fault and is_recent and concerns_nodes:
+            faults.append(RecentFault(period.fault, period))
+    return sorted(faults, key=lambda recent: (-min(recent.period.until_s, until_s), -recent.period.since_s))
 
 
 def is_announced(entry: Expected, evidence: Evidence, nodes: Collection[str], since_s: float, until_s: float) -> bool:
     """Return whether one of these nodes, or any, had logged the entry's line for an event in this interval.
 
     A line no longer counts once its node has served a client well after it, or has restarted: see `Expected.until`.
+    An entry without a line needs no announcement.
     """
-    lines = [it for it in evidence.records(Logged) if entry.log in it.matches and it.node in (nodes or [it.node])]
+    if not entry.log:
+        return True
+    lines = [line for line in evidence.records(Logged) if entry.log in line.matches and line.at_s <= until_s]
+    if nodes:
+        lines = [line for line in lines if line.node in nodes]
     if entry.until == "restart" or entry.exit is not None:
-        started_s = {it.node: it.at_s for it in evidence.records(Started) if it.at_s < since_s}
-        lines = [it for it in lines if started_s.get(it.node, 0.0) <= it.at_s]
-    history = evidence.history if lines and entry.until == "service" else ()
-    served_s = {op.node: op.invoked_s for op in history if op.ok and op.invoked_s < since_s}
-    return not entry.log or any(served_s.get(it.node, 0) - aftermath_s(evidence) <= it.at_s <= until_s for it in lines)
+        started_s = {start.node: start.at_s for start in evidence.records(Started) if start.at_s < since_s}
+        lines = [line for line in lines if started_s.get(line.node, 0.0) <= line.at_s]
+    served_s: dict[str, float] = {}
+    if lines and entry.until == "service":
+        served_s = {op.node: op.invoked_s for op in evidence.history if op.ok and op.invoked_s < since_s}
+    return any(served_s.get(line.node, 0) - aftermath_s(evidence) <= line.at_s for line in lines)
 
 
 def with_suggestion(finding: Finding, evidence: Evidence, *entries: Expected) -> Finding:
     """Add the line of a description that would declare a crash or an outage expected."""
+    if evidence.expected is None:  # The bundled node has no description.
+        return finding
     line = f"if this is by design, add to the description: expected = [{', '.join(map(str, entries))}]"
-    return finding if evidence.expected is None else replace(finding, advice=(*finding.advice, line))
+    return replace(finding, advice=(*finding.advice, line))
 
 
 def with_consequences(findings: Sequence[Finding], evidence: Evidence) -> list[Finding]:
     """Make an outage of the ending a note on the violation that has led to it. One event gives one finding."""
-    endings_s = {it.since_s for it in evidence.records(RecoveryEnded)}
-    stall = next((it for it in findings if it.verdict is Verdict.OUTAGE and it.since_s in endings_s), None)
-    if stall is None or stall.since_s is None:
+    endings_s = {ended.since_s for ended in evidence.records(RecoveryEnded)}
+    outages = (finding for finding in findings if finding.verdict is Verdict.OUTAGE)
+    stall = next((outage for outage in outages if outage.since_s in endings_s), None)
+    cause = None if stall is None else _cause_of_stall(stall, findings, evidence)
+    if stall is None or cause is None:
         return list(findings)
-    last_round_s = max((it.since_s for it in evidence.records(RoundEnded)), default=0.0)
-    still_exiting = {it.node for it in evidence.records(Exited) if it.at_s >= stall.since_s}
+    linked = []
+    for finding in findings:
+        if finding is cause:
+            linked.append(replace(cause, notes=(f"with all faults healed, {stall.reason}", *cause.notes)))
+        elif finding is stall:
+            linked.append(replace(stall, is_secondary=True))
+        else:
+            linked.append(finding)
+    return linked
 
-    def has_caused_it(it: Finding) -> bool:
-        if it.verdict is Verdict.CRASH:
-            return bool(still_exiting & {*it.nodes})
-        return it.verdict is Verdict.INVALID or (it is not stall and (it.at_s or 0) >= last_round_s)
 
-    if (cause := next(filter(has_caused_it, distinct_violations(findings)), None)) is None:
-        return list(findings)
-    noted = replace(cause, notes=(f"with all faults healed, {stall.reason}", *cause.notes))
-    return [noted if it is cause else replace(it, is_secondary=True) if it is stall else it for it in findings]
+def _cause_of_stall(stall: Finding, findings: Sequence[Finding], evidence: Evidence) -> Finding | None:
+    """Return the violation that explains an outage of the ending.
+
+    That is a proof, a crash of a node that still exits during the ending, or another violation of the last round.
+    """
+    assert stall.since_s is not None
+    last_round_s = max((ended.since_s for ended in evidence.records(RoundEnded)), default=0.0)
+    still_exiting = {exited.node for exited in evidence.records(Exited) if exited.at_s >= stall.since_s}
+    for violation in distinct_violations(findings):
+        if violation.verdict is Verdict.INVALID:
+            return violation
+        if violation.verdict is Verdict.CRASH:
+            if still_exiting.intersection(violation.nodes):
+                return violation
+        elif violation is not stall and (violation.at_s or 0) >= last_round_s:
+            return violation
+    return None
 
 
 def with_notes(finding: Finding, evidence: Evidence) -> Finding:
     """Add to a violation what else had happened to its nodes, and to the bench."""
     if not finding.verdict.is_violation:
         return finding
+    since_s = causes_since_s(finding, evidence)
     at_s = evidence.end_s if finding.at_s is None else finding.at_s
-    interval = causes_since_s(finding, evidence), at_s
-    notes = *_faults(finding, evidence, *interval), *_events(finding, evidence, *interval)
-    return replace(finding, notes=tuple(dict.fromkeys((*notes, *_bench(finding, evidence, at_s), *finding.notes))))
+    notes = (
+        *_recent_fault_notes(finding, evidence, since_s, at_s)[:MAX_FAULT_NOTES],
+        *_earlier_fault_notes(finding, evidence, at_s),
+        *_event_notes(finding, evidence, since_s, at_s),
+        *_bench_notes(finding, evidence, at_s),
+        *finding.notes,
+    )
+    return replace(finding, notes=tuple(dict.fromkeys(notes)))
 
 
 def causes_since_s(finding: Finding, evidence: Evidence) -> float:
     """Return the time from which faults may have led to the violation: a round's start, if the run has rounds."""
-    shown_s, recent_s = finding.since_s or finding.at_s or evidence.end_s, aftermath_s(evidence) + evidence.restart_s
+    shown_s = finding.since_s or finding.at_s or evidence.end_s
     if finding.verdict is Verdict.INVALID:
         shown_s = last_right_s(finding, shown_s)
-    if (failed := likely_round(finding, evidence.records(RoundEnded))) is None:
-        return shown_s - recent_s
+    recent_since_s = shown_s - (aftermath_s(evidence) + evidence.restart_s)
+    suspected_round = likely_round(finding, evidence.records(RoundEnded))
+    if suspected_round is None:
+        return recent_since_s
+    since_s = min(suspected_round.since_s, shown_s)
+    if finding.operations:
+        return since_s
     # A node may fail on its damaged files only once the next round has begun.
-    own = (it for it in fault_periods(evidence.timeline) if it.target in finding.nodes and isinstance(it.fault, Stop))
-    stops_s = [it.since_s for it in own if shown_s - recent_s <= it.until_s <= shown_s and not finding.operations]
-    return min(failed.since_s, shown_s, *stops_s[-1:])
+    stops = [
+        period
+        for period in fault_periods(evidence.timeline)
+        if isinstance(period.fault, Stop)
+        and period.target in finding.nodes
+        and recent_since_s <= period.until_s <= shown_s
+    ]
+    return min(since_s, stops[-1].since_s) if stops else since_s
 
 
-def _faults(finding: Finding, evidence: Evidence, since_s: float, at_s: float) -> Iterator[str]:
-    """Yield the active faults, the latest of each kind, each node's latest stop, and every loss of synced data."""
+def _recent_fault_notes(finding: Finding, evidence: Evidence, since_s: float, at_s: float) -> list[str]:
+    """Describe the active faults, the latest of each kind, and each node's latest stop."""
     nodes = finding.nodes if finding.verdict is Verdict.CRASH else ()  # Any node can cause the other results.
-    began_s, notes = at_s if finding.since_s is None else finding.since_s, dict[str, str]()
-    recent = [pair for pair in recent_faults(evidence, nodes, since_s, at_s) if pair[1].until_s >= since_s]
-    stopped: list[object] = []
-    for fault, period in recent:
-        until_s = min(period.until_s, at_s) - TOGETHER_S
-        alike = (it for _, it in recent if it.state == fault.state and it.since_s <= period.until_s)
-        targets = [*dict.fromkeys(it.target for it in alike if it.until_s >= until_s)]
-        links = sorted(it for it in targets if isinstance(it, Link))
+    began_s = at_s if finding.since_s is None else finding.since_s
+    faults = [recent for recent in recent_faults(evidence, nodes, since_s, at_s) if recent.period.until_s >= since_s]
+    notes: dict[str, str] = {}  # Notes under the key of a fault's kind exclude each other.
+    stopped: list[Target] = []
+    for fault, period in faults:
+        targets = _targets_in_same_state(period, faults, at_s)
+        links = sorted(target for target in targets if isinstance(target, Link))
         subject = describe_links(links) or listed(sorted(map(str, targets)))
-        state, gap_s = f"{subject} {'were' if targets[1:] else 'was'} {fault.state}", began_s - period.until_s
+        verb = "were" if len(targets) > 1 else "was"
+        state = f"{subject} {verb} {fault.state}"
+        gap_s = began_s - period.until_s
         if fault.IS_INSTANT:
             notes.setdefault(fault.kind, f"at {period.since_s:.4f} {state}")
         elif gap_s < 0:
-            if notes.setdefault(fault.kind, note := f"while {state}") != note and period.until_s >= at_s:
+            note = f"while {state}"
+            if fault.kind not in notes:
+                notes[fault.kind] = note
+            elif notes[fault.kind] != note and period.until_s >= at_s:
                 notes[note] = note
         elif not isinstance(fault, Stop):
-            late = ", so a call or message may still have been waiting" * (gap_s < fault.delay_s)
-            notes.setdefault(fault.kind, f"{state} until {gap_s:.1f} s before{late}")
+            note = f"{state} until {gap_s:.1f} s before"
+            if gap_s < fault.delay_s:
+                note += ", so a call or message may still have been waiting"
+            notes.setdefault(fault.kind, note)
         elif period.target not in stopped:
-            what = f"the power loss of {subject}" if isinstance(fault, PowerLoss) else state
-            notes[state] = f"{gap_s:.1f} s after {what}"
+            event = f"the power loss of {subject}" if isinstance(fault, PowerLoss) else state
+            notes[state] = f"{gap_s:.1f} s after {event}"
             stopped += targets
-    yield from list(notes.values())[:MAX_FAULT_NOTES]
-    if finding.verdict is Verdict.INVALID and (sent_s := last_right_s(finding, at_s)) < at_s - AFTERMATH_S:
-        then = active_faults(evidence, sent_s)[:MAX_NOTES_OF_A_KIND]
-        yield from (f"at the request of {sent_s:.4f}: {line}" for line in then)
-    for it in fault_periods(evidence.timeline):
-        if isinstance(it.fault, DiskLoss | DamagedFile) and it.since_s <= at_s:
-            yield f"at {it.since_s:.4f} {it.target} was {it.state}; Raft assumes that synced data survives"
+    return list(notes.values())
 
 
-def _events(finding: Finding, evidence: Evidence, since_s: float, at_s: float) -> Iterator[str]:
-    """Yield the last record of each kind that may be a cause, preferring those of the finding's nodes."""
-    losses = [it for it in evidence.records(UnsyncedDataLost) if it.loss.lost_bytes or it.loss.undone]
-    lines = [it for it in evidence.records(Logged) if not it.panic]
+def _targets_in_same_state(period: Period, faults: Sequence[RecentFault], at_s: float) -> list[Target]:
+    """Return the targets that were in the period's state at about its end, or at `at_s` if that is earlier."""
+    until_s = min(period.until_s, at_s) - TOGETHER_S
+    alike = (recent.period for recent in faults if recent.period.state == period.state)
+    targets = (other.target for other in alike if other.since_s <= period.until_s and other.until_s >= until_s)
+    return list(dict.fromkeys(targets))
+
+
+def _earlier_fault_notes(finding: Finding, evidence: Evidence, at_s: float) -> Iterator[str]:
+    """Describe the faults at a proof's earlier request, if that was long before, and every loss of synced data."""
+    sent_s = last_right_s(finding, at_s)
+    if finding.verdict is Verdict.INVALID and sent_s < at_s - AFTERMATH_S:
+        for line in active_faults(evidence, sent_s)[:MAX_NOTES_OF_A_KIND]:
+            yield f"at the request of {sent_s:.4f}: {line}"
+    for period in fault_periods(evidence.timeline):
+        if isinstance(period.fault, DiskLoss | DamagedFile) and period.since_s <= at_s:
+            yield f"at {period.since_s:.4f} {period.target} was {period.state}; Raft assumes that synced data survives"
+
+
+def _event_notes(finding: Finding, evidence: Evidence, since_s: float, at_s: float) -> Iterator[str]:
+    """Describe the last record of each kind that may be a cause, preferring those of the finding's nodes."""
+    losses = [record for record in evidence.records(UnsyncedDataLost) if record.loss.lost_bytes or record.loss.undone]
+    lines = [logged for logged in evidence.records(Logged) if not logged.panic]
     for records, template in (
         (list(evidence.records(Triggered)), "a fault began at {:.4f}, when {} {}"),
         (losses, "in the power loss at {:.4f} {} {}"),
@@ -162,9 +236,11 @@ def _events(finding: Finding, evidence: Evidence, since_s: float, at_s: float) -
         (list(evidence.records(Evicted)), "at {:.4f} {} {}"),
         (list(evidence.records(PortTaken)), "at {:.4f} {} {}"),
     ):
-        earlier = [it for it in records if since_s <= it.at_s <= at_s]
-        own = [it for it in earlier if it.node in finding.nodes]
-        for last in (own if own or finding.verdict is Verdict.CRASH else earlier)[-1:]:
+        earlier = [record for record in records if since_s <= record.at_s <= at_s]
+        own = [record for record in earlier if record.node in finding.nodes]
+        relevant = own if own or finding.verdict is Verdict.CRASH else earlier
+        if relevant:
+            last = relevant[-1]
             yield template.format(last.at_s, last.node, last.phrase)
 
 
@@ -174,11 +250,14 @@ def _arose_under_hold(finding: Finding, evidence: Evidence, at_s: float) -> bool
     return any(isinstance(fault, Cut) and fault.mode is Mode.HOLD for fault in faults)
 
 
-def _bench(finding: Finding, evidence: Evidence, at_s: float) -> Iterator[str]:
+def _bench_notes(finding: Finding, evidence: Evidence, at_s: float) -> Iterator[str]:
+    """Describe the ways in which the bench, the machine or a client may have contributed."""
     # The bench notices its own failure only afterwards.
-    failures = [it for it in evidence.records(BenchFailed) if it.at_s <= at_s + AFTERMATH_S]
-    yield from (f"at {it.at_s:.4f} {it.detail}" for it in failures[-MAX_NOTES_OF_A_KIND:])
-    loads = [it for it in evidence.records(Overloaded) if (finding.since_s or at_s) - AFTERMATH_S <= it.at_s <= at_s]
+    failures = [failure for failure in evidence.records(BenchFailed) if failure.at_s <= at_s + AFTERMATH_S]
+    for failure in failures[-MAX_NOTES_OF_A_KIND:]:
+        yield f"at {failure.at_s:.4f} {failure.detail}"
+    since_s = (finding.since_s or at_s) - AFTERMATH_S
+    loads = [load for load in evidence.records(Overloaded) if since_s <= load.at_s <= at_s]
     if loads and finding.verdict is Verdict.OUTAGE:
         yield f"the machine had a load average of {loads[-1].load_per_core:.0f} per core; replay when it is idle"
     if bypass := bypass_reason(evidence):
@@ -190,5 +269,7 @@ def _bench(finding: Finding, evidence: Evidence, at_s: float) -> Iterator[str]:
         yield "the bench's interception may have caused that EINTR; install signal handlers with SA_RESTART"
     timeout_s = evidence.settings.client_timeout_s
     pending = (op for op in evidence.history if math.isinf(op.completed_s))
-    for op in [op for op in pending if op.invoked_s + timeout_s + HUNG_MARGIN_S < at_s][:1]:
-        yield f"client {op.client} waited for {op.node} past its timeout of {timeout_s:g} s; set it on the connection"
+    hung = next((op for op in pending if op.invoked_s + timeout_s + HUNG_MARGIN_S < at_s), None)
+    if hung is not None:
+        waited = f"client {hung.client} waited for {hung.node} past its timeout of {timeout_s:g} s"
+        yield f"{waited}; set it on the connection"

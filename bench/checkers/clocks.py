@@ -23,7 +23,8 @@ def drift_is_bounded(rates: Collection[float]) -> bool:
 def drift_bounded_until_s(evidence: Evidence) -> float:
     """Return when clock drift first exceeded the bound, or infinity."""
     spread = evidence.settings.clock_spread
-    drifts = [(it, it.fault.rate) for it in fault_periods(evidence.timeline) if isinstance(it.fault, ClockDrift)]
+    periods = fault_periods(evidence.timeline)
+    drifts = [(period, period.fault.rate) for period in periods if isinstance(period.fault, ClockDrift)]
     for began, _ in drifts:
         rates = [rate for period, rate in drifts if period.since_s <= began.since_s <= period.until_s]
         if not drift_is_bounded((1 - spread, 1 + spread, *rates)):

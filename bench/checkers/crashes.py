@@ -6,13 +6,13 @@ does.
 
 import re
 from dataclasses import replace
-from typing import Literal
+from typing import Literal, NamedTuple
 
 from bench.checkers.circumstances import aftermath_s, is_announced, recent_faults, with_suggestion
-from bench.checkers.logs import ERROR, MEMORY_BUGS, LogPatterns, error_pattern, readable
+from bench.checkers.logs import ERROR, MAX_SHOWN_CHARS, MEMORY_BUGS, LogPatterns, error_pattern, readable
 from bench.core.evidence import Evidence
 from bench.core.expected import FAULT_KINDS, Expected
-from bench.core.periods import fault_periods
+from bench.core.periods import Period, fault_periods
 from bench.core.phrases import counted
 from bench.core.roster import Roster
 from bench.core.timeline import Exit, Logged, PortTaken, ShutDown, Started, Stopped
@@ -21,15 +21,33 @@ from faults.kinds import DamagedFile, DiskLoss, FailedFsync, FullDisk, NoMemory
 
 CHECK = "no_node_crashes"
 SIGNALS = {-4: "SIGILL", -6: "SIGABRT", -7: "SIGBUS", -8: "SIGFPE", -9: "SIGKILL", -11: "SIGSEGV"}
-BUG_STATUSES = (None, -7, -11, 128 + 7, 128 + 11)
-"""An exception in a simulated node, SIGBUS and SIGSEGV. A shell reports a signal as 128 plus its number."""
+SHELL_OFFSET = 128
+"""A shell reports a signal as this plus the signal's number."""
+BUG_STATUSES = (None, -7, -11, SHELL_OFFSET + 7, SHELL_OFFSET + 11)
+"""An exception in a simulated node, SIGBUS and SIGSEGV."""
 GO_BUGS = r"(?<!fatal )runtime error: |fatal error: (concurrent|sync: |stack overflow|all goroutines)"
 BUG_LINES = re.compile(rf"{MEMORY_BUGS}|{GO_BUGS}|SIGSEGV|SIGBUS|Segmentation fault")
 """Go and the JVM catch those signals, and exit with another status."""
 MAX_LAST_LINES = 5
+"""The lines at the end of a process's output that may explain its exit. Earlier errors did not stop it."""
 MAX_DETAILS_OF_REPEATS = 10
+"""The lines that later crashes of the same kind may add to the first one's finding."""
+LATE_LINES_S = 1.0
+"""The last lines of a process may reach the bench this long after its exit."""
 CAUSE = re.compile(r"Caused by: |[\w.]+(Error|Exception)(: |$)")
 """The innermost exception of Java or Python says more than the errors that follow it."""
+
+
+class _Summary(NamedTuple):
+    """The words for one crash."""
+
+    kind: str
+    """The finding's rule, which is the same whenever the crash repeats."""
+    phrase: str
+    """The reason, worded to follow the node's name."""
+    details: tuple[str, ...] = ()
+    pattern: str = ""
+    """A regular expression for the line that names the crash, if there is one."""
 
 
 def crashes(evidence: Evidence) -> list[Finding]:
@@ -37,69 +55,132 @@ def crashes(evidence: Evidence) -> list[Finding]:
     expected: list[str] = []
     found: dict[str, list[Finding]] = {}
     for panics, end in _incidents(evidence):
-        panics.sort(key=lambda it: not BUG_LINES.search(it.line))  # The first one names the crash.
-        events: list[Logged | Exit] = [*panics, end] if isinstance(end, Exit) else [*panics]
-        rules = {it: (end and _by_default(it, end, panics, evidence)) or _declared(it, evidence) for it in events}
-        expected += filter(None, dict.fromkeys(rules.values()))
+        panics.sort(key=lambda panic: not BUG_LINES.search(panic.line))  # The first one names the crash.
+        events: list[Logged | Exit] = list(panics)
+        if isinstance(end, Exit):
+            events.append(end)
+        rules = {event: _matching_rule(event, end, panics, evidence) for event in events}
+        expected += [rule for rule in dict.fromkeys(rules.values()) if rule]
         if unexpected := [event for event, rule in rules.items() if not rule]:
             finding = _crash(unexpected, evidence)
             found.setdefault(finding.rule, []).append(finding)
-    starts = len(list(evidence.records(Started)))
-    none = passed(CHECK, starts, f"no crash in {counted(starts, 'process', 'processes')}", "no node was started")
-    first, *others = [_with_repeats(*alike) for alike in found.values()] or [none]
+    findings = [_with_repeats(*alike) for alike in found.values()]
+    if not findings:
+        starts = len(list(evidence.records(Started)))
+        reason = f"no crash in {counted(starts, 'process', 'processes')}"
+        findings.append(passed(CHECK, starts, reason, "no node was started"))
+    first, *others = findings
     return [replace(first, expected=tuple(expected)), *others]
 
 
 def is_crash(exited: Exit, evidence: Evidence) -> bool:
     """Return whether the exit is expected neither by default nor by the description."""
-    return not (_by_default(exited, exited, [], evidence) or _declared(exited, evidence))
+    return not _matching_rule(exited, exited, [], evidence)
 
 
 def _incidents(evidence: Evidence) -> list[tuple[list[Logged], Stopped | None]]:
     """Return each exit or kill with the panics that its process logged just before, and every other panic by itself."""
-    panics, incidents = [it for it in evidence.records(Logged) if it.panic], []
+    panics = [logged for logged in evidence.records(Logged) if logged.panic]
+    incidents: list[tuple[list[Logged], Stopped | None]] = []
     for end in evidence.records(Stopped):
-        if not (isinstance(end, ShutDown) and end.is_clean):
-            recent = (it for it in panics if it.node == end.node and it.at_s >= end.at_s - aftermath_s(evidence))
-            own = [it for it in recent if _started_s(it, evidence) == _started_s(end, evidence)]
-            panics = [it for it in panics if it not in own]
-            if own or isinstance(end, Exit):
-                incidents.append((own, end))
-    return [*incidents, *(([panic], None) for panic in panics)]
+        if isinstance(end, ShutDown) and end.is_clean:
+            continue
+        own = [panic for panic in panics if _belongs_to(panic, end, evidence)]
+        panics = [panic for panic in panics if panic not in own]
+        if own or isinstance(end, Exit):
+            incidents.append((own, end))
+    incidents += [([panic], None) for panic in panics]
+    return incidents
+
+
+def _belongs_to(panic: Logged, end: Stopped, evidence: Evidence) -> bool:
+    """Return whether the process that ended logged the panic, and at most shortly before its end."""
+    if panic.node != end.node or panic.at_s < end.at_s - aftermath_s(evidence):
+        return False
+    return _started_s(panic, evidence) == _started_s(end, evidence)
 
 
 def _started_s(event: Stopped | Logged, evidence: Evidence) -> float:
-    starts_s = (it.at_s for it in evidence.records(Started) if it.node == event.node and it.at_s <= event.at_s)
-    return max(starts_s, default=0.0)
+    """Return the time at which the event's process started."""
+    starts_s = (start.at_s for start in evidence.records(Started) if start.node == event.node)
+    return max((at_s for at_s in starts_s if at_s <= event.at_s), default=0.0)
+
+
+def _matching_rule(event: Logged | Exit, end: Stopped | None, panics: list[Logged], evidence: Evidence) -> str:
+    """Return the default rule or the description's entry by which one event of an incident is expected, or ""."""
+    if end is None:
+        return _declared(event, evidence)
+    return _by_default(event, end, panics, evidence) or _declared(event, evidence)
 
 
 def _by_default(event: Logged | Exit, end: Stopped, panics: list[Logged], evidence: Evidence) -> str:
     """Return the rule by which any system may exit like this, even with a panic as its last output, or ""."""
     # The bench may kill a process between its panic and its exit. The panic must then fall within the fault.
     exited = end if isinstance(end, Exit) else Exit(event.at_s, end.node, exit_code=1)
-    output = "\n".join([exited.printed, *(panic.line for panic in panics)])
-    if exited.exit_code in BUG_STATUSES or BUG_LINES.search(output) or _status(exited) == "hang":
+    if _is_always_a_bug(exited, panics):
         return ""
-    if _lost_its_port(exited, evidence) or (exited.at_first_start and not panics and exited.exit_code not in SIGNALS):
+    refused_to_start = exited.at_first_start and not panics and exited.exit_code not in SIGNALS
+    if refused_to_start or _lost_its_port(exited, evidence):
         return "a start that failed"  # That makes the run UNKNOWN: the description or the machine needs a change.
-    roster = Roster.of(evidence)
     if isinstance(end, Exit) and not panics and not evidence.traces:  # The bundled node keeps running.
+        roster = Roster.of(evidence)
         if roster.was_removed(exited.node, exited.at_s):
             return "an exit of a node that was removed"
         if exited.exit_code == 0 and roster.was_asked_to_leave(exited.node, exited.at_s):
             return "a clean exit of a node that was asked to leave"
-    own = [it for it in fault_periods(evidence.timeline) if it.target == exited.node and it.since_s <= event.at_s]
-    own = [it for it in own if it.hits is None or it.hits.amount]
-    for period in (it for it in own if isinstance(it.fault, FullDisk | FailedFsync | NoMemory)):
-        has_met_it = _started_s(exited, evidence) <= period.since_s
-        if exited.at_s <= period.until_s + has_met_it * aftermath_s(evidence):
-            return "an exit during the node's own disk or memory fault"
-    for loss in [it.fault for it in own if isinstance(it.fault, DamagedFile | DiskLoss)][-1:]:
-        settled_s = _started_s(exited, evidence) + aftermath_s(evidence)
-        served = (op for op in evidence.history if op.ok and settled_s < op.invoked_s < exited.at_s)
-        if (isinstance(loss, DamagedFile) or loss.without) and all(op.node != exited.node for op in served):
-            return "an exit of a node with damaged or missing files"
+    own_faults = _faults_that_hit(exited.node, event.at_s, evidence)
+    if _is_during_resource_fault(exited, own_faults, evidence):
+        return "an exit during the node's own disk or memory fault"
+    if _has_unusable_files(exited, own_faults, evidence):
+        return "an exit of a node with damaged or missing files"
     return ""
+
+
+def _is_always_a_bug(exited: Exit, panics: list[Logged]) -> bool:
+    """Return whether the process hung or had an error, such as a segmentation fault, that no fault justifies."""
+    if exited.exit_code in BUG_STATUSES or _status(exited) == "hang":
+        return True
+    output = "\n".join([exited.printed, *(panic.line for panic in panics)])
+    return BUG_LINES.search(output) is not None
+
+
+def _faults_that_hit(node: str, until_s: float, evidence: Evidence) -> list[Period]:
+    """Return the periods of the node's faults that had begun by then, except those that are known to have missed."""
+    own = [period for period in fault_periods(evidence.timeline) if period.target == node]
+    return [period for period in own if period.since_s <= until_s and (period.hits is None or period.hits.amount)]
+
+
+def _is_during_resource_fault(exited: Exit, own_faults: list[Period], evidence: Evidence) -> bool:
+    """Return whether the node exited while its disk failed or its memory was short.
+
+    A process that was already running when the fault began may also exit shortly after its end.
+    """
+    for period in own_faults:
+        if not isinstance(period.fault, FullDisk | FailedFsync | NoMemory):
+            continue
+        until_s = period.until_s
+        if _started_s(exited, evidence) <= period.since_s:
+            until_s += aftermath_s(evidence)
+        if exited.at_s <= until_s:
+            return True
+    return False
+
+
+def _has_unusable_files(exited: Exit, own_faults: list[Period], evidence: Evidence) -> bool:
+    """Return whether the node's last loss of data left damaged or partial files, and its process never settled.
+
+    A process has settled once it has served a client well after its start.
+    """
+    losses = [period.fault for period in own_faults if isinstance(period.fault, DamagedFile | DiskLoss)]
+    if not losses:
+        return False
+    last = losses[-1]
+    if isinstance(last, DiskLoss) and not last.without:
+        return False
+    settled_s = _started_s(exited, evidence) + aftermath_s(evidence)
+    return not any(
+        op.ok and op.node == exited.node and settled_s < op.invoked_s < exited.at_s for op in evidence.history
+    )
 
 
 def _lost_its_port(exited: Exit, evidence: Evidence) -> bool:
@@ -115,13 +196,14 @@ def _lost_its_port(exited: Exit, evidence: Evidence) -> bool:
 
 def _declared(event: Exit | Logged, evidence: Evidence) -> str:
     """Return the first entry of the description that matches, or ""."""
-    if isinstance(event, Logged):
-        entries = [it for it in evidence.expected or () if it.exit is None and it.outage is None]
-        entries = [it for it in entries if it.log in event.matches]
-    else:
-        entries = [it for it in evidence.expected or () if it.exit == _status(event)]
-        entries = [entry for entry in entries if _has_logged(entry, event, evidence)]
-    return next((str(it) for it in entries if it.fault in ("", *_fault_kinds(event, evidence))), "")
+    for entry in evidence.expected or ():
+        if isinstance(event, Logged):
+            matches = entry.exit is None and entry.outage is None and entry.log in event.matches
+        else:
+            matches = entry.exit == _status(event) and _has_logged(entry, event, evidence)
+        if matches and (not entry.fault or entry.fault in _fault_kinds(event, evidence)):
+            return str(entry)
+    return ""
 
 
 def _has_logged(entry: Expected, exited: Exit, evidence: Evidence) -> bool:
@@ -129,8 +211,7 @@ def _has_logged(entry: Expected, exited: Exit, evidence: Evidence) -> bool:
     error = LogPatterns().search(_last_error(exited), [entry.log])
     if error and error.expected:
         return True
-    # The last lines of a process may reach the bench after its exit.
-    return is_announced(entry, evidence, [exited.node], exited.at_s, exited.at_s + 1)
+    return is_announced(entry, evidence, [exited.node], exited.at_s, exited.at_s + LATE_LINES_S)
 
 
 def _status(exited: Exit) -> int | Literal["hang"] | None:
@@ -139,37 +220,53 @@ def _status(exited: Exit) -> int | Literal["hang"] | None:
 
 def _fault_kinds(event: Exit | Logged, evidence: Evidence) -> list[str]:
     """Return the kinds of the node's recent faults. A shutdown concerns only the process that it stops."""
-    started_s, recent = _started_s(event, evidence), recent_faults(evidence, [event.node], event.at_s, event.at_s)
+    started_s = _started_s(event, evidence)
+    recent = recent_faults(evidence, [event.node], event.at_s, event.at_s)
     kinds = [fault.kind for fault, period in recent if fault.kind != "shutdown" or started_s <= period.since_s]
     return sorted(kinds, key=lambda kind: kind == "cut")  # Most rounds cut links, so another fault says more.
 
 
 def _crash(events: list[Logged | Exit], evidence: Evidence) -> Finding:
     """Return the finding for a panic, an exit, or panics and then an exit."""
-    first, last = events[0], events[-1]
-    logged = [_message(it.line) for it in events if isinstance(it, Logged)]
-    details = [f"logged: {line}" for line in logged[1:] if line not in logged[0]]
-    entries = [Expected(log=it.panic) for it in events if isinstance(it, Logged)]
-    kind = phrase = ""
-    if isinstance(last, Exit):
-        kind, phrase = _describe(last)
-        if (status := _status(last)) is not None:
-            pattern = entries[0].log if entries else ""
-            error = _last_error(last)
-            if first is last and error:
-                pattern = error_pattern(error)
-                kind += f", {_as_name(pattern)}"
-                phrase += f" after it logged: {_message(error)}"
-            elif first is last:
-                output = last.printed.splitlines()[-MAX_LAST_LINES:]
-                details += [f"last output: {_message(line.strip())}" for line in output]
-            fault = next((kind for kind in _fault_kinds(last, evidence) if kind in FAULT_KINDS), "")
-            entries.append(Expected(exit=status, log=pattern, fault=fault))
-    if isinstance(first, Logged):
-        kind = _as_name(first.panic)
-        phrase = f"{phrase}{' after it ' * bool(phrase)}logged: {logged[0]}"
-    finding = Finding(CHECK, Verdict.CRASH, f"{last.node} {phrase}", last.at_s, tuple(details), rule=kind)
-    return with_suggestion(replace(finding, nodes=(last.node,)), evidence, *dict.fromkeys(entries))
+    panics = [event for event in events if isinstance(event, Logged)]
+    last = events[-1]
+    exited = last if isinstance(last, Exit) else None
+    if panics:
+        summary = _summarize_panics(panics, exited)
+    else:
+        assert exited is not None
+        summary = _summarize_exit(exited)
+    entries = [Expected(log=panic.panic) for panic in panics]
+    if exited is not None and _status(exited) is not None:
+        fault = next((kind for kind in _fault_kinds(exited, evidence) if kind in FAULT_KINDS), "")
+        entries.append(Expected(exit=_status(exited), log=summary.pattern, fault=fault))
+    reason = f"{last.node} {summary.phrase}"
+    finding = Finding(CHECK, Verdict.CRASH, reason, last.at_s, summary.details, rule=summary.kind, nodes=(last.node,))
+    return with_suggestion(finding, evidence, *dict.fromkeys(entries))
+
+
+def _summarize_panics(panics: list[Logged], exited: Exit | None) -> _Summary:
+    """Describe a crash by its first panic."""
+    first, *others = [_message(panic.line) for panic in panics]
+    phrase = f"logged: {first}"
+    if exited is not None:
+        _, how = _describe(exited)
+        phrase = f"{how} after it {phrase}"
+    details = tuple(f"logged: {message}" for message in others if message not in first)
+    pattern = panics[0].panic
+    return _Summary(_as_name(pattern), phrase, details, pattern)
+
+
+def _summarize_exit(exited: Exit) -> _Summary:
+    """Describe an exit without a panic by its status, and by its last error if it logged one."""
+    kind, phrase = _describe(exited)
+    if _status(exited) is None:  # The phrase already has the exception of a simulated node.
+        return _Summary(kind, phrase)
+    if error := _last_error(exited):
+        pattern = error_pattern(error)
+        return _Summary(f"{kind}, {_as_name(pattern)}", f"{phrase} after it logged: {_message(error)}", pattern=pattern)
+    output = exited.printed.splitlines()[-MAX_LAST_LINES:]
+    return _Summary(kind, phrase, tuple(f"last output: {_message(line.strip())}" for line in output))
 
 
 def _last_error(exited: Exit) -> str:
@@ -187,18 +284,22 @@ def _as_name(pattern: str) -> str:
 
 
 def _message(line: str) -> str:
-    return readable(line).partition("\n")[0][:300]
+    return readable(line).partition("\n")[0][:MAX_SHOWN_CHARS]
 
 
 def _describe(exited: Exit) -> tuple[str, str]:
     """Return the kind of an exit, for its fingerprint, and its phrase."""
     if isinstance(exited, ShutDown) and exited.forced:
         return "hang at a stop", f"hung at a graceful stop, and was killed after {exited.at_s - exited.since_s:.0f} s"
-    if (code := exited.exit_code) is None:
+    code = exited.exit_code
+    if code is None:
         return exited.printed.partition(",")[0], f"crashed: {exited.printed}"
-    kind, how = SIGNALS.get(code, f"status {code}"), "died of" if code in SIGNALS else "exited with"
-    kind += f" ({SIGNALS[128 - code]}, as a shell reports it)" if 128 - code in SIGNALS else ""
-    kind += " at a graceful stop" * isinstance(exited, ShutDown)
+    kind = SIGNALS.get(code, f"status {code}")
+    if signal := SIGNALS.get(SHELL_OFFSET - code):
+        kind += f" ({signal}, as a shell reports it)"
+    if isinstance(exited, ShutDown):
+        kind += " at a graceful stop"
+    how = "died of" if code in SIGNALS else "exited with"
     return kind, f"{how} {kind}"
 
 

@@ -16,6 +16,7 @@ import msgspec
 from faults.errors import error_at_line
 
 MAX_DEPTH = 32
+"""The limit for nested brackets. It keeps the recursive parser far from Python's recursion limit."""
 
 
 class Symbol(str):
@@ -79,7 +80,11 @@ def from_json(value: Any) -> Any:
         return Map({key: from_json(item) for key, item in value.items()})
     if type(value) is list:
         return tuple(from_json(item) for item in value)
-    return Boolean(value) if type(value) is bool else Double(value) if type(value) is float else value
+    if type(value) is bool:
+        return Boolean(value)
+    if type(value) is float:
+        return Double(value)
+    return value
 
 
 def text(value: Any) -> str:
@@ -91,9 +96,10 @@ def text(value: Any) -> str:
     if isinstance(value, msgspec.Struct):
         return text(msgspec.structs.astuple(value))
     if isinstance(value, Mapping):
-        return f"{{{', '.join(sorted(f'{text(key)} {text(item)}' for key, item in value.items()))}}}"
+        entries = sorted(f"{text(key)} {text(item)}" for key, item in value.items())
+        return "{" + ", ".join(entries) + "}"
     if isinstance(value, frozenset | set):
-        return f"#{{{' '.join(sorted(map(text, value)))}}}"
+        return "#{" + " ".join(sorted(map(text, value))) + "}"
     if type(value) in (tuple, list):
         return f"[{' '.join(map(text, value))}]"
     return repr(value)
@@ -104,6 +110,8 @@ _CLOSING = {"{": "}", "[": "]", "(": ")", "#{": "}"}
 _CONSTANTS = {"nil": None, "true": Boolean(True), "false": Boolean(False)}
 _INTEGER = re.compile(r"[+-]?\d{1,999}N?")
 _DECIMAL = re.compile(r"[+-]?\d{1,99}(\.\d{0,99})?([eE][+-]?\d{1,4})?M?")
+_DECIMAL_DIGITS = 200
+"""More digits than `_DECIMAL` accepts, so that no decimal is rounded."""
 _TAG = re.compile(r"#:?[A-Za-z].*")
 _SYMBOL = re.compile(r"""[:\\].+|\#["<'#].+|\d+/\d+|0x[\da-f]+|[^\d:#@`~)\]}][^@`~]*""")
 
@@ -126,7 +134,8 @@ def _values(tokens: Iterator[tuple[int, str]], opened_at: int, bracket: str, dep
         elif depth == 0 and token in ("[", "("):
             yield from _values(tokens, line, token, depth + 1)
         elif token in _CLOSING:
-            yield line, _collection(line, token, [item for _, item in _values(tokens, line, token, depth + 1)])
+            items = [item for _, item in _values(tokens, line, token, depth + 1)]
+            yield line, _collection(line, token, items)
         elif _TAG.fullmatch(token):
             yield line, _tagged(token, _operand(tokens, line, token, depth))
         else:
@@ -136,6 +145,7 @@ def _values(tokens: Iterator[tuple[int, str]], opened_at: int, bracket: str, dep
 
 
 def _operand(tokens: Iterator[tuple[int, str]], line: int, prefix: str, depth: int) -> Any:
+    """Return the value that follows a prefix, such as a tag."""
     for _, value in _values(tokens, line, "", depth + 1):
         return value
     raise error_at_line(line, f"the history ends after {prefix}")
@@ -154,7 +164,8 @@ def _tagged(tag: str, value: Any) -> Any:
     """Expand `#:a{:b 1}` to `{:a/b 1}` and unwrap Jepsen's records. Other tagged values compare by their text."""
 
     def qualified(key: Any) -> Any:
-        return Symbol(f"{tag[1:]}/{key[1:]}") if isinstance(key, Symbol) and key[0] == ":" and "/" not in key else key
+        is_bare_keyword = isinstance(key, Symbol) and key[0] == ":" and "/" not in key
+        return Symbol(f"{tag[1:]}/{key[1:]}") if is_bare_keyword else key
 
     if tag.startswith("#:") and isinstance(value, Map):
         return Map({qualified(key): item for key, item in value.items()})
@@ -172,8 +183,10 @@ def _atom(line: int, token: str) -> Any:
     if _INTEGER.fullmatch(token):
         return int(token.rstrip("N"))
     if _DECIMAL.fullmatch(token):
-        exact = token.endswith("M")
-        return Symbol(f"{Decimal(token[:-1]).normalize(Context(prec=200))}M") if exact else Double(token)
+        if not token.endswith("M"):
+            return Double(token)
+        exact = Decimal(token[:-1]).normalize(Context(prec=_DECIMAL_DIGITS))
+        return Symbol(f"{exact}M")
     if _SYMBOL.fullmatch(token):
         return Symbol(token)
     raise error_at_line(line, f"unexpected {token}")

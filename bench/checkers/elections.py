@@ -25,7 +25,8 @@ def one_leader_at_a_time(evidence: Evidence) -> Finding:
             overlap_s = min(earlier.until_s, later.until_s) - later.since_s
             lasted = f"for {1000 * overlap_s:.0f} ms" if math.isfinite(overlap_s) else "until the end"
             reason = f"two leaders at once {lasted}: {earlier}; {later}"
-            nodes, terms = (later.node, earlier.node), (later.term, earlier.term)
+            nodes = (later.node, earlier.node)
+            terms = (later.term, earlier.term)
             return Finding(check, Verdict.INVALID, reason, later.since_s, nodes=nodes, terms=terms)
     return _passed(check, len(periods), f"{counted(len(periods), 'leadership')}, no two at once", bounded_s)
 
@@ -37,7 +38,9 @@ def leadership_transfer_is_prompt(evidence: Evidence) -> Finding:
     """
     check = "leadership_transfer_is_prompt"
     periods = sorted(leaderships(evidence))
-    transfers = [(node, it) for node, trace in evidence.traces.items() for it in trace if it["event"] == "transfer"]
+    transfers = [
+        (node, record) for node, trace in evidence.traces.items() for record in trace if record["event"] == "transfer"
+    ]
     for node, record in transfers:
         successor = next((period for period in periods if period.term > record["term"]), None)
         reason = f"{node} handed over to {record['to']} at {record['at_s']:.4f}, "
@@ -47,7 +50,8 @@ def leadership_transfer_is_prompt(evidence: Evidence) -> Finding:
             reason += "which campaigned only after a timeout"
         else:
             continue
-        nodes, terms = (node, record["to"]), (record["term"], record["term"] + 1)
+        nodes = (node, record["to"])
+        terms = (record["term"], record["term"] + 1)
         return Finding(check, Verdict.INVALID, reason, nodes=nodes, terms=terms)
     if not transfers:
         return Finding(check, Verdict.UNKNOWN, "no leader handed over, so nothing was checked")
@@ -61,14 +65,17 @@ def no_disruptive_elections(evidence: Evidence) -> Finding:
     leader whose lease has expired may be replaced.
     """
     check = "no_disruptive_elections"
-    causes, bounded_s = Counter[str](), drift_bounded_until_s(evidence)
+    causes = Counter[str]()
+    bounded_s = drift_bounded_until_s(evidence)
     for node, trace in evidence.traces.items():
         for end in _step_downs(trace):
             cause = end.get("cause")
             if cause is None:
                 return Finding(check, Verdict.UNKNOWN, f"{node}'s trace does not record why it stepped down")
             if cause == "higher term" and end["at_s"] < bounded_s:
-                by, term, at_s = end["by"], end["term"], end["at_s"]
+                by = end["by"]
+                term = end["term"]
+                at_s = end["at_s"]
                 reason = f"{by} deposed {node} with term {term} at {at_s:.4f}, while a majority followed it"
                 return Finding(check, Verdict.INVALID, reason, at_s, nodes=(node, by), terms=(term,))
             causes[cause] += 1

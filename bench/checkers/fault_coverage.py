@@ -36,7 +36,11 @@ from faults.links import CLIENT, Link
 from faults.phrases import describe_links, listed
 
 MAX_LOSSES_SHOWN = 3
+"""The losses of unsynced data that fit in a finding's one-line reason. Its details have all."""
+GAPS_PER_ROUND = 3
+"""The search for the longest outage looks only at the longest gaps, because a run has a gap for every write."""
 REAL_PARTITIONS = "real partitions"
+"""The `check` of the finding for a run whose cuts dropped no packets."""
 NOT_REACHED = "not reached"
 """The `rule` of the finding for a round that never reached its state."""
 
@@ -60,25 +64,36 @@ def _check_hits(check: str, evidence: Evidence, *, allows_chance: bool) -> Findi
     rounds = [result for result in round_results(evidence) if result.ended.missed or result.has_faults]
     if rounds and all(result.ended.missed or result.fault_missed for result in rounds):
         last = rounds[-1]
-        return Finding(
-            check, Verdict.UNKNOWN, f"no round reached its state; {last.ended.round}: {last.why_not_reached}"
-        )
-    each = [(record.fault, hits) for record, hits in _hits(evidence)]
-    if not each:
+        reason = f"no round reached its state; {last.ended.round}: {last.why_not_reached}"
+        return Finding(check, Verdict.UNKNOWN, reason)
+    faults = [(record.fault, hits) for record, hits in _hits(evidence)]
+    if not faults:
         return Finding(check, Verdict.SKIPPED, "no fault was injected")
-    have_hit = [fault for fault, hits in each if hits is None or not hits.missed]
+    if missed := _first_miss(faults, allows_chance=allows_chance):
+        return Finding(check, Verdict.UNKNOWN, missed)
     amounts = Counter[str]()
-    for fault, hits in ((fault, hits) for fault, hits in each if hits):
-        # If all link faults missed, the nodes may not use the links at all.
-        another_hit = any(isinstance(other, LinkFault if isinstance(fault, LinkFault) else Fault) for other in have_hit)
-        if hits.missed and not (allows_chance and hits.by_chance and another_hit):
-            return Finding(check, Verdict.UNKNOWN, hits.missed)
-        if hits.unit != NODE:
+    for _, hits in faults:
+        if hits is not None and hits.unit != NODE:
             amounts[hits.unit] += hits.amount
-    affected = f" affected {listed([counted(amount, unit) for unit, amount in amounts.items()])}" if amounts else ""
-    reason = f"{counted(len(each), 'fault')}{affected}"
+    reason = counted(len(faults), "fault")
+    if amounts:
+        reason += f" affected {listed([counted(amount, unit) for unit, amount in amounts.items()])}"
     losses = tuple(dict.fromkeys(f"{loss.node} {loss.phrase}" for loss in evidence.records(UnsyncedDataLost)))
     return Finding(check, Verdict.VALID, "; ".join((reason, *losses[:MAX_LOSSES_SHOWN])), details=losses)
+
+
+def _first_miss(faults: Sequence[tuple[Fault, Hits | None]], *, allows_chance: bool) -> str:
+    """Return why a fault missed, or "". With `allows_chance`, a fault may miss by chance if another has hit."""
+    have_hit = [fault for fault, hits in faults if hits is None or not hits.missed]
+    for fault, hits in faults:
+        if hits is None or not hits.missed:
+            continue
+        # If all link faults missed, the nodes may not use the links at all.
+        family = LinkFault if isinstance(fault, LinkFault) else Fault
+        another_hit = any(isinstance(other, family) for other in have_hit)
+        if not (allows_chance and hits.by_chance and another_hit):
+            return hits.missed
+    return ""
 
 
 def unreached_rounds(evidence: Evidence) -> list[Finding]:
@@ -95,7 +110,9 @@ def without_packet_drops(evidence: Evidence) -> list[Finding]:
 def round_results(evidence: Evidence) -> list[RoundResult]:
     """Return the result of each round. Each kind of fault that it needs and injects must hit once within it."""
     rounds = list(evidence.records(RoundEnded))
-    faults = list(_hits(evidence)) if rounds else []
+    if not rounds:
+        return []
+    faults = list(_hits(evidence))
     results = []
     for ended in rounds:
         misses: dict[str, list[str]] = defaultdict(list)
@@ -124,8 +141,12 @@ def _missed_upgrade(evidence: Evidence, *, allows_chance: bool) -> str:
                 advice = "name the program in `command` as {release}/PROGRAM, or use {release} or an option in `env`"
                 return f"{record.node} {record.phrase}; {advice} or [files], and check that the versions differ"
             running[record.node] = record.system
-    late = [node for node in running if wanted.get(node, running[node]) != running[node] and not allows_chance]
-    return f"{late[0]} never changed to {wanted[late[0]]}; set another version, then restart it" if late else ""
+    if allows_chance:
+        return ""
+    for node, system in running.items():
+        if wanted.get(node, system) != system:
+            return f"{node} never changed to {wanted[node]}; set another version, then restart it"
+    return ""
 
 
 def coverage_of(evidence: Evidence) -> Coverage:
@@ -135,22 +156,28 @@ def coverage_of(evidence: Evidence) -> Coverage:
     admin = (op for op in evidence.history if op.request.access is Access.ADMIN)
     requests = {op.request: op for op in sorted(admin, key=lambda op: op.ok)}  # Retries count once.
     faults += [(op.request.function, "" if op.ok else f"it was refused: {op.reason}") for op in requests.values()]
-    rounds, milliseconds = tuple(evidence.records(RoundEnded)), Counter[str]()
-    if rounds:
-        times_s = itertools.pairwise((0, rounds[0].since_s, rounds[-1].at_s, evidence.timeline[-1].at_s))
-        for part, (since_s, until_s) in zip(("starts", "rounds", "endings"), times_s, strict=True):
-            milliseconds[part] = round(1000 * (until_s - since_s))
+    rounds = tuple(evidence.records(RoundEnded))
     return Coverage(
         played=Counter(kind for kind, _ in faults),
         hit=Counter(kind for kind, missed in faults if not missed),
         misses={kind: missed for kind, missed in faults if missed},
         rounds=rounds,
         longest_outage=max(_outages(evidence, rounds), default=(0.0, "")),
-        milliseconds=milliseconds,
+        milliseconds=_durations_ms(evidence, rounds),
         acknowledged=sum(op.ok for op in evidence.history),
         results=tuple(round_results(evidence)),
         write_gaps_ms=_write_gaps_ms(evidence, rounds),
     )
+
+
+def _durations_ms(evidence: Evidence, rounds: Sequence[RoundEnded]) -> Counter[str]:
+    """Return the time that a run with rounds spent before, in and after them."""
+    durations_ms = Counter[str]()
+    if rounds:
+        durations_ms["starts"] = round(1000 * rounds[0].since_s)
+        durations_ms["rounds"] = round(1000 * (rounds[-1].at_s - rounds[0].since_s))
+        durations_ms["endings"] = round(1000 * (evidence.timeline[-1].at_s - rounds[-1].at_s))
+    return durations_ms
 
 
 def _write_gaps_ms(evidence: Evidence, rounds: Sequence[RoundEnded]) -> Counter[str]:
@@ -166,10 +193,13 @@ def _write_gaps_ms(evidence: Evidence, rounds: Sequence[RoundEnded]) -> Counter[
 
 def _outages(evidence: Evidence, rounds: Sequence[RoundEnded]) -> Iterator[tuple[float, str]]:
     """Yield the length and the round of the longer gaps between writes, as far as a majority was healthy."""
-    for gap, majority in itertools.product(gaps_of(evidence)[: 3 * len(rounds)], majorities(evidence)):
-        since_s, until_s = max(gap.since_s, majority.since_s), min(gap.until_s, majority.until_s)
+    longest = gaps_of(evidence)[: GAPS_PER_ROUND * len(rounds)]
+    for gap, majority in itertools.product(longest, majorities(evidence)):
+        since_s = max(gap.since_s, majority.since_s)
+        until_s = min(gap.until_s, majority.until_s)
         if since_s < until_s:
-            yield until_s - since_s, next((it.round.name for it in rounds if since_s < it.at_s), "the ending")
+            name = next((ended.round.name for ended in rounds if since_s < ended.at_s), "the ending")
+            yield until_s - since_s, name
 
 
 def no_bench_failure(evidence: Evidence) -> Finding:
@@ -191,7 +221,10 @@ def bypass_reason(evidence: Evidence) -> str | None:
     One bypass puts all link faults in doubt, because any information could have travelled that way.
     """
     bypasses = list(evidence.records(Bypassed))
-    if not bypasses or not (faulty := {period.target for period in _link_periods(evidence, LinkFault)}):
+    if not bypasses:
+        return None
+    faulty = {period.target for period in _link_periods(evidence, LinkFault)}
+    if not faulty:
         return None
     bypass = next((record for record in bypasses if record.link in faulty), bypasses[0])
     return f"the link faults may have had no effect, because {bypass.link} was bypassed through {bypass.detail}"
@@ -206,24 +239,34 @@ def _hits(evidence: Evidence) -> Iterator[tuple[FaultBegan | FaultArmed, Hits | 
     ends: dict[int, list[FaultEnded]] = defaultdict(list)
     for ended in evidence.records(FaultEnded):
         ends[ended.number].append(ended)
-    attempts_s: dict[Target, list[float]] = defaultdict(list)
-    for node, at_s in sorted(attempt for operation in evidence.history for attempt in operation.attempts):
-        attempts_s[Link(CLIENT, node)].append(at_s)
+    attempts_s = _attempts_by_link(evidence)
     for began in evidence.records(FaultBegan):
-        hits = combined_hits(ended.hits for ended in ends[began.number])
+        own_ends = ends[began.number]
+        hits = combined_hits(ended.hits for ended in own_ends)
         if isinstance(began.fault, Reset) and hits and not hits.amount:
             hits = hits._replace(missed=f"{began.fault.phrase}, but had no open connection", by_chance=True)
         elif isinstance(began.fault, LinkFault):
-            if hits is None and ends[began.number]:  # Older runs counted each kind only until it hit.
+            if hits is None and own_ends:  # Older runs counted each kind only until it hit.
                 continue
-            periods = fault_periods([began, *ends[began.number]])
-            times_s = ((attempts_s[period.target], period) for period in periods)
-            attempts = sum(bisect_left(each, it.until_s) - bisect_left(each, it.since_s) for each, it in times_s)
+            attempts = 0
+            for period in fault_periods([began, *own_ends]):
+                times_s = attempts_s.get(period.target, [])
+                attempts += bisect_left(times_s, period.until_s) - bisect_left(times_s, period.since_s)
             hits = _with_attempts(hits, attempts, began)
         yield began, hits
     for armed in evidence.records(FaultArmed):
-        if ends[armed.number] and (hits := ends[armed.number][-1].hits) and hits.missed:
+        own_ends = ends[armed.number]
+        hits = own_ends[-1].hits if own_ends else None
+        if hits and hits.missed:
             yield armed, hits
+
+
+def _attempts_by_link(evidence: Evidence) -> dict[Target, list[float]]:
+    """Return the sorted times at which clients sent a request over each client link."""
+    attempts_s: dict[Target, list[float]] = defaultdict(list)
+    for node, at_s in sorted(attempt for operation in evidence.history for attempt in operation.attempts):
+        attempts_s[Link(CLIENT, node)].append(at_s)
+    return attempts_s
 
 
 def _with_attempts(hits: Hits | None, attempts: int, began: FaultBegan) -> Hits:

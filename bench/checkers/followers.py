@@ -3,7 +3,7 @@
 import itertools
 import math
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation
@@ -11,6 +11,8 @@ from bench.core.timeline import FaultBegan, RecoveryEnded, Started, Status, Stop
 
 SIDE_BY_SIDE_S = 0.25
 """Two nodes that serve one object within this time do so side by side. A failover takes longer."""
+STARTUP_CHANGES_PER_NODE = 2
+"""A new cluster may change its leader more than once, so it needs this many changes of the serving node per node."""
 
 
 def followers_serve(refused: Operation, evidence: Evidence, healed_s: float) -> bool:
@@ -21,24 +23,40 @@ def followers_serve(refused: Operation, evidence: Evidence, healed_s: float) -> 
     """
     if served_by := evidence.guarantees.get("served_by"):
         return served_by == "all"
-    roles = {start.node: start.role for start in evidence.records(Started)}
-    kind = (refused.request.function, refused.request.access)
-    if kind[1] is Access.STALE_READ and refused.request.objects:  # A read of the node's own copy.
+    request = refused.request
+    if request.access is Access.STALE_READ and request.objects:  # A read of the node's own copy.
         return True
+    roles = {start.node: start.role for start in evidence.records(Started)}
     alike = (op for op in evidence.history if op.ok and roles.get(op.node) == roles.get(refused.node))
-    served = [op for op in alike if (op.request.function, op.request.access) == kind]
-    endings = [(ended.since_s, ended.at_s) for ended in evidence.records(RecoveryEnded) if not ended.stall]
-    for since_s, until_s in (0.0, min(_first_disturbance_s(evidence), healed_s)), *endings, (healed_s, math.inf):
-        quiet = [op for op in served if since_s <= op.invoked_s and op.completed_s <= until_s]
+    served = [op for op in alike if op.request.function == request.function and op.request.access == request.access]
+    for since_s, until_s in _quiet_intervals(evidence, healed_s):
+        within = [op for op in served if since_s <= op.invoked_s and op.completed_s <= until_s]
         if leaders := leaders_between(evidence, since_s, until_s):
-            if any(op.node not in leaders for op in quiet):
+            if any(op.node not in leaders for op in within):
                 return True
-        elif since_s == 0:  # The system reports no leader, and a new cluster may change it more than once.
-            if any(len(gaps_s) >= 2 * len(roles) for gaps_s in _changes_of_node(quiet)):
-                return True
-        elif any(len(gaps_s) > 1 or gaps_s[0] < SIDE_BY_SIDE_S for gaps_s in _changes_of_node(quiet) if gaps_s):
+        elif _served_side_by_side(within, len(roles), is_new_cluster=since_s == 0):
             return True
     return False
+
+
+def _quiet_intervals(evidence: Evidence, healed_s: float) -> Iterator[tuple[float, float]]:
+    """Yield the time before the first fault, each earlier ending that did not stall, and the last ending."""
+    yield 0.0, min(_first_disturbance_s(evidence), healed_s)
+    for ended in evidence.records(RecoveryEnded):
+        if not ended.stall:
+            yield ended.since_s, ended.at_s
+    yield healed_s, math.inf
+
+
+def _served_side_by_side(served: Sequence[Operation], node_count: int, *, is_new_cluster: bool) -> bool:
+    """Return whether the serving node changed more often or faster than failovers can explain.
+
+    This is the only evidence in a system that reports no leader.
+    """
+    changes = _changes_of_node(served)
+    if is_new_cluster:
+        return any(len(gaps_s) >= STARTUP_CHANGES_PER_NODE * node_count for gaps_s in changes)
+    return any(len(gaps_s) > 1 or gaps_s[0] < SIDE_BY_SIDE_S for gaps_s in changes if gaps_s)
 
 
 def leaders_between(evidence: Evidence, since_s: float, until_s: float) -> set[str]:
@@ -65,8 +83,10 @@ def _changes_of_node(served: Sequence[Operation]) -> list[list[float]]:
     """
     groups: dict[tuple[str, ...], list[Operation]] = defaultdict(list)
     for op in sorted(served, key=lambda op: op.invoked_s):
-        groups[() if op.request.access is Access.WRITE else op.request.objects].append(op)
-    return [
-        [second.invoked_s - first.completed_s for first, second in itertools.pairwise(ops) if first.node != second.node]
-        for ops in groups.values()
-    ]
+        objects = () if op.request.access is Access.WRITE else op.request.objects
+        groups[objects].append(op)
+    changes = []
+    for ops in groups.values():
+        pairs = itertools.pairwise(ops)
+        changes.append([second.invoked_s - first.completed_s for first, second in pairs if first.node != second.node])
+    return changes

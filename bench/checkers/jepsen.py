@@ -40,12 +40,16 @@ def parse(source: str, decoder: msgspec.json.Decoder[Any]) -> Numbered:
     """Yield the maps with their line numbers. `decoder` turns the usual lines into events. Raises UserError."""
     if in_list := re.fullmatch(r"(\s*)[\[(](.*[}\s,])[\])]\s*", source, re.DOTALL):
         source = in_list[1] + in_list[2]
-    is_json, lines = re.match(r'[\s\[]*\{\s*"', source), source.split("\n")
+    is_json = re.match(r'[\s\[]*\{\s*"', source) is not None
+    lines = source.split("\n")
+    json_lines = lines if is_json else _as_json(source)
     values = _json_values if is_json else _edn_values
-    for number, (line, as_json) in enumerate(zip(lines, lines if is_json else _as_json(source), strict=True), 1):
+    for number, (line, json_line) in enumerate(zip(lines, json_lines, strict=True), 1):
+        # `_as_json` would corrupt a string that contains spaces or punctuation.
         is_plain = is_json or '"' not in line or _PLAIN_STRINGS.fullmatch(line)
+        events = _decoded(decoder, json_line, number) if is_plain else []
         try:
-            yield from (is_plain and _decoded(decoder, as_json, number)) or list(values([line], number))
+            yield from events or list(values([line], number))
         except UserError:  # A value may span lines.
             yield from values(lines[number - 1 :], number)
             return
@@ -62,18 +66,25 @@ def _as_json(edn: str) -> list[str]:
     """Return the lines, the usual ones as JSON, which is decoded twenty times as fast. The others become invalid."""
     edn = edn.replace("#jepsen.history.Op", "").replace("\r", "").replace(" nil", " null")
     edn = edn.replace(":value :", "?").replace(":key :", "?")  # Such a keyword must not become a string.
+    # A NUL stands for JSON's colon until the keywords are gone. The loops spare the slower patterns most of their work.
     for field in ("index", "time", "type", "process", "f", "value", "error"):
         edn = edn.replace(f":{field} ", f'"{field}"\0')
-    edn = re.sub(r", :([-\w]+) ", ' "\\1"\0', edn).replace(", ", " ")
+    edn = re.sub(r", :([-\w]+) ", ' "\\1"\0', edn)  # The other fields.
+    edn = edn.replace(", ", " ")
     for word in ("append", "r", "txn", "add", "invoke", "ok"):
         edn = edn.replace(f":{word} ", f'"{word}" ')
-    return re.sub(r":([-\w]+)", r'"\1"', edn).replace(" ", ",").replace("\0", ":").split("\n")
+    edn = re.sub(r":([-\w]+)", r'"\1"', edn)  # The other keywords.
+    return edn.replace(" ", ",").replace("\0", ":").split("\n")
 
 
 def _json_values(lines: list[str], first: int) -> Numbered:
-    source, decoder, line, start, end = "\n".join(lines), json.JSONDecoder(), first, 0, 0
+    source = "\n".join(lines)
+    decoder = json.JSONDecoder()
+    line = first
+    start = end = 0
     while (gap := _SEPARATORS.match(source, end)) and gap.end() < len(source):
-        line, start = line + source.count("\n", start, gap.end()), gap.end()
+        line += source.count("\n", start, gap.end())
+        start = gap.end()
         try:
             value, end = decoder.raw_decode(source, start)
         except (ValueError, RecursionError) as error:
@@ -104,7 +115,8 @@ def client_events(maps: Numbered, convert: Callable[[Any], Any]) -> Iterator[Eve
             if event.index <= last_index:
                 raise error_at_line(line, f"events are out of order: index {event.index} comes after {last_index}")
             last_index = event.index
-        event.line, event.at = line, at
+        event.line = line
+        event.at = at
         yield event
 
 
@@ -132,6 +144,7 @@ def pairs(events: Iterable[Event[Any]]) -> Iterator[tuple[Event[Any], Event[Any]
             yield pending.pop(event.process), event
         elif event.type != "info" or isinstance(event.process, int):  # Otherwise a nemesis by another name.
             why = f"must complete its call of line {start.line}" if start else "has no call to complete"
-            advice = "; give each event a :process" * (event.process is None)
+            advice = "; give each event a :process" if event.process is None else ""
             raise error_at_line(event.line, f"process {text(event.process)} {why}{advice}")
-    yield from ((start, msgspec.structs.replace(start, type="info", at=math.inf)) for start in pending.values())
+    for start in pending.values():
+        yield start, msgspec.structs.replace(start, type="info", at=math.inf)

@@ -31,10 +31,13 @@ def leaderships(evidence: Evidence) -> Iterator[Leadership]:
     for node, trace in evidence.traces.items():
         kills = [kill.at_s for kill in evidence.records(Killed) if kill.node == node]
         for start, leases, ended_s in _leadership_records(trace):
-            # A leadership without a lease ends as soon as it starts.
-            began_s, leased_s = (leases[0]["at_s"], leases[-1]["until_s"]) if leases else (start["at_s"], start["at_s"])
+            if leases:
+                began_s = leases[0]["at_s"]
+                leased_s = math.inf if leases[-1]["until_s"] is None else leases[-1]["until_s"]
+            else:  # The leadership ends as soon as it starts.
+                began_s = leased_s = start["at_s"]
             killed_s = (at_s for at_s in kills if at_s >= start["at_s"])
-            until_s = min(ended_s, math.inf if leased_s is None else leased_s, *killed_s)
+            until_s = min(ended_s, leased_s, *killed_s)
             yield Leadership(began_s, until_s, node, start["term"])
 
 
@@ -59,6 +62,7 @@ def _leadership_records(trace: Iterable[TraceRecord]) -> Iterator[tuple[TraceRec
         elif record["event"] in ("role", "start", "stop"):
             if start is not None:
                 yield start, leases, record["at_s"]
-            start, leases = (record if record.get("role") == "Leader" else None), []
+            start = record if record.get("role") == "Leader" else None
+            leases = []
     if start is not None:
         yield start, leases, math.inf

@@ -16,9 +16,10 @@ from bench.checkers.order_search import Cost, ModelFailedError, Part, Search, St
 from bench.core import phrases
 from bench.core.verdict import Verdict
 
-FIRST_TURN_STEPS = 4096
-"""Steps in a search's first turn. Each further turn is twice as long."""
+FIRST_SLICE_STEPS = 4096
+"""The searches alternate in slices. The first slice has this many steps, and each later one is twice as long."""
 MAX_CALLS_SHOWN = 8
+"""The limit for each section of a counterexample."""
 NOTE_INDENT = " " * 12
 
 
@@ -44,7 +45,8 @@ class Counterexample:
 
     def __init__(self, name: str, part: Part, stuck: Stuck) -> None:
         self.part = name
-        self.call = call = part.calls[stuck.position]
+        call = part.calls[stuck.position]
+        self.call = call
         self.completed = stuck.position + 1
         """The number of completed calls in the prefix, including `call`."""
         others = (*part.calls[: stuck.position], *part.calls[self.completed :])
@@ -54,10 +56,12 @@ class Counterexample:
         """The longest legal order found without `call`."""
         self.state = stuck.state
         """The model's state after `order`."""
-        model = part.model
-        reads = (read for read in (call, *self.overlapping) if read.known and model.read_only(read))
-        self.legal_responses = [(read, self._legal_responses(read, model)) for read in reads if model.expected_response]
+        self.legal_responses: list[tuple[Call, tuple[Any, ...]]] = []
         """Each read among `call` and `overlapping`, with the values that it could have returned given `order`."""
+        model = part.model
+        for read in (call, *self.overlapping):
+            if read.known and model.read_only(read) and model.expected_response:
+                self.legal_responses.append((read, self._legal_responses(read, model)))
 
     def _legal_responses(self, read: Call, model: Model) -> tuple[Any, ...]:
         """Return the distinct responses that the read could get at the positions in `order` that real time allows."""
@@ -70,24 +74,28 @@ class Counterexample:
             states.append(model.step(states[-1], call))
         responses: list[Any] = []
         for state in states[after:]:
-            if (seen := model.expected_response(state, read)) not in responses:
-                responses.append(seen)
+            response = model.expected_response(state, read)
+            if response not in responses:
+                responses.append(response)
         return tuple(responses)
 
     @property
     def summary(self) -> str:
         call = self.call
-        of_part = f" of {phrases.short(name)}" if (name := call.key or self.part) else ""
-        who = f"{call.function}{of_part} by client {call.client}"
-        return f"{who}, completed at {call.completed_s:.4f}, cannot be linearized"
+        name = call.key or self.part
+        of_part = f" of {phrases.short(name)}" if name else ""
+        subject = f"{call.function}{of_part} by client {call.client}"
+        return f"{subject}, completed at {call.completed_s:.4f}, cannot be linearized"
 
     def lines(self, describe: Callable[[Call], str] = str) -> Iterator[str]:
         """Yield the counterexample as text. `describe` turns a call into one line."""
         of_part = f" of {phrases.short(self.part)}" if self.part else ""
         yield f"the first {self.completed} completed calls{of_part} have no legal order; without the last one they do"
         for heading, shown, total in self.sections():
-            if shown:
-                yield f"{heading}{f' ({total - len(shown)} more)' if total > len(shown) else ''}"
+            if not shown:
+                continue
+            omitted = total - len(shown)
+            yield f"{heading} ({omitted} more)" if omitted else heading
             for call in shown:
                 yield f"  {describe(call)}"
                 if note := self.note_on(call):
@@ -102,8 +110,11 @@ class Counterexample:
 
     def note_on(self, call: Call) -> str:
         """Return what a read could legally have returned, or an empty string."""
-        seen = next((seen for other, seen in self.legal_responses if other is call), None)
-        return "" if seen is None else f"it could have returned {', '.join(map(format_value, seen)) or 'nothing'}"
+        for read, responses in self.legal_responses:
+            if read is call:
+                values = ", ".join(map(format_value, responses))
+                return f"it could have returned {values or 'nothing'}"
+        return ""
 
 
 @dataclass(frozen=True)
@@ -128,8 +139,9 @@ def check_linearizable(calls: Sequence[Call], model: Model, budget: Budget | Non
     if problem:
         return LinearizabilityResult(Verdict.UNKNOWN, problem)
     try:
-        parts = model.partition(model.resolve_unknown(calls))
-        return _Check({name: Part(model, part) for name, part in parts.items()}, budget or Budget()).result()
+        by_object = model.partition(model.resolve_unknown(calls))
+        parts = {name: Part(model, own_calls) for name, own_calls in by_object.items()}
+        return _Check(parts, budget or Budget()).result()
     except Exception as error:  # noqa: BLE001  A user's model, or a comparison of its states, can raise anything.
         return LinearizabilityResult(Verdict.UNKNOWN, f"the model {model.name} failed: {type(error).__name__}: {error}")
 
@@ -178,7 +190,8 @@ class _Check:
 
     def result(self) -> LinearizabilityResult:
         sizes = {name: len(part.calls) for name, part in self._parts.items()}
-        verdict, counterexample = Verdict.UNKNOWN, None
+        verdict = Verdict.UNKNOWN
+        counterexample = None
         try:
             counterexample = self._search()
         except ModelFailedError as error:
@@ -186,10 +199,14 @@ class _Check:
         except _OverBudgetError as error:
             reason = f"{error}, with {len(self._undecided)} of {len(sizes)} parts undecided"
         else:
-            verdict = Verdict.VALID if counterexample is None else Verdict.INVALID
-            in_parts = f", checked in {len(sizes)} parts" if len(sizes) > 1 else ""
-            calls = phrases.counted(sum(sizes.values()), "call has", "calls have")
-            reason = f"{calls} a legal order{in_parts}" if counterexample is None else counterexample.summary
+            if counterexample is not None:
+                verdict = Verdict.INVALID
+                reason = counterexample.summary
+            else:
+                verdict = Verdict.VALID
+                reason = f"{phrases.counted(sum(sizes.values()), 'call has', 'calls have')} a legal order"
+                if len(sizes) > 1:
+                    reason += f", checked in {len(sizes)} parts"
         return LinearizabilityResult(verdict, reason, sizes, counterexample, self._steps)
 
     def _search(self) -> Counterexample | None:
@@ -197,24 +214,24 @@ class _Check:
             if not part.model.shortcut(part):
                 self._undecided[name] = {depth_first(part): 0, breadth_first(part): 0}
             self._steps += part.take_cost(0).steps
-        turn = FIRST_TURN_STEPS
+        slice_steps = FIRST_SLICE_STEPS
         while self._undecided:
             for name, searches in tuple(self._undecided.items()):
                 try:
-                    self._run_turns(searches, turn)
+                    self._run_slices(searches, slice_steps)
                 except StopIteration as ended:
                     if ended.value is not None:
                         return Counterexample(name, self._parts[name], ended.value)
                     del self._undecided[name]
                 finally:
                     self._steps += self._parts[name].take_cost(0).steps
-            turn *= 2
+            slice_steps *= 2
         return None
 
-    def _run_turns(self, searches: dict[Search, int], turn: int) -> None:
-        """Give each search one turn. A search that ends raises StopIteration, with its result."""
+    def _run_slices(self, searches: dict[Search, int], slice_steps: int) -> None:
+        """Run each search for one slice. A search that ends raises StopIteration, with its result."""
         for search in tuple(searches):
-            left = turn
+            left = slice_steps
             while left > 0 and search in searches:
                 spent = next(search)
                 left -= spent.steps
@@ -229,7 +246,9 @@ class _Check:
             raise _OverBudgetError(f"not decided within {budget.steps:,} steps")
         if budget.clock is not None and budget.clock() - self._began_s > budget.seconds:
             raise _OverBudgetError(f"not decided within {budget.seconds:g} s")
-        if sum(sum(each.values()) for each in self._undecided.values()) > budget.in_memory:
-            del searches[max(searches, key=searches.__getitem__)]
+        in_memory = sum(sum(of_part.values()) for of_part in self._undecided.values())
+        if in_memory > budget.in_memory:
+            largest = max(searches, key=lambda search: searches[search])
+            del searches[largest]
             if not searches:
                 raise _OverBudgetError(f"not decided with {budget.in_memory:,} search states in memory")

@@ -17,7 +17,7 @@ from dataclasses import replace
 from typing import Literal, NamedTuple
 
 from bench.checkers.availability import MAX_RETRY_DELAY_S, gaps_of
-from bench.checkers.circumstances import causes_since_s, is_announced, recent_faults, with_suggestion
+from bench.checkers.circumstances import RecentFault, causes_since_s, is_announced, recent_faults, with_suggestion
 from bench.checkers.leaderships import Leadership, leaderships
 from bench.checkers.majorities import ROUND_TRIPS, Majority, majorities, small_latencies
 from bench.core.backoff import backoff_periods
@@ -27,18 +27,26 @@ from bench.core.expected import FAULT_KINDS, Expected
 from bench.core.operations import Access, Operation
 from bench.core.periods import Period, fault_periods
 from bench.core.phrases import counted, in_term
-from bench.core.timeline import Escalation, FaultEnded, RecoveryEnded, Started, Status
+from bench.core.timeline import Escalation, FaultEnded, RecoveryEnded, Stall, Started, Status
 from bench.core.verdict import Finding, Verdict, cite, passed
 from faults.kinds import Bandwidth, ClockDrift, ClockJump, Delay, MessageFaults, PacketLoss, SlowDisk
 from faults.links import CLIENT
 from faults.phrases import listed
 
-CHECK, RECOVERY = "healthy_majority_is_available", "service_recovers"
+CHECK = "healthy_majority_is_available"
+RECOVERY = "service_recovers"
 DEADLINE_TIMEOUTS = 10
 """The deadline for electing a leader or serving a client, in election timeouts."""
 MIN_DEADLINE_S = 5.0
 """A busy machine or a real disk can stall this long, however short the timeouts are."""
-MAX_RESPONSES, SECONDS = 4, re.compile(r" after [\d.]+ s")
+MAX_RESPONSES = 4
+"""The number of distinct responses that a finding lists for each node."""
+DURATION = re.compile(r" after [\d.]+ s")
+"""The part of an error that differs between otherwise equal responses."""
+LIMIT_MARGIN = 1.2
+"""A suggested `outage` limit is this much longer than the outage, because the next one may last a little longer."""
+LIMIT_STEP_S = 10
+"""A suggested limit is rounded up to a multiple of this."""
 KINDS = (Access.WRITE, Access.FRESH_READ)
 """The kinds of request that must make progress."""
 SLOWING = Delay | Bandwidth | PacketLoss | MessageFaults | SlowDisk | ClockJump | ClockDrift
@@ -60,6 +68,19 @@ class Outage(NamedTuple):
     given_up_s: float = 0.0
     """The end of the recovery, if the outage outlasted a restart of all nodes."""
 
+    @property
+    def interval(self) -> tuple[float, float]:
+        """The start and the end of the deadline that the cluster missed."""
+        return self.finding.since_s or 0.0, self.finding.at_s or 0.0
+
+
+class _Attempt(NamedTuple):
+    """One try of an operation on one node."""
+
+    at_s: float
+    node: str
+    operation: Operation
+
 
 def healthy_majority_is_available(evidence: Evidence) -> Finding:
     """Check that a healthy majority has a leader, and serves some writes and fresh reads, within the deadline."""
@@ -69,27 +90,24 @@ def healthy_majority_is_available(evidence: Evidence) -> Finding:
 def outages_by_kind(evidence: Evidence) -> list[Finding]:
     """Return a finding for each kind of outage, or else one that passes. The first has the matches of `expected`."""
     deadline_s = liveness_deadline_s(evidence.settings)
-    healthy = [majority for majority in majorities(evidence) if majority.lasted_s > deadline_s]
     is_traced = any(record["event"] == "membership" for trace in evidence.traces.values() for record in trace)
-    suspected: list[Outage | None] = []
-    examined_s = 0.0
-    for majority in healthy:
-        loaded = [part for part in _under_load(majority, evidence) if part.lasted_s > deadline_s]
-        if is_traced:
-            suspected += _find_leaderless(majority, evidence)
-        for part, kind in itertools.product(loaded, KINDS):
-            suspected += _find_unserved(part, kind, evidence)
-        examined_s += majority.lasted_s if is_traced else sum(part.lasted_s for part in loaded)
-    outages = [outage for outage in suspected if outage]
-    gap = "".join(f"; writes waited up to {gap.lasted_s:.2f} s" for gap in gaps_of(evidence)[:1])
-    reason = f"no outage of {deadline_s:g} s in {examined_s:.1f} s with a healthy majority{gap}"
-    why_not = f"no majority was healthy{'' if is_traced else ' and under load'} for {deadline_s:g} s"
+    suspected, examined_s = _examine(evidence, is_traced=is_traced)
+    outages = [outage for outage in suspected if outage is not None]
+
+    reason = f"no outage of {deadline_s:g} s in {examined_s:.1f} s with a healthy majority"
+    if gaps := gaps_of(evidence):
+        reason += f"; writes waited up to {gaps[0].lasted_s:.2f} s"
     if outages:
         why_not = f"each outage is expected, or reported by {RECOVERY}"
     elif suspected:
         why_not = f"requests failed for {deadline_s:g} s, but not every healthy node was tried"
+    elif is_traced:
+        why_not = f"no majority was healthy for {deadline_s:g} s"
+    else:
+        why_not = f"no majority was healthy and under load for {deadline_s:g} s"
     otherwise = passed(CHECK, examined_s > 0 and not suspected, reason, why_not)
     otherwise = replace(otherwise, details=_unchecked(evidence))
+
     findings = [first_unexpected(alike, evidence, otherwise) for alike in _grouped(outages, evidence)]
     expected = tuple(entry for finding in findings for entry in finding.expected)
     violations = [replace(finding, expected=()) for finding in findings if finding.verdict.is_violation]
@@ -97,87 +115,168 @@ def outages_by_kind(evidence: Evidence) -> list[Finding]:
     return [replace(first, expected=expected), *others]
 
 
+def _examine(evidence: Evidence, *, is_traced: bool) -> tuple[list[Outage | None], float]:
+    """Return the outages of all healthy majorities, and the seconds in which one could have shown.
+
+    None stands for an interval in which requests failed, but clients did not try every healthy node.
+    """
+    deadline_s = liveness_deadline_s(evidence.settings)
+    suspected: list[Outage | None] = []
+    examined_s = 0.0
+    for majority in majorities(evidence):
+        if majority.lasted_s <= deadline_s:
+            continue
+        loaded = [part for part in _under_load(majority, evidence) if part.lasted_s > deadline_s]
+        if is_traced:
+            suspected += _find_leaderless(majority, evidence)
+            examined_s += majority.lasted_s
+        else:
+            examined_s += sum(part.lasted_s for part in loaded)
+        for part, kind in itertools.product(loaded, KINDS):
+            suspected += _find_unserved(part, kind, evidence)
+    return suspected, examined_s
+
+
 def _grouped(outages: Sequence[Outage], evidence: Evidence) -> Iterable[list[Outage]]:
     """Group the outages by kind. Those that begin within a deadline, as of writes and of reads, are one event."""
-    # One outage gives one finding, and that of a stalled recovery also says what ended it.
-    stalled = [it for it in evidence.records(RecoveryEnded) if it.escalation in ESCALATIONS]
-    own = [it for it in outages if not any(end.since_s <= (it.finding.at_s or 0) <= end.at_s for end in stalled)]
+    # `service_recovers` reports the outages of a stalled recovery, and also says what ended them.
+    unreported = [outage for outage in outages if not _is_in_stalled_recovery(outage, evidence)]
     deadline_s = liveness_deadline_s(evidence.settings)
     groups: dict[str, list[Outage]] = defaultdict(list)
-    for outage in own:
+    for outage in unreported:
         since_s = outage.finding.since_s or 0
-        first = next(other for other in own if abs((other.finding.since_s or 0) - since_s) < deadline_s)
+        first = next(other for other in unreported if abs((other.finding.since_s or 0) - since_s) < deadline_s)
         groups[first.finding.rule].append(outage)
     return groups.values()
 
 
+def _is_in_stalled_recovery(outage: Outage, evidence: Evidence) -> bool:
+    at_s = outage.finding.at_s or 0
+    stalled = (ended for ended in evidence.records(RecoveryEnded) if ended.escalation in ESCALATIONS)
+    return any(ended.since_s <= at_s <= ended.at_s for ended in stalled)
+
+
 def service_recovers(evidence: Evidence) -> Finding:
     """Check that all members converge and serve within the deadline, once the faults are healed."""
-    recoveries, outages, expected = list(evidence.records(RecoveryEnded)), [], []
-    for ended, stall in ((it, it.stall) for it in recoveries if it.stall):
-        if ended.escalation == "without damaged nodes":
+    outages = []
+    expected = []
+    in_time_s = []
+    for ended in evidence.records(RecoveryEnded):
+        if ended.stall is None:
+            in_time_s.append(ended.at_s - ended.since_s)
+        elif ended.escalation == "without damaged nodes":
             expected.append("a node with a damaged file that does not return to service")
-        if ended.escalation not in ESCALATIONS:
-            continue
-        lasted_s, (kind, result) = ended.at_s - ended.since_s, ESCALATIONS[ended.escalation]
-        reason = f"{result.format(lasted_s)}: {stall.reason}"
-        finding = Finding(RECOVERY, Verdict.OUTAGE, reason, stall.at_s, stall.details, rule=kind)
-        finding = replace(finding, nodes=stall.nodes, since_s=ended.since_s)
-        outages.append(
-            Outage(finding, lasted_s if kind == "late" else math.inf, ended.at_s * (ended.escalation == "none"))
-        )
-    in_time = [it.at_s - it.since_s for it in recoveries if it.stall is None]
-    reason = f"the healed cluster converged and served within {max(in_time, default=0):.1f} s"
-    otherwise = passed(RECOVERY, len(in_time), reason, "no recovery ended with all nodes in time")
+        elif ended.escalation in ESCALATIONS:
+            outages.append(_outage_of_recovery(ended, ended.stall))
+    reason = f"the healed cluster converged and served within {max(in_time_s, default=0):.1f} s"
+    otherwise = passed(RECOVERY, len(in_time_s), reason, "no recovery ended with all nodes in time")
     return first_unexpected(outages, evidence, replace(otherwise, expected=tuple(expected)))
+
+
+def _outage_of_recovery(ended: RecoveryEnded, stall: Stall) -> Outage:
+    kind, phrase = ESCALATIONS[ended.escalation]
+    lasted_s = ended.at_s - ended.since_s
+    reason = f"{phrase.format(lasted_s)}: {stall.reason}"
+    finding = Finding(RECOVERY, Verdict.OUTAGE, reason, stall.at_s, stall.details, rule=kind)
+    finding = replace(finding, nodes=stall.nodes, since_s=ended.since_s)
+    if kind == "late":
+        return Outage(finding, lasted_s)
+    given_up_s = ended.at_s if ended.escalation == "none" else 0.0
+    return Outage(finding, math.inf, given_up_s)
 
 
 def first_unexpected(outages: Iterable[Outage], evidence: Evidence, otherwise: Finding) -> Finding:
     """Return the first outage that the description does not expect, or `otherwise`, with the matches of the others."""
-    expected, unexpected = list(otherwise.expected), []
-    for finding, lasted_s, given_up_s in outages:
-        interval = finding.since_s or 0.0, finding.at_s or 0.0
-        recent = [pair for pair in recent_faults(evidence, (), *interval) if pair[0].kind in FAULT_KINDS]
-        # Rounds cut off or kill other nodes to test a victim, so a stalled node's own fault says more, even if over.
-        own = [it for it in recent_faults(evidence, finding.nodes, *interval) if it[0].kind not in ("cut", "crash")]
-        own = [it for it in own if it[1].until_s >= causes_since_s(finding, evidence)]
-        recent.sort(key=lambda it: (it not in own, it[1].until_s < interval[1], it[0].kind == "cut"))
-        small = small_latencies(evidence)
-        recent.sort(key=lambda pair: pair[1] in small or pair[0].IS_INSTANT)
-        faults = [fault.kind for fault, _ in recent]
-        entries = (it for it in evidence.expected or () if it.outage == "any" or lasted_s <= (it.outage or 0))
-        spans = {"service": interval, "restart": (given_up_s, given_up_s) if given_up_s else interval}
-        entries = (it for it in entries if is_announced(it, evidence, finding.nodes, *spans[it.until]))
-        if entry := next((it for it in entries if it.fault in ("", *faults)), None):
+    expected = list(otherwise.expected)
+    unexpected = []
+    for outage in outages:
+        causes = _likely_causes(outage, evidence)
+        if entry := _matching_entry(outage, causes, evidence):
             expected.append(str(entry))
+        else:
+            unexpected.append(_explained(outage, causes, evidence))
+    first = unexpected[0] if unexpected else otherwise
+    starts_s = [finding.since_s or 0 for finding in unexpected]
+    later_s = sorted({round(since_s) for since_s in starts_s if since_s > (first.at_s or 0)})
+    notes = first.notes
+    if later_s:
+        notes = (f"further outages began at {', '.join(map(str, later_s))} s", *notes)
+    return replace(first, notes=notes, expected=tuple(expected))
+
+
+def _likely_causes(outage: Outage, evidence: Evidence) -> list[RecentFault]:
+    """Return the recent faults that an entry of `expected` can name, the likeliest cause of the outage first."""
+    since_s, due_s = outage.interval
+    small = small_latencies(evidence)
+    earliest_s = causes_since_s(outage.finding, evidence)
+    # Rounds cut off or kill other nodes to test a victim, so a stalled node's own fault says more, even if over.
+    own = [
+        recent
+        for recent in recent_faults(evidence, outage.finding.nodes, since_s, due_s)
+        if recent.fault.kind not in ("cut", "crash") and recent.period.until_s >= earliest_s
+    ]
+
+    def unlikeliness(recent: RecentFault) -> tuple[bool, ...]:
+        is_minor = recent.period in small or recent.fault.IS_INSTANT
+        was_over = recent.period.until_s < due_s
+        return is_minor, recent not in own, was_over, recent.fault.kind == "cut"
+
+    of_all_nodes = recent_faults(evidence, (), since_s, due_s)
+    return sorted((recent for recent in of_all_nodes if recent.fault.kind in FAULT_KINDS), key=unlikeliness)
+
+
+def _matching_entry(outage: Outage, causes: Sequence[RecentFault], evidence: Evidence) -> Expected | None:
+    """Return the first entry of the description's `expected` that covers the outage."""
+    kinds = [cause.fault.kind for cause in causes]
+    for entry in evidence.expected or ():
+        if entry.outage != "any" and outage.lasted_s > (entry.outage or 0):
             continue
-        limit_s: Literal["any"] | int = "any" if math.isinf(lasted_s) else 10 * math.ceil(1.2 * lasted_s / 10)
-        finding = replace(finding, details=(*finding.details, *_responses(evidence, *interval)))
-        was_healed = any(interval[1] <= period.until_s <= interval[0] + lasted_s for _, period in recent)
-        if math.isfinite(lasted_s):
-            notes = ("it ended only after a fault was healed",) if was_healed else ()
-            finding = replace(finding, notes=notes, advice=("if the system is only slow, raise --patience",))
-        unexpected.append(with_suggestion(finding, evidence, Expected(outage=limit_s, fault=next(iter(faults), ""))))
-    first = next(iter(unexpected), otherwise)
-    later = sorted({round(it.since_s or 0) for it in unexpected if (it.since_s or 0) > (first.at_s or 0)})
-    more = [f"further outages began at {', '.join(map(str, later))} s"] * bool(later)
-    return replace(first, notes=(*more, *first.notes), expected=tuple(expected))
+        if entry.fault and entry.fault not in kinds:
+            continue
+        interval = outage.interval
+        if entry.until == "restart" and outage.given_up_s:  # The restart has voided the earlier lines.
+            interval = (outage.given_up_s, outage.given_up_s)
+        if is_announced(entry, evidence, outage.finding.nodes, *interval):
+            return entry
+    return None
+
+
+def _explained(outage: Outage, causes: Sequence[RecentFault], evidence: Evidence) -> Finding:
+    """Return the outage's finding with the nodes' responses, and with the entry that would declare it expected."""
+    since_s, due_s = outage.interval
+    details = (*outage.finding.details, *_responses(evidence, since_s, due_s))
+    finding = replace(outage.finding, details=details)
+    limit_s: Literal["any"] | int = "any"
+    if math.isfinite(outage.lasted_s):
+        limit_s = LIMIT_STEP_S * math.ceil(LIMIT_MARGIN * outage.lasted_s / LIMIT_STEP_S)
+        was_healed = any(due_s <= cause.period.until_s <= since_s + outage.lasted_s for cause in causes)
+        notes = ("it ended only after a fault was healed",) if was_healed else ()
+        finding = replace(finding, notes=notes, advice=("if the system is only slow, raise --patience",))
+    fault = causes[0].fault.kind if causes else ""
+    return with_suggestion(finding, evidence, Expected(outage=limit_s, fault=fault))
 
 
 def _responses(evidence: Evidence, since_s: float, until_s: float) -> Iterator[str]:
     """Yield each node's last role, and its most common responses to the requests of the interval."""
     counts: dict[str, Counter[str]] = defaultdict(Counter)
-    for op in (op for op in evidence.history if since_s <= op.invoked_s <= until_s):
-        error = ": ".join(filter(None, (op.reason, op.response.message)))
-        counts[op.node][f"{op.request.function}: {'ok' if op.is_final else SECONDS.sub('', error)}"] += 1
-    statuses = (it for it in evidence.records(Status) if it.at_s <= until_s)
-    roles = {it.node: f" (last seen as {it.role}{in_term(it.term)})" * (it.role != "Unknown") for it in statuses}
+    for op in evidence.history:
+        if since_s <= op.invoked_s <= until_s:
+            error = ": ".join(filter(None, (op.reason, op.response.message)))
+            outcome = "ok" if op.is_final else DURATION.sub("", error)
+            counts[op.node][f"{op.request.function}: {outcome}"] += 1
+    last_statuses = {status.node: status for status in evidence.records(Status) if status.at_s <= until_s}
     for node in sorted(counts):
-        yield f"requests to {node}{roles.get(node, '')} meanwhile"
-        yield from (f"{count:7} x {response}" for response, count in counts[node].most_common(MAX_RESPONSES))
+        status = last_statuses.get(node)
+        if status is None or status.role == "Unknown":
+            yield f"requests to {node} meanwhile"
+        else:
+            yield f"requests to {node} (last seen as {status.role}{in_term(status.term)}) meanwhile"
+        for response, count in counts[node].most_common(MAX_RESPONSES):
+            yield f"{count:7} x {response}"
 
 
 def liveness_deadline_s(settings: Settings) -> float:
+    """Return the time within which a healthy majority must elect a leader and serve a client."""
     return max(DEADLINE_TIMEOUTS * settings.election_timeout_s, MIN_DEADLINE_S) * settings.patience
 
 
@@ -200,11 +299,9 @@ def _leased_intervals(leadership: Leadership, evidence: Evidence) -> Iterator[Le
         if record["event"] == "lease" and record["term"] == leadership.term
     ]
     for earlier, later in itertools.pairwise(leases):
-        if (
-            earlier["until_s"] is not None
-            and leadership.since_s < earlier["until_s"] < later["at_s"] < leadership.until_s
-        ):
-            yield replace(leadership, until_s=earlier["until_s"])
+        lapsed_s = earlier["until_s"]
+        if lapsed_s is not None and leadership.since_s < lapsed_s < later["at_s"] < leadership.until_s:
+            yield replace(leadership, until_s=lapsed_s)
             leadership = replace(leadership, since_s=later["at_s"])
     if leadership.since_s < leadership.until_s:
         yield leadership
@@ -212,14 +309,16 @@ def _leased_intervals(leadership: Leadership, evidence: Evidence) -> Iterator[Le
 
 def _find_leaderless(majority: Majority, evidence: Evidence) -> Iterator[Outage]:
     """Find the leaderless intervals longer than the deadline. A leaseholder outside the majority counts as a leader."""
-    leaders = sorted(part for leadership in leaderships(evidence) for part in _leased_intervals(leadership, evidence))
+    leased = sorted(part for leadership in leaderships(evidence) for part in _leased_intervals(leadership, evidence))
     since_s = majority.since_s
-    for leadership in (*leaders, None):
-        until_s = majority.until_s if leadership is None else min(leadership.since_s, majority.until_s)
+    for leadership in (*leased, None):  # None stands for the time after the last leadership.
+        elected_s = math.inf if leadership is None else leadership.since_s
+        until_s = min(elected_s, majority.until_s)
         if since_s < until_s and _due_s(since_s, evidence) < until_s:
             interval = majority._replace(since_s=since_s, until_s=until_s)
             yield _outage(interval, "no leader", "had no leader", evidence, has_ended=leadership is not None)
-        since_s = since_s if leadership is None else max(since_s, leadership.until_s)
+        if leadership is not None:
+            since_s = max(since_s, leadership.until_s)
 
 
 def _due_s(since_s: float, evidence: Evidence) -> float:
@@ -231,6 +330,7 @@ def _due_s(since_s: float, evidence: Evidence) -> float:
 
 
 def _is_hung_disk(period: Period, settings: Settings) -> bool:
+    """Return whether the disk was so slow that two fsyncs take the whole deadline."""
     return isinstance(period.fault, SlowDisk) and period.delay_s >= liveness_deadline_s(settings) / 2
 
 
@@ -261,11 +361,14 @@ def _under_load(majority: Majority, evidence: Evidence) -> Iterator[Majority]:
     breaks = [(period.since_s, period.until_s + period.delay_s) for period in _hindrances(evidence)]
     busy_until_s = -math.inf
     for invoked_s, completed_s in sorted((op.invoked_s, op.completed_s) for op in evidence.history):
-        breaks += [(busy_until_s, invoked_s)] if invoked_s > busy_until_s + MAX_RETRY_DELAY_S else []
+        if invoked_s > busy_until_s + MAX_RETRY_DELAY_S:
+            breaks.append((busy_until_s, invoked_s))
         busy_until_s = max(busy_until_s, completed_s)
+    breaks.append((busy_until_s, math.inf))
     since_s = majority.since_s
-    for began_s, ended_s in sorted([*breaks, (busy_until_s, math.inf)]):
-        if since_s < (until_s := min(began_s, majority.until_s)):
+    for began_s, ended_s in sorted(breaks):
+        until_s = min(began_s, majority.until_s)
+        if since_s < until_s:
             yield majority._replace(since_s=since_s, until_s=until_s)
         since_s = max(since_s, ended_s)
 
@@ -273,24 +376,38 @@ def _under_load(majority: Majority, evidence: Evidence) -> Iterator[Majority]:
 def _find_unserved(majority: Majority, kind: Access, evidence: Evidence) -> Iterator[Outage | None]:
     """Find the intervals in which no node served a request of this kind. Yield None unless each one was tried."""
     operations = [op for op in evidence.history if op.request.access is kind]
-    served_s = [*sorted(op.completed_s for op in operations if op.is_final), math.inf]
-    failed = [(at_s, node, op) for op in operations for node, at_s in op.attempts[: -1 if op.is_final else None]]
-    failed = sorted((it for it in failed if majority.since_s <= it[0] < majority.until_s), key=lambda it: it[0])
+    served_s = sorted(op.completed_s for op in operations if op.is_final)
+    served_s.append(math.inf)
     with_clients = majority.nodes - {start.node for start in evidence.records(Started) if not start.has_clients}
-    for position, group in itertools.groupby(failed, key=lambda attempt: bisect.bisect(served_s, attempt[0])):
-        streak = [attempt for attempt in group if attempt[1] in with_clients]
-        if not streak or streak[-1][0] < streak[0][0] + liveness_deadline_s(evidence.settings):
+    failed = [
+        attempt
+        for attempt in _failed_attempts(operations)
+        if attempt.node in with_clients and majority.since_s <= attempt.at_s < majority.until_s
+    ]
+    failed.sort(key=lambda attempt: attempt.at_s)
+    # A streak is all failed attempts between two successes.
+    for next_success, group in itertools.groupby(failed, key=lambda attempt: bisect.bisect(served_s, attempt.at_s)):
+        streak = list(group)
+        since_s = streak[0].at_s
+        if streak[-1].at_s < since_s + liveness_deadline_s(evidence.settings):
             continue
-        due_s = _due_s(streak[0][0], evidence)
-        overdue = {node: op for at_s, node, op in streak if at_s >= due_s}
+        due_s = _due_s(since_s, evidence)
+        overdue = {attempt.node: attempt.operation for attempt in streak if attempt.at_s >= due_s}
         if overdue.keys() == with_clients:
-            interval = majority._replace(since_s=streak[0][0], until_s=min(served_s[position], majority.until_s))
+            ended_s = served_s[next_success]
+            interval = majority._replace(since_s=since_s, until_s=min(ended_s, majority.until_s))
             problem = f"served none of {counted(len(streak), kind.value)}"
             cited = [overdue[node] for node in sorted(overdue)]
-            has_ended = math.isfinite(served_s[position])
-            yield _outage(interval, f"no {kind.value}s", problem, evidence, cited, has_ended=has_ended)
+            yield _outage(interval, f"no {kind.value}s", problem, evidence, cited, has_ended=math.isfinite(ended_s))
         elif overdue:
             yield None
+
+
+def _failed_attempts(operations: Iterable[Operation]) -> Iterator[_Attempt]:
+    for op in operations:
+        failed = op.attempts[:-1] if op.is_final else op.attempts
+        for node, at_s in failed:
+            yield _Attempt(at_s, node, op)
 
 
 def _outage(
@@ -307,10 +424,7 @@ def _outage(
     since_s = majority.since_s
     due_s = _due_s(since_s, evidence)
     reason = f"{', '.join(nodes)} were up and connected, but {problem} for {majority.lasted_s:.1f} s from {since_s:.4f}"
-    small = small_latencies(evidence)
-    # The first request that fails may have been sent just before its fault began.
-    begun = (period for period in fault_periods(evidence.timeline) if period.since_s <= (since_s + due_s) / 2)
-    active = [period for period in begun if due_s <= period.until_s + period.delay_s and period not in small]
+    active = _active_throughout(since_s, due_s, evidence)
     faults = sorted({period.fault.kind for period in active if period.fault})
     rule = f"{kind} during {listed(faults)}" if faults else kind
     for period in active:
@@ -322,6 +436,17 @@ def _outage(
     finding = Finding(CHECK, Verdict.OUTAGE, reason, due_s, rule=rule, notes=notes)
     finding = replace(finding, nodes=nodes, since_s=since_s, operations=cite(failed))
     return Outage(finding, majority.lasted_s if has_ended else math.inf)
+
+
+def _active_throughout(since_s: float, due_s: float, evidence: Evidence) -> list[Period]:
+    """Return the periods of the faults that lasted through this deadline, except small latencies."""
+    small = small_latencies(evidence)
+    halfway_s = (since_s + due_s) / 2  # The first request that fails may have been sent just before its fault began.
+    return [
+        period
+        for period in fault_periods(evidence.timeline)
+        if period.since_s <= halfway_s and due_s <= period.until_s + period.delay_s and period not in small
+    ]
 
 
 def _leader_at(at_s: float, evidence: Evidence) -> str | None:

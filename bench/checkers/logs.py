@@ -1,7 +1,7 @@
 """The lines of a node's log that report a panic or corruption."""
 
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from typing import NamedTuple
 
 import msgspec
@@ -44,8 +44,15 @@ VOLATILE = re.compile(r"0x[\da-f]+|\d+(?:[-:.,/T]\d+)+|\d{3,}")
 UUID = re.compile(r"[\da-f]{8}(?:-[\da-f]{4}){3}-[\da-f]{12}", re.IGNORECASE)
 JSON_FIELD = re.compile(r'"([^"]+)": ?(?:"((?:[^"\\]|\\.)*)|([^,{}]+))"?')
 """It also matches the last field of a line that was cut short."""
-TIME_FIELDS, MAIN_FIELDS = ("ts", "time", "timestamp", "$date"), ("level", "msg", "message", "error")
-MAX_SHOWN_CHARS, MAX_PATTERN_CHARS = 300, 80
+TIME_FIELDS = ("ts", "time", "timestamp", "$date")
+"""The fields of a JSON line that `readable` omits."""
+MAIN_FIELDS = ("level", "msg", "message", "error")
+"""The fields of a JSON line that `readable` puts first."""
+NUMBER_OR_ID = re.compile(r"\b(?:0x)?[\da-f]{8,}\b|\d+(?:[-:.,/T]\d+)*")
+MAX_SHOWN_CHARS = 300
+"""The length to which findings cut a log line."""
+MAX_PATTERN_CHARS = 80
+"""The length of the part of a message from which its pattern is made. Users copy the pattern into a description."""
 
 
 class LogMatch(NamedTuple):
@@ -59,9 +66,11 @@ class LogMatch(NamedTuple):
     @property
     def excerpt(self) -> str:
         """The part of the line around the match."""
-        text, start = self.match.string, self.match.start()
+        start = self.match.start()
+        # A match in the last third of the excerpt, or beyond, moves to the end of the first third.
         first = 0 if start < MAX_SHOWN_CHARS * 2 // 3 else start - MAX_SHOWN_CHARS // 3
-        return ("..." if first else "") + text[first : first + MAX_SHOWN_CHARS].replace("\n", " ")
+        shown = self.match.string[first : first + MAX_SHOWN_CHARS].replace("\n", " ")
+        return f"...{shown}" if first else shown
 
     @property
     def message(self) -> str:
@@ -92,21 +101,31 @@ class LogPatterns(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         Looks through colours and the quoting of JSON and logfmt.
         """
         text = _unescaped(COLOUR.sub("", line)) if "\x1b" in line or "\\" in line else line
-        has_keyword = KEYWORDS.search(text.lower()) is not None
-        panic = _search((*self.invalid, *PANICS * has_keyword), text, line)
-        if match := panic or _search((*expected, *SUSPICIOUS * has_keyword), text, line):
-            return LogMatch(panic is not None, tuple(it for it in expected if _search([it], text, line)), match)
-        return None
+        panics = self.invalid
+        others = tuple(expected)
+        if KEYWORDS.search(text.lower()):
+            panics = (*panics, *PANICS)
+            others = (*others, *SUSPICIOUS)
+        panic = _search(panics, text, line)
+        match = panic or _search(others, text, line)
+        if match is None:
+            return None
+        matched = tuple(pattern for pattern in expected if _search([pattern], text, line))
+        return LogMatch(panic is not None, matched, match)
 
 
 def readable(line: str) -> str:
     """Return a line of JSON as text: the message first, no time, and a stack trace on further lines."""
-    if not (line := COLOUR.sub("", line)).startswith('{"'):
+    line = COLOUR.sub("", line)
+    if not line.startswith('{"'):
         return line
     fields = {name: text or other for name, text, other in JSON_FIELD.findall(line) if name not in TIME_FIELDS}
-    main, stack = ": ".join(fields.pop(name) for name in MAIN_FIELDS if name in fields), fields.pop("stacktrace", "")
-    others = " ".join(f"{name}={value}" for name, value in fields.items())
-    return _unescaped(f"{main}{others and f' [{others}]'}\n{stack}".strip())
+    message = ": ".join(fields.pop(name) for name in MAIN_FIELDS if name in fields)
+    stack = fields.pop("stacktrace", "")
+    if fields:
+        others = " ".join(f"{name}={value}" for name, value in fields.items())
+        message += f" [{others}]"
+    return _unescaped(f"{message}\n{stack}".strip())
 
 
 def error_pattern(line: str) -> str:
@@ -125,8 +144,13 @@ def _pattern_of(text: str) -> str:
     if field := MESSAGE_FIELD.search(text):
         text = field[1]
     text = text.strip()[:MAX_PATTERN_CHARS].partition("\n")[0]
-    parts = re.split(r"\b(?:0x)?[\da-f]{8,}\b|\d+(?:[-:.,/T]\d+)*", text)
-    return ".*".join(re.sub(r"\\([ -])", r"\1", re.escape(part)) for part in parts if part) or re.escape(text)
+    literals = [_escaped(part) for part in NUMBER_OR_ID.split(text) if part]
+    return ".*".join(literals) or re.escape(text)
+
+
+def _escaped(text: str) -> str:
+    """Escape the text for a regular expression, but leave spaces and hyphens readable."""
+    return re.sub(r"\\([ -])", r"\1", re.escape(text))
 
 
 def _unescaped(text: str) -> str:
@@ -135,5 +159,9 @@ def _unescaped(text: str) -> str:
     return text
 
 
-def _search(patterns: Iterable[str], *texts: str) -> re.Match[str] | None:
-    return next((match for text in dict.fromkeys(texts) for each in patterns if (match := re.search(each, text))), None)
+def _search(patterns: Sequence[str], *texts: str) -> re.Match[str] | None:
+    for text in dict.fromkeys(texts):
+        for pattern in patterns:
+            if match := re.search(pattern, text):
+                return match
+    return None

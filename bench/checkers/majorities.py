@@ -27,6 +27,8 @@ DYING_S = 5.0
 """The time, times the patience, for which a node without signs of life counts as down before it exits."""
 ROUND_TRIPS = 20
 """A generous number of round trips for an election, or for a request and those that are queued before it."""
+HEARTBEAT_TIMEOUT_DIVISOR = 10
+"""A small latency is at most a tenth of the heartbeat timeout, which is too little to cause an election."""
 
 
 class Majority(NamedTuple):
@@ -61,23 +63,26 @@ class Change(NamedTuple):
 
 def majorities(evidence: Evidence) -> Iterator[Majority]:
     """Yield the healthy majorities in time order, up to the end of the scenario."""
-    end_s, cluster, current = evidence.end_s, _ClusterState(evidence), None
+    cluster = _ClusterState(evidence)
+    current: Majority | None = None
     events = sorted(_events(evidence), key=lambda event: event.at_s)
     for at_s, group in itertools.groupby(events, key=lambda event: event.at_s):
-        if at_s > end_s:
+        if at_s > evidence.end_s:
             break
         simultaneous = list(group)
-        changed = sum(map(cluster.apply, simultaneous)) > 0
-        # A node that is killed and restarts at the same instant still counts as disturbed.
-        disturbed = {event.target for event in simultaneous if isinstance(event, Change) and event.begins}
-        remaining = cluster.majority_of(current.nodes - disturbed) if current is not None and not changed else Nodes()
-        if current is not None and remaining:
-            current = current._replace(nodes=remaining)
-            continue
+        members_changed = False
+        for event in simultaneous:
+            members_changed |= cluster.apply(event)
         if current is not None:
+            # A node that is killed and restarts at the same instant still counts as disturbed.
+            disturbed = {event.target for event in simultaneous if isinstance(event, Change) and event.begins}
+            remaining = Nodes() if members_changed else cluster.majority_of(current.nodes - disturbed)
+            if remaining:
+                current = current._replace(nodes=remaining)
+                continue
             yield current._replace(until_s=at_s)
         nodes = cluster.majority_of(cluster.names)
-        current = Majority(cluster.settled_s(nodes, at_s), end_s, nodes) if nodes else None
+        current = Majority(cluster.settled_s(nodes, at_s), evidence.end_s, nodes) if nodes else None
     if current is not None:
         yield current
 
@@ -88,7 +93,9 @@ def small_latencies(evidence: Evidence) -> dict[Period, float]:
     Each has its latency in seconds, including that of the faults that overlap it on its target.
     """
     settings = evidence.settings
-    limit_s = min(settings.heartbeat_timeout_s / 10, settings.client_timeout_s / (2 * ROUND_TRIPS))
+    without_election_s = settings.heartbeat_timeout_s / HEARTBEAT_TIMEOUT_DIVISOR
+    without_timeout_s = settings.client_timeout_s / (2 * ROUND_TRIPS)
+    limit_s = min(without_election_s, without_timeout_s)
     slowed = [period for period in fault_periods(evidence.timeline) if isinstance(period.fault, Delay | SlowDisk)]
     small = {}
     for period in slowed:
@@ -100,25 +107,36 @@ def small_latencies(evidence: Evidence) -> dict[Period, float]:
 
 
 def _events(evidence: Evidence) -> Iterator[Change | Members]:
+    for period in _unhealthy_periods(evidence):
+        yield Change(period.since_s, period.target, begins=True, delay_s=period.delay_s)
+        if not isinstance(period.fault, Move):  # No record shows when a moved node is reachable again.
+            yield Change(period.until_s, period.target, begins=False)
+    yield from _configurations(evidence)
+
+
+def _unhealthy_periods(evidence: Evidence) -> Iterator[Period]:
+    small = small_latencies(evidence)
+    yield from (period for period in disturbances(evidence) if period not in small)
+    yield from backoff_periods(evidence.timeline)
+    yield from (Period(damage.at_s, math.inf, damage.node) for damage in evidence.records(FileDamaged))
+    yield from _startups(evidence)
+    yield from _exits(evidence)
+
+
+def _configurations(evidence: Evidence) -> list[Members]:
+    """Return the nodes' configurations from the best source: traces, statuses, or else the nodes that were started."""
     traced = [
         Members(record["at_s"], node, Nodes(record["voters"]), Nodes(record["others"]))
         for node, trace in evidence.traces.items()
         for record in trace
         if record["event"] == "membership"
     ]
-    statuses = [] if traced else [status for status in evidence.records(Status) if status.voters]
-    damaged = (Period(damage.at_s, math.inf, damage.node) for damage in evidence.records(FileDamaged))
-    small = small_latencies(evidence)
-    disturbed = (period for period in disturbances(evidence) if period not in small)
-    for period in (*disturbed, *backoff_periods(evidence.timeline), *damaged, *_startups(evidence), *_exits(evidence)):
-        yield Change(period.since_s, period.target, True, period.delay_s)
-        if not isinstance(period.fault, Move):  # No record shows when a moved node is reachable again.
-            yield Change(period.until_s, period.target, False)
-    yield from traced
-    yield from (Members(status.at_s, status.node, Nodes(status.voters), Nodes(status.learners)) for status in statuses)
-    if not traced and not statuses:
-        started = Nodes(start.node for start in evidence.records(Started))
-        yield from (Members(0.0, node, started, Nodes()) for node in started)
+    if traced:
+        return traced
+    if statuses := [status for status in evidence.records(Status) if status.voters]:
+        return [Members(status.at_s, status.node, Nodes(status.voters), Nodes(status.learners)) for status in statuses]
+    started = Nodes(start.node for start in evidence.records(Started))
+    return [Members(0.0, node, started, Nodes()) for node in started]
 
 
 def _startups(evidence: Evidence) -> Iterator[Period]:
@@ -127,23 +145,32 @@ def _startups(evidence: Evidence) -> Iterator[Period]:
     A node is ready once it has traced its start or, without traces, once it has had its time to start.
     """
     first_s: dict[str, float] = {}
-    ready_s = next((ready.at_s for ready in evidence.records(Ready)), 0.0)
-    traced_s = {node: [it["at_s"] for it in trace if it["event"] == "start"] for node, trace in evidence.traces.items()}
+    all_ready_s = next((ready.at_s for ready in evidence.records(Ready)), 0.0)
+    traced_s = {
+        node: [record["at_s"] for record in trace if record["event"] == "start"]
+        for node, trace in evidence.traces.items()
+    }
     for start in evidence.records(Started):
         first_s.setdefault(start.node, start.at_s)
         if traced_s.get(start.node):
             later_s = (at_s for at_s in traced_s[start.node] if round(at_s - start.at_s, DECIMALS) >= 0)
-            yield Period(start.at_s, max(start.at_s, next(later_s, math.inf)), start.node)
+            ready_s = max(start.at_s, next(later_s, math.inf))
+        elif start.at_s <= all_ready_s:
+            ready_s = all_ready_s
         else:
-            yield Period(start.at_s, ready_s if start.at_s <= ready_s else start.at_s + evidence.restart_s, start.node)
+            ready_s = start.at_s + evidence.restart_s
+        yield Period(start.at_s, ready_s, start.node)
     yield from (Period(0.0, at_s, node) for node, at_s in first_s.items())
 
 
 def _exits(evidence: Evidence) -> Iterator[Period]:
     """Yield the time from a node's SIGTERM, or its last sign of life, until the bench noticed its exit."""
-    yield from (Period(it.since_s, it.at_s, it.node) for it in evidence.records(ShutDown) if it.since_s)
+    for shutdown in evidence.records(ShutDown):
+        if shutdown.since_s:
+            yield Period(shutdown.since_s, shutdown.at_s, shutdown.node)
     for exited in evidence.records(Exited):
-        alive_s = [it.at_s for it in evidence.timeline if isinstance(it, Started | Status) and it.node == exited.node]
+        signs_of_life = (record for record in evidence.timeline if isinstance(record, Started | Status))
+        alive_s = [record.at_s for record in signs_of_life if record.node == exited.node]
         alive_s += [record["at_s"] for record in evidence.traces.get(exited.node, ())]
         alive_s += [0.0, exited.at_s - DYING_S * evidence.settings.patience]
         yield Period(max(at_s for at_s in alive_s if at_s <= exited.at_s), exited.at_s, exited.node)
@@ -157,6 +184,7 @@ class _ClusterState:
         self._is_sharded = any(status.key for status in evidence.records(Status))
         self.names = Nodes(roles)
         self._roles = {Nodes(node for node in roles if roles[node] == role) for role in roles.values() if role}
+        """The nodes of each role, if the description has roles."""
         self._faults = Counter[Target]()
         """The number of active faults by node or link."""
         self._delay_s: dict[Target, float] = {}
@@ -168,8 +196,9 @@ class _ClusterState:
     def apply(self, event: Change | Members) -> bool:
         """Apply an event, and return whether it changes the membership."""
         if isinstance(event, Members):
-            previous, self._members[event.node] = self._members.get(event.node), event
-            return previous is None or previous[2:] != event[2:]
+            previous = self._members.get(event.node)
+            self._members[event.node] = event
+            return previous is None or previous.voters != event.voters or previous.others != event.others
         self._faults[event.target] += 1 if event.begins else -1
         if event.begins:
             self._delay_s[event.target] = self._delay_s.get(event.target, 0.0) + event.delay_s
@@ -186,23 +215,28 @@ class _ClusterState:
         voter_sets = {members.voters for members in self._members.values()}
         if not voter_sets:
             return Nodes()
-        disconnected = [Nodes(link) for link in sorted(target for target in faulty if isinstance(target, Link))]
+        healthy = names - faulty
+        faulty_links = sorted(target for target in faulty if isinstance(target, Link))
+        disconnected = [Nodes(link) for link in faulty_links]
         if self._is_sharded:  # Any two nodes may be the replicas of one shard.
-            return _connected(names - faulty, disconnected, max(2, len(self.names) - 1))
+            return _connected(healthy, disconnected, max(2, len(self.names) - 1))
         if self._roles:
-            group = _connected(names - faulty, disconnected, sum(len(role) // 2 + 1 for role in self._roles))
+            quorum = sum(len(role) // 2 + 1 for role in self._roles)
+            group = _connected(healthy, disconnected, quorum)
             return group if all(2 * len(group & role) > len(role) for role in self._roles) else Nodes()
         # Only voters of every configuration are considered, so size alone decides whether they are a majority.
         quorum = max(map(len, voter_sets)) // 2 + 1
-        group = _connected((names & Nodes.intersection(*voter_sets)) - faulty, disconnected, quorum)
+        group = _connected(healthy.intersection(*voter_sets), disconnected, quorum)
         return group if group & self._members.keys() else Nodes()
 
     def settled_s(self, nodes: Nodes, at_s: float) -> float:
         """Return the first time from `at_s` on when no delay remains on or between these nodes."""
-        within = [
-            target for target in self._settled_s if nodes >= {*(target if isinstance(target, Link) else [target])}
-        ]
-        return max([at_s, *(self._settled_s[target] for target in within)])
+        latest_s = at_s
+        for target, settled_s in self._settled_s.items():
+            ends = target if isinstance(target, Link) else (target,)
+            if nodes.issuperset(ends):
+                latest_s = max(latest_s, settled_s)
+        return latest_s
 
 
 def _connected(nodes: Nodes, disconnected: Iterable[Nodes], quorum: int) -> Nodes:
@@ -212,4 +246,6 @@ def _connected(nodes: Nodes, disconnected: Iterable[Nodes], quorum: int) -> Node
     within = [pair for pair in disconnected if pair <= nodes]
     if not within:
         return nodes
-    return max((_connected(nodes - {end}, within, quorum) for end in sorted(within[0], reverse=True)), key=len)
+    # One end of the first pair has to go.
+    candidates = [_connected(nodes - {end}, within, quorum) for end in sorted(within[0], reverse=True)]
+    return max(candidates, key=len)

@@ -31,10 +31,17 @@ from typing import Any, NamedTuple
 
 from bench.checkers.edn import Symbol, text
 
-ILLEGAL: Any = type("Illegal", (), {"__repr__": lambda _: "ILLEGAL"})()
+
+class _Illegal:
+    def __repr__(self) -> str:
+        return "ILLEGAL"
+
+
+ILLEGAL: Any = _Illegal()
 """The result of `step` for a call that is impossible in the given state."""
 READS = ("read", "get")
 MAX_VALUE_CHARS = 200
+"""The length to which a counterexample cuts a value. The state of a set or a list can be huge."""
 
 
 class Call(NamedTuple):
@@ -60,10 +67,11 @@ class Call(NamedTuple):
     """The record that the call was converted from."""
 
     def __str__(self) -> str:
-        target = "" if self.key is None else f" {self.key}"
-        has_value = self.value is not None or self.function in ("write", "put")
-        value = f"{target and ' ='} {format_value(self.value)}" if has_value else ""
-        return f"{self.invoked_s:9.4f}  client {self.client} {self.function}{target}{value}: {self._outcome()}"
+        request = self.function if self.key is None else f"{self.function} {self.key}"
+        if self.value is not None or self.function in ("write", "put"):
+            separator = " " if self.key is None else " = "
+            request += separator + format_value(self.value)
+        return f"{self.invoked_s:9.4f}  client {self.client} {request}: {self._outcome()}"
 
     def _outcome(self) -> str:
         if not self.known:
@@ -76,6 +84,7 @@ class Call(NamedTuple):
 
 
 def format_value(value: Any) -> str:
+    """Format a value as EDN, and cut it if it is long."""
     try:
         shown = text(value)
         return shown if len(shown) <= MAX_VALUE_CHARS else f"{shown[:MAX_VALUE_CHARS]}... ({len(shown)} characters)"
@@ -90,11 +99,13 @@ Rule = Callable[[Any, Call], Any]
 
 def by_key(calls: Sequence[Call], keys_of: Callable[[Call], Sequence[str]] = lambda call: [call.key or ""]) -> Parts:
     """Treat each key as a separate object, except that the keys of one call belong to one object."""
-    parents: dict[str, str] = {}
+    parents: dict[str, str] = {}  # A union-find structure of the keys.
 
     def root(key: str) -> str:
         while parents.setdefault(key, key) != key:
-            parents[key] = key = parents[parents[key]]
+            grandparent = parents[parents[key]]
+            parents[key] = grandparent
+            key = grandparent
         return key
 
     for first, *others in map(keys_of, calls):
@@ -106,7 +117,11 @@ def by_key(calls: Sequence[Call], keys_of: Callable[[Call], Sequence[str]] = lam
     groups: dict[str, list[str]] = defaultdict(list)
     for key in sorted(parents):
         groups[root(key)].append(key)
-    return {Symbol(", ".join(map(text, groups[key]))) if groups[key][1:] else key: parts[key] for key in parts}
+    return {_name_of_object(groups[key]): part for key, part in parts.items()}
+
+
+def _name_of_object(keys: Sequence[str]) -> str:
+    return keys[0] if len(keys) == 1 else Symbol(", ".join(map(text, keys)))
 
 
 @dataclass(frozen=True)
@@ -134,7 +149,10 @@ class Model:
 
 def as_model(rules: Model | type) -> Model:
     """Return the model, or build it from a class with ``init()`` and ``step(state, call)`` for one object."""
-    return rules if isinstance(rules, Model) else Model(rules.__name__, (own := rules()).init(), own.step, by_key)
+    if isinstance(rules, Model):
+        return rules
+    instance = rules()
+    return Model(rules.__name__, instance.init(), instance.step, by_key)
 
 
 # Simple objects, one per key
@@ -151,7 +169,8 @@ def _simple(name: str, initial: Hashable, as_state: Callable[[Any], Any], **writ
     def read_only(call: Call) -> bool:
         return call.function in READS or (call.function == "cas" and call.known and call.response is False)
 
-    return Model(name, initial, step, by_key, read_only, frozenset((*READS, *writes)), lambda state, _: state)
+    operations = frozenset((*READS, *writes))
+    return Model(name, initial, step, by_key, read_only, operations, expected_response=lambda state, _: state)
 
 
 def _write(state: Any, call: Call) -> Any:
@@ -170,13 +189,22 @@ def compare_and_set(state: Any, call: Call) -> Any:
 
 def amount(call: Call) -> Any:
     """Return the change of a counter by an `add` or a `dec`."""
-    return (-1 if call.function == "dec" else 1) * (1 if call.value is None else call.value)
+    size = 1 if call.value is None else call.value
+    sign = -1 if call.function == "dec" else 1
+    return sign * size
 
 
 def _add(state: int, call: Call) -> Any:
     """Add to the counter. A response, if there is one, must equal the new value."""
     new = state + amount(call)
     return new if not call.known or call.response is None or call.response == new else ILLEGAL
+
+
+def _as_list(response: Any) -> Any:
+    """Return the elements that a read returned, or ILLEGAL unless they are a sequence."""
+    if not isinstance(response, tuple | list | None):
+        return ILLEGAL
+    return tuple(response or ())
 
 
 def _as_set(response: Any) -> Any:
@@ -188,12 +216,7 @@ def _as_set(response: Any) -> Any:
 
 
 register = _simple("register", None, lambda read: read, write=_write, put=_write, cas=compare_and_set)
-append = _simple(
-    "append",
-    (),
-    lambda read: isinstance(read, tuple | list | None) and tuple(read or ()),
-    append=lambda state, call: (*state, call.value),
-)
+append = _simple("append", (), _as_list, append=lambda state, call: (*state, call.value))
 counter = _simple("counter", 0, lambda read: 0 if read is None else read, add=_add, dec=_add)
 set_model = _simple(
     "set",

@@ -30,6 +30,7 @@ from typing import Any, NamedTuple
 from bench.checkers.models import ILLEGAL, Call, Model
 
 STEPS_PER_YIELD = 256
+"""A search yields its cost after this many steps, so that the caller can check the budget and run another search."""
 
 
 class ModelFailedError(Exception):
@@ -104,12 +105,15 @@ class Part:
         An invocation at the instant of a completion counts as earlier. The completing call is listed first, then the
         others by latest completion. That saved 90% of the steps in histories of 50 clients.
         """
-        calls, end = self.calls, self.end
+        calls = self.calls
+        end = self.end
         arriving = sorted(range(end), key=lambda number: calls[number].invoked_s, reverse=True)
         open_: list[int] = []
-        free = list(range(end))
+        free = list(range(end))  # A heap of the bit positions that no open call has. Reusing them keeps masks small.
         available = end
-        tables: tuple[list[tuple[int, ...]], list[tuple[int, ...]], list[int]] = ([], [], [])
+        open_at: list[tuple[int, ...]] = []
+        open_reads_at: list[tuple[int, ...]] = []
+        available_at: list[int] = []
         for position in range(end):
             now_s = calls[position].completed_s
             while arriving and calls[arriving[-1]].invoked_s <= now_s:
@@ -118,12 +122,12 @@ class Part:
                 self.bits[number] = 1 << heapq.heappop(free)
             while available < len(calls) and calls[available].invoked_s <= now_s:
                 available += 1
-            tables[0].append((position, *reversed(open_[1:])))
-            tables[1].append(tuple(number for number in open_ if self.read_only[number]))
-            tables[2].append(available)
+            open_at.append((position, *reversed(open_[1:])))
+            open_reads_at.append(tuple(number for number in open_ if self.read_only[number]))
+            available_at.append(available)
             open_.remove(position)
             heapq.heappush(free, self.bits[position].bit_length() - 1)
-        return tables
+        return open_at, open_reads_at, available_at
 
     def step(self, number: int, state: Any) -> Any:
         """Apply a call to the state. Raises ModelFailedError."""
@@ -133,7 +137,8 @@ class Part:
             hash(new)
         # A model that calls sys.exit() has failed too.
         except (Exception, SystemExit) as error:
-            call, frames = self.calls[number], traceback.extract_tb(error.__traceback__)[1:]
+            call = self.calls[number]
+            frames = traceback.extract_tb(error.__traceback__)[1:]
             cause = f"{type(error).__name__}: {error}" if str(error) else type(error).__name__
             where = f" (in {frames[0].filename.rpartition('/')[2]}:{frames[0].lineno})" if frames else ""
             raise ModelFailedError(
@@ -142,8 +147,10 @@ class Part:
         return new
 
     def take_cost(self, in_memory: int) -> Cost:
-        steps, self.steps = self.steps, 0
-        return Cost(steps, in_memory)
+        """Return the cost since the last call of this method."""
+        cost = Cost(self.steps, in_memory)
+        self.steps = 0
+        return cost
 
     def linearize_reads(self, position: int, mask: int, state: Any, order: Order) -> tuple[int, Order]:
         """Linearize all open read-only calls that are legal in this state."""
@@ -157,21 +164,25 @@ class Part:
         """Yield the configurations that one more call can reach before call `position` completes."""
         for number in self.open[position]:
             bit = self.bits[number]
-            if not mask & bit and (new := self.step(number, state)) is not ILLEGAL:
+            if mask & bit:
+                continue
+            new = self.step(number, state)
+            if new is not ILLEGAL:
                 yield mask | bit, used, new, (order[0] + 1, number, order)
         for number in range(self.end, self.available[position]):
-            bit, predecessor = self.bits[number], self.predecessors[number]
-            if used & bit or predecessor & ~used:
+            bit = self.bits[number]
+            if used & bit or self.predecessors[number] & ~used:
                 continue
             new = self.step(number, state)
             if new is not ILLEGAL and new != state:
                 yield mask, used | bit, new, (order[0] + 1, number, order)
 
     def in_order(self, order: Order) -> tuple[Call, ...]:
+        """Return the calls of an order, from the first to the last."""
         numbers: list[int] = []
         while order[0]:
-            numbers.append(order[1])
-            order = order[2]
+            _, number, order = order
+            numbers.append(number)
         return tuple(self.calls[number] for number in reversed(numbers))
 
 

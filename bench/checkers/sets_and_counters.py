@@ -13,13 +13,22 @@ from bench.checkers.models import READS, Call, Model, amount, by_key, counter, f
 from bench.core.phrases import counted
 from bench.core.verdict import Verdict
 
-MAX_UNKNOWN_IN_SEARCH, SEARCH_STEPS = 200, 300_000
+MAX_UNKNOWN_IN_SEARCH = 200
+"""A counter with more unknown outcomes gets no search, because each one multiplies the possible orders."""
+SEARCH_STEPS = 300_000
+"""The budget of that search. If it runs out, the bounds alone decide."""
+UP = 0
+"""The index of the sum of a counter's increments."""
+DOWN = 1
+"""The index of the sum of its decrements."""
 Violations = Iterator[tuple[str, tuple[Call, ...]]]
 
 
 def check_in_one_pass(calls: Sequence[Call], model: Model) -> LinearizabilityResult | None:
     """Return the result for a set or a counter, or None if the calls need a search, as those with `remove` do."""
-    if model not in (set_model, counter) or why_malformed(calls, model) or not all(_fits(it, model) for it in calls):
+    if model not in (set_model, counter) or why_malformed(calls, model):
+        return None
+    if not all(_fits(call, model) for call in calls):
         return None
     find_violations = _counter_violations if model is counter else _set_violations
     find_covered = _covered_changes if model is counter else _covered_adds
@@ -28,7 +37,8 @@ def check_in_one_pass(calls: Sequence[Call], model: Model) -> LinearizabilityRes
     for key, part in by_key(sorted(calls, key=lambda call: call.invoked_s)).items():
         adds = [call for call in part if call.function not in READS]
         reads = [call for call in part if call.function in READS and call.known]
-        for reason, involved in find_violations(adds, reads):
+        if violation := next(find_violations(adds, reads), None):
+            reason, involved = violation
             return LinearizabilityResult(Verdict.INVALID, reason, involved=involved)
         covered_of_key = find_covered(adds, reads)
         covered += covered_of_key
@@ -70,8 +80,11 @@ def _describe_coverage(calls: Sequence[Call], covered: Sequence[Call]) -> str:
 
 
 def _fits(call: Call, model: Model) -> bool:
+    """Return whether the call is a read of the right type, or a change that returns nothing."""
     if call.function in READS:
-        return isinstance(call.response, int | None if model is counter else tuple | list | frozenset | None)
+        if model is counter:
+            return isinstance(call.response, int | None)
+        return isinstance(call.response, tuple | list | frozenset | None)
     is_add = isinstance(call.value, int | None) if model is counter else call.function == "add"
     return is_add and call.response is None
 
@@ -117,13 +130,16 @@ def _order_violations(adds: Sequence[Call], reads: Sequence[Call]) -> Violations
     previous = latest = Call(None, "read", invoked_s=-math.inf)  # `latest` has the last invocation in the order so far.
     for read in sorted(reads, key=lambda read: len(frozenset(read.response or ()))):
         elements = frozenset(read.response or ())
-        if unexpected := {it for it in elements - seen if it not in first_add}:
+        new = elements - seen
+        if unexpected := {element for element in new if element not in first_add}:
             reason = f"{format_value(unexpected)} was read, but its add failed or was never invoked"
             yield f"unexpected element: {reason}", (read,)
-        latest = max(latest, read, *(first_add[it] for it in elements - seen), key=lambda call: call.invoked_s)
+        new_adds = (first_add[element] for element in new)
+        latest = max(latest, read, *new_adds, key=lambda call: call.invoked_s)
         while unseen and unseen[-1].value in elements:
             unseen.pop()
-        if unseen and (add := unseen[-1]).completed_s < latest.invoked_s:
+        if unseen and unseen[-1].completed_s < latest.invoked_s:
+            add = unseen[-1]
             reason = f"{format_value(add.value)} was acknowledged, but is missing from a later read"
             yield f"stale read: {reason}", (add, latest, read)
         if missing := seen - elements:
@@ -133,7 +149,8 @@ def _order_violations(adds: Sequence[Call], reads: Sequence[Call]) -> Violations
             yield f"stale read: {format_value(early)} was read, but is missing from a later read", (read, latest)
         elif read.completed_s < latest.invoked_s:
             yield f"unexpected element: {format_value(latest.value)} was read, but was added only later", (read, latest)
-        previous, seen = read, elements
+        previous = read
+        seen = elements
 
 
 def _counter_violations(adds: Sequence[Call], reads: Sequence[Call]) -> Violations:
@@ -141,21 +158,29 @@ def _counter_violations(adds: Sequence[Call], reads: Sequence[Call]) -> Violatio
     calls = [*adds, *reads]
     events = [(call.invoked_s, False, number) for number, call in enumerate(calls)]
     events += [(call.completed_s, True, number) for number, call in enumerate(calls) if call.known]
-    invoked, acknowledged, floors = [0, 0], [0, 0], [0, 0]  # Each is [increments, decrements].
+    # Each of these lists is indexed by UP and DOWN.
+    invoked = [0, 0]
+    acknowledged = [0, 0]
+    floors = [0, 0]
     floors_at_invocation = {}
     for _, completes, number in sorted(events):
         call = calls[number]
         change = 0 if call.function in READS else amount(call)
-        side, size = int(change < 0), abs(change)
+        side = DOWN if change < 0 else UP
+        size = abs(change)
         if not completes:
             invoked[side] += size
             floors_at_invocation[number] = tuple(floors)
-        elif call.function not in READS:
+            continue
+        earlier_floors = floors_at_invocation.pop(number)
+        if call.function not in READS:
             acknowledged[side] += size
-            floors[side] = max(floors[side], acknowledged[side], floors_at_invocation.pop(number)[side] + size)
-        else:
-            (up, down), value = floors_at_invocation.pop(number), call.response or 0
-            low, high = up - invoked[1], invoked[0] - down
-            if not low <= value <= high:
-                yield f"{value} was read, but the changes and earlier reads allow only {low} to {high}", (call,)
-            floors = [max(floors[0], value + down), max(floors[1], up - value)]
+            floors[side] = max(floors[side], acknowledged[side], earlier_floors[side] + size)
+            continue
+        value = call.response or 0
+        low = earlier_floors[UP] - invoked[DOWN]
+        high = invoked[UP] - earlier_floors[DOWN]
+        if not low <= value <= high:
+            yield f"{value} was read, but the changes and earlier reads allow only {low} to {high}", (call,)
+        floors[UP] = max(floors[UP], value + earlier_floors[DOWN])
+        floors[DOWN] = max(floors[DOWN], earlier_floors[UP] - value)

@@ -37,35 +37,40 @@ def statuses_are_consistent(evidence: Evidence) -> Finding:
         (record.applied_index, record) for record in statuses if record.digest
     ]
     digests += [(record.index, record) for record in evidence.records(StateDigest)]
-    violations = (
+    violations = itertools.chain(
         _digests_agree(digests),
         _one_leader_per_term(statuses),
         _terms_never_decrease(evidence),
         _one_leader_at_a_time(with_safe_leases),
     )
-    for violation in itertools.chain(*violations):
+    if violation := next(violations, None):
         return violation
-    counts = {"term": len(list(_with_a_term(statuses))), "digest": len(digests) - len({index for index, _ in digests})}
+    indexes = {index for index, _ in digests}  # The first digest at an index is compared with nothing.
+    counts = {"term": len(list(_with_a_term(statuses))), "digest": len(digests) - len(indexes)}
     compared = " and ".join(counted(count, noun) for noun, count in counts.items() if count)
-    reason = f"{compared} compared" + (f"; {reported_twice.reason}, {STALE_ROLE}" if reported_twice else "")
+    reason = f"{compared} compared"
+    if reported_twice:
+        reason += f"; {reported_twice.reason}, {STALE_ROLE}"
     return passed(CHECK, sum(counts.values()), reason, "no polled status has a term or a digest")
 
 
 def _without_stale_roles(timeline: Iterable[Record]) -> Iterator[Record]:
     """Drop the role of a leader whose term has grown. It may store its successor's term before it steps down."""
-    led: dict[str, int] = {}
+    first_terms: dict[str, int] = {}  # The term in which each leader began its present leadership.
     for record in timeline:
         if isinstance(record, Started) or (isinstance(record, Status) and record.role != "Leader"):
-            led.pop(record.node, None)
-        elif isinstance(record, Status) and record.term and led.setdefault(record.node, record.term) < record.term:
-            yield msgspec.structs.replace(record, role="Unknown")
-            continue
+            first_terms.pop(record.node, None)
+        elif isinstance(record, Status) and record.term:
+            first_term = first_terms.setdefault(record.node, record.term)
+            if first_term < record.term:
+                record = msgspec.structs.replace(record, role="Unknown")
         yield record
 
 
 def _violation(reason: str, record: Status | StateDigest, *others: str, indexes: tuple[int, ...] = ()) -> Finding:
     """Return the finding for a status that contradicts an earlier one, of the same node or of `others`."""
-    nodes, terms = (record.node, *others), (record.term,) if isinstance(record, Status) and record.term else ()
+    nodes = (record.node, *others)
+    terms = (record.term,) if isinstance(record, Status) and record.term else ()
     return Finding(CHECK, Verdict.INVALID, reason, record.at_s, nodes=nodes, terms=terms, indexes=indexes)
 
 
@@ -77,19 +82,25 @@ def _digests_agree(digests: Sequence[tuple[int, Status | StateDigest]]) -> Itera
         if other.digest != record.digest:
             nodes = f"{other.node} at {other.at_s:.4f} and {record.node} at {record.at_s:.4f}"
             reason = f"up to index {index}, {nodes} had applied different logs"
-            witnesses = (it for at, it in digests if at == index and it.node not in (record.node, other.node))
-            if third := next((it for it in witnesses if it.digest in (record.digest, other.digest)), None):
-                reason += f"; {third.node} agrees with {(other if third.digest == other.digest else record).node}"
+            for third_index, third in digests:
+                is_third_node = third_index == index and third.node not in (record.node, other.node)
+                if is_third_node and third.digest in (record.digest, other.digest):
+                    agreeing = other if third.digest == other.digest else record
+                    reason += f"; {third.node} agrees with {agreeing.node}"
+                    break
             yield _violation(reason, record, other.node, indexes=(index,)).named(Anomaly.DIVERGED_REPLICAS)
 
 
 def _one_leader_per_term(statuses: Sequence[Status]) -> Iterator[Finding]:
     """Check Election Safety (Raft §5.2)."""
-    leader: dict[int | None, str] = {}
+    leaders: dict[int | None, str] = {}
     for record in _with_a_term(statuses):
-        if record.role == "Leader" and leader.setdefault(record.term, record.node) != record.node:
-            reason = f"in term {record.term} {leader[record.term]} and {record.node} both reported being leader"
-            yield _violation(reason, record, leader[record.term]).named(Anomaly.TWO_LEADERS)
+        if record.role != "Leader":
+            continue
+        first = leaders.setdefault(record.term, record.node)
+        if first != record.node:
+            reason = f"in term {record.term} {first} and {record.node} both reported being leader"
+            yield _violation(reason, record, first).named(Anomaly.TWO_LEADERS)
 
 
 def _terms_never_decrease(evidence: Evidence) -> Iterator[Finding]:
@@ -100,16 +111,18 @@ def _terms_never_decrease(evidence: Evidence) -> Iterator[Finding]:
     """
     highest: dict[str, Status] = {}
     persisted: dict[str, Status] = {}
-    joins = [(op, op.request.node) for op in evidence.history if isinstance(op.request, Join)]
+    joins: list[tuple[str, float]] = []  # The node and the time of each request to join that no start has followed yet.
+    if not evidence.leases:  # Some third-party systems add a member only with an empty disk.
+        joins = [(op.request.node, op.invoked_s) for op in evidence.history if isinstance(op.request, Join)]
     has_lost_data = set[object]()
     for record in evidence.timeline:
         if isinstance(record, FaultBegan) and isinstance(record.fault, DiskLoss | DamagedFile):
             has_lost_data.update(record.targets)
         elif isinstance(record, Started):
             node = record.node
-            joined = [op for op, it in joins if it == node and op.invoked_s <= record.at_s and not evidence.leases]
-            joins = [(op, it) for op, it in joins if op not in joined]
-            if node in has_lost_data or joined:  # Some systems add a member only with an empty disk.
+            own_joins = [(joiner, sent_s) for joiner, sent_s in joins if joiner == node and sent_s <= record.at_s]
+            joins = [join for join in joins if join not in own_joins]
+            if node in has_lost_data or own_joins:
                 persisted.pop(node, None)
             has_lost_data.discard(node)
             highest.pop(node, None)
@@ -117,12 +130,12 @@ def _terms_never_decrease(evidence: Evidence) -> Iterator[Finding]:
             previous = highest.get(record.node) or persisted.get(record.node, record)
             if record.term >= (previous.term or 0):
                 highest[record.node] = record
-                persisted |= {record.node: record} if evidence.leases or record.role == "Leader" else {}
+                if evidence.leases or record.role == "Leader":
+                    persisted[record.node] = record
             elif previous.at_s <= record.since_s:  # Concurrent polls can overtake each other.
                 earlier = f"reported at {previous.at_s:.4f} that it was in term {previous.term}"
-                yield _violation(f"{record.node} {earlier}, and then in term {record.term}", record).named(
-                    Anomaly.DECREASING_TERM
-                )
+                reason = f"{record.node} {earlier}, and then in term {record.term}"
+                yield _violation(reason, record).named(Anomaly.DECREASING_TERM)
 
 
 def _with_a_term(statuses: Iterable[Status]) -> Iterator[Status]:
@@ -134,7 +147,9 @@ def _one_leader_at_a_time(statuses: Sequence[Status]) -> Iterator[Finding]:
     # Without a term, a node that led twice looks as if it had led all the time in between.
     leaderships = list(reported_leaderships(_with_a_term(statuses)))
     for record in statuses:
-        for other in leaderships if record.role == "Leader" else ():
+        if record.role != "Leader":
+            continue
+        for other in leaderships:
             if other.node != record.node and other.since_s <= record.since_s and record.at_s <= other.until_s:
                 reason = f"{record.node} reported being leader{in_term(record.term)}, while {other.node} led"
                 yield _violation(f"{reason}{in_term(other.term)}", record, other.node).named(Anomaly.TWO_LEADERS)

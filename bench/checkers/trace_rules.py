@@ -101,7 +101,8 @@ def log_is_persistent(state: NodeState, record: TraceRecord, cluster: ClusterSta
     """Committed entries survive a crash, in the log or in a snapshot."""
     if record["last_index"] >= state.max_committed:
         return ""
-    before, now = state.max_committed, record["last_index"]
+    before = state.max_committed
+    now = record["last_index"]
     return f"it had committed up to {before} before it was down, and its log now ends at {now}"
 
 
@@ -119,8 +120,8 @@ def one_vote_per_term(state: NodeState, record: TraceRecord, cluster: ClusterSta
 @rule("§5.2", TWO_LEADERS)
 def vote_requires_candidate(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
     """A vote goes only to a candidate that has already voted for itself."""
-    term, candidate = record["term"], record["candidate"]
-    if candidate == state.node or candidate in cluster.votes.get((term, candidate), ()):
+    candidate = record["candidate"]
+    if candidate == state.node or candidate in cluster.votes.get((record["term"], candidate), ()):
         return ""
     return f"{candidate} was not a candidate in this term" if cluster.traced_after(candidate, record["at_s"]) else ""
 
@@ -161,7 +162,8 @@ def election_requires_majority(state: NodeState, record: TraceRecord, cluster: C
     """A leader has the votes of a majority. A voter whose trace ends before the election counts as a yes."""
     if record["role"] != LEADER or state.configuration is None:
         return ""
-    voters, votes = state.configuration.voters, cluster.votes.get((record["term"], state.node), set())
+    voters = state.configuration.voters
+    votes = cluster.votes.get((record["term"], state.node), set())
     withheld = {voter for voter in voters - votes if cluster.traced_after(voter, record["at_s"])}
     if len(voters - withheld) >= state.configuration.majority:
         return ""
@@ -213,9 +215,11 @@ def leader_commits_current_term(state: NodeState, record: TraceRecord, cluster: 
 @rule("Figure 2, AppendEntries step 5", DIVERGENCE)
 def follower_commit_trails_leader(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
     """A follower's commit index never exceeds its leader's."""
-    term, index = record["term"], record["commit_index"]
-    leader, leader_commit = cluster.leaders.get(term), cluster.leader_commits.get(term, 0)
-    if state.leads or leader is None or index <= leader_commit or not cluster.traced_after(leader, record["at_s"]):
+    if state.leads:
+        return ""
+    leader = cluster.leaders.get(record["term"])
+    leader_commit = cluster.leader_commits.get(record["term"], 0)
+    if leader is None or record["commit_index"] <= leader_commit or not cluster.traced_after(leader, record["at_s"]):
         return ""
     return f"{leader}, which leads in this term, had committed only up to {leader_commit}"
 
@@ -226,7 +230,8 @@ def committed_entries_agree(state: NodeState, record: TraceRecord, cluster: Clus
 
     So each index has one term, and a leader's entries follow everything committed in earlier terms.
     """
-    index, term = record["commit_index"], record["entry_term"]
+    index = record["commit_index"]
+    term = record["entry_term"]
     first, last = cluster.spans.get(term, (math.inf, -math.inf))
     if first <= index <= last:
         return ""
@@ -282,8 +287,9 @@ def old_snapshots_are_not_installed(state: NodeState, record: TraceRecord, clust
 def leader_append_only(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
     """A leader never takes a configuration out of its log."""
     known = state.configuration
-    truncated = state.leads and known is not None and record["index"] <= known.index
-    return f"it leads, and its log has a configuration at {known.index}" if truncated and known else ""
+    if not state.leads or known is None or record["index"] > known.index:
+        return ""
+    return f"it leads, and its log has a configuration at {known.index}"
 
 
 @rule("thesis 4.1", TWO_MAJORITIES)
@@ -299,8 +305,9 @@ def single_server_change(state: NodeState, record: TraceRecord, cluster: Cluster
 def one_config_change_at_a_time(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
     """A leader starts a membership change only after the previous one is committed."""
     known = state.configuration
-    early = state.leads and known is not None and known.index > state.commit_index
-    return f"the previous change, at entry {known.index}, was not committed yet" if early and known else ""
+    if not state.leads or known is None or known.index <= state.commit_index:
+        return ""
+    return f"the previous change, at entry {known.index}, was not committed yet"
 
 
 @rule("thesis 4.1, as corrected in 2015", TWO_MAJORITIES)

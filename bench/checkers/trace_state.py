@@ -6,7 +6,11 @@ from dataclasses import dataclass, field
 
 from bench.core.evidence import TraceRecord
 
-FOLLOWER, PRE_CANDIDATE, CANDIDATE, LEADER = "Follower", "PreCandidate", "Candidate", "Leader"
+# The roles, as traces spell them.
+FOLLOWER = "Follower"
+PRE_CANDIDATE = "PreCandidate"
+CANDIDATE = "Candidate"
+LEADER = "Leader"
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,14 +88,10 @@ def advance(state: NodeState, record: TraceRecord, cluster: ClusterState) -> Non
     """Apply a legal record to the state of its node and of the cluster."""
     event = record["event"]
     if event == "start":
-        # Load the persistent state and reset the volatile state (Figure 2).
-        state.term, state.voted_for, state.role = record["term"], record["voted_for"], FOLLOWER
-        state.commit_index = state.commit_term = state.applied = state.snapshot = 0
-        state.configuration = None
-        if state.voted_for is not None:
-            cluster.votes.setdefault((state.term, state.voted_for), set()).add(state.node)
+        _start(state, record, cluster)
     elif event == "term":
-        state.term, state.voted_for = record["term"], None
+        state.term = record["term"]
+        state.voted_for = None
     elif event == "vote":
         state.voted_for = record["candidate"]
         cluster.votes.setdefault((state.term, record["candidate"]), set()).add(state.node)
@@ -104,13 +104,7 @@ def advance(state: NodeState, record: TraceRecord, cluster: ClusterState) -> Non
             cluster.leaders[state.term] = state.node
             cluster.leader_commits[state.term] = state.commit_index
     elif event == "commit":
-        index, term = record["commit_index"], record["entry_term"]
-        state.commit_index, state.commit_term, state.max_committed = index, term, max(state.max_committed, index)
-        first, last = cluster.spans.get(term, (index, index))
-        cluster.spans[term] = min(first, index), max(last, index)
-        if state.leads:
-            cluster.leader_commits[state.term] = index
-        _record_configuration(state, cluster)
+        _commit(state, record, cluster)
     elif event == "applied":
         state.applied = record["index"]
         cluster.digests.setdefault(state.applied, (state.node, record["digest"]))
@@ -122,6 +116,30 @@ def advance(state: NodeState, record: TraceRecord, cluster: ClusterState) -> Non
         _record_configuration(state, cluster)
     elif event in ("snapshot_taken", "snapshot_installed"):
         state.snapshot = record["index"]
+
+
+def _start(state: NodeState, record: TraceRecord, cluster: ClusterState) -> None:
+    """Load the persistent state and reset the volatile state (Figure 2)."""
+    state.term = record["term"]
+    state.voted_for = record["voted_for"]
+    state.role = FOLLOWER
+    state.commit_index = state.commit_term = state.applied = state.snapshot = 0
+    state.configuration = None
+    if state.voted_for is not None:
+        cluster.votes.setdefault((state.term, state.voted_for), set()).add(state.node)
+
+
+def _commit(state: NodeState, record: TraceRecord, cluster: ClusterState) -> None:
+    index = record["commit_index"]
+    term = record["entry_term"]
+    state.commit_index = index
+    state.commit_term = term
+    state.max_committed = max(state.max_committed, index)
+    first, last = cluster.spans.get(term, (index, index))
+    cluster.spans[term] = min(first, index), max(last, index)
+    if state.leads:
+        cluster.leader_commits[state.term] = index
+    _record_configuration(state, cluster)
 
 
 def _record_configuration(state: NodeState, cluster: ClusterState) -> None:

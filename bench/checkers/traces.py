@@ -79,10 +79,11 @@ class TraceChecker:
 
     def check(self, node: str, record: TraceRecord) -> RuleViolation | None:
         """Return the first rule that the record violates; if there is none, advance the node's state."""
-        event, cluster = record["event"], self.cluster
-        if (state := self.states.get(node)) is None:
+        cluster = self.cluster
+        state = self.states.get(node)
+        if state is None:
             state = self.states[node] = NodeState(node)
-        for rule in RULES.get(event, ()):
+        for rule in RULES.get(record["event"], ()):
             if why_not := rule.why_not(state, record, cluster):
                 return RuleViolation(node, record, rule, why_not, state)
         advance(state, record, cluster)
@@ -108,12 +109,16 @@ def traces_follow_raft(evidence: Evidence) -> Finding:
             return finding_of(violation, tuple(_details(records, position)))
     if not any(record.get("role") == LEADER for _, _, record in records):
         return Finding(CHECK, Verdict.UNKNOWN, "no trace shows a leader, so little was checked")
-    nodes = counted(sum(map(bool, evidence.traces.values())), "node")
+    traced_nodes = [node for node, trace in evidence.traces.items() if trace]
+    nodes = counted(len(traced_nodes), "node")
     return Finding(CHECK, Verdict.VALID, f"{counted(len(records), 'record')} of {nodes} follow Raft")
 
 
 def finding_of(violation: RuleViolation, details: tuple[str, ...]) -> Finding:
-    node, record, rule = violation.node, violation.record, violation.rule.name
+    """Return the finding for a violated rule, with the nodes, terms and indexes that it concerns."""
+    node = violation.node
+    record = violation.record
+    rule = violation.rule.name
     indexes = tuple(record[field] for field in ("index", "commit_index") if field in record)
     if rule in COMPARED_INDEXES:
         indexes += COMPARED_INDEXES[rule](violation.state, record)
@@ -138,9 +143,11 @@ def in_order(traces: Mapping[str, tuple[TraceRecord, ...]]) -> list[TimedRecord]
 
 def _starts_after_data_loss(evidence: Evidence) -> Iterator[TraceRecord]:
     """Yield each start that follows a loss of persisted state. The checker then treats the node as new."""
-    losses = (began for began in evidence.records(FaultBegan) if isinstance(began.fault, DiskLoss))
-    damages = ((damage.node, damage.at_s) for damage in evidence.records(FileDamaged))
-    for node, down_s in (*damages, *((str(node), loss.at_s) for loss in losses for node in loss.targets)):
+    losses = [(damage.node, damage.at_s) for damage in evidence.records(FileDamaged)]
+    for began in evidence.records(FaultBegan):
+        if isinstance(began.fault, DiskLoss):
+            losses += [(str(node), began.at_s) for node in began.targets]
+    for node, down_s in losses:
         starts = (record for record in evidence.traces.get(node, ()) if record["event"] == "start")
         if first := next((start for start in starts if start["at_s"] > down_s - ROUNDING_S), None):
             yield first

@@ -32,7 +32,7 @@ class UnrecordedWrites:
         self._latest_ends_s = list(itertools.accumulate(ends_s, max))
 
     def overlap(self, since_s: float, until_s: float) -> bool:
-        """Return whether one of them may have taken effect in this interval."""
+        """Return whether an unrecorded request may have taken effect in this interval."""
         count = bisect.bisect_right(self._starts_s, until_s)
         return count > 0 and self._latest_ends_s[count - 1] >= since_s
 
