@@ -5,7 +5,11 @@ from collections.abc import Iterator, Sequence
 from html import escape
 from typing import NamedTuple
 
-WIDTH, LABEL_WIDTH, PLOT_WIDTH, ROW_HEIGHT = 960, 200, 480, 28
+# The layout in pixels. A row has a label, a plot, and figures in the remaining width.
+WIDTH = 960
+LABEL_WIDTH = 200
+PLOT_WIDTH = 480
+ROW_HEIGHT = 28
 
 
 class Series(NamedTuple):
@@ -18,8 +22,10 @@ class Series(NamedTuple):
 
     def summary(self) -> dict[str, float]:
         """Return p50, p99 and max (nearest-rank method), or {} if there are no samples."""
+        if not self.samples:
+            return {}
         ordered = sorted(self.samples)
-        percents = {"p50": 50, "p99": 99, "max": 100} if ordered else {}
+        percents = {"p50": 50, "p99": 99, "max": 100}
         return {name: ordered[math.ceil(percent * len(ordered) / 100) - 1] for name, percent in percents.items()}
 
 

@@ -25,10 +25,13 @@ from bench.core.verdict import Finding, Verdict
 from faults.kinds import Pause
 
 WIDTH = 100
+"""The columns at which an explanation wraps."""
 MAX_LINES_PER_EVENT = 4
+"""A longer event is cut, so that it cannot bury the others."""
 ELECTIONS = (Kind.CAMPAIGN, Kind.VOTE, Kind.ELECTED, Kind.STEPPED_DOWN)
 ALWAYS_SHOWN = (Kind.CONFIG_CHANGE, Kind.DIVERGED, Kind.OPERATOR, Kind.REFUSED, Kind.SUMMARY)
-FAULT_STARTS, FAULT_ENDS = (Kind.DOWN, Kind.FAULT), (Kind.UP, Kind.HEALED)
+FAULT_STARTS = (Kind.DOWN, Kind.FAULT)
+FAULT_ENDS = (Kind.UP, Kind.HEALED)
 CAUSAL_ORDER = (
     Kind.CAMPAIGN,
     Kind.ELECTED,
@@ -76,7 +79,7 @@ def select_causes(finding: Finding, evidence: Evidence, events: Iterable[Event],
     if finding.since_s is not None and all(event.kind is not Kind.DIVERGED for event in events):
         events = _with_summary(events, evidence, finding.since_s, at_s)
     events = [*events, *of_operators(evidence.history, causes_since_s(finding, evidence))]
-    violation = Event(at_s + 10**-DECIMALS, finding.nodes, finding.reason, Kind.VIOLATION)
+    violation = _violation_event(finding, at_s)
     before = [event for event in events if event.at_s <= violation.at_s]
     if finding.verdict is Verdict.CRASH:  # The violation is that exit.
         before = [event for event in before if event.kind is not Kind.DOWN or event.at_s != at_s]
@@ -94,28 +97,35 @@ def black_box_causes(finding: Finding, evidence: Evidence, at_s: float) -> Expla
         if (op.client, op.invoked_s) in cited and (finding.since_s is None or op.invoked_s <= at_s)
     ]
     since_s = causes_since_s(finding, evidence)
-    timeline = tuple(it for it in evidence.timeline if not isinstance(it, Logged))  # The log is shown by itself.
+    # The log is shown by itself.
+    timeline = tuple(record for record in evidence.timeline if not isinstance(record, Logged))
     events += (event for event in of_black_box(replace(evidence, timeline=timeline)) if since_s <= event.at_s <= at_s)
     events += (event for event in of_operators(evidence.history, since_s) if event.at_s <= at_s)
     events.sort(key=lambda event: event.at_s)
-    violation = Event(at_s + 10**-DECIMALS, finding.nodes, finding.reason, Kind.VIOLATION)
-    return Explanation(finding, (*_merged(events), violation))
+    return Explanation(finding, (*_merged(events), _violation_event(finding, at_s)))
+
+
+def _violation_event(finding: Finding, at_s: float) -> Event:
+    """Return the violation as an event that follows all others of its instant."""
+    return Event(at_s + 10**-DECIMALS, finding.nodes, finding.reason, Kind.VIOLATION)
 
 
 def _relevant(finding: Finding, events: Sequence[Event]) -> Iterator[Event]:
     """Yield the events that concern the finding's terms and indexes."""
-    indexes, terms = set(finding.indexes), set(finding.terms)
+    indexes = set(finding.indexes)
+    terms = set(finding.terms)
     for event in reversed(events):
         # Skip snapshots (events without terms), or every entry that they cover would become relevant.
         if event.kind in (Kind.LOG_WRITE, Kind.CONFIG_CHANGE) and event.terms and not indexes.isdisjoint(event.entries):
             indexes.update(event.entries)
             terms.update(event.terms)
-    latest = {node: max(event.terms) for event in events if event.terms for node in event.who}
-    terms.update(latest[node] for node in finding.nodes if node in latest)
+    latest_terms = {node: max(event.terms) for event in events if event.terms for node in event.who}
+    terms.update(latest_terms[node] for node in finding.nodes if node in latest_terms)
     if not terms or not (finding.nodes or finding.terms):
-        terms.add(max(latest.values(), default=0))
-    led = (max(event.terms) for event in events if event.kind is Kind.ELECTED)
-    terms.add(max((term for term in led if term < min(terms)), default=0))
+        terms.add(max(latest_terms.values(), default=0))
+    terms_with_leader = (max(event.terms) for event in events if event.kind is Kind.ELECTED)
+    preceding_term = max((term for term in terms_with_leader if term < min(terms)), default=0)
+    terms.add(preceding_term)
     for event in events:
         in_term = event.kind in ELECTIONS and not terms.isdisjoint(event.terms)
         if in_term or event.kind in ALWAYS_SHOWN or any(index in event.entries for index in indexes):
@@ -127,23 +137,28 @@ def _with_faults(events: Sequence[Event], kept: Sequence[Event]) -> Iterator[Eve
 
     For a leader, that period extends until its successor is elected.
     """
-    since_s, until_s, faulty_since_s = dict[str, float](), dict[str, float](), dict[str, float]()
-    chosen, leader = set(map(id, kept)), ""
-    for event in (*events, kept[-1]):
+    kept_ids = set(map(id, kept))
+    violation = kept[-1]
+    since_s: dict[str, float] = {}
+    until_s: dict[str, float] = {}
+    faulty_since_s: dict[str, float] = {}
+    leader = ""
+    for event in (*events, violation):
         for node in (*event.who, *event.unreached):
-            if id(event) in chosen:
+            if id(event) in kept_ids:
                 since_s.setdefault(node, faulty_since_s.get(node, event.at_s))
                 until_s[node] = event.at_s
             elif event.kind in FAULT_STARTS:
                 faulty_since_s.setdefault(node, event.at_s)
             elif event.kind in FAULT_ENDS:
                 faulty_since_s.pop(node, None)
-        if event.kind is Kind.ELECTED and id(event) in chosen:
-            until_s[leader], (leader,) = event.at_s, event.who
-    until_s[leader] = kept[-1].at_s
+        if event.kind is Kind.ELECTED and id(event) in kept_ids:
+            until_s[leader] = event.at_s
+            (leader,) = event.who
+    until_s[leader] = violation.at_s
     for event in events:
         involved = any(since_s[node] <= event.at_s <= until_s[node] for node in event.who if node in since_s)
-        if id(event) in chosen or (involved and event.kind in (*FAULT_STARTS, *FAULT_ENDS)):
+        if id(event) in kept_ids or (involved and event.kind in (*FAULT_STARTS, *FAULT_ENDS)):
             yield event
 
 
@@ -151,7 +166,8 @@ def _merged(events: Iterable[Event]) -> Iterator[Event]:
     """Merge consecutive events that differ only in their node and time."""
     for _, group in itertools.groupby(events, key=lambda event: event._replace(at_s=0.0, who=())):
         similar = list(group)
-        yield similar[0]._replace(who=tuple(dict.fromkeys(node for event in similar for node in event.who)))
+        nodes = dict.fromkeys(node for event in similar for node in event.who)
+        yield similar[0]._replace(who=tuple(nodes))
 
 
 # Liveness violations
@@ -164,32 +180,38 @@ def _with_summary(events: Iterable[Event], evidence: Evidence, due_s: float, now
     first_terms: dict[str, int] = {}
     leaders: dict[int, str] = {}
     for event in sorted(events, key=lambda event: event.at_s):
-        node, term = event.who[0], min(event.terms, default=0)
+        node = event.who[0]
+        term = min(event.terms, default=0)
         if event.kind is Kind.ELECTED:
             leaders[term] = node
-        summarised = event.kind in ELECTIONS and since_s < event.at_s <= until_s
-        if not summarised or term <= first_terms.setdefault(node, term):
-            yield event
+        if event.kind in ELECTIONS and since_s < event.at_s <= until_s:
+            first_term = first_terms.setdefault(node, term)
+            if term > first_term:
+                continue
+        yield event
     summaries = {node: _activity(trace, since_s, until_s, leaders) for node, trace in evidence.traces.items() if trace}
     for period in disturbances(evidence):
         if isinstance(period.fault, Pause | None) and period.since_s < until_s <= period.until_s:
-            summaries[str(period.target)] = (
-                f"had been {period.state} for {until_s - max(since_s, period.since_s):.1f} s"
-            )
+            lasted_s = until_s - max(since_s, period.since_s)
+            summaries[str(period.target)] = f"had been {period.state} for {lasted_s:.1f} s"
     yield from (Event(until_s, (node,), summaries[node], Kind.SUMMARY) for node in sorted(summaries))
-    yield from _unserved_request([item for item in evidence.history if since_s <= item.invoked_s < now_s])
+    yield from _unserved_request([op for op in evidence.history if since_s <= op.invoked_s < now_s])
 
 
 def _activity(trace: Iterable[TraceRecord], since_s: float, until_s: float, leaders: Mapping[int, str]) -> str:
     """Describe the role that a node held for most of the period, or else its repeated elections."""
-    role, term, stable_since_s = "Follower", 0, since_s
+    role = "Follower"
+    term = 0
+    stable_since_s = since_s
     counts: dict[str, int] = defaultdict(int)
     for record in itertools.takewhile(lambda record: record["at_s"] <= until_s, trace):
-        event, term = record["event"], record["term"]
+        event = record["event"]
+        term = record["term"]
         if event in ("start", "term", "role"):
             stable_since_s = max(stable_since_s, record["at_s"])
             role = "Follower" if event == "start" else record.get("role", role)
-        counts[role if event == "role" else event] += record["at_s"] > since_s
+        if record["at_s"] > since_s:
+            counts[role if event == "role" else event] += 1
     if stable_since_s > (since_s + until_s) / 2:
         elections = f"campaigned in {counts['Candidate']} and led {counts['Leader']}"
         return f"had seen {counted(counts['term'], 'term')} in {until_s - since_s:.1f} s, {elections}"
@@ -208,4 +230,5 @@ def _unserved_request(history: Sequence[Operation]) -> Iterator[Event]:
     if all(op.outcome is not Outcome.OK for op in tries):
         request = describe_request(last.request)
         text = f"failed to serve client {last.client}'s {request} {times(len(tries))}: {tries[0].reason}"
-        yield Event(tries[0].invoked_s, tuple(dict.fromkeys(op.node for op in tries)), text, Kind.SUMMARY)
+        nodes = tuple(dict.fromkeys(op.node for op in tries))
+        yield Event(tries[0].invoked_s, nodes, text, Kind.SUMMARY)

@@ -8,6 +8,7 @@ import bisect
 import heapq
 import itertools
 from collections.abc import Iterable, Iterator, Sequence
+from typing import NamedTuple
 
 import msgspec
 
@@ -20,10 +21,27 @@ from bench.report.client_lanes import Clients
 from bench.report.shapes import Chart, Group, Lane, Message, Pin, Span
 
 MAX_OPERATIONS = 1500
+"""The operations that are drawn individually. Each is an element of the SVG, so a limit keeps the page small."""
 MAX_MESSAGES = 800
+"""The same limit for messages."""
 MARGIN = 0.2
 """The padding on each side of the violation window, as a fraction of its length."""
-MIN_IDLE_S, MIN_IDLE_SHARE, IDLE_MARGIN_S = 4.0, 0.12, 0.5
+MIN_MARGIN_PARTS = 10_000
+"""The padding is at least one of this many parts of the run, so that the window of an instant has a length."""
+MIN_IDLE_S = 4.0
+"""The axis skips an idle period only if it is this long."""
+MIN_IDLE_SHARE = 0.12
+"""The period must also be this share of the run, because the strip that replaces it takes room too."""
+IDLE_MARGIN_S = 0.5
+"""The time at each end of an idle period that is still drawn."""
+
+
+class _Share(NamedTuple):
+    drawn: int
+    total: int
+
+    def __str__(self) -> str:
+        return f"{self.drawn:,} of {self.total:,}"
 
 
 def chart_of(
@@ -43,28 +61,48 @@ def chart_of(
     """
     violations = distinct_violations(findings)
     pins = [Pin(finding.at_s, finding.reason) for finding in violations if finding.at_s is not None]
-    to_s = now_s if now_s is not None else max([evidence.end_s, *(pin.at_s for pin in pins)]) or 1.0
+    to_s = _end_s(evidence, pins) if now_s is None else now_s
     upper = [node_lanes.lane(node, evidence, from_s, to_s) for node in members]
     upper += sorted(node_lanes.fault_lanes(evidence, from_s, to_s), key=lambda lane: -_last_active_s(lane, pins))
-    instants = sorted([pin.at_s for pin in pins] or {span.from_s for lane in upper for span in lane.spans})
-    clients = Clients(evidence, [*violations, *(it for it in findings if it.verdict.is_violation)], from_s, to_s)
-    selected = closest([op.invoked_s for op in clients.background], instants, MAX_OPERATIONS)
+    instants = _key_instants(pins, upper)
+
+    # The distinct violations come first, because only the first cited operations get their own lanes.
+    all_violations = [finding for finding in findings if finding.verdict.is_violation]
+    clients = Clients(evidence, [*violations, *all_violations], from_s, to_s)
+    drawn_operations = closest([op.invoked_s for op in clients.background], instants, MAX_OPERATIONS)
     sent = messages or tuple(node_lanes.votes(evidence.traces))
-    drawn = closest([message.sent_s for message in sent], instants, MAX_MESSAGES)
-    lanes = [*_round_lanes(evidence, first_violation(violations)), *upper, *clients.lanes(selected)]
+    drawn_messages = closest([message.sent_s for message in sent], instants, MAX_MESSAGES)
+
+    lanes = [*_round_lanes(evidence, first_violation(violations)), *upper, *clients.lanes(drawn_operations)]
     lanes.sort(key=lambda lane: list(Group).index(lane.group))
+    cited_s = [op.invoked_s for op, _ in clients.cited]
+    omissions = _omissions(
+        operations=_Share(len(drawn_operations), len(clients.background)),
+        messages=_Share(len(drawn_messages), len(sent)),
+        only_votes=not messages,
+    )
     return Chart(
         from_s=from_s,
         to_s=to_s,
-        violation_window=_violation_window(
-            pins, [op.invoked_s for op, _ in clients.cited], final_burst_s, from_s, to_s
-        ),
+        violation_window=_violation_window(pins, cited_s, final_burst_s, from_s, to_s),
         idle=tuple(_idle_periods(evidence, lanes, pins, to_s)) if now_s is None else (),
         lanes=tuple(_since(lane, from_s) for lane in lanes),
-        messages=tuple(sent[index] for index in sorted(drawn)),
+        messages=tuple(sent[index] for index in sorted(drawn_messages)),
         pins=tuple(pins),
-        omissions=tuple(_omissions((len(selected), len(clients.background)), (len(drawn), len(sent)), bool(messages))),
+        omissions=tuple(omissions),
     )
+
+
+def _end_s(evidence: Evidence, pins: Iterable[Pin]) -> float:
+    """Return the end of the axis for a run that has ended. An empty run gets one second."""
+    return max([evidence.end_s, *(pin.at_s for pin in pins)]) or 1.0
+
+
+def _key_instants(pins: Sequence[Pin], lanes: Iterable[Lane]) -> list[float]:
+    """Return the sorted times of the violations, or else those at which the lanes' spans begin."""
+    if pins:
+        return sorted(pin.at_s for pin in pins)
+    return sorted({span.from_s for lane in lanes for span in lane.spans})
 
 
 def closest(times: Sequence[float], instants: Sequence[float], limit: int) -> frozenset[int]:
@@ -72,7 +110,8 @@ def closest(times: Sequence[float], instants: Sequence[float], limit: int) -> fr
 
     def distance(index: int) -> float:
         after = bisect.bisect(instants, times[index])
-        return min((abs(times[index] - near_s) for near_s in instants[max(0, after - 1) : after + 1]), default=0.0)
+        neighbours_s = instants[max(0, after - 1) : after + 1]
+        return min((abs(times[index] - near_s) for near_s in neighbours_s), default=0.0)
 
     return frozenset(heapq.nsmallest(limit, range(len(times)), key=distance))
 
@@ -85,11 +124,16 @@ def _violation_window(
     to_s: float,
 ) -> tuple[float, float] | None:
     """Return the period to zoom to: from the first cited operation to the violation, or else `final_burst_s`."""
-    if not pins or not (invoked_s or final_burst_s):
+    if not pins:
         return None
-    violation_s = pins[0].at_s
-    since_s, until_s = final_burst_s if final_burst_s and not invoked_s else (min(*invoked_s, violation_s), violation_s)
-    margin_s = max((until_s - since_s) * MARGIN, (to_s - from_s) / 10_000)
+    if invoked_s:
+        until_s = pins[0].at_s
+        since_s = min(*invoked_s, until_s)
+    elif final_burst_s:
+        since_s, until_s = final_burst_s
+    else:
+        return None
+    margin_s = max((until_s - since_s) * MARGIN, (to_s - from_s) / MIN_MARGIN_PARTS)
     return max(from_s, since_s - margin_s), min(to_s, until_s + margin_s)
 
 
@@ -108,16 +152,21 @@ def _idle_periods(
 
 
 def _round_lanes(evidence: Evidence, violation: Finding | None) -> list[Lane]:
-    failed, spans = violation and round_of(violation, evidence.records(RoundEnded)), []
-    for number, it in enumerate(evidence.records(RoundEnded), 1):
-        kind = "round suspect" if it is failed else "round"
-        spans.append(Span(it.since_s, it.at_s, kind, f"round {number}: {it.round}", f"{number}: {it.round.name}"))
+    rounds = list(evidence.records(RoundEnded))
+    failed = round_of(violation, rounds) if violation else None
+    spans = []
+    for number, ended in enumerate(rounds, 1):
+        kind = "round suspect" if ended is failed else "round"
+        text = f"round {number}: {ended.round}"
+        spans.append(Span(ended.since_s, ended.at_s, kind, text, f"{number}: {ended.round.name}"))
     return [Lane(group=Group.ROUNDS, spans=tuple(spans))] if spans else []
 
 
 def _last_active_s(lane: Lane, pins: Sequence[Pin]) -> float:
     """Return the end of the lane's last fault that began before the first violation, or 0."""
-    return max((span.to_s for span in lane.spans if pins and span.from_s <= pins[0].at_s), default=0.0)
+    if not pins:
+        return 0.0
+    return max((span.to_s for span in lane.spans if span.from_s <= pins[0].at_s), default=0.0)
 
 
 def _since(lane: Lane, from_s: float) -> Lane:
@@ -131,12 +180,11 @@ def _since(lane: Lane, from_s: float) -> Lane:
     )
 
 
-def _omissions(operations: tuple[int, int], messages: tuple[int, int], all_known: bool) -> Iterator[str]:
-    """Yield notes on omitted shapes. Each pair is (drawn, total); unless `all_known`, the messages are only votes."""
-    if operations[0] < operations[1]:
-        share = "{:,} of {:,} operations".format(*operations)
-        yield f"{share} are drawn, those closest to key events; pale bars aggregate the rest"
-    if messages[0] < messages[1]:
-        yield "{:,} of {:,} messages are drawn, those closest to key events".format(*messages)
-    if messages[1] and not all_known:
+def _omissions(*, operations: _Share, messages: _Share, only_votes: bool) -> Iterator[str]:
+    """Yield notes on omitted shapes."""
+    if operations.drawn < operations.total:
+        yield f"{operations} operations are drawn, those closest to key events; pale bars aggregate the rest"
+    if messages.drawn < messages.total:
+        yield f"{messages} messages are drawn, those closest to key events"
+    if messages.total and only_votes:
         yield "the only known messages are the votes that elected a leader"

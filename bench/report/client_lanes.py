@@ -21,21 +21,23 @@ from bench.core.verdict import Cited, Finding
 from bench.report.shapes import Column, Group, Lane, Level, Span
 
 MAX_OWN_LANES = 8
+"""The limit for cited operations with their own lanes, and that for a scenario's operations."""
 COLUMNS = 160
 """The number of time buckets for throughput and latency."""
 MAX_NAMES_PER_ROW = 2
+"""A row with more clients has no name, because the margin is narrow."""
 MIN_LATENCY_S = 1e-5
 """The lower end of the latency scale."""
 
 
 class Clients:
+    """The operations of a period, divided by the way in which they are drawn."""
+
     def __init__(self, evidence: Evidence, violations: Iterable[Finding], from_s: float, to_s: float) -> None:
         self._evidence = evidence
-        self._from_s, self._to_s = from_s, to_s
-        notes: dict[tuple[int, float], str] = {}
-        for cited in (op for finding in violations for op in finding.operations):
-            if len(notes) < MAX_OWN_LANES or _key(cited) in notes:
-                notes[_key(cited)] = cited.note or notes.get(_key(cited), "")
+        self._from_s = from_s
+        self._to_s = to_s
+        notes = _notes_of_cited(violations)
         operations = [op for op in evidence.history if op.invoked_s < to_s and op.completed_s > from_s]
         self.cited = [(op, notes[_key(op)]) for op in operations if _key(op) in notes] if notes else []
         """The operations that violations cite, each with a note on its legal results."""
@@ -82,15 +84,17 @@ class Clients:
         summary = ", ".join(f"{count} {outcome}" for outcome, count in outcomes.most_common())
         until_s = min(max(op.completed_s for op in operations), self._to_s)
         text = f"{phrases.counted(len(operations), 'operation')}: {summary}"
-        ((style, _),) = Counter(_style(op) for op in operations).most_common(1)
+        style, _ = Counter(_style(op) for op in operations).most_common(1)[0]
         return Span(operations[0].invoked_s, until_s, f"{style} many", text)
 
     def _charts(self) -> Iterator[Lane]:
-        since_s, bucket_s = self._from_s, (self._to_s - self._from_s) / COLUMNS
+        since_s = self._from_s
+        bucket_s = (self._to_s - self._from_s) / COLUMNS
         latencies: dict[int, list[float]] = defaultdict(list)
         for op in self._evidence.history:
             if op.outcome is Outcome.OK and since_s <= op.completed_s < self._to_s:
-                latencies[int((op.completed_s - since_s) / bucket_s)].append(op.completed_s - op.invoked_s)
+                index = int((op.completed_s - since_s) / bucket_s)
+                latencies[index].append(op.completed_s - op.invoked_s)
         if latencies:
             buckets = {
                 (since_s + index * bucket_s, since_s + (index + 1) * bucket_s): latencies[index]
@@ -121,8 +125,10 @@ def _throughput_lane(buckets: Buckets, gap: tuple[Span, ...]) -> Lane:
 
 def _latency_lane(buckets: Buckets) -> Lane:
     """Build the latency lane. The scale is logarithmic, since an outage lasts a thousand times a normal response."""
-    longest = [max(latencies) for latencies in buckets.values()]
-    low, high = _floor_log10(min(map(min, buckets.values()))), _floor_log10(max(longest)) + 1
+    shortest_s = min(min(latencies) for latencies in buckets.values())
+    longest_s = max(max(latencies) for latencies in buckets.values())
+    low = _floor_log10(shortest_s)
+    high = _floor_log10(longest_s) + 1
 
     def height(seconds: float) -> float:
         return (math.log10(max(seconds, MIN_LATENCY_S)) - low) / (high - low)
@@ -140,8 +146,9 @@ def _floor_log10(seconds: float) -> int:
 
 
 def _latency_tooltip(latencies: Sequence[float]) -> str:
-    half, all_ = _format_duration(median(latencies)), _format_duration(max(latencies))
-    return f"{phrases.counted(len(latencies), 'response')}, half of them within {half}, all within {all_}"
+    typical = _format_duration(median(latencies))
+    longest = _format_duration(max(latencies))
+    return f"{phrases.counted(len(latencies), 'response')}, half of them within {typical}, all within {longest}"
 
 
 def _format_duration(seconds: float) -> str:
@@ -153,6 +160,17 @@ def _scripted(operations: Sequence[Operation]) -> list[Operation]:
     counts = Counter(op.client for op in operations)
     scripted = [op for op in operations if counts[op.client] <= MAX_LISTED]
     return scripted if len(scripted) <= MAX_OWN_LANES else []
+
+
+def _notes_of_cited(violations: Iterable[Finding]) -> dict[tuple[int, float], str]:
+    """Return the first operations that the violations cite, by their `_key`, each with its last note or ""."""
+    notes: dict[tuple[int, float], str] = {}
+    for finding in violations:
+        for cited in finding.operations:
+            key = _key(cited)
+            if key in notes or len(notes) < MAX_OWN_LANES:
+                notes[key] = cited.note or notes.get(key, "")
+    return notes
 
 
 def _key(op: Operation | Cited) -> tuple[int, float]:
@@ -168,7 +186,8 @@ def _row_label(row: Iterable[Operation]) -> str:
     clients = sorted({op.client for op in row})
     if len(clients) > MAX_NAMES_PER_ROW:
         return ""
-    return f"client{'s' if clients[1:] else ''} {', '.join(map(str, clients))}"
+    noun = "clients" if len(clients) > 1 else "client"
+    return f"{noun} {', '.join(map(str, clients))}"
 
 
 def _rows(operations: Iterable[Operation]) -> Iterator[list[Operation]]:

@@ -15,20 +15,42 @@ from typing import NamedTuple
 from bench.core.phrases import xml_safe
 from bench.report.shapes import Chart, Column, Group, Lane, Message, Span, Step
 
-WIDTH, LEFT, RIGHT = 1000, 130, 10
-"""The widths of the plot, the lane names and the right margin."""
+WIDTH = 1000
+"""The width of the plot. It must match chart.js."""
+LEFT = 130
+"""The width of the lane names."""
+RIGHT = 10
+"""The width of the right margin. It must match chart.js."""
 CHAR_WIDTH = 6.1
 """Approximate; must match chart.js."""
 LINE_HEIGHT = 15
 MAX_LABEL_CHARS = 110
+"""The length to which a violation's label is cut. Its tooltip has the whole text."""
 MAX_TICKS = 10
 LEGEND_WIDTH = 680
 """Narrow enough for small screens."""
 MIN_ARROW_WIDTH = 3
 """Messages are hidden until the zoom makes a typical arrow this wide."""
 MAX_VISIBLE_MESSAGES = 150
+"""Messages are also hidden until the zoom leaves about this many in view."""
 IDLE_SHARE = 0.05
 """The width of a skipped period, as a fraction of the time that is not skipped."""
+MIN_SHAPE_WIDTH = 0.001
+"""The width of a shape without a duration, because SVG omits an empty shape."""
+LOST_ARROW_SHARE = 0.4
+"""The part of the way to its recipient that a lost message is drawn."""
+
+# A node's lane, in units from its top.
+ROLE_TOP = 2
+ROLE_BOTTOM = 20
+ROLE_BASELINE = 15
+FAULT_TOP = 22
+FAULT_HEIGHT = 12
+FAULT_BASELINE = 32
+COMMITS_BOTTOM = 33
+COMMITS_HEIGHT = 10
+# The other lanes.
+LABEL_BASELINE = 12
 
 
 class LaneStyle(NamedTuple):
@@ -86,7 +108,9 @@ def ticks(from_s: float, to_s: float) -> Iterator[float]:
         yield index * step
 
 
-FREE, HIDDEN = ' data-free=""', ' display="none"'
+FREE = ' data-free=""'
+"""The attribute of a label that may be wider than its span."""
+HIDDEN = ' display="none"'
 BELOW_ROLE = ("pause", "fault", "cut")
 """Faults during which a node keeps its role. They are drawn below the role."""
 
@@ -94,10 +118,13 @@ BELOW_ROLE = ("pause", "fault", "cut")
 def _axis(chart: Chart) -> Iterator[tuple[float, float]]:
     """Yield (time, x) for both ends of the axis and of each idle period. Between them, the axis is linear."""
     busy_s = chart.to_s - chart.from_s - sum(until_s - since_s for since_s, until_s in chart.idle)
-    scale, x = WIDTH / busy_s / (1 + IDLE_SHARE * len(chart.idle)), 0.0
+    scale = WIDTH / busy_s / (1 + IDLE_SHARE * len(chart.idle))
+    x = 0.0
     yield chart.from_s, x
     for since_s, until_s in itertools.pairwise((chart.from_s, *itertools.chain(*chart.idle), chart.to_s)):
-        x += scale * (IDLE_SHARE * busy_s if (since_s, until_s) in chart.idle else until_s - since_s)
+        is_idle = (since_s, until_s) in chart.idle
+        drawn_s = IDLE_SHARE * busy_s if is_idle else until_s - since_s
+        x += scale * drawn_s
         yield until_s, x
 
 
@@ -129,13 +156,15 @@ class _Drawing:
         yield f'<svg xmlns="http://www.w3.org/2000/svg" class="chart" {size} data-from="{chart.from_s:.6f}" '
         axis = ",".join(f"{at_s:.6f} {_number(x)}" for at_s, x in self.axis)
         yield f'data-to="{chart.to_s:.6f}" data-axis="{axis}"{window}>'
-        yield f'<style>{styles}</style><rect class="ground" width="100%" height="100%"/>' if styles else ""
+        if styles:
+            yield f'<style>{styles}</style><rect class="ground" width="100%" height="100%"/>'
         yield f'<svg class="plot" x="{LEFT}" width="{WIDTH}" height="{self.bottom}">{plot}</svg>'
         yield from self._names()
         yield f"{legend}</svg>"
 
     def position(self, at_s: float) -> float:
-        after = min(max(bisect.bisect(self.axis, (at_s,)), 1), len(self.axis) - 1)
+        """Return the x of a time. Beyond its ends, the axis continues at the scale of its first or last part."""
+        after = bisect.bisect(self.axis, (at_s,), lo=1, hi=len(self.axis) - 1)
         (since_s, left), (until_s, right) = self.axis[after - 1 : after + 1]
         return left + (at_s - since_s) / (until_s - since_s) * (right - left)
 
@@ -143,7 +172,7 @@ class _Drawing:
         return _number(self.position(at_s))
 
     def width(self, shape: Span | Column) -> str:
-        return _number(self.position(shape.to_s) - self.position(shape.from_s) or 0.001)  # SVG omits an empty shape.
+        return _number(self.position(shape.to_s) - self.position(shape.from_s) or MIN_SHAPE_WIDTH)
 
     # Beside and below the plot
 
@@ -153,7 +182,7 @@ class _Drawing:
         for lane, top in self.lanes:
             _, height, above = LANE_STYLES[lane.group]
             if lane.name:
-                middle = top + (15 if lane.group is Group.NODES else height // 2 + 4)
+                middle = top + (ROLE_BASELINE if lane.group is Group.NODES else height // 2 + 4)
                 yield f'<text class="name" x="{LEFT - 8}" y="{middle}">{_text(lane.name)}</text>'
             for level in lane.levels:
                 y = top + height - level.height * (height - above) + 3
@@ -161,16 +190,22 @@ class _Drawing:
 
     def _legend(self) -> tuple[str, int]:
         """Return the legend and the total height of the picture."""
-        drawn, x, y = [], float(LEFT), self.bottom + LINE_HEIGHT
-        for kind in (kind for kind in LEGEND_TEXTS if kind in self.kinds):
-            width = len(LEGEND_TEXTS[kind]) * CHAR_WIDTH + 32
+        drawn = []
+        x = float(LEFT)
+        y = self.bottom + LINE_HEIGHT
+        for kind, text in LEGEND_TEXTS.items():
+            if kind not in self.kinds:
+                continue
+            width = len(text) * CHAR_WIDTH + 32
             if x + width > LEFT + LEGEND_WIDTH:
-                x, y = float(LEFT), y + LINE_HEIGHT
-            key = f'<rect class="{kind}" x="{x:g}" y="{y - 9}" width="10" height="10"/>'
+                x = float(LEFT)
+                y += LINE_HEIGHT
             if kind in LEGEND_LINE_LENGTHS:
                 length = LEGEND_LINE_LENGTHS[kind]
                 key = f'<path class="{kind}" d="M{x + 5 - length / 2:g} {y - 4}h{length}"/>'
-            drawn.append(f'{key}<text x="{x + 15:g}" y="{y}">{LEGEND_TEXTS[kind]}</text>')
+            else:
+                key = f'<rect class="{kind}" x="{x:g}" y="{y - 9}" width="10" height="10"/>'
+            drawn.append(f'{key}<text x="{x + 15:g}" y="{y}">{text}</text>')
             x += width
         for sentence in self.chart.omissions:
             y += LINE_HEIGHT
@@ -181,32 +216,47 @@ class _Drawing:
 
     def _plot(self) -> Iterator[str]:
         yield '<g class="ticks">'
+        yield from self._ticks()
+        yield '</g><g class="time">'
+        yield from self._shapes()
+        yield '</g><g class="words">'
+        yield from self._words()
+        yield "</g>"
+
+    def _ticks(self) -> Iterator[str]:
         for at_s in ticks(self.chart.from_s, self.chart.to_s):
             if any(since_s < at_s < until_s for since_s, until_s in self.chart.idle):
                 continue
             yield f'<path d="M{self.x(at_s)} {self.top}V{self.bottom}"/>'
             yield f'<text x="{self.x(at_s)}" dx="3" y="{self.top - 5}">{at_s:g} s</text>'
-        yield '</g><g class="time">'
-        for fault in (span for lane in self.chart.lanes if lane.group is Group.FAULTS for span in lane.spans):
-            yield self._rect(Span(fault.from_s, fault.to_s, "band", fault.text), self.top, self.bottom - self.top)
+
+    def _shapes(self) -> Iterator[str]:
+        """Draw everything that a zoom stretches, from the back to the front."""
+        height = self.bottom - self.top
+        faults = [span for lane in self.chart.lanes if lane.group is Group.FAULTS for span in lane.spans]
+        for fault in faults:
+            yield self._rect(Span(fault.from_s, fault.to_s, "band", fault.text), self.top, height)
         for lane, top in self.lanes:
-            yield from self._node_lane(lane, top) if lane.group is Group.NODES else self._plain_lane(lane, top)
+            if lane.group is Group.NODES:
+                yield from self._node_lane(lane, top)
+            else:
+                yield from self._plain_lane(lane, top)
         yield from self._messages()
         for span in self._idle_spans():
-            yield self._rect(span, self.top, self.bottom - self.top)
-        for number, pin in enumerate(self.chart.pins):
-            x, y = self.x(pin.at_s), LINE_HEIGHT * (number + 1) + 2
-            yield f'<path class="pin" d="M{x} {y}V{self.bottom}">{_title(pin.text)}</path>'
-        yield '</g><g class="words">'
-        for number, pin in enumerate(self.chart.pins):
+            yield self._rect(span, self.top, height)
+        for row, pin in enumerate(self.chart.pins, 1):
+            y = LINE_HEIGHT * row + 2
+            yield f'<path class="pin" d="M{self.x(pin.at_s)} {y}V{self.bottom}">{_title(pin.text)}</path>'
+
+    def _words(self) -> Iterator[str]:
+        for row, pin in enumerate(self.chart.pins, 1):
             label = pin.text if len(pin.text) <= MAX_LABEL_CHARS else f"{pin.text[:MAX_LABEL_CHARS]}..."
-            yield self._label(
-                Span(pin.at_s, pin.at_s, "broken", label=label), LINE_HEIGHT * (number + 1) - 2, free=True
-            )
+            span = Span(pin.at_s, pin.at_s, "broken", label=label)
+            yield self._label(span, LINE_HEIGHT * row - 2, free=True)
         for lane, top in self.lanes:
             yield from self._labels(lane, top)
-        yield from (self._label(span, self.top + LINE_HEIGHT, free=False) for span in self._idle_spans())
-        yield "</g>"
+        for span in self._idle_spans():
+            yield self._label(span, self.top + LINE_HEIGHT, free=False)
 
     def _idle_spans(self) -> Iterator[Span]:
         for since_s, until_s in self.chart.idle:
@@ -216,24 +266,31 @@ class _Drawing:
     def _node_lane(self, lane: Lane, top: int) -> Iterator[str]:
         """Draw a node's roles, with its commits and faults below."""
         if lane.steps:
-            yield self._commits(lane.steps, top + 33)
+            yield self._commits(lane.steps, top + COMMITS_BOTTOM)
         for span in lane.spans:
-            yield self._rect(span, *((top + 22, 12) if span.kind in BELOW_ROLE else (top + 2, 18)))
+            if span.kind in BELOW_ROLE:
+                yield self._rect(span, top + FAULT_TOP, FAULT_HEIGHT)
+            else:
+                yield self._rect(span, top + ROLE_TOP, ROLE_BOTTOM - ROLE_TOP)
         for mark in lane.marks:
             self.kinds.add(mark.kind)
-            d = f"M{self.x(mark.at_s)} {top + 20}h0"
-            yield f'<path class="mark {mark.kind}" d="{d}">{_title(f"{lane.name} {mark.text}, {mark.at_s:.4f}")}</path>'
+            title = _title(f"{lane.name} {mark.text}, {mark.at_s:.4f}")
+            yield f'<path class="mark {mark.kind}" d="M{self.x(mark.at_s)} {top + ROLE_BOTTOM}h0">{title}</path>'
 
     def _commits(self, steps: Iterable[Step], bottom: int) -> str:
         self.kinds.add("commits")
         highest = max((step.commit_index for lane in self.chart.lanes for step in lane.steps), default=1)
-        segments = [f"H{self.x(step.at_s)}V{_number(bottom - 10 * step.commit_index / highest)}" for step in steps]
+        segments = []
+        for step in steps:
+            y = bottom - COMMITS_HEIGHT * step.commit_index / highest
+            segments.append(f"H{self.x(step.at_s)}V{_number(y)}")
         return f'<path class="commits" d="M0 {bottom}{"".join(segments)}H{WIDTH}V{bottom}z"/>'
 
     def _plain_lane(self, lane: Lane, top: int) -> Iterator[str]:
         _, height, above = LANE_STYLES[lane.group]
         yield from (self._column(column, top + above, height - above) for column in lane.columns)
-        height = self.bottom - top if lane.group is Group.ROUNDS else height
+        if lane.group is Group.ROUNDS:  # A round's bar lies behind all lanes.
+            height = self.bottom - top
         yield from (self._rect(span, top + above + 1, height - above - 2) for span in lane.spans)
 
     def _column(self, column: Column, top: int, height: int) -> str:
@@ -250,18 +307,23 @@ class _Drawing:
 
     def _messages(self) -> Iterator[str]:
         tops = {lane.name: top for lane, top in self.lanes if lane.group is Group.NODES}
-        heads, window_s = [], self._message_window_s()
+        heads = []
+        window_s = self._message_window_s()
         hidden = HIDDEN if window_s < self.chart.to_s - self.chart.from_s else ""
         yield f'<g class="messages" data-closer="{window_s:.6f}"{hidden}>'
         for message in self.chart.messages:
-            if message.source in tops and message.target in tops:
-                # Connect the facing edges of the bars, to keep clear of their labels.
-                down = tops[message.source] < tops[message.target]
-                from_y, to_y = tops[message.source] + (20 if down else 2), tops[message.target] + (2 if down else 20)
-                yield self._message(message, from_y, to_y)
-                if message.arrived_s is not None:
-                    heads.append(f"M{self.x(message.arrived_s)} {to_y}h0")
-        yield f'<path class="heads" d="{"".join(heads)}"/></g>' if heads else "</g>"
+            if message.source not in tops or message.target not in tops:
+                continue
+            # Connect the facing edges of the bars, to keep clear of their labels.
+            goes_down = tops[message.source] < tops[message.target]
+            from_y = tops[message.source] + (ROLE_BOTTOM if goes_down else ROLE_TOP)
+            to_y = tops[message.target] + (ROLE_TOP if goes_down else ROLE_BOTTOM)
+            yield self._message(message, from_y, to_y)
+            if message.arrived_s is not None:
+                heads.append(f"M{self.x(message.arrived_s)} {to_y}h0")
+        if heads:
+            yield f'<path class="heads" d="{"".join(heads)}"/>'
+        yield "</g>"
 
     def _message_window_s(self) -> float:
         """Return the widest zoom window that still shows message arrows."""
@@ -278,9 +340,11 @@ class _Drawing:
     def _message(self, message: Message, from_y: int, to_y: int) -> str:
         sent = self.x(message.sent_s)
         if message.arrived_s is None:
-            kind, segment = "lost", f"V{from_y + (to_y - from_y) * 0.4:g}"
+            kind = "lost"
+            segment = f"V{from_y + (to_y - from_y) * LOST_ARROW_SHARE:g}"
         else:
-            kind, segment = "message", f"L{self.x(message.arrived_s)} {to_y}"
+            kind = "message"
+            segment = f"L{self.x(message.arrived_s)} {to_y}"
         self.kinds.add(kind)
         return f'<path class="{kind}" d="M{sent} {from_y}{segment}">{_title(message.text)}</path>'
 
@@ -288,16 +352,27 @@ class _Drawing:
 
     def _labels(self, lane: Lane, top: int) -> Iterator[str]:
         for span in lane.spans:
-            if span.label:
-                y = 12 if lane.group is not Group.NODES else 32 if span.kind in BELOW_ROLE else 15
-                yield self._label(span, top + y, free=LANE_STYLES[lane.group].above > 0)
+            if not span.label:
+                continue
+            if lane.group is not Group.NODES:
+                baseline = LABEL_BASELINE
+            elif span.kind in BELOW_ROLE:
+                baseline = FAULT_BASELINE
+            else:
+                baseline = ROLE_BASELINE
+            yield self._label(span, top + baseline, free=LANE_STYLES[lane.group].above > 0)
 
     def _label(self, span: Span, y: int, *, free: bool) -> str:
         """Draw the span's label at its start, within the plot. Unless `free`, hide a label wider than its span."""
-        x, width = self.position(span.from_s), len(span.label) * CHAR_WIDTH + 6
-        fits = free or self.position(span.to_s) - max(x, 0) >= width
-        place = f'x="{_number(max(0.0, min(x, WIDTH - width)) + 3)}" y="{y}"'
-        bounds = f'data-x="{_number(x)}" data-to="{self.x(span.to_s)}"{FREE if free else ""}{"" if fits else HIDDEN}'
+        x = self.position(span.from_s)
+        width = len(span.label) * CHAR_WIDTH + 6
+        left = max(0.0, min(x, WIDTH - width))
+        place = f'x="{_number(left + 3)}" y="{y}"'
+        bounds = f'data-x="{_number(x)}" data-to="{self.x(span.to_s)}"'
+        if free:
+            bounds += FREE
+        elif self.position(span.to_s) - max(x, 0) < width:
+            bounds += HIDDEN
         return f'<text class="{span.kind}" {place} {bounds}>{_text(span.label)}</text>'
 
 

@@ -32,7 +32,8 @@ class Replay(NamedTuple):
 def replay_with_causes(case: Case, visibility: Visibility = Visibility.WHITE_BOX) -> Replay:
     """Replay a case and record its events. Raises LookupError for an unknown flaw."""
     cluster, recorder, finding = _record(case, visibility)
-    messages, traces = tuple(recorder.messages.values()), recorder.traces
+    messages = tuple(recorder.messages.values())
+    traces = recorder.traces
     if finding is None:
         return Replay(None, messages, traces)
     at_s = cluster.now_s if finding.at_s is None else finding.at_s
@@ -52,13 +53,16 @@ def replay_with_causes(case: Case, visibility: Visibility = Visibility.WHITE_BOX
 def _record(
     case: Case, visibility: Visibility, until_s: float = math.inf
 ) -> tuple[SimulatedCluster, CausalRecorder, Finding | None]:
+    """Play the case with a recorder up to `until_s`. Return the cluster, the recorder and the first violation."""
+
     def stop(_: object) -> None:
         raise ViolationError("replay", "the time of the violation has come")
 
     recorder = CausalRecorder()
     cluster = SimulatedCluster(case.plan, observer=ObserverGroup(recorder, observer_for(visibility)))
     cluster.backend.world.engine.at(math.nextafter(until_s, math.inf), stop)
-    return cluster, recorder, first_violation(play(cluster, case, visibility))
+    findings = play(cluster, case, visibility)
+    return cluster, recorder, first_violation(findings)
 
 
 def explain_case(case: Case, visibility: Visibility = Visibility.WHITE_BOX) -> Explanation | None:
@@ -71,10 +75,11 @@ def explain_stored_run(evidence: Evidence, manifest: Manifest, finding: Finding)
     diverged = list(of_states(evidence.traces, evidence.timeline)) if finding.check == RECOVERY else []
     if diverged:
         finding = replace(finding, indexes=tuple(diverged[0].entries))
-    at_s = manifest.seconds or 0.0 if finding.at_s is None else finding.at_s
+    at_s = (manifest.seconds or 0.0) if finding.at_s is None else finding.at_s
     if manifest.plan.system != BUILT_IN:
         return black_box_causes(finding, evidence, at_s)
-    return select_causes(finding, evidence, [*of_traces(evidence.traces), *_failed_starts(evidence), *diverged], at_s)
+    events = [*of_traces(evidence.traces), *_failed_starts(evidence), *diverged]
+    return select_causes(finding, evidence, events, at_s)
 
 
 def _failed_starts(evidence: Evidence) -> Iterator[Event]:
@@ -83,7 +88,8 @@ def _failed_starts(evidence: Evidence) -> Iterator[Event]:
     for record in evidence.timeline:
         if isinstance(record, Started):
             started_s[record.node] = record.at_s
-        elif isinstance(record, Exited) and (at_s := started_s.get(record.node)) is not None:
+        elif isinstance(record, Exited) and record.node in started_s:
+            at_s = started_s[record.node]
             trace = evidence.traces.get(record.node, ())
             if not any(at_s <= traced["at_s"] <= record.at_s for traced in trace):
                 yield Event(at_s, (record.node,), "started", Kind.UP)

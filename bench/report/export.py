@@ -18,7 +18,7 @@ from bench.report.redaction import redact, redact_source
 from bench.report.run_view import RunView, view_of
 from bench.rounds import ROUNDS
 from bench.runs import case_file, store
-from bench.runs.manifest import RunKind
+from bench.runs.manifest import Manifest, RunKind
 from bench.runs.store import StoredRun
 from bench.scenarios import SCENARIOS
 from bench.systems import SHIPPED, description_path
@@ -27,7 +27,13 @@ from bench.systems.described import schema
 from bench.systems.described.templates import fields_in, settings_fields
 from faults.errors import UserError
 
-SYSTEM, OWN, SCRIPT = Path("system"), Path("own"), "replay.sh"
+SYSTEM = Path("system")
+"""The export's folder for the system's description and client."""
+OWN = Path("own")
+"""The export's folder for the user's own scenario or rounds."""
+SCRIPT = "replay.sh"
+BUILD_PATH = re.compile("(?<=[@=])/[^@,]+")
+"""An absolute path in a system's name, which points to one of the user's own builds."""
 USE_CLONE = '[ -d bench ] && export PATH="$PWD/.venv/bin:$PATH" PYTHONPATH="$PWD"  # A clone needs no installation.'
 
 
@@ -39,32 +45,71 @@ def export(run: StoredRun, folder: Path) -> list[str]:
         advice = "`down` stores one" if run.state is store.RunState.RUNNING else f"see: {PROGRAM} replay {run.id}"
         raise UserError(f"cannot export {run.id}: it has no result yet; {advice}")
     run, case = _smallest(run)
-    view, manifest, name = view_of(run), run.manifest, run.manifest.plan.system
-    if (finding := first_violation(view.findings)) is None:
+    manifest = run.manifest
+    view = view_of(run)
+    finding = first_violation(view.findings)
+    if finding is None:
         raise UserError(f"cannot export {run.id}: it has no violation; choose another from: {PROGRAM} runs")
-    if manifest.command or (manifest.file and not (manifest.file.endswith(".py") and "/" in manifest.file)):
+    if not _is_case_or_scenario(manifest):
         raise UserError(f"cannot export {run.id}: it is not a case or a scenario; send the test and its report.html")
-    source = description_path(name) or SHIPPED.get(re.split("[@,]", name)[0])
-    source = source if source is None or source.suffix == ".toml" else source / "system.toml"
-    description, own = schema.read(source) if source else None, Path(manifest.file) if manifest.file else None
+    source = _description_file(manifest.plan.system)
+    description = schema.read(source) if source else None
+    own = Path(manifest.file) if manifest.file else None
 
-    system, builds = _portable_name(name)
-    plan, own_copy = structs.replace(manifest.plan, system=system), str(OWN / own.name) if own else None
-    kind = RunKind.CASE if case else manifest.kind
-    sent = StoredRun(run.folder, structs.replace(manifest, kind=kind, plan=plan, file=own_copy))
-    view = replace(view, run=sent, case=case.on(system) if case else None)
-    command = "python -m bench" + terminal.repeat_command(replace(sent, folder=Path())).removeprefix(PROGRAM)
-    texts = {
-        "ISSUE.md": _issue(view, finding, description, own, command=command, builds=builds),
-        SCRIPT: f'{USE_CLONE}\ncd "$(dirname "$0")" && exec {command} "$@"\n',
-        store.REPORT: page.page(view),
-        **({store.CASE: view.case.to_json().decode()} if view.case else {}),
-        **{f"logs/{file}": _read(run.folder / file) for file in (store.LOG, store.HISTORY, store.TIMELINE)},
-    }
+    system, builds = _portable_name(manifest.plan.system)
+    view = _portable_view(view, case, system, own)
+    command = "python -m bench" + terminal.repeat_command(replace(view.run, folder=Path())).removeprefix(PROGRAM)
+    texts = _texts(view, _issue(view, finding, description, own, command=command, builds=builds), command)
     copies = [*_copy(own, folder, OWN), *_copy(source, folder, SYSTEM)]
-    names = {run.folder.absolute(): "RUN"} | {it.parent: str(to) for it, to in ((own, OWN), (source, SYSTEM)) if it}
+    names = {run.folder.absolute(): "RUN"}
+    if own:
+        names[own.parent] = str(OWN)
+    if source:
+        names[source.parent] = str(SYSTEM)
     store.unpack(folder, {file: redact(text, names).encode() for file, text in texts.items()})
     return [*texts, *copies]
+
+
+def _is_case_or_scenario(manifest: Manifest) -> bool:
+    """Return whether the run is no pytest test, and its code is either built in or in a Python file."""
+    if manifest.command:
+        return False
+    return not manifest.file or (manifest.file.endswith(".py") and "/" in manifest.file)
+
+
+def _description_file(system: str) -> Path | None:
+    """Return the TOML file that describes the system, if it has one."""
+    bare_name = re.split("[@,]", system)[0]
+    source = description_path(system) or SHIPPED.get(bare_name)
+    if source is None or source.suffix == ".toml":
+        return source
+    return source / "system.toml"
+
+
+def _portable_view(view: RunView, case: Case | None, system: str, own: Path | None) -> RunView:
+    """Return the view of a run whose system and code are the copies in the export."""
+    manifest = view.run.manifest
+    portable = structs.replace(
+        manifest,
+        kind=RunKind.CASE if case else manifest.kind,
+        plan=structs.replace(manifest.plan, system=system),
+        file=str(OWN / own.name) if own else None,
+    )
+    return replace(view, run=StoredRun(view.run.folder, portable), case=case.on(system) if case else None)
+
+
+def _texts(view: RunView, issue: str, command: str) -> dict[str, str]:
+    """Return the export's own files by name, before their redaction."""
+    texts = {
+        "ISSUE.md": issue,
+        SCRIPT: f'{USE_CLONE}\ncd "$(dirname "$0")" && exec {command} "$@"\n',
+        store.REPORT: page.page(view),
+    }
+    if view.case:
+        texts[store.CASE] = view.case.to_json().decode()
+    for file in (store.LOG, store.HISTORY, store.TIMELINE):
+        texts[f"logs/{file}"] = _read(view.run.folder / file)
+    return texts
 
 
 def _smallest(run: StoredRun) -> tuple[StoredRun, Case | None]:
@@ -82,9 +127,10 @@ def _smallest(run: StoredRun) -> tuple[StoredRun, Case | None]:
 def _portable_name(name: str) -> tuple[str, list[str]]:
     """Return the system's name within the export, and the paths at which it expects the user's own builds."""
     name = Bundle.of(name).name_at(SYSTEM)
-    paths = dict.fromkeys(re.findall(pattern := "(?<=[@=])/[^@,]+", name))
+    paths = dict.fromkeys(BUILD_PATH.findall(name))
     builds = {path: f"build{number}/{Path(path).name}" for number, path in enumerate(paths, 1)}
-    return redact(re.sub(pattern, lambda path: builds[path[0]], name), {}), [*builds.values()]
+    portable = BUILD_PATH.sub(lambda match: builds[match[0]], name)
+    return redact(portable, {}), list(builds.values())
 
 
 def _read(file: Path) -> str:
@@ -103,17 +149,25 @@ def _copy(source: Path | None, folder: Path, part: Path) -> list[str]:
             redacted = redact_source(content.decode(), {source.parent: "."}).encode()
         store.unpack(folder / part, {name: redacted})
         (folder / part / name).chmod(0o755 if is_executable else 0o644)
-        lines.append(
-            f"{part / name}{'' if redacted == content else ': a path or a token was replaced; try the replay'}"
-        )
+        warning = "" if redacted == content else ": a path or a token was replaced; try the replay"
+        lines.append(f"{part / name}{warning}")
     return lines
 
 
+def _summaries(own: Path | None) -> dict[str, str]:
+    """Return a line on each family of scenarios and rounds, and on each function of the user's file."""
+    summaries = {built_in.family: built_in.description for built_in in (SCENARIOS | ROUNDS).values()}
+    if own:
+        for statement in ast.parse(own.read_bytes()).body:
+            if isinstance(statement, ast.FunctionDef):
+                docstring = ast.get_docstring(statement) or ""
+                summaries[statement.name] = docstring.partition("\n")[0]
+    return summaries
+
+
 def _issue(view: RunView, finding: Finding, system: schema.Description | None, own: Path | None, **more: object) -> str:
-    manifest, used = view.run.manifest, fields_in(to_builtins(system))
-    summaries = {it.family: it.description for it in (SCENARIOS | ROUNDS).values()}
-    functions = (it for it in ast.parse(own.read_bytes() if own else b"").body if isinstance(it, ast.FunctionDef))
-    summaries |= {it.name: (ast.get_docstring(it) or "").partition("\n")[0] for it in functions}
+    manifest = view.run.manifest
+    used = fields_in(to_builtins(system))
     records = (record for record in view.evidence.timeline if not isinstance(record, StateDigest))
     events = [*of_timeline(records), *of_operators(view.evidence.history)]
     return page.template("issue.md").render(
@@ -128,7 +182,7 @@ def _issue(view: RunView, finding: Finding, system: schema.Description | None, o
         description=system,
         options=re.findall(r"@(\w+)=([^@,]*)", manifest.plan.system),
         settings={name: value for name, value in settings_fields(manifest.plan.settings).items() if name in used},
-        summaries=summaries,
+        summaries=_summaries(own),
         until_s=finding.at_s or view.evidence.end_s,
         rounds=list(view.evidence.records(RoundEnded)),
         events=sorted(events, key=lambda event: event.at_s),

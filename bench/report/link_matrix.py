@@ -9,7 +9,10 @@ from faults.links import CLIENT, Link, LinkState, Mode
 
 CUT_LABELS = {Mode.BLACKHOLE: "cut", Mode.HOLD: "hold", Mode.REFUSE: "refuse"}
 BYPASSED = "bypassed"
-UP, SELF = ".", ""
+UP = "."
+"""The cell of a link without a fault."""
+SELF = ""
+"""The cell from a node to itself."""
 GAP = "  "
 CORNER = "from/to"
 
@@ -17,7 +20,8 @@ CORNER = "from/to"
 def groups_of(nodes: Sequence[str], cut: Collection[Link]) -> tuple[tuple[str, ...], ...]:
     """Return the sides of the partition, or () if the cuts are not exactly a partition. Ignores client links."""
     between = {link for link in cut if link.source != CLIENT}
-    remaining, groups = list(nodes), []
+    remaining = list(nodes)
+    groups = []
     while remaining:
         group = tuple(node for node in remaining if Link(remaining[0], node) not in between)
         groups.append(group)
@@ -32,10 +36,15 @@ def link_label(state: LinkState, *, bypassed: bool = False) -> list[str]:
     if state.stranded:
         labels.append("strand")
     if state.latency_ms or state.jitter_ms:
-        labels.append(f"{state.latency_ms}{f'±{state.jitter_ms}' if state.jitter_ms else ''}ms")
+        jitter = f"±{state.jitter_ms}" if state.jitter_ms else ""
+        labels.append(f"{state.latency_ms}{jitter}ms")
     if state.rate_kib_s is not None:
         labels.append(f"{state.rate_kib_s}K")
-    return [*labels, *["noise"] * state.noisy, *[BYPASSED] * bypassed]
+    if state.noisy:
+        labels.append("noise")
+    if bypassed:
+        labels.append(BYPASSED)
+    return labels
 
 
 def summarize_links(nodes: Sequence[str], faulty: Mapping[Link, Sequence[str]], width: int) -> Iterator[str]:
@@ -57,19 +66,20 @@ def summarize_links(nodes: Sequence[str], faulty: Mapping[Link, Sequence[str]], 
 def _matrix(nodes: Sequence[str], cells: Mapping[Link, str], width: int) -> Iterator[str]:
     """Yield a matrix with senders as rows and receivers as columns. Columns beyond `width` continue below."""
     rows = [name for name in (*nodes, CLIENT) if any(link.source == name for link in cells)]
-    columns = [
-        [node, *(SELF if row == node else cells.get(Link(row, node), UP) for row in rows)]
-        for node in nodes
-        if any(link.target == node for link in cells)
-    ]
-    margin, remaining = _padded([CORNER, *rows]), [_padded(column) for column in columns]
+    margin = _padded([CORNER, *rows])
+    remaining = []
+    for node in nodes:
+        if any(link.target == node for link in cells):
+            column = [SELF if row == node else cells.get(Link(row, node), UP) for row in rows]
+            remaining.append(_padded([node, *column]))
     while remaining:
-        widths = itertools.accumulate(len(GAP + column[0]) for column in remaining)
-        fits = max(1, sum(len(margin[0]) + total <= width for total in widths))
+        right_edges = itertools.accumulate(len(GAP + column[0]) for column in remaining)
+        fits = max(1, sum(len(margin[0]) + edge <= width for edge in right_edges))
         for line in zip(margin, *remaining[:fits], strict=True):
             yield GAP.join(line).rstrip()
         remaining = remaining[fits:]
 
 
 def _padded(column: Sequence[str]) -> list[str]:
-    return [text.ljust(max(map(len, column))) for text in column]
+    width = max(map(len, column))
+    return [text.ljust(width) for text in column]

@@ -1,18 +1,32 @@
 """The lines of a run's log that bear on a finding: a panic with its stack, or what its nodes logged last."""
 
+import math
 import re
 from collections import deque
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
+from bench.checkers.crashes import LATE_LINES_S
 from bench.checkers.logs import LogPatterns, readable
 from bench.core.evidence import Evidence
 from bench.core.timeline import Started
 from bench.core.verdict import Finding, Verdict
 from bench.runs.store import StoredRun
 
-LINES, STACK_LINES, MAX_CHARS = 18, 24, 200
+LINES = 18
+"""The length of an excerpt without a panic. Several nodes share it."""
+MIN_LINES_PER_NODE = 4
+MAX_NODES = 3
+"""Only the first nodes of a finding get an excerpt."""
+STACK_LINES = 24
+"""The length of an excerpt with a panic and its stack."""
+LINES_BEFORE_PANIC = 3
+PANIC_WINDOW_S = 5
+"""A panic explains a crash only if it comes within this time of the process's last line."""
+MAX_CHARS = 200
+"""The length to which a line is cut."""
 MAX_COMPARED = 5000
+"""Only this many of a node's last lines are grouped by their message, because a log can be huge."""
 LIVE_LINE = re.compile(r"(?P<node>\S+) +(?P<at_s>\d+\.\d+) (?:INFO +log: ?)?(?P<text>.*)")
 SIMULATED_LINE = re.compile(r" *(?P<at_s>\d+\.\d+) +(?P<node>\S+) +(?P<text>.*)")
 FRAME_OR_RULE = re.compile(r"\s*at \S+\(.*\)|\W*")
@@ -31,15 +45,26 @@ class Line(NamedTuple):
 def log_excerpts(run: StoredRun, evidence: Evidence, finding: Finding | None) -> dict[str, list[str]]:
     """Return lines by their heading. They end at the finding, or else before the bench stops the nodes."""
     until_s = evidence.end_s if finding is None or finding.at_s is None else finding.at_s
-    nodes, log = finding.nodes[:3] if finding and finding.nodes else run.manifest.plan.nodes, list(_parse(run))
+    nodes = finding.nodes[:MAX_NODES] if finding and finding.nodes else run.manifest.plan.nodes
+    log = list(_parse(run))
     if finding and finding.verdict is Verdict.CRASH:
-        starts_s = [0, *(it.at_s for it in evidence.records(Started) if it.node == nodes[0]), until_s + 1]
-        since_s, next_s = max(it for it in starts_s if it <= until_s), min(it for it in starts_s if it > until_s)
-        own = [it for it in log if it.node == nodes[0] and since_s <= it.at_s < next_s]
+        own = _lines_of_process(log, nodes[0], until_s, evidence)
         return {f"the log of {nodes[0]} at its crash": _around_panic(own)} if own else {}
-    each = {node: _distinct(it for it in log if it.node == node and it.at_s <= until_s) for node in nodes}
-    count = max(4, LINES // len(nodes))
-    return {f"the last distinct lines of {node}'s log": lines[-count:] for node, lines in each.items() if lines}
+    count = max(MIN_LINES_PER_NODE, LINES // len(nodes))
+    excerpts = {}
+    for node in nodes:
+        if lines := _distinct(line for line in log if line.node == node and line.at_s <= until_s):
+            excerpts[f"the last distinct lines of {node}'s log"] = lines[-count:]
+    return excerpts
+
+
+def _lines_of_process(log: Iterable[Line], node: str, crashed_s: float, evidence: Evidence) -> list[Line]:
+    """Return the lines of the node's process that crashed at this time, including those that arrived late."""
+    starts_s = [start.at_s for start in evidence.records(Started) if start.node == node]
+    since_s = max((at_s for at_s in starts_s if at_s <= crashed_s), default=0.0)
+    next_start_s = min((at_s for at_s in starts_s if at_s > crashed_s), default=math.inf)
+    until_s = min(next_start_s, crashed_s + LATE_LINES_S)
+    return [line for line in log if line.node == node and since_s <= line.at_s < until_s]
 
 
 def _parse(run: StoredRun) -> Iterator[Line]:
@@ -54,20 +79,39 @@ def _parse(run: StoredRun) -> Iterator[Line]:
 
 def _around_panic(lines: list[Line]) -> list[str]:
     """Return the first panic with a few lines before it and its stack, or else the last lines."""
-    recent = (number for number, it in enumerate(lines) if it.at_s > lines[-1].at_s - 5)
-    panics = (number for number in recent if (found := LogPatterns().search(lines[number].text)) and found.is_panic)
-    first = next(panics, None)
-    shown = lines[-LINES:] if first is None else lines[max(0, first - 3) : first + STACK_LINES]
-    parts = [str(it._replace(text=part)) for it in shown for part in readable(it.text).expandtabs(4).splitlines()]
-    return parts[-STACK_LINES:] if first is None else parts[:STACK_LINES]
+    panic = _position_of_panic(lines)
+    if panic is None:
+        return _readable_lines(lines[-LINES:])[-STACK_LINES:]
+    first = max(0, panic - LINES_BEFORE_PANIC)
+    return _readable_lines(lines[first : panic + STACK_LINES])[:STACK_LINES]
+
+
+def _position_of_panic(lines: list[Line]) -> int | None:
+    for position, line in enumerate(lines):
+        if line.at_s > lines[-1].at_s - PANIC_WINDOW_S:
+            match = LogPatterns().search(line.text)
+            if match and match.is_panic:
+                return position
+    return None
+
+
+def _readable_lines(lines: Iterable[Line]) -> list[str]:
+    """Format the lines. A line of JSON with a stack trace becomes several."""
+    formatted = []
+    for line in lines:
+        for part in readable(line.text).expandtabs(4).splitlines():
+            formatted.append(str(line._replace(text=part)))
+    return formatted
 
 
 def _distinct(lines: Iterable[Line]) -> list[str]:
     """Return the last line of each kind with the number of such lines. Their messages differ only in numbers."""
+    messages = (line for line in lines if not FRAME_OR_RULE.fullmatch(line.text))
     last: dict[str, tuple[Line, int]] = {}
-    for line in deque((it for it in lines if not FRAME_OR_RULE.fullmatch(it.text)), MAX_COMPARED):
+    for line in deque(messages, maxlen=MAX_COMPARED):
         text = readable(line.text).partition("\n")[0]
-        message = text.partition(" [")[0] if line.text.startswith("{") else text
-        _, count = last.pop(kind := NUMBER.sub("", message), (line, 0))
+        message = text.partition(" [")[0] if line.text.startswith("{") else text  # Without the other fields of JSON.
+        kind = NUMBER.sub("", message)
+        _, count = last.pop(kind, (line, 0))  # Inserting it anew keeps the kinds in the order of their last lines.
         last[kind] = line._replace(text=text), count + 1
-    return [f"{line}{f' ({count} like this)' * (count > 1)}" for line, count in last.values()]
+    return [f"{line} ({count} like this)" if count > 1 else str(line) for line, count in last.values()]

@@ -16,8 +16,18 @@ from bench.report.shapes import Group, Lane, Mark, Message, Span, Step
 from faults.kinds import Cut, Fault, Pause, Target
 
 COMMIT_BUCKETS = 400
+"""The most steps that a node's commit index is drawn with, however many commits it traced."""
 FAULT_STYLES: Mapping[type, str] = {type(None): "down", Pause: "pause", Cut: "cut"}
 """The CSS class for each kind of fault; the default is "fault"."""
+MARKS = {
+    "start": "start",
+    "vote": "vote",
+    "transfer": "order",
+    "membership": "order",
+    "snapshot_taken": "order",
+    "snapshot_installed": "order",
+}
+"""The CSS class of each trace event that is drawn as a mark."""
 
 
 # Faults
@@ -28,23 +38,30 @@ def fault_lanes(evidence: Evidence, from_s: float, to_s: float) -> Iterator[Lane
     targets: dict[tuple[float, float, type[Fault], str], list[Target]] = defaultdict(list)
     for period in fault_periods(evidence.timeline):
         if period.fault and period.since_s < to_s and period.until_s >= from_s:
-            targets[period.since_s, min(period.until_s, to_s), type(period.fault), period.state].append(period.target)
+            until_s = min(period.until_s, to_s)
+            targets[period.since_s, until_s, type(period.fault), period.state].append(period.target)
     spans: dict[str, list[Span]] = defaultdict(list)
     for (since_s, until_s, kind, state), hit in targets.items():
-        name, text = re.sub(r"\B(?=[A-Z])", " ", kind.__name__).lower(), describe_state(hit, state)
+        name = re.sub(r"\B(?=[A-Z])", " ", kind.__name__).lower()  # "SlowDisk" becomes "slow disk".
+        text = describe_state(hit, state)
         spans[name].append(Span(since_s, until_s, f"{FAULT_STYLES.get(kind, 'fault')} injected", text, text))
     for name, of_class in spans.items():
         yield from (Lane(group=Group.FAULTS, name=name, spans=tuple(layer)) for layer in _layers(of_class))
 
 
 def _disturbances(node: str, evidence: Evidence, to_s: float) -> Iterator[Span]:
-    exits = {it.at_s: it.phrase for it in evidence.records(Exited) if it.node == node}
+    exits = {exited.at_s: exited.phrase for exited in evidence.records(Exited) if exited.node == node}
     for period in disturbances(evidence):
-        if period.target == node and period.since_s < (until_s := min(period.until_s, to_s)):
-            style, state = FAULT_STYLES.get(type(period.fault), "fault"), period.state
-            if period.fault is None and period.since_s in exits:
-                style, state = "exited", exits[period.since_s]
-            yield Span(period.since_s, until_s, style, f"{node}: {state}", state)
+        until_s = min(period.until_s, to_s)
+        if period.target != node or period.since_s >= until_s:
+            continue
+        if period.fault is None and period.since_s in exits:
+            style = "exited"
+            state = exits[period.since_s]
+        else:
+            style = FAULT_STYLES.get(type(period.fault), "fault")
+            state = period.state
+        yield Span(period.since_s, until_s, style, f"{node}: {state}", state)
 
 
 def _layers(spans: Iterable[Span]) -> list[list[Span]]:
@@ -65,12 +82,7 @@ def _layers(spans: Iterable[Span]) -> list[list[Span]]:
 def lane(node: str, evidence: Evidence, from_s: float, to_s: float) -> Lane:
     """Build a node's lane from its faults and its trace, or its status responses if it has no trace."""
     trace = [record for record in evidence.traces.get(node, ()) if record["at_s"] <= to_s]
-    has_roles = any(it.role != UNKNOWN_ROLE for it in evidence.records(Status))
-    reported = [
-        _RoleChange(it.at_s, it.role, it.term or 0, f"reported the role {it.role}", it.key * (it.role == "Leader"))
-        for it in evidence.records(Status)
-        if it.node == node and not trace and has_roles
-    ]
+    reported = [] if trace else list(_reported_roles(node, evidence))
     # A hung or paused leader cannot trace the end of its leadership, so use the expiry of its last lease.
     led = leaderships.leaderships(replace(evidence, traces={node: tuple(trace)}))
     expired = [
@@ -116,24 +128,46 @@ class _RoleChange(NamedTuple):
 def _role_spans(node: str, changes: Iterable[_RoleChange], to_s: float) -> Iterator[Span]:
     """Yield one span for each role in each term."""
     current = _RoleChange(0.0)
-    before = (change for change in changes if change.at_s < to_s)
-    for change in (*sorted(before, key=lambda change: change.at_s), _RoleChange(to_s)):
+    ordered = sorted((change for change in changes if change.at_s < to_s), key=lambda change: change.at_s)
+    for change in (*ordered, _RoleChange(to_s)):
         if (change.role, change.term, change.key) == (current.role, current.term, current.key):
             continue
         if current.role and change.at_s > current.at_s:
             text = f"{node}: {current.text}, from {current.at_s:.4f} to {change.at_s:.4f}"
-            kind, name = ROLES.get(current.role, ("role", current.role))
-            name += f" of {current.key}" * bool(current.key)
-            yield Span(current.at_s, change.at_s, kind, text, f"{name}, term {current.term}" if current.term else name)
+            kind, label = ROLES.get(current.role, ("role", current.role))
+            if current.key:
+                label += f" of {current.key}"
+            if current.term:
+                label += f", term {current.term}"
+            yield Span(current.at_s, change.at_s, kind, text, label)
         current = change
 
 
 def _role_changes(records: Iterable[TraceRecord]) -> Iterator[_RoleChange]:
     role = ""
     for record in sorted(records, key=lambda record: record["at_s"]):  # A step-down is dated back to the lease's end.
-        if record["event"] in ("start", "stop", "term", "role"):
-            role = {"start": "Follower", "stop": ""}.get(record["event"], str(record.get("role", role)))
-            yield _RoleChange(record["at_s"], role, record["term"] if role else 0, phrase(record))
+        match record["event"]:
+            case "start":
+                role = "Follower"
+            case "stop":
+                role = ""
+            case "term" | "role":
+                role = str(record.get("role", role))
+            case _:
+                continue
+        term = record["term"] if role else 0
+        yield _RoleChange(record["at_s"], role, term, phrase(record))
+
+
+def _reported_roles(node: str, evidence: Evidence) -> Iterator[_RoleChange]:
+    """Yield the roles in the node's statuses, unless the system reports no roles at all."""
+    statuses = list(evidence.records(Status))
+    if all(status.role == UNKNOWN_ROLE for status in statuses):
+        return
+    for status in statuses:
+        if status.node == node:
+            key = status.key if status.role == "Leader" else ""
+            yield _RoleChange(status.at_s, status.role, status.term or 0, f"reported the role {status.role}", key)
 
 
 def _marks(trace: Sequence[TraceRecord]) -> Iterator[Mark]:
@@ -151,18 +185,14 @@ def _operator_marks(node: str, evidence: Evidence, to_s: float) -> Iterator[Mark
             yield Mark(record.at_s, "order", record.phrase)
 
 
-MARKS = {"start": "start", "vote": "vote"}
-MARKS |= dict.fromkeys(("transfer", "membership", "snapshot_taken", "snapshot_installed"), "order")
-"""The style of each record that is drawn as a mark."""
-
-
 def _commit_steps(trace: Iterable[TraceRecord], from_s: float, to_s: float) -> Iterator[Step]:
     """Yield the last commit in each time bucket. Commits before `from_s` fall into the first."""
     last: dict[int, Step] = {}
     for record in trace:
         if record["event"] == "commit":
             at_s = max(record["at_s"], from_s)
-            last[int((at_s - from_s) / (to_s - from_s) * COMMIT_BUCKETS)] = Step(at_s, record["commit_index"])
+            bucket = int((at_s - from_s) / (to_s - from_s) * COMMIT_BUCKETS)
+            last[bucket] = Step(at_s, record["commit_index"])
     yield from last.values()
 
 
@@ -170,9 +200,9 @@ def votes(traces: Mapping[str, Iterable[TraceRecord]]) -> Iterator[Message]:
     """Yield the votes that elected a leader. Traces have no arrival times, so each is drawn as arriving at the win."""
     records = [(node, record) for node, trace in traces.items() for record in trace]
     wins = [(node, record) for node, record in records if record["event"] == "role" and record["role"] == "Leader"]
-    cast = [(node, record) for node, record in records if record["event"] == "vote" and record["candidate"] != node]
+    granted = [(node, record) for node, record in records if record["event"] == "vote" and record["candidate"] != node]
     for leader, won in wins:
-        for node, vote in cast:
+        for node, vote in granted:
             if (vote["candidate"], vote["term"]) == (leader, won["term"]) and vote["at_s"] <= won["at_s"]:
                 text = f"the vote of {node} for {leader} in term {won['term']}, arrived by {won['at_s']:.4f}"
                 yield Message(node, vote["at_s"], leader, won["at_s"], text)

@@ -43,6 +43,8 @@ DESCRIPTIONS = {"no_node_crashes": "A node runs until it is stopped, or until it
 
 
 class FindingView(NamedTuple):
+    """A finding with the context that the page shows beside it."""
+
     finding: Finding
     description: str
     risk: str
@@ -53,9 +55,11 @@ class FindingView(NamedTuple):
 
 
 def page(view: RunView) -> str:
+    """Render the run as one self-contained HTML document."""
     manifest = view.run.manifest
     findings = by_precedence(view.findings)
-    failures = distinct_violations(findings) or [it for it in findings if it.verdict is Verdict.UNKNOWN]
+    inconclusive = [finding for finding in findings if finding.verdict is Verdict.UNKNOWN]
+    failures = distinct_violations(findings) or inconclusive
     rows = obligations(view.evidence)
     # The case is embedded, so that the page alone is enough to reproduce the run.
     attached = Path(f"{manifest.name}.json") if view.case else None
@@ -92,8 +96,10 @@ def _by_subject(rows: list[Row]) -> dict[str, dict[Duty, Row]]:
 
 def _next_commands(view: RunView, attached: Path | None) -> Iterator[tuple[str, str]]:
     """Yield (purpose, command) pairs."""
-    run, manifest = view.run, view.run.manifest
-    if repeat := terminal.replay_command_for(attached, manifest) if attached else terminal.repeat_command(run):
+    run = view.run
+    manifest = run.manifest
+    repeat = terminal.replay_command_for(attached, manifest) if attached else terminal.repeat_command(run)
+    if repeat:
         yield "to reproduce", repeat
     if run.state is RunState.ENDED and manifest.verdict is None:
         yield "to check the run", terminal.command("check", run.folder)
@@ -105,14 +111,20 @@ def _next_commands(view: RunView, attached: Path | None) -> Iterator[tuple[str, 
 
 
 def _finding_view(finding: Finding, view: RunView) -> FindingView:
-    violation_s = finding.at_s if finding.verdict.is_violation else None
-    active_faults = periods.active_faults(view.evidence, violation_s) if violation_s is not None else []
+    description = describe_check(finding.check)
     rule = BY_NAME.get(finding.rule) if finding.check == traces.CHECK else None
-    rounds = list(view.evidence.records(RoundEnded))
-    is_in_ending = violation_s is not None and periods.shows_in_ending(finding, rounds)
-    played = periods.round_of(finding, rounds) if violation_s is not None else None
     risk = rule.risk if rule else ""
-    return FindingView(finding, describe_check(finding.check), risk, active_faults, played, is_in_ending)
+    if not finding.verdict.is_violation or finding.at_s is None:
+        return FindingView(finding, description, risk, active_faults=[], round=None, is_in_ending=False)
+    rounds = list(view.evidence.records(RoundEnded))
+    return FindingView(
+        finding,
+        description,
+        risk,
+        active_faults=periods.active_faults(view.evidence, finding.at_s),
+        round=periods.round_of(finding, rounds),
+        is_in_ending=periods.shows_in_ending(finding, rounds),
+    )
 
 
 def describe_check(check: str) -> str:
@@ -124,7 +136,9 @@ def describe_check(check: str) -> str:
         *(vars(module) for module in vars(invariants).values() if inspect.ismodule(module)),
     ]
     function = next((namespace[check] for namespace in namespaces if check in namespace), None)
-    return " ".join((inspect.getdoc(function) or "").partition("\n\n")[0].split())
+    docstring = inspect.getdoc(function) or ""
+    first_paragraph = docstring.partition("\n\n")[0]
+    return " ".join(first_paragraph.split())
 
 
 @cache

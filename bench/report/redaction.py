@@ -9,9 +9,11 @@ from pathlib import Path
 
 from bench.runs.manifest import ROOT
 
+MIN_SECRET_CHARS = 8
+"""Shorter values stay, because replacing one such as "true" would garble the text."""
 SECRET = "(?i:token|password|passwd|secret|api[_-]?key|unseal key)"
 QUOTE = r"""(?:\\?["']|&#3[49];)?"""
-LABELLED_SECRET = rf"({SECRET}{QUOTE}(?:=|: ?| = ){QUOTE}|--[\w-]*{SECRET} |Bearer )[\w.+/=~-]{{8,}}"
+LABELLED_SECRET = rf"({SECRET}{QUOTE}(?:=|: ?| = ){QUOTE}|--[\w-]*{SECRET} |Bearer )[\w.+/=~-]{{{MIN_SECRET_CHARS},}}"
 PATH_START = r"(?:(?<![\w.~}])|(?<=\\[nt]))"
 """Not within a URL or a relative path, but after an escaped line break."""
 
@@ -24,7 +26,7 @@ def redact_source(text: str, folders: Mapping[Path, str]) -> str:
     for folder in sorted(names.keys() - {Path("/")}, reverse=True):
         text = re.sub(rf"{PATH_START}{re.escape(str(folder))}(?![\w-])", names[folder], text)
     for name, value in os.environ.items():
-        if re.search(SECRET, name) and len(value) >= 8:
+        if re.search(SECRET, name) and len(value) >= MIN_SECRET_CHARS:
             text = text.replace(value, "REDACTED")
     return text
 
@@ -32,5 +34,6 @@ def redact_source(text: str, folders: Mapping[Path, str]) -> str:
 def redact(text: str, folders: Mapping[Path, str]) -> str:
     """Do what `redact_source` does, cut other absolute paths to their last part, and remove labelled secrets."""
     roots = "|".join(re.escape(folder.name) for folder in Path("/").iterdir())
-    text = re.sub(rf"{PATH_START}/(?:Users|{roots})/(?:[\w.@+-]+/)*", ".../", redact_source(text, folders))
+    text = redact_source(text, folders)
+    text = re.sub(rf"{PATH_START}/(?:Users|{roots})/(?:[\w.@+-]+/)*", ".../", text)
     return re.sub(LABELLED_SECRET, r"\1REDACTED", text)

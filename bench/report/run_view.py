@@ -40,14 +40,20 @@ class RunView:
 def view_of(run: StoredRun) -> RunView:
     """Load the run and build its chart. Raises UserError if its files cannot be read."""
     evidence = run.evidence()
-    findings = stored.all if (stored := run.findings()) is not None else ()
-    case, violation = run.case(), first_violation(findings)
+    stored = run.findings()
+    findings = stored.all if stored is not None else ()
+    case = run.case()
+    violation = first_violation(findings)
     replay = _replay(case, run.manifest, len(evidence.history))
     explanation = replay.explanation
-    if violation is None or explanation is None or explanation.finding.fingerprint != violation.fingerprint:
-        explanation = explain_stored_run(evidence, run.manifest, violation) if violation is not None else None
+    if violation is None:
+        explanation = None
+    elif explanation is None or explanation.finding.fingerprint != violation.fingerprint:
+        explanation = explain_stored_run(evidence, run.manifest, violation)
+    traces = dict(evidence.traces)
+    traces.update(_complete_traces(evidence.traces, replay.traces))
     chart = chart_of(
-        replace(evidence, traces={**evidence.traces, **dict(_complete_traces(evidence.traces, replay.traces))}),
+        replace(evidence, traces=traces),
         run.manifest.plan.nodes,
         findings,
         messages=tuple(_messages(replay)),
@@ -85,7 +91,8 @@ def _complete_traces(stored: Traces, replay: Traces) -> Iterator[tuple[str, tupl
 def _messages(replay: Replay) -> Iterator[Message]:
     """Yield the messages to draw, which exclude heartbeats and plain acknowledgements."""
     for message, sent_s, arrived_s in replay.messages:
-        name, fields = type(message).__name__, msgspec.structs.asdict(message)
+        name = type(message).__name__
+        fields = msgspec.structs.asdict(message)
         if name in ("Heartbeat", "HeartbeatResponse") or fields.get("success") or fields.get("entries") == ():
             continue
         shown = {key: value for key, value in fields.items() if isinstance(value, int)}

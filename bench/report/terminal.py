@@ -43,30 +43,39 @@ VISIBILITY_OPTIONS = {
 }
 MAX_TIMELINE_LINES = 60
 """A longer timeline is cut to its first HEAD_LINES lines and its end."""
-HEAD_LINES, ROUNDS_SHOWN = 10, 3
+HEAD_LINES = 10
+"""The lines from the start of a timeline that remain when it is cut."""
+ROUNDS_SHOWN = 3
+"""A case with more rounds lists only the round that failed."""
 
 
 def explain(run: StoredRun, *, whole: bool = False) -> str:
     """Describe the run. With `whole`, add the checks that passed and the full timeline. Raises UserError."""
-    stored, evidence, system = run.findings(), run.evidence(), system_of(run.manifest)
-    shown = everything = stored.all if stored is not None else ()
-    if not whole and combined(everything).exit_status:
-        shown = tuple(notable(everything))
-    title, first = f"{run.manifest.name}: {outcome(run)}", first_violation(everything)
+    stored = run.findings()
+    evidence = run.evidence()
+    system = system_of(run.manifest)
+    everything = stored.all if stored is not None else ()
+    has_failed = combined(everything).exit_status != 0
+    shown = notable(everything) if has_failed and not whole else everything
+    first = first_violation(everything)
     if system and first and first.at_s and not whole:
         events = black_box_causes(first, evidence, first.at_s).lines()
     else:
         events = event_listing.lines(evidence)
+    location = [str(run.folder)]
+    if run.manifest.digest:
+        location.append(f"digest {run.manifest.digest}")
+    repeat = repeat_command(run)
     sections = {
-        title: findings(shown, evidence, system),
         "obligations since the last fault": _obligations(evidence) if whole else [],
         "timeline, in seconds from the start": events if whole else _shortened(events, run),
         **log_excerpts(run, evidence, first),
-        "evidence": [str(run.folder), *([f"digest {run.manifest.digest}"] if run.manifest.digest else [])],
+        "evidence": location,
         "in a browser": [str(run.report)] if run.report.exists() else [],
-        "to reproduce": [repeat] if (repeat := repeat_command(run)) else [],
+        "to reproduce": [repeat] if repeat else [],
     }
-    rendered = (_section(heading, lines) for heading, lines in sections.items() if lines or heading == title)
+    rendered = [_section(f"{run.manifest.name}: {outcome(run)}", findings(shown, evidence, system))]
+    rendered += [_section(heading, lines) for heading, lines in sections.items() if lines]
     return "\n".join(rendered)
 
 
@@ -76,7 +85,8 @@ def _obligations(evidence: Evidence) -> list[str]:
 
 def notable(items: Sequence[Finding]) -> list[Finding]:
     """Return one finding for each event that went wrong, or else the findings that have the run's verdict."""
-    return distinct_violations(items) or [it for it in items if it.verdict is combined(items)]
+    verdict = combined(items)
+    return distinct_violations(items) or [item for item in items if item.verdict is verdict]
 
 
 def system_of(manifest: Manifest) -> str:
@@ -85,20 +95,29 @@ def system_of(manifest: Manifest) -> str:
 
 
 def log(run: StoredRun, evidence: Evidence, finding: Finding | None) -> list[str]:
+    """Return a section for each excerpt of the log that bears on the finding."""
     return [_section(heading, lines) for heading, lines in log_excerpts(run, evidence, finding).items()]
 
 
 def header(manifest: Manifest) -> list[str]:
     """Return the run's name, cluster, date and machine as lines."""
-    plan, machine = manifest.plan, manifest.machine
-    spare = [node for node in plan.nodes if node not in plan.members]
-    members = ", ".join(plan.members) + (f" (and {', '.join(spare)} to join)" if spare else "")
+    plan = manifest.plan
     kind = "cluster" if manifest.kind is RunKind.UP else str(manifest.kind)
-    title = f"{kind} {manifest.name}{f' of {relative_path(Path(manifest.file))}' if manifest.file else ''}"
+    title = f"{kind} {manifest.name}"
+    if manifest.file:
+        title += f" of {relative_path(Path(manifest.file))}"
+    members = ", ".join(plan.members)
+    if spares := [node for node in plan.nodes if node not in plan.members]:
+        members += f" (and {', '.join(spares)} to join)"
+    details = [
+        f"seed {plan.seed}" if manifest.world != "live" or plan.seed else "",
+        f"profile {manifest.profile}" if manifest.profile else "",
+        plan.system,
+        f"flaw {plan.flaw}" if plan.flaw else "",
+        f"digest {manifest.digest}" if manifest.digest else "",
+    ]
     duration = f", {manifest.seconds:.1f} s" if manifest.seconds is not None else ""
-    seed = f"seed {plan.seed}" if manifest.world != "live" or plan.seed else ""
-    details = [seed, f"profile {manifest.profile}" if manifest.profile else "", plan.system]
-    details += [f"flaw {plan.flaw}" if plan.flaw else "", f"digest {manifest.digest}" if manifest.digest else ""]
+    machine = manifest.machine
     environment = f"Python {machine.python}, {machine.cpus} CPUs, {machine.platform}"
     return [
         f"{title}, {manifest.world}: {members}",
@@ -109,20 +128,33 @@ def header(manifest: Manifest) -> list[str]:
 
 def faults(case: Case, failed: RoundEnded | None = None) -> str:
     """List the case's faults or rounds. A long list of rounds gives way to the one that has `failed`."""
-    schedule, nodes = case.schedule, listed(case.plan.nodes)
+    nodes = listed(case.plan.nodes)
     if case.steps:
         return _section(f"the steps, on {nodes}", write_steps(case.steps, len(case.plan.nodes)))
     if case.rounds:
-        repeated = f", up to {case.repeat} times" * (case.repeat > 1)
-        turns = case.rounds
-        if failed and len(turns) > ROUNDS_SHOWN:
-            turns, repeated = (failed.round,), f"{repeated}; the violation came from this one, or showed first in it"
-        lines = (f"{it}: {ROUNDS[it.name].description}" if it.name in ROUNDS else str(it) for it in turns)
-        return _section(f"{counted(len(case.rounds), 'round')} on {nodes}{repeated}", lines)
+        return _rounds(case, failed)
+    schedule = case.schedule
     if not schedule.faults:
         return f"no fault is needed: it fails as soon as the cluster of {nodes} starts"
     title = f"{counted(len(schedule.faults), 'fault')} in {schedule.length_s:g} s of {nodes}"
     return _section(title, map(str, schedule.faults))
+
+
+def _rounds(case: Case, failed: RoundEnded | None) -> str:
+    title = f"{counted(len(case.rounds), 'round')} on {listed(case.plan.nodes)}"
+    if case.repeat > 1:
+        title += f", up to {case.repeat} times"
+    shown = case.rounds
+    if failed and len(shown) > ROUNDS_SHOWN:
+        shown = (failed.round,)
+        title += "; the violation came from this one, or showed first in it"
+    lines = []
+    for planned in shown:
+        if planned.name in ROUNDS:
+            lines.append(f"{planned}: {ROUNDS[planned.name].description}")
+        else:
+            lines.append(str(planned))
+    return _section(title, lines)
 
 
 def _section(heading: str, lines: Iterable[str]) -> str:
@@ -142,15 +174,28 @@ def outcome(run: StoredRun) -> str:
 
 def findings(items: Iterable[Finding], evidence: Evidence | None = None, system: str = "") -> list[str]:
     """Return the findings from worst to best, the events that were expected, and what was not tested."""
-    # With the system's name in place of the checks', two proofs of one anomaly would read the same.
-    ordered = {
-        (it.reason if system and it.verdict.is_violation else id(it)): it for it in by_precedence(items)
-    }.values()
-    lines = [line for it in ordered if it.verdict is not Verdict.SKIPPED for line in finding(it, evidence, system)]
+    ordered = _without_repeats(by_precedence(items), system)
+    lines: list[str] = []
+    not_tested = []
+    for item in ordered:
+        if item.verdict is Verdict.SKIPPED:
+            not_tested.append(f"  {item.check}: {item.reason}")
+            not_tested += [f"    {line}" for line in item.details]
+        else:
+            lines += finding(item, evidence, system)
     lines += expected(Counter(rule for item in ordered for rule in item.expected))
-    skipped = [item for item in ordered if item.verdict is Verdict.SKIPPED]
-    gaps = [line for it in skipped for line in (f"  {it.check}: {it.reason}", *(f"    {more}" for more in it.details))]
-    return [*lines, "not tested", *gaps] if gaps else lines
+    if not_tested:
+        lines += ["not tested", *not_tested]
+    return lines
+
+
+def _without_repeats(items: Iterable[Finding], system: str) -> list[Finding]:
+    """Keep one violation for each reason if a `system` is named in place of the checks, since they read the same."""
+    distinct: dict[str | int, Finding] = {}
+    for item in items:
+        key = item.reason if system and item.verdict.is_violation else id(item)
+        distinct[key] = item
+    return list(distinct.values())
 
 
 def expected(counts: Mapping[str, int]) -> list[str]:
@@ -163,7 +208,9 @@ def finding(finding: Finding, evidence: Evidence | None = None, system: str = ""
 
     With `evidence`, add the faults that were active in the bundled node's cluster.
     """
-    indent, system = " " * 8, system * finding.verdict.is_violation
+    indent = " " * 8
+    if not finding.verdict.is_violation:
+        system = ""
     yield f"{finding.verdict:8}{system or finding.check}: {finding.reason}"
     if finding.verdict is Verdict.INVALID and finding.detected_by is not None and not system:
         yield f"{indent}detected by {finding.detected_by.description}"
@@ -177,23 +224,12 @@ def finding(finding: Finding, evidence: Evidence | None = None, system: str = ""
 def repeat_command(run: StoredRun) -> str:
     """Return the command that repeats the run, or "" if there is none."""
     manifest = run.manifest
+    if manifest.command:
+        # Quoted again, so that a forged manifest cannot add a second command.
+        return shlex.join(["pytest", *shlex.split(manifest.command)[1:]])
     match manifest.kind:
-        case _ if manifest.command:
-            # Quoted again, so that a forged manifest cannot add a second command.
-            return shlex.join(["pytest", *shlex.split(manifest.command)[1:]])
         case RunKind.SCENARIO:
-            name = (
-                f"{relative_path(Path(manifest.file))}::{manifest.name}" if manifest.file is not None else manifest.name
-            )
-            options = [] if manifest.world == "live" else ["--world", manifest.world, "--seed", str(manifest.plan.seed)]
-            options += ["--nodes", str(manifest.nodes)] if manifest.nodes is not None else []
-            options += ["--profile", manifest.profile] if manifest.profile not in (None, DEFAULT_PROFILE) else []
-            options += ["--limit", f"{manifest.limit_s:g}s"] if manifest.limit_s is not None else []
-            options += ["--system", manifest.plan.system] if manifest.plan.system != BUILT_IN else []
-            options += ["--patience", f"{patience:g}"] if (patience := manifest.plan.settings.patience) != 1 else []
-            options += ["--disk", disk] if (disk := manifest.plan.settings.disk) else []
-            options += ["--flaw", manifest.plan.flaw] if manifest.plan.flaw is not None else []
-            return shlex.join([*PROGRAM.split(), "run", name, *options])
+            return _run_command(manifest)
         case RunKind.UP if (run.folder / CASE).exists():
             return replay_command_for(run.folder / CASE, manifest)
         case RunKind.CASE:
@@ -201,19 +237,51 @@ def repeat_command(run: StoredRun) -> str:
     return ""
 
 
+def _run_command(manifest: Manifest) -> str:
+    """Return the command that runs the manifest's scenario, with the options that differ from their defaults."""
+    plan = manifest.plan
+    name = manifest.name
+    if manifest.file is not None:
+        name = f"{relative_path(Path(manifest.file))}::{name}"
+    words = [*PROGRAM.split(), "run", name]
+    if manifest.world != "live":
+        words += ["--world", manifest.world, "--seed", str(plan.seed)]
+    if manifest.nodes is not None:
+        words += ["--nodes", str(manifest.nodes)]
+    if manifest.profile is not None and manifest.profile != DEFAULT_PROFILE:
+        words += ["--profile", manifest.profile]
+    if manifest.limit_s is not None:
+        words += ["--limit", f"{manifest.limit_s:g}s"]
+    if plan.system != BUILT_IN:
+        words += ["--system", plan.system]
+    if plan.settings.patience != 1:
+        words += ["--patience", f"{plan.settings.patience:g}"]
+    if plan.settings.disk:
+        words += ["--disk", plan.settings.disk]
+    if plan.flaw is not None:
+        words += ["--flaw", plan.flaw]
+    return shlex.join(words)
+
+
 def replay_command_for(file: Path, manifest: Manifest, *options: str) -> str:
     """Return the command that replays the case with the manifest's world, system and visibility."""
-    options += ("--rounds", str(relative_path(Path(manifest.file)))) if manifest.file else ()
+    if manifest.file:
+        options += ("--rounds", str(relative_path(Path(manifest.file))))
     return replay_command(file, manifest.visibility, *world_options(manifest.world, manifest.plan.system), *options)
 
 
 def world_options(world: str, system: str) -> list[str]:
     """Return the options of `replay` and `shrink` that select this world and system."""
-    return ["--system", system] if system != BUILT_IN else ["--world", "live"] if world == "live" else []
+    if system != BUILT_IN:
+        return ["--system", system]
+    return ["--world", "live"] if world == "live" else []
 
 
 def replay_command(file: Path, visibility: Visibility, *options: str) -> str:
-    return command("replay", file, *options, *VISIBILITY_OPTIONS[visibility] * ("--system" not in options))
+    """Return the command that replays the case. A third-party system has only one visibility, and needs no option."""
+    if "--system" not in options:
+        options += VISIBILITY_OPTIONS[visibility]
+    return command("replay", file, *options)
 
 
 def command(name: str, file: Path, *options: str) -> str:
@@ -231,7 +299,7 @@ def _shortened(lines: list[str], run: StoredRun) -> list[str]:
     if omitted <= 0:
         return lines
     more = f"{omitted} more; to see all: {PROGRAM} show {run.id}"
-    return [*lines[:HEAD_LINES], f"      ...  {more}", *lines[-(MAX_TIMELINE_LINES - HEAD_LINES) :]]
+    return [*lines[:HEAD_LINES], f"      ...  {more}", *lines[HEAD_LINES + omitted :]]
 
 
 def explanation(causes: Explanation) -> str:

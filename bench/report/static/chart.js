@@ -3,7 +3,12 @@
 // This script only stretches `g.time` and repositions the labels, so a newer SVG of a run in progress can simply
 // replace the old one.
 
-const RIGHT = 10, CHAR_WIDTH = 6.1, TICKS = 10; // As in drawing.py.
+// As in drawing.py.
+const DRAWN_WIDTH = 1000;
+const RIGHT = 10;
+const CHAR_WIDTH = 6.1;
+const TICKS = 10;
+
 const MIN_VIEW_S = 2e-5;
 const KEYS = "Drag to move; Ctrl and wheel, or + and −, to zoom; arrow keys to move; 0 to reset.";
 
@@ -31,67 +36,89 @@ export function draw(element, svg) {
     }
     picture = element.querySelector("svg.chart");
     plot = picture.querySelector(".plot");
-    [from, to] = [Number(picture.dataset.from), Number(picture.dataset.to)];
+    from = Number(picture.dataset.from);
+    to = Number(picture.dataset.to);
     axis = picture.dataset.axis.split(",").map((point) => point.split(" ").map(Number))
-      .map(([time, x]) => [time, from + (x / drawnWidth) * (to - from)]);
+      .map(([time, x]) => [time, from + (x / DRAWN_WIDTH) * (to - from)]);
     broke = picture.dataset.broke?.split(" ").map(Number).map(placeOf);
     picture.classList.add("zooms");
     picture.setAttribute("tabindex", "0");
     plot.insertAdjacentHTML("beforeend", '<path class="cursor"/>');
   };
 
-  // Coordinates. The plot is drawn `drawnWidth` units wide, and shown `plotWidth()` pixels wide.
+  // Coordinates. The plot is drawn `DRAWN_WIDTH` units wide, and shown `plotWidth()` pixels wide.
   const left = () => Number(plot.getAttribute("x"));
   const plotWidth = () => Math.max(element.clientWidth - left() - RIGHT, 100);
-  const drawnWidth = 1000;
   // The axis skips idle periods, so a place on it differs from the time. `view` and `pointer` are places.
   const convert = (value, given, wanted) => {
     const after = Math.max(1, axis.findIndex((point, index) => point[given] >= value || index === axis.length - 1));
-    const [a, b] = [axis[after - 1], axis[after]];
-    return a[wanted] + ((value - a[given]) / (b[given] - a[given])) * (b[wanted] - a[wanted]);
+    const start = axis[after - 1];
+    const end = axis[after];
+    const share = (value - start[given]) / (end[given] - start[given]);
+    return start[wanted] + share * (end[wanted] - start[wanted]);
   };
-  const placeOf = (time) => convert(time, 0, 1), timeOf = (at) => convert(at, 1, 0);
+  const placeOf = (time) => convert(time, 0, 1);
+  const timeOf = (at) => convert(at, 1, 0);
   const isSkipped = (time) => axis.some(([since], index) => index % 2 && since < time && time < axis[index + 1]?.[0]);
   const pixel = (at) => ((at - view[0]) / (view[1] - view[0])) * plotWidth();
   const instant = (x) => view[0] + (x / plotWidth()) * (view[1] - view[0]);
 
   const place = () => {
-    const height = picture.getAttribute("height"), width = left() + plotWidth() + RIGHT;
+    const height = picture.getAttribute("height");
+    const width = left() + plotWidth() + RIGHT;
     picture.setAttribute("width", width);
     picture.setAttribute("viewBox", `0 0 ${width} ${height}`);
     plot.setAttribute("width", plotWidth());
-    const stretch = (pixel(to) - pixel(from)) / drawnWidth, shift = pixel(from);
+    const stretch = (pixel(to) - pixel(from)) / DRAWN_WIDTH;
+    const shift = pixel(from);
     plot.querySelector(".time").setAttribute("transform", `matrix(${stretch} 0 0 1 ${shift} 0)`);
-    for (const label of plot.querySelectorAll(".words text")) {
-      const text = (label.dataset.text ??= label.textContent), free = label.dataset.free !== undefined;
-      const begins = label.dataset.x * stretch + shift, ends = label.dataset.to * stretch + shift;
-      // A fault may last only milliseconds, so its label extends to the next one in the lane.
-      const next = label.nextElementSibling, isLast = next?.getAttribute("y") !== label.getAttribute("y");
-      const limit = !label.matches(".injected") ? ends : isLast ? Infinity : next.dataset.x * stretch + shift;
-      const room = free ? Infinity : Math.floor((Math.min(limit, plotWidth()) - Math.max(begins, 0) - 6) / CHAR_WIDTH);
-      label.textContent = shorten(text, room);
-      label.setAttribute("display", ends >= 0 && begins <= plotWidth() ? "inline" : "none");
-      label.setAttribute("x", Math.max(0, Math.min(begins, plotWidth() - label.textContent.length * CHAR_WIDTH - 6)) + 3);
-    }
-    const messages = plot.querySelector(".messages"), close = view[1] - view[0] <= messages.dataset.closer;
-    messages.setAttribute("display", close ? "inline" : "none");
+    for (const label of plot.querySelectorAll(".words text")) placeLabel(label, (x) => x * stretch + shift);
+    const messages = plot.querySelector(".messages");
+    const isClose = view[1] - view[0] <= messages.dataset.closer;
+    messages.setAttribute("display", isClose ? "inline" : "none");
     tick();
     point();
   };
 
+  // `zoomed` converts an x of the drawing to pixels.
+  const placeLabel = (label, zoomed) => {
+    label.dataset.text ??= label.textContent;
+    const begins = zoomed(label.dataset.x);
+    const ends = zoomed(label.dataset.to);
+    let limit = ends;
+    if (label.matches(".injected")) {
+      // A fault may last only milliseconds, so its label extends to the next one in the lane.
+      const next = label.nextElementSibling;
+      const isLast = next?.getAttribute("y") !== label.getAttribute("y");
+      limit = isLast ? Infinity : zoomed(next.dataset.x);
+    }
+    const isFree = label.dataset.free !== undefined;
+    const visibleWidth = Math.min(limit, plotWidth()) - Math.max(begins, 0);
+    const room = isFree ? Infinity : Math.floor((visibleWidth - 6) / CHAR_WIDTH);
+    label.textContent = shorten(label.dataset.text, room);
+    label.setAttribute("display", ends >= 0 && begins <= plotWidth() ? "inline" : "none");
+    const rightmost = plotWidth() - label.textContent.length * CHAR_WIDTH - 6;
+    label.setAttribute("x", Math.max(0, Math.min(begins, rightmost)) + 3);
+  };
+
   const tick = () => {
     const pace = (axis[1][0] - axis[0][0]) / (axis[1][1] - axis[0][1]); // Seconds per place, unless idle.
-    const rough = (pace * (view[1] - view[0])) / Math.min(TICKS, plotWidth() / 80), power = 10 ** Math.floor(Math.log10(rough));
-    const step = [1, 2, 5, 10].map((times) => times * power).find((one) => one >= rough * 0.999);
-    const [line, label] = ["path", "text"].map((kind) => plot.querySelector(`.ticks ${kind}`));
+    const rough = (pace * (view[1] - view[0])) / Math.min(TICKS, plotWidth() / 80);
+    const power = 10 ** Math.floor(Math.log10(rough));
+    const step = [1, 2, 5, 10].map((times) => times * power).find((candidate) => candidate >= rough * 0.999);
+    const firstLine = plot.querySelector(".ticks path");
+    const firstLabel = plot.querySelector(".ticks text");
     const ticks = [];
     for (let index = Math.ceil(timeOf(view[0]) / step); index * step <= timeOf(view[1]); index++) {
-      const [a, b] = [line.cloneNode(), label.cloneNode()], x = pixel(placeOf(index * step));
-      if (isSkipped(index * step)) continue;
-      a.setAttribute("d", line.getAttribute("d").replace(/^M\S+/, `M${x}`));
-      b.setAttribute("x", x);
-      b.textContent = x + 50 > plotWidth() ? "" : `${(index * step).toFixed(decimals(step))} s`;
-      ticks.push(a, b);
+      const time = index * step;
+      if (isSkipped(time)) continue;
+      const x = pixel(placeOf(time));
+      const line = firstLine.cloneNode();
+      line.setAttribute("d", firstLine.getAttribute("d").replace(/^M\S+/, `M${x}`));
+      const label = firstLabel.cloneNode();
+      label.setAttribute("x", x);
+      label.textContent = x + 50 > plotWidth() ? "" : `${time.toFixed(decimals(step))} s`;
+      ticks.push(line, label);
     }
     plot.querySelector(".ticks").replaceChildren(...ticks);
   };
@@ -119,8 +146,10 @@ export function draw(element, svg) {
   // The round that failed, and the first violation even if that came later.
   const showFailedRound = () => {
     const boxes = ["rect.suspect", ".pin"].flatMap((shape) => plot.querySelector(shape)?.getBBox() ?? []);
-    const edges = boxes.flatMap(({ x, width }) => [x, x + width]).map((x) => from + (x / drawnWidth) * (to - from));
-    const begins = Math.min(...edges), ends = Math.max(...edges), margin = (ends - begins) / 6;
+    const edges = boxes.flatMap(({ x, width }) => [x, x + width]).map((x) => from + (x / DRAWN_WIDTH) * (to - from));
+    const begins = Math.min(...edges);
+    const ends = Math.max(...edges);
+    const margin = (ends - begins) / 6;
     show(begins - margin, Math.min(ends + margin, to));
   };
   const look = (time) => {
@@ -131,12 +160,17 @@ export function draw(element, svg) {
     show(at - half, at + half);
   };
   const update = (newer) => {
-    const follows = view[1] >= to, all = follows && view[0] <= from, length = view[1] - view[0];
+    const showsEnd = view[1] >= to;
+    const showsAll = showsEnd && view[0] <= from;
+    const length = view[1] - view[0];
     load(newer);
-    all ? whole() : follows ? show(to - length, to) : show(...view);
+    if (showsAll) whole();
+    else if (showsEnd) show(to - length, to);
+    else show(...view);
   };
 
-  const tools = document.createElement("div"), readout = document.createElement("output");
+  const tools = document.createElement("div");
+  const readout = document.createElement("output");
   const button = (label, tooltip, onClick) => {
     const control = Object.assign(document.createElement("button"), { type: "button", textContent: label, title: tooltip });
     control.addEventListener("click", onClick);
@@ -154,8 +188,13 @@ export function draw(element, svg) {
   element.prepend(tools);
 
   const keys = {
-    ArrowLeft: () => move(-0.2), ArrowRight: () => move(0.2), "+": () => zoom(2), "=": () => zoom(2),
-    "-": () => zoom(1 / 2), 0: whole, Home: () => show(from, from + view[1] - view[0]),
+    ArrowLeft: () => move(-0.2),
+    ArrowRight: () => move(0.2),
+    "+": () => zoom(2),
+    "=": () => zoom(2),
+    "-": () => zoom(1 / 2),
+    0: whole,
+    Home: () => show(from, from + view[1] - view[0]),
     End: () => show(to - view[1] + view[0], to),
   };
   element.addEventListener("keydown", (event) => {
@@ -175,14 +214,19 @@ export function draw(element, svg) {
     point(event.target);
   });
   addEventListener("pointerup", () => (dragStart = undefined));
-  element.addEventListener("dblclick", (event) => event.target.closest(".plot") && zoom(2, at(event)));
+  element.addEventListener("dblclick", (event) => {
+    if (event.target.closest(".plot")) zoom(2, at(event));
+  });
   element.addEventListener("wheel", (event) => {
-    if (!event.ctrlKey && !event.metaKey && Math.abs(event.deltaX) <= Math.abs(event.deltaY)) return;
+    const zooms = event.ctrlKey || event.metaKey;
+    if (!zooms && Math.abs(event.deltaX) <= Math.abs(event.deltaY)) return;
     event.preventDefault();
-    event.ctrlKey || event.metaKey ? zoom(2 ** (-event.deltaY / 200), at(event)) : move(event.deltaX / plotWidth());
+    if (zooms) zoom(2 ** (-event.deltaY / 200), at(event));
+    else move(event.deltaX / plotWidth());
   }, { passive: false });
 
-  hasFailedRound ? showFailedRound() : whole();
+  if (hasFailedRound) showFailedRound();
+  else whole();
   new ResizeObserver(place).observe(element);
   return { update, show: (begins, ends) => show(placeOf(begins), placeOf(ends)), look };
 }
