@@ -3,6 +3,7 @@
 A run opens a cluster, executes a scenario (a Python function) or a case (rounds or a fault schedule, with a workload),
 and checks the evidence. `bench.core.verdict.Verdict` lists the results.
 
+* `api`: everything that your tests import.
 * `core`: operations, cases, evidence, verdicts, and the protocol of a backend. Start reading here.
 * `cluster`: the interface of tests, and the ending of every run. `workloads`: what clients send.
 * `live`, `simulated`: clusters of real processes, and clusters in virtual time.

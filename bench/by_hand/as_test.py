@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 import msgspec
 
-from bench import scenarios
+from bench import api
 from bench.by_hand.parts import renamed
 from bench.by_hand.player import RETRIED
 from bench.core import steps
@@ -46,11 +46,10 @@ def write_test(
     """
     body = "\n".join([_docstring(about), *write_steps(all_steps, nodes, asserts=asserts)])
     identifier = re.sub("[^a-z0-9]+", "_", name.lower()).strip("_")
-    test = (
-        f"@{_call('pytest.mark.cluster', **marker)}\ndef test_{identifier}(cluster):\n{textwrap.indent(body, INDENT)}\n"
-    )
-    imported = sorted(_names_in(test, ast.Load).intersection(scenarios.__all__) - _names_in(test, ast.Store))
-    imports = f"\nfrom bench.scenarios import {', '.join(imported)}\n" if imported else ""
+    decorator = _call("pytest.mark.cluster", **marker)
+    test = f"@{decorator}\ndef test_{identifier}(cluster):\n{textwrap.indent(body, INDENT)}\n"
+    imported = sorted(_names_in(test, ast.Load).intersection(api.__all__) - _names_in(test, ast.Store))
+    imports = f"\nfrom bench.api import {', '.join(imported)}\n" if imported else ""
     return f"import pytest\n{imports}\n\n{test}"
 
 
@@ -64,9 +63,6 @@ def write_steps(all_steps: Sequence[Step], nodes: int, *, asserts: bool = False)
 
 class _Code(str):
     """An expression, which is written without quotes."""
-
-
-CLUSTER = _Code("cluster")
 
 
 @dataclass
@@ -150,7 +146,7 @@ class _Writer:
             case steps.CopyDisk(node):
                 return _call("cluster.copy_disk", node)
             case steps.Administer(_, request, True) if request.function in RETRIED:
-                return _call(RETRIED[request.function].__name__, CLUSTER, request.arguments[0])
+                return _call(f"cluster.{RETRIED[request.function].__name__}", request.arguments[0])
             case steps.Administer(node, request):
                 return _call(f"{_call('cluster.client', node)}.{request.function}", *filter(None, request.arguments))
             case steps.StartClients(workload, clients, rate_per_s):
@@ -161,11 +157,11 @@ class _Writer:
             case steps.AwaitLeader(_, other_than, None):
                 return _call("cluster.wait_for_leader", other_than=other_than)
             case steps.AwaitLeader(_, other_than, for_s):
-                return _call("wait_for_election", CLUSTER, other_than, at_most_s=for_s)
+                return _call("cluster.wait_for_leader", other_than=other_than, may_stay=True, timeout_s=for_s)
             case steps.PickFollower(_, taken):
                 return f"{_call('cluster.others', *taken)}[0]"
             case steps.AwaitStepDown(node):
-                return _call("wait_until_deposed", CLUSTER, node)
+                return _call("cluster.wait_until_deposed", node)
             case steps.AwaitCatchUp(node):
                 condition = _Code(f"lambda: {_call('cluster.caught_up', node)}")
                 return _call("cluster.wait_until", condition, f"{node} has caught up")
@@ -188,7 +184,7 @@ class _Writer:
             return _call("cluster.network.isolate", side, mode=fields.get("mode"), port=fields.get("port"))
         if type(fault) in VERBS and len(fields) == 1:
             return _call(f"cluster.{VERBS[type(fault)]}", *fields.values())
-        nodes = [fields.pop(name) for name in fault.NAMES if isinstance(fault, NodeFault)]
+        nodes = [fields.pop(name) for name in fault.NAMES] if isinstance(fault, NodeFault) else []
         return _call("cluster.begin", _call(type(fault).__name__, *nodes, **fields))
 
     def _links(self, links: Sequence[Link]) -> _Code | None:
@@ -250,11 +246,11 @@ def _request(step: steps.Send, request: Request) -> str:
     client = _call("cluster.client", step.node)
     match request, step.how:
         case Put(key, value), "until a leader serves it":
-            return _call("put", CLUSTER, key, value)
+            return _call("cluster.put", key, value)
         case Get(key), "until a leader serves it":
-            return _call("read_newest", CLUSTER, key)
+            return _call("cluster.read_newest", key)
         case _, "in the background":
-            return _call("send_in_background", CLUSTER, step.node, request)
+            return _call("cluster.send", step.node, request)
         case Put(key, value), _:
             return _call(f"{client}.put", key, value)
         case Delete(key, None), _:

@@ -9,26 +9,16 @@ from bench.core.backend import Workers
 from bench.core.history import as_declared
 from bench.core.steps import Step
 from bench.core.workload import Rate
-from bench.scenarios import (
-    add_member,
-    put,
-    read_newest,
-    remove_member,
-    send_in_background,
-    transfer_leadership,
-    wait_for_election,
-    wait_until_deposed,
-)
 from bench.workloads import request_types
 from bench.workloads.key_value.requests import Get, Put
 from faults.kinds import FAULTS, Fault
 
 RETRIED: dict[str, Callable[[Cluster, str], None]] = {
-    "join": add_member,
-    "leave": remove_member,
-    "transfer": transfer_leadership,
+    "join": Cluster.add_member,
+    "leave": Cluster.remove_member,
+    "transfer": Cluster.transfer_leadership,
 }
-"""The helpers that repeat an operator's request until it has taken effect."""
+"""The methods that repeat an operator's request until it has taken effect."""
 
 
 def play_steps(cluster: Cluster, all_steps: Iterable[Step]) -> None:
@@ -38,7 +28,7 @@ def play_steps(cluster: Cluster, all_steps: Iterable[Step]) -> None:
     for step in all_steps:
         match renamed(step, lambda part: nodes.get(part, part)):
             case steps.AwaitLeader(part, str(other_than), for_s) if for_s is not None:
-                nodes[part] = wait_for_election(cluster, other_than, for_s)
+                nodes[part] = cluster.wait_for_leader(other_than=other_than, may_stay=True, timeout_s=for_s)
             case steps.AwaitLeader(part, other_than):
                 nodes[part] = cluster.wait_for_leader(other_than=other_than)
             case steps.PickFollower(part, taken):
@@ -73,7 +63,7 @@ def _play(cluster: Cluster, step: Step) -> None:
         case steps.Administer(node, request):
             cluster.client(node).call(request)
         case steps.AwaitStepDown(node):
-            wait_until_deposed(cluster, node)
+            cluster.wait_until_deposed(node)
         case steps.AwaitCatchUp(node):
             cluster.wait_until(lambda: cluster.caught_up(node), f"{node} has caught up")
         case steps.AwaitConvergence():
@@ -85,10 +75,10 @@ def _play(cluster: Cluster, step: Step) -> None:
 def _send(cluster: Cluster, step: steps.Send) -> None:
     match as_declared(step.request, request_types()), step.how:
         case Put(key, value), "until a leader serves it":
-            put(cluster, key, value)
+            cluster.put(key, value)
         case Get(key), "until a leader serves it":
-            read_newest(cluster, key)
+            cluster.read_newest(key)
         case request, "in the background":
-            send_in_background(cluster, step.node, request)
+            cluster.send(step.node, request)
         case request, _:
             cluster.client(step.node).call(request)

@@ -31,7 +31,11 @@ from faults.errors import UserError
 
 @converts_method_arguments
 class Client(KeyValueClient):
-    """A synchronous client. Every request is recorded in the history."""
+    """A client of one node, from `Cluster.client`. Every request is recorded in the history.
+
+    Each method sends one request, waits for its response or for the client's timeout, and returns the `Operation`. A
+    refusal or a timeout raises nothing: look at its `ok` or `outcome`.
+    """
 
     def __init__(self, send: Callable[[Request], Operation]) -> None:
         self._send = send
@@ -103,7 +107,8 @@ def recording(backend: Backend, client: int, node: str, request: Invoke) -> Iter
             raise UserError(f"cannot record {recorded.result!r:.40} for {request.function}; set {error}") from None
     finally:
         backend.history.open_blocks.remove(number)
-        response = response if recorded.failure is None else Response(Outcome.FAILED, recorded.failure)
+        if recorded.failure is not None:
+            response = Response(Outcome.FAILED, recorded.failure)
         backend.history.completed(number, response, backend.now_s)
 
 

@@ -1,43 +1,33 @@
-"""`Cluster`, the interface of scenarios and pytest tests.
-
-A scenario touches no process, socket, thread or clock, so the same code runs on real processes and in virtual time.
-
-* A `node` argument is a name such as ``"n1"``, or ``"leader"`` or ``"follower"``, resolved at the time of the call.
-  A name that matches nothing raises `NoSuchNodeError`.
-* Every argument is converted to its type, or refused with a UserError (`faults.arguments`).
-* Every wait has a condition and a deadline, which ``--patience`` multiplies. On timeout, `WaitTimeoutError` reports the
-  condition and the last statuses.
-* Faults are the classes of `faults.kinds`. They can overlap and end independently.
-* Using a capability that the cluster lacks (`bench.core.capabilities`) raises `UnsupportedError`.
-"""
+"""`Cluster`, which pytest tests, scenarios, rounds and the commands on a running cluster all use."""
 
 import contextlib
 import itertools
 import random
 import threading
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import AbstractContextManager
 from datetime import timedelta
-from functools import partial
 from typing import Annotated, Any, Self, TypeVar
 
 import msgspec
 
 from bench.cluster.client import Client, Recorded, recording
-from bench.cluster.final_requests import has_converged
+from bench.cluster.final_requests import FinalRequests, has_converged, new_ending
 from bench.cluster.injector import Injector
 from bench.cluster.network import Network
 from bench.cluster.recovery import Recovery
-from bench.core.backend import UP_DEADLINE_S, Backend, Monitor, Workers
+from bench.cluster.restarts import await_restarted
+from bench.core.backend import Backend, Monitor, Watch, Workers
 from bench.core.capabilities import CAPABILITIES
-from bench.core.errors import DidNotStartError, NoSuchNodeError, WaitTimeoutError
+from bench.core.errors import NoSuchNodeError, WaitTimeoutError
 from bench.core.operations import Access, Invoke, Operation, Request
-from bench.core.phrases import describe_blockers
+from bench.core.phrases import counted, describe_blockers
 from bench.core.status import NodeStatus, elected_leader
-from bench.core.timeline import FileDamaged, Remark, select
+from bench.core.timeline import Logged, Remark, select
 from bench.core.workload import FULL_SPEED, OpGenerator, Rate
 from bench.workloads import FUNCTIONS, default_workload, find_workload, make_generator, needs_of
 from faults.arguments import converts_method_arguments
+from faults.disk.file_calls import FileCall
 from faults.errors import UserError, require_known
 from faults.kinds import (
     AnyFault,
@@ -51,7 +41,6 @@ from faults.kinds import (
     Pause,
     PowerLoss,
     Shutdown,
-    SlowDisk,
     Target,
     Trigger,
 )
@@ -60,41 +49,76 @@ from faults.links import CLIENT, UP, Address, Link
 
 T = TypeVar("T")
 
-MINORITY_UP_S = 10.0
-"""The wait for a restarted node that cannot reach a majority. Some systems open their client port only with one."""
-MAX_REDIRECTS = 5
+DEFAULT_TIMEOUT_S = 20.0
+"""Many times the election of any shipped system, so that a busy machine fails no test."""
 TRIGGER_WAIT_S = 20.0
+"""How long the end of a block waits for the event of its fault. It is as long as any other wait."""
+ANNOUNCED_OUTAGE_S = 4.0
+"""The rest of a wait once a node has logged one of `outage_logs`. The state may still come with the next election."""
+POLL_S = 0.015
+"""The shortest pause between two polls of `wait`. It is short because rounds aim at the middle of an election."""
+MAX_POLL_S = 10 * POLL_S
+MAX_REDIRECTS = 5
+"""One redirect reaches the leader, and each election adds one. More are a loop."""
 CLOCK_UNITS = ("weeks", "days", "hours", "minutes", "seconds", "milliseconds", "microseconds")
 
 
 @converts_method_arguments
 class Cluster:
-    """A live or simulated cluster.
+    """A running cluster, of real processes or simulated.
 
-    Entering it starts every node and waits until each has the configuration. Leaving it stops everything.
+    A pytest test gets it as the fixture `cluster`, and a scenario or a round as its first argument:
+
+        def test_a_write_survives_a_partition(cluster):
+            old = cluster.put("price", "10")
+            with cluster.network.isolated(old):
+                cluster.put("price", "12", among=cluster.others(old))
+            assert cluster.read_newest("price") == "12"
+
+    These rules hold for all methods:
+
+    * A node is a name such as ``"n1"``, or ``"leader"`` or ``"follower"``, resolved at the time of the call. A name
+      that matches nothing raises NoSuchNodeError. One name can stand for a list of nodes.
+    * An argument is converted to its type, such as ``"hold"`` to `Mode.HOLD`, or refused with a UserError.
+    * A method that waits raises `WaitTimeoutError` after `timeout_s` seconds, which ``--patience`` multiplies. The
+      default is 20 s, and in a round long enough to prove an outage.
+    * Faults can overlap, and end independently. The end of the test or round heals all that are left.
+    * A capability that the cluster lacks raises UnsupportedError, which skips the test.
+
+    Time passes only while a method waits, so the same code runs in the simulator. Never sleep.
     """
 
     def __init__(self, backend: Backend) -> None:
         self.backend = backend
         self.plan = backend.plan
+        """The size, settings and seed of this run."""
         self.nodes = backend.nodes
-        """All nodes, members or not."""
+        """The names of all nodes, members or not."""
+        self.operations = backend.operations
+        """The names that `Perform` accepts, from the system's description."""
         self.history = backend.history
-        """Each request, recorded before it is sent, and its outcome: OK, FAILED or UNKNOWN."""
+        """Each `Operation` so far. It is recorded before its request is sent."""
         self.timeline = backend.timeline
         """The bench's actions and observations, in order."""
         self.injector = Injector(backend)
         self.network = Network(backend, self.injector)
+        """The faults of links."""
+        self.default_timeout_s = DEFAULT_TIMEOUT_S
+        self.outage_logs: set[str] = set()
+        """Patterns of log lines that announce an outage. A wait gives up soon after one."""
+        self.background_clients: list[Workers] = []
+        """The results of `start_clients`."""
         self._exits = contextlib.ExitStack()
-        self._recorders: dict[int, int] = {}
-        self._series = itertools.count()
+        self._client_by_thread: dict[int, int] = {}
+        self._generator_numbers = itertools.count()
 
     def __repr__(self) -> str:
         return f"<cluster of {', '.join(self.nodes)}>"
 
     def __enter__(self) -> Self:
+        """Start every node, and wait until each has the configuration."""
         with contextlib.ExitStack() as exits:
-            exits.enter_context(self.opened())
+            exits.enter_context(self.backend.opened())
             self.backend.start_all()
             self._exits = exits.pop_all()
         return self
@@ -102,27 +126,28 @@ class Cluster:
     def __exit__(self, *failure: Any) -> None:
         self._exits.__exit__(*failure)
 
-    def opened(self) -> AbstractContextManager[object]:
-        """Set up the cluster without starting any node, and stop everything when the block ends."""
-        return self.backend.opened()
-
     def stop(self) -> None:
-        """Stop a cluster that was entered, before its block ends. Idempotent."""
+        """Stop all processes before the cluster's block ends. The bench calls this after a test. Idempotent."""
         self._exits.close()
 
     # State
 
     @property
     def now_s(self) -> float:
-        """Seconds since the start of the run."""
+        """Seconds since the start of the run, which are virtual in the simulator."""
         return self.backend.now_s
 
-    def why_unsupported(self, need: str) -> str | None:
-        """Return why the cluster lacks the capability `need`, such as ``"slow_disk"``, or None if it has it."""
-        return self.backend.why_unsupported(require_known("capability", need, (*CAPABILITIES, *FUNCTIONS)))
+    def supports(self, *needs: str) -> bool:
+        """Return whether the cluster has all the capabilities `needs`, such as ``"power_loss"`` or ``"cas"``.
+
+        Raises UserError for an unknown name.
+        """
+        for need in needs:
+            require_known("capability", need, (*CAPABILITIES, *FUNCTIONS))
+        return all(map(self.backend.supports, needs))
 
     def resolve(self, node: str) -> str:
-        """Return the name of `node`, which may be a role."""
+        """Return the name of the node that `node` means now, such as ``"n2"`` for ``"leader"``."""
         return self.backend.resolve(node)
 
     def others(self, *nodes: str) -> list[str]:
@@ -130,61 +155,116 @@ class Cluster:
         excluded = set(map(self.resolve, nodes))
         return [node for node in self.nodes if node not in excluded]
 
+    def members(self) -> tuple[str, ...]:
+        """Wait for a leader, and return the members that it lists. These exclude spares and removed nodes."""
+        return self.wait_until(lambda: self.status(self.wait_for_leader()), "a leader reports its status").members
+
+    def followers(self, leader: str) -> list[str]:
+        """Return the `members` other than `leader`. Unlike `others`, this waits for a leader."""
+        leader = self.resolve(leader)
+        return [node for node in self.members() if node != leader]
+
     def status(self, node: str) -> NodeStatus | None:
-        """Return the status of `node`, or None if it does not respond. The request bypasses link faults."""
+        """Return the status of `node`, or None if it does not respond. The request bypasses the faults of links."""
         return self.backend.status(self.resolve(node))
 
     def statuses(self) -> dict[str, NodeStatus | None]:
-        """Return the `status` of every node."""
+        """Return the `status` of every node, by name."""
         return self.backend.statuses()
 
     def leader(self) -> NodeStatus | None:
-        """Return the leader's status, or None. Of several leaders, the one with the highest term counts."""
+        """Return the status of the node that claims to lead now, or None, without waiting.
+
+        Of several such nodes, the one with the highest term counts.
+        """
         return self.backend.leader()
 
     def role(self, node: str) -> str | None:
-        """Return the role that `node` reports, such as ``"Follower"``, or None if it does not respond."""
-        return status.role if (status := self.status(node)) else None
+        """Return the role that `node` reports, or None if it does not respond.
+
+        The roles are ``"Leader"``, ``"Follower"``, ``"Candidate"`` and ``"Unknown"``.
+        """
+        status = self.status(node)
+        return status.role if status else None
 
     def leads(self, node: str) -> bool:
-        """Return whether `node` currently reports itself leader."""
+        """Return whether `node` reports the role of the leader. A node that is cut off may still do so."""
         return self.role(node) == "Leader"
 
     def caught_up(self, node: str) -> bool:
-        """Return whether `node` follows the leader, and has applied the log up to its commit index."""
+        """Return whether `node` follows the leader, and has applied the log up to the leader's commit index.
+
+        If the system reports no indexes, it suffices that the node responds and that there is a leader.
+        """
         leader = self.leader()
         status = self.status(node)
         if leader is None or status is None:
             return False
-        return not status.has_log or (status.leader == leader.name and status.applied_index >= leader.commit_index)
+        if not status.has_log:
+            return True
+        return status.leader == leader.name and status.applied_index >= leader.commit_index
 
     def is_running(self, node: str) -> bool:
         """Return whether `node` is neither down nor paused."""
         return self.backend.processes.is_running(self.resolve(node))
 
-    def snapshots(self, node: str) -> int:
-        """Count the snapshot files of `node`, except those that it has found damaged."""
-        self.backend.require("snapshot_files")
-        return len(self.backend.disks.snapshots(self.resolve(node)))
-
     def monitor(self, speedup: int = 1) -> Monitor:
-        """Run Prometheus until the cluster stops, with the durations in its rules divided by `speedup`."""
+        """Run Prometheus until the cluster stops, with the durations in its alert rules divided by `speedup`."""
         self.backend.require("prometheus")
         return self.backend.monitor(speedup)
 
     def annotate(self, words: str) -> None:
         """Add `words` to the timeline, for the readers of the report."""
-        self.backend.timeline.record(Remark(self.now_s, words))
+        self.timeline.record(Remark(self.now_s, words))
 
-    # Faults
+    # Any fault
 
     def inject(self, fault: AnyFault) -> AbstractContextManager[tuple[Target, ...]]:
-        """Inject `fault` until the block ends, as in ``with cluster.inject(Pause("leader")) as (node,):``.
+        """Inject `fault` until the block ends. The block's value has the fault's nodes or links.
 
-        A fault with a `Trigger` begins at that event, and the end of the block waits up to 20 s for it.
+            with cluster.inject(Pause("leader")) as (old,):
+                cluster.wait_for_leader(other_than=old)
+
+        A node that the fault has stopped is started at the end, without a wait for its response. A fault with a
+        `Trigger` begins at that event, and the end of the block waits up to 20 s for it.
         """
         _refuse_schedule(fault)
         return self.injector.block(fault, wait_s=TRIGGER_WAIT_S)
+
+    def begin(self, fault: AnyFault) -> tuple[Target, ...]:
+        """Inject `fault` until `heal` or `start` ends it, and return its nodes or links.
+
+            cluster.begin(SlowDisk("n2", latency_ms=100))
+
+        It replaces a fault of the same class that an earlier `begin` has put there. A fault with a `Trigger` is only
+        armed, and begins at that event.
+        """
+        _refuse_schedule(fault)
+        return self.injector.begin(fault)
+
+    def heal(self, node: str | None = None, only: type[Fault] = Fault) -> None:
+        """End the faults of `node` and its links, or else all faults. Wait until the nodes that were down respond.
+
+        `only` selects one class of faults. Without `node`, a node that was removed from the cluster stays down.
+        """
+        links = list(self.network.state())
+        if node is None:
+            nodes = self.injector.nodes_to_heal()
+        else:
+            nodes = [self.resolve(node)]
+            links = [link for link in links if nodes[0] in link]
+        down = [name for name in nodes if self.injector.active(name) and not self.backend.processes.exists(name)]
+        self.injector.heal([*nodes, *links], lambda fault: isinstance(fault, only))
+        await_restarted(self.backend, down)
+
+    def has_hit(self, targets: Collection[str | Link]) -> bool:
+        """Return whether an active fault on `targets`, which are nodes or links, has affected a message or call."""
+        resolved = [self.resolve(target) if isinstance(target, str) else target for target in targets]
+        return bool(self.injector.hits(resolved))
+
+    def armed(self) -> list[Fault]:
+        """Return the faults whose `Trigger` has not fired yet."""
+        return self.injector.waiting()
 
     def crash_at(
         self, call: str, path: str = "*", *, node: str = "any", after: bool = True
@@ -195,85 +275,112 @@ class Cluster:
         """
         return self.inject(Crash(node, on=Trigger(call, path, after)))
 
-    def begin(self, fault: AnyFault) -> tuple[Target, ...]:
-        """Inject `fault` until `heal` or `restart` ends it, and return its nodes or links.
+    def watch_files(
+        self,
+        selects: Callable[[str, FileCall], bool],
+        action: Callable[[str], object] | None = None,
+        *,
+        after: bool = False,
+        needs: Collection[str] = (),
+    ) -> AbstractContextManager[None]:
+        """Pass each call by which a node changes its files to `selects`, with the node, until the block ends.
 
-        It replaces a fault of the same class that an earlier `begin` has put there.
+        This is for what a `Trigger` cannot express. `selects` runs in another thread, and must be fast. At the first
+        call for which it returns True, the node is held while `action` runs with its name: before the call, or `after`
+        it. `needs` names the faults that `action` may begin, such as ``"power_loss"``, which must be prepared.
         """
-        _refuse_schedule(fault)
-        return self.injector.begin(fault)
 
-    def heal(self, node: str | None = None, only: type[Fault] = Fault) -> None:
-        """End the faults of `node` and its links, or else all faults. Wait until the nodes that were down respond.
+        def accepts(node: str, event: FileCall | str) -> bool:
+            return isinstance(event, FileCall) and selects(node, event)
 
-        `only` selects one class of faults. Without `node`, a node that was removed from the cluster stays down.
+        def fire(node: str) -> None:
+            if action:
+                action(node)
+
+        return self.backend.watching(Watch(Trigger("*", after=after), accepts, fire), needs)
+
+    # Processes, disks and clocks
+
+    def kill(self, nodes: Collection[str]) -> str:
+        """Kill `nodes` at one instant with SIGKILL, wait until they are gone, and return the name of the first.
+
+            old = cluster.kill("leader")
+            cluster.wait_for_leader(other_than=old)
+            cluster.start(old)
+
+        Writes that they have not synced survive, unlike with `power_off`. Raises UserError for an empty list.
         """
-        processes = self.backend.processes
-        links = list(self.network.state())
-        if node is None:
-            nodes = self.injector.nodes_to_heal()
-        else:
-            nodes = [self.resolve(node)]
-            links = [link for link in links if nodes[0] in link]
-        down = [name for name in nodes if self.injector.active(name) and not processes.exists(name)]
-        self.injector.heal([*nodes, *links], lambda fault: isinstance(fault, only))
-        self._await_restarted(down)
-
-    def kill(self, node: str) -> str:
-        """Kill `node` with SIGKILL, wait until it is gone, and return its name."""
-        return str(*self.begin(Crash(node)))
+        names = [self.resolve(node) for node in nodes]
+        if not names:
+            raise UserError("cannot kill: the list of nodes is empty; name at least one")
+        self.backend.require("crash")
+        if len(names) > 1:
+            self.backend.processes.halt(names, spare_helpers=True)
+        for name in names:
+            self.begin(Crash(name))
+        return names[0]
 
     def shut_down(self, node: str) -> str:
-        """Stop `node` gracefully, wait until it is gone, and return its name."""
+        """Stop `node` gracefully, wait until it is gone, and return its name. Raises NoSuchNodeError if it is down."""
         return str(*self.begin(Shutdown(self._resolve_alive(node))))
 
-    def power_off(self, nodes: Iterable[str]) -> None:
-        """Kill all `nodes` at once, and discard their unsynced writes."""
+    def power_off(self, nodes: Collection[str]) -> None:
+        """Kill `nodes` at one instant, and discard their unsynced writes. Raises NoSuchNodeError if one is down.
+
+        Their connections stay silent instead of being closed.
+        """
         self.begin(PowerLoss(tuple(map(self._resolve_alive, nodes))))
 
-    def restart(self, node: str, *, wipe: bool = False, older: bool = False, without: str = "") -> str:
-        """Kill `node` if it is running, start it on the same data, wait until it responds, and return its name.
+    def start(self, nodes: Collection[str], *, wait: bool = True) -> None:
+        """Make `nodes` run: start those that are down, resume those that are paused, and repair their disks.
 
-        This ends the node's faults, except those of its disk's speed and its clock. `wipe` deletes its data; for
-        `older` and `without`, see `DiskLoss`. Raises DidNotStartError, or ValueError for a missing copy or unknown
-        files. A node that cannot reach a majority, or has a damaged file, need not respond.
+        Faults of their links, their clocks and their disks' speed stay, and so do armed faults. All start before the
+        wait, because some systems respond only once a majority runs.
+
+        With `wait`, wait up to 60 s until they respond, and raise DidNotStartError if one exits. A node that cannot
+        reach a majority, or has a damaged file, need not respond.
         """
-        if wipe + older + bool(without) > 1:
+        names = [self.resolve(node) for node in nodes]
+        processes = self.backend.processes
+        self.injector.heal(names, _ends_at_start)
+        for name in itertools.filterfalse(processes.exists, names):  # It may have exited without a fault.
+            processes.start(name)
+        if wait:
+            self.backend.require("restart")
+            await_restarted(self.backend, names)
+
+    def restart(self, node: str, *, wipe: bool = False, older: bool = False, without: str = "") -> str:
+        """`kill` the `node` unless it is down, `start` it and wait until it responds, and return its name.
+
+        `wipe` deletes its data in between; for `older` and `without`, see `DiskLoss`. Raises ValueError for a missing
+        copy or unknown files.
+        """
+        if [wipe, older, bool(without)].count(True) > 1:
             raise ValueError("wipe, older and without are mutually exclusive; choose one")
         self.backend.require("restart")
         node = self.resolve(node)
         if wipe or older or without:
             self.begin(DiskLoss(node, older, without))
         elif self.backend.processes.exists(node):
-            self.begin(Crash(node))
-        self._restart([node])
+            self.kill(node)
+        self.start(node)
         return node
 
-    def restart_killed(self) -> None:
-        """Start all killed nodes, and then wait until they respond. Some systems respond only once a majority runs."""
-        self.backend.require("restart")
-        self._restart([node for node, state in self.backend.processes.faults.states.items() if state.down])
-
     def pause(self, node: str) -> str:
-        """Freeze `node` with SIGSTOP, and return its name."""
+        """Freeze `node` with SIGSTOP, and return its name. Raises NoSuchNodeError if it is down."""
         return str(*self.begin(Pause(self._resolve_alive(node))))
 
     def resume(self, node: str) -> str:
-        """End the pause of `node`, and return its name."""
-        self.heal(node := self._resolve_alive(node), Pause)
-        return node
-
-    def slow_disk(self, node: str, latency_ms: int) -> str:
-        """Delay each fsync of `node` by `latency_ms`, and return its name. 0 heals the fault."""
-        node = self.resolve(node)
-        if latency_ms:
-            self.begin(SlowDisk(node, latency_ms))
-        else:
-            self.heal(node, SlowDisk)
+        """End the pause of `node`, and return its name. Raises NoSuchNodeError if it is down."""
+        node = self._resolve_alive(node)
+        self.heal(node, Pause)
         return node
 
     def clock_offset(self, node: str, **offset: float) -> AbstractContextManager[object]:
-        """Move the wall clock of `node` until the block ends. `offset` has the arguments of a `timedelta`."""
+        """Move the wall clock of `node` until the block ends, as in ``with cluster.clock_offset("n2", hours=1):``.
+
+        `offset` has the arguments of a `timedelta`, and is rounded to seconds. Raises UserError if that leaves none.
+        """
         for unit in offset:
             require_known("unit", unit, CLOCK_UNITS)
         offset_s = round(timedelta(**offset).total_seconds())
@@ -284,7 +391,8 @@ class Cluster:
     def copy_disk(self, node: str) -> None:
         """Copy the data of `node`, for ``restart(older=True)``. Raises ValueError unless the node is down."""
         self.backend.require("older_disk")
-        if self.backend.processes.exists(node := self.resolve(node)):
+        node = self.resolve(node)
+        if self.backend.processes.exists(node):
             raise ValueError(f"{node} is running and may be writing; kill it before copying its disk")
         self.backend.disks.copy(node)
 
@@ -294,76 +402,93 @@ class Cluster:
             self.backend.require("upgrades")
         self.backend.processes.set_version(self.resolve(node), system)
 
-    def recover(self) -> None:
-        """Stop background clients, heal all faults, wait for convergence, and read back every acknowledged write.
-
-        Every run ends like this, so only a test that continues afterwards needs the call. If the cluster stalls, this
-        waits longer and then restarts all nodes, and the run is an OUTAGE.
-        """
-        Recovery(self.backend, self.injector).run()
-
     def _resolve_alive(self, node: str) -> str:
         node = self.resolve(node)
         if not self.backend.processes.exists(node):
             raise NoSuchNodeError(f"{node} is down; start it with: restart {node}")
         return node
 
-    def _restart(self, nodes: Sequence[str]) -> None:
-        self.injector.heal(nodes, lambda it: isinstance(it, NodeFault) and not (it.OUTLASTS_RESTART or it.on))
-        for node in nodes:  # It may have exited without a fault.
-            self.backend.processes.start(node)
-        self._await_restarted(nodes)
+    # Requests that are repeated until a leader serves them
 
-    def _await_restarted(self, nodes: Sequence[str]) -> None:
-        """Wait until the nodes respond. A node that cannot reach a majority may stay silent."""
-        started = [node for node in nodes if self.backend.processes.faults.states[node].may_start]
-        with_damaged_file = {damage.node for damage in select(self.timeline, FileDamaged)}
-        for node in sorted(with_damaged_file.intersection(started)):
-            started.remove(node)
-            try:
-                self.wait_until(partial(self.backend.processes.responds, node), f"{node} responds", MINORITY_UP_S)
-            except WaitTimeoutError:
-                self.annotate(f"{node} did not start with its damaged file, and the run continues without it")
-        if not started:
-            return
-        may_be_silent = not all(map(self._reaches_majority, started))
-        what = f"{', '.join(started)} responds after it was started"
-        try:
-            timeout_s = MINORITY_UP_S if may_be_silent else UP_DEADLINE_S
-            self.wait_until(lambda: all(map(self._responds_if_it_may, started)), what, timeout_s)
-        except WaitTimeoutError as error:
-            if isinstance(error, DidNotStartError) or not may_be_silent:
-                raise
-            self.annotate(f"no majority is reachable, so the run continues before {what}")
+    def put(self, key: str, value: str, among: Sequence[str] | None = None) -> str:
+        """Set `key` to `value` on the leader, retry until it acknowledges, and return the leader's name.
 
-    def _responds_if_it_may(self, node: str) -> bool:
-        """A trigger may begin another fault while the node starts."""
-        faults = self.backend.processes.faults
-        try:
-            return not faults.states[node].may_start or self.backend.processes.responds(node)
-        except DidNotStartError:
-            if faults.states[node].may_start:
-                raise
-            return True
+        `among` names the nodes from which the leader must come, such as one side of a partition. If the system reports
+        no leader, each node is tried. For one try on one node, use ``client(node).put``.
+        """
+        self.backend.aim_at(key)
+        what = f"a leader acknowledges {key} = {value}"
+        return self._retry_on_leader(lambda client: client.put(key, value), what, among).node
 
-    def _reaches_majority(self, node: str) -> bool:
-        """Return whether the node reaches a majority of each role."""
-        backend, members, cut = self.backend, self.plan.members, self.backend.blockers().cut
-        running = filter(self.is_running, set(members) - backend.roster().damaged)
-        reached = [peer for peer in running if Link(node, peer) not in cut and Link(peer, node) not in cut]
-        return all(2 * len(backend.alike(it, reached)) > len(backend.alike(it, members)) for it in members)
+    def read_newest(self, key: str, among: Sequence[str] | None = None) -> str | None:
+        """Read `key` linearizably on the leader, retry until it responds, and return the value, or None if it has none.
+
+        `among` is as for `put`.
+        """
+        self.backend.aim_at(key)
+        read = self._retry_on_leader(lambda client: client.get(key, consistent=True), f"a leader reads {key}", among)
+        value: str | None = read.value
+        return value
+
+    def add_member(self, node: str) -> None:
+        """Make the leader add `node`, and retry until it lists the node as a member."""
+        node = self.resolve(node)
+        self._retry_on_leader(lambda client: client.join(node), f"{node} has joined")
+        self.wait_until(lambda: node in self.members(), f"{node} is a member")  # Some systems promote it later.
+
+    def remove_member(self, node: str) -> None:
+        """Make the leader remove `node`, and retry until the node is no longer a member."""
+        node = self.resolve(node)
+
+        def has_left() -> bool:
+            operation = self.client(self.wait_for_leader()).leave(node)
+            return operation.ok or node not in self.members()
+
+        self.wait_until(has_left, f"{node} has left")
+
+    def transfer_leadership(self, to: str) -> None:
+        """Make the leader hand over to the node `to`, and retry until a majority follows that node."""
+        to = self.resolve(to)
+
+        def is_transferred() -> bool:
+            leader = self.wait_for_leader()
+            return leader == to or self.client(leader).transfer(to).ok
+
+        self.wait_until(is_transferred, f"leadership goes to {to}")
+        self.wait_for_leader(among=[to])
+
+    def _retry_on_leader(
+        self, send: Callable[[Client], Operation], what: str, among: Sequence[str] | None = None
+    ) -> Operation:
+        """Call `send` with a client of the current leader until its operation is final, and return that operation."""
+        any_node = itertools.cycle(self.backend.with_clients(among or self.nodes))
+
+        def attempt() -> Operation | None:
+            node = self.wait_for_leader(among=among) if self.supports("leader") else next(any_node)
+            operation = send(self.client(node))
+            return operation if operation.is_final else None
+
+        return self.wait_until(attempt, what)
 
     # Clients
 
     def client(self, node: str, *, follow_redirects: bool = False) -> Client:
-        """Return a client of `node`, behind its client link. With `follow_redirects`, each hop is an operation."""
-        number, first = next(self.backend.client_numbers), self.resolve(node)
+        """Return a client that sends each request once to `node`, over the client link of that node.
+
+            write = cluster.client("n1").put("price", "11")
+            assert not write.ok, "a node without a majority has acknowledged a write"
+
+        With `follow_redirects`, each hop is an operation of its own, and a call returns the last.
+        """
+        number = next(self.backend.client_numbers)
+        first_node = self.resolve(node)
+        max_redirects = MAX_REDIRECTS if follow_redirects else 0
 
         def send(request: Request) -> Operation:
             self.injector.keep_on_failure.run_deferred()
             request = request.renamed(self.resolve)
-            operation = self.backend.call(number, first, request)
-            for _ in range(MAX_REDIRECTS if follow_redirects else 0):
+            operation = self.backend.call(number, first_node, request)
+            for _ in range(max_redirects):
                 if operation.response.redirect_to not in self.nodes:
                     break
                 operation = self.backend.call(number, operation.response.redirect_to, request)
@@ -371,26 +496,24 @@ class Cluster:
 
         return Client(send)
 
-    def record(
-        self, function: str, *arguments: Any, node: str, access: Access = Access.WRITE
-    ) -> AbstractContextManager[Recorded]:
-        """Record the block as one operation of your own client on `node`: `function` with JSON `arguments`.
+    def send(self, node: str, request: Request) -> Callable[[], Operation | None]:
+        """Send `request` to `node` once, without waiting for the response.
 
-        Set the `result` of the block's value, or call its `fail`. An exception leaves the outcome unknown. `access`
-        states whether the operation writes or reads. Each thread counts as one client.
+        Return a function that returns the completed operation, or None while there is none:
+
+            response = cluster.send(old_leader, Put("price", "11"))
+            ...
+            write = cluster.wait_until(response, "the old leader responds")
         """
-        if (client := self._recorders.get(thread := threading.get_ident())) is None:
-            client = self._recorders[thread] = next(self.backend.client_numbers)
-        return recording(self.backend, client, self.resolve(node), Invoke(function, arguments, access))
+        completed: list[Operation] = []
 
-    def client_address(self, node: str, *, recorded: bool = False) -> Address:
-        """Return the host and port of the client link of `node`, for your own client.
+        def send_once() -> OpGenerator:
+            operation = yield request
+            completed.append(operation)
 
-        Whatever that client sends outside `record` may be a write, so a violation that it could explain is UNKNOWN.
-        With `recorded`, you vouch that every write is inside `record`, and handshakes or heartbeats raise no doubt.
-        """
-        _, address = self.backend.links.client_route(self.resolve(node), recorded=recorded)
-        return address
+        self.backend.require(request.function)
+        self.backend.workers([send_once()], [self.resolve(node)]).start(at_once=True)
+        return lambda: completed[0] if completed else None
 
     def start_clients(
         self,
@@ -410,46 +533,135 @@ class Cluster:
         writes. Raises UserError for an unknown name.
         """
         if workload is None:
-            workload, retries = default_workload(self.backend).name, False
-        if isinstance(workload, str):
-            found = find_workload(workload, self.backend)
-            retries = retries and self.backend.supports("deduplication")
-            self.backend.require(*needs_of(found, retries=retries))
-            numbers = itertools.islice(self._series, clients)
-            rngs = {number: random.Random(f"{self.plan.seed}/workload/{number}") for number in numbers}
-            workload = [make_generator(found, number, rng, retries=retries) for number, rng in rngs.items()]
-        assert not isinstance(workload, str)
+            generators = self._generators_of(default_workload(self.backend).name, clients, retries=False)
+        elif isinstance(workload, str):
+            generators = self._generators_of(workload, clients, retries=retries)
+        else:
+            generators = list(workload)
         # The workers resolve "leader" and "follower" for each request.
         targets = [node if node in ROLES else self.resolve(node) for node in nodes or self.nodes]
-        workers = self.backend.workers(workload, targets, rate)
+        workers = self.backend.workers(generators, targets, rate)
         workers.start()
+        self.background_clients.append(workers)
         return workers
 
     @contextlib.contextmanager
     def run_clients(self, workload: str | Sequence[OpGenerator] | None = None, **options: Any) -> Iterator[Workers]:
-        """Run `start_clients` with `workload` and `options` until the block ends, then wait for the last responses."""
+        """Run `start_clients` with `workload` and `options` until the block ends, then wait for the last responses.
+
+            with cluster.run_clients("register", clients=5):
+                cluster.wait_for_writes(30)
+
+        The block's value is that of `start_clients`.
+        """
         workers = self.start_clients(workload, **options)
         try:
             yield workers
         finally:
             workers.stop()
-            timeout_s = self.plan.settings.client_timeout_s + 20
+            timeout_s = self.plan.settings.client_timeout_s + DEFAULT_TIMEOUT_S
             self.wait_until(lambda: workers.idle, "the workers' last responses", timeout_s)
+
+    def _generators_of(self, name: str, clients: int, *, retries: bool) -> list[OpGenerator]:
+        workload = find_workload(name, self.backend)
+        retries = retries and self.backend.supports("deduplication")
+        self.backend.require(*needs_of(workload, retries=retries))
+        generators = []
+        for number in itertools.islice(self._generator_numbers, clients):
+            rng = random.Random(f"{self.plan.seed}/workload/{number}")
+            generators.append(make_generator(workload, number, rng, retries=retries))
+        return generators
+
+    def client_address(self, node: str, *, recorded: bool = False) -> Address:
+        """Return the host and port of the client link of `node`, for your own client.
+
+        Whatever that client sends outside `record` may be a write, so a violation that it could explain is UNKNOWN.
+        With `recorded`, you vouch that every write is inside `record`, and handshakes or heartbeats raise no doubt.
+        """
+        _, address = self.backend.links.client_route(self.resolve(node), recorded=recorded)
+        return address
+
+    def record(
+        self, function: str, *arguments: Any, node: str, access: Access = Access.WRITE
+    ) -> AbstractContextManager[Recorded]:
+        """Record the block as one operation of your own client on `node`: `function` with JSON `arguments`.
+
+            with cluster.record("acquire", "alice", node="n1") as operation:
+                operation.result = db.acquire("alice")
+
+        ``operation.fail("why")`` records that it had no effect, and an exception leaves its outcome unknown. `access`
+        states whether the operation writes or reads. Each thread counts as one client.
+        """
+        thread = threading.get_ident()
+        if thread not in self._client_by_thread:
+            self._client_by_thread[thread] = next(self.backend.client_numbers)
+        request = Invoke(function, arguments, access)
+        return recording(self.backend, self._client_by_thread[thread], self.resolve(node), request)
+
+    # Reading everything
+
+    def read_back(self) -> None:
+        """Read every acknowledged write on each node that serves, without healing anything.
+
+        The results go to the history, where the checks see them.
+        """
+        workload = default_workload(self.backend)
+        FinalRequests(self.backend, workload, new_ending(self.backend, workload)).read_what_is_served()
+
+    def recover(self) -> None:
+        """Stop background clients, heal all faults, wait for convergence, and read back every acknowledged write.
+
+        Every run ends like this, so only a test that continues afterwards needs the call. If the cluster stalls, this
+        waits longer and then restarts all nodes, and the run is an OUTAGE.
+        """
+        Recovery(self.backend, self.injector).run()
 
     # Waiting
 
-    def wait(self, seconds: Seconds) -> None:
-        """Let the cluster run for `seconds`, which are virtual in the simulator. Prefer a wait for a state."""
-        self.injector.keep_on_failure.run_deferred()
-        self.backend.pass_time(self.now_s + seconds)
+    def wait(self, seconds: float, until: Callable[[], T | None] | None = None) -> T | None:
+        """Let the cluster run for `seconds`, or `until` a condition is truthy, and return its value or None.
 
-    def wait_until(self, condition: Callable[[], T | None], what: str, timeout_s: float = 20.0) -> T:
-        """Return the first truthy value of `condition`. After `timeout_s`, raise a WaitTimeoutError with `what`.
-
-        The time counts from when restarted nodes should be up. A node's crash ends the wait with NodeCrashedError.
+        Nothing fails if the condition never holds, and ``--patience`` does not apply. For a state that must come, use
+        `wait_until`. A time that is not positive returns at once.
         """
         self.injector.keep_on_failure.run_deferred()
-        return self.backend.wait_until(condition, what, timeout_s)
+        deadline_s = self.now_s + seconds
+        if until is None:
+            while self.now_s < deadline_s:  # In steps, because each notices the nodes that have exited.
+                self.backend.pass_time(min(self.now_s + MAX_POLL_S, deadline_s))
+            return None
+        while (polled_s := self.now_s) < deadline_s:
+            if result := until():
+                return result
+            # Pause for longer after a slow poll, so that polling does not starve the nodes of CPU.
+            pause_s = min(POLL_S + 2 * (self.now_s - polled_s), MAX_POLL_S)
+            self.backend.pass_time(self.now_s + pause_s)
+        return None
+
+    def wait_until(self, condition: Callable[[], T | None], what: str, timeout_s: Seconds | None = None) -> T:
+        """Poll `condition`, and return its first truthy value.
+
+            cluster.wait_until(lambda: cluster.caught_up("n3"), "n3 has caught up")
+
+        After `timeout_s`, raise a `WaitTimeoutError` with `what` and the nodes' statuses. The time counts from when
+        restarted nodes should be up. A node's crash ends the wait with NodeCrashedError, except in a round, which
+        restarts the node.
+        """
+        self.injector.keep_on_failure.run_deferred()
+        first_record = len(self.timeline)
+
+        def poll() -> T | None:
+            result = condition()
+            if not result and self.outage_logs and self._has_announced_outage(first_record):
+                raise WaitTimeoutError(f"gave up at an expected outage, waiting until: {what}")
+            return result
+
+        return self.backend.wait_until(poll, what, self.default_timeout_s if timeout_s is None else timeout_s)
+
+    def _has_announced_outage(self, first_record: int) -> bool:
+        lines = select(self.timeline[first_record:], Logged)
+        overdue = (line for line in lines if line.at_s + ANNOUNCED_OUTAGE_S < self.now_s)
+        return any(self.outage_logs.intersection(line.matches) for line in overdue)
 
     def wait_for_leader(
         self,
@@ -457,11 +669,13 @@ class Cluster:
         other_than: str | None = None,
         among: Sequence[str] | None = None,
         key: str = "",
-        timeout_s: float = 20.0,
+        may_stay: bool = False,
+        timeout_s: Seconds | None = None,
     ) -> str:
-        """Wait up to `timeout_s` for a leader that a majority follows, and return its name.
+        """Wait for a leader that a majority follows, and return its name.
 
-        The leader must be `other_than` one node, and one of `among`, if these are given. In a sharded system,
+        The leader must be `other_than` one node, and one of `among`, if these are given. With `may_stay`, it is no
+        error if no other node has been elected after `timeout_s`: any leader is then returned. In a sharded system,
         "the leader" is from now on that of `key`.
         """
         self.backend.require("leader")
@@ -469,26 +683,44 @@ class Cluster:
             self.backend.aim_at(key)
         if other_than is not None:
             other_than = self.resolve(other_than)
-        among = [self.resolve(node) for node in among or ()]
+        candidates = [self.resolve(node) for node in among or ()]
 
         def elected() -> str | None:
             leader = elected_leader(self.statuses().values())
-            return leader if leader != other_than and leader in (among or self.nodes) else None
+            return leader if leader != other_than and leader in (candidates or self.nodes) else None
 
+        what = "a leader that a majority follows"
+        if candidates:
+            what += f", among {', '.join(candidates)}"
+        elif other_than:
+            what += f", other than {other_than}"
         try:
-            which = f", among {', '.join(among)}" if among else f", other than {other_than}" * bool(other_than)
-            return self.wait_until(elected, f"a leader that a majority follows{which}", timeout_s)
+            return self.wait_until(elected, what, timeout_s)
         except WaitTimeoutError as error:
+            if may_stay and other_than:
+                waited_s = timeout_s or self.default_timeout_s
+                self.annotate(f"no other node replaced the leader {other_than} within {waited_s:g} s")
+                return self.wait_for_leader()
             if blockers := describe_blockers(self.backend.blockers()):
                 error.args = (f"{error}\n  {blockers}",)
             raise
 
-    def wait_until_converged(self, timeout_s: float = 20.0) -> None:
+    def wait_until_deposed(self, leader: str, timeout_s: Seconds | None = None) -> None:
+        """Wait up to `timeout_s` until `leader` steps down or is replaced. A replaced one may still claim to lead."""
+        leader = self.resolve(leader)
+
+        def is_deposed() -> bool:
+            current = self.leader()
+            return current is None or current.name != leader
+
+        self.wait_until(is_deposed, f"{leader} steps down or is replaced", timeout_s)
+
+    def wait_until_converged(self, timeout_s: Seconds | None = None) -> None:
         """Wait up to `timeout_s` until all running members follow one leader and have applied its whole log."""
         what = "all running members have applied one log and follow one leader"
         self.wait_until(lambda: has_converged(self.backend), what, timeout_s)
 
-    def wait_until_faults_hit(self, links: Collection[Link] | None = None, timeout_s: float = 20.0) -> None:
+    def wait_until_faults_hit(self, links: Collection[Link] | None = None, timeout_s: Seconds | None = None) -> None:
         """Wait up to `timeout_s` until a fault has affected a message on one of `links` (default: all between nodes).
 
         A fault that affects no message tests nothing, and a short cut can fall between two elections. Raises ValueError
@@ -500,13 +732,44 @@ class Cluster:
             raise ValueError("no link between nodes is faulty; inject a fault before waiting for it to hit")
         what = f"a message hits a faulty link: {', '.join(map(str, faulty))}"
         try:
-            self.wait_until(lambda: self.injector.hits(faulty), what, timeout_s)
+            self.wait_until(lambda: self.has_hit(faulty), what, timeout_s)
         except WaitTimeoutError as error:
             raise UserError(f"{error.problem}; write meanwhile, or cut both directions") from error
+
+    def wait_for_writes(self, count: int = 3, on: Collection[str] = (), timeout_s: Seconds | None = None) -> None:
+        """Wait up to `timeout_s` until `count` writes that are sent from now on are acknowledged.
+
+        `on` names the nodes whose writes count; by default, all. The writes come from background clients: those of
+        `run_clients`, or the load of a round.
+        """
+        self.wait_until(self.written(count, on), f"clients make {counted(count, 'more write')}", timeout_s)
+
+    def written(self, count: int, on: Collection[str] = ()) -> Callable[[], bool]:
+        """Return the condition of `wait_for_writes` with `count` and `on`, for a wait that may time out.
+
+            has_written = cluster.wait(2, until=cluster.written(3))
+
+        The condition re-raises the exception that has ended a background client.
+        """
+        nodes = [self.resolve(node) for node in on or self.nodes]
+        since_s = self.now_s
+        first = len(self.history.writes)
+
+        def is_written() -> bool:
+            for workers in self.background_clients:
+                workers.acknowledged()
+            writes = self.history.writes[first:]
+            return sum(write.invoked_s >= since_s and write.node in nodes for write in writes) >= count
+
+        return is_written
+
+
+def _ends_at_start(fault: Fault) -> bool:
+    return isinstance(fault, NodeFault) and not fault.OUTLASTS_RESTART and not fault.on
 
 
 def _refuse_schedule(fault: AnyFault) -> None:
     """Raise UserError for times that only a schedule would follow. A change of address retries for `for_s`."""
     if fault.at_s or (fault.for_s and not isinstance(fault, Move | JoinAtWrongAddress)):
-        advice = "leave them out and end the fault yourself, or pass it to play_faults"
+        advice = "leave them out, and end the fault yourself"
         raise UserError(f"invalid {type(fault).__name__}: at_s and for_s apply only in a schedule; {advice}")

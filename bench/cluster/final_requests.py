@@ -21,6 +21,7 @@ from faults.nodes import NodeState
 from faults.phrases import listed
 
 POLL_S = 0.05
+"""The pause between two rounds of status requests. Shorter ones would take CPU from the recovering nodes."""
 REJOIN_INTERVAL_S = 1.0
 """Interval between requests to correct a member's address."""
 MAX_READERS = 8
@@ -39,7 +40,8 @@ def has_converged(backend: Backend) -> bool:
     statuses = _running_statuses(backend)
     if not backend.supports("leader"):
         return None not in statuses.values()
-    converged, leader = have_converged(statuses), leader_among(statuses.values())
+    converged = have_converged(statuses)
+    leader = leader_among(statuses.values())
     if converged and leader is not None and backend.supports("applied_index"):
         members = tuple(node for node in leader.members if node in statuses)
         backend.timeline.record(Converged(backend.now_s, since_s, members))
@@ -90,7 +92,7 @@ class FinalRequests:
         self._started: set[str] = set()
         self._serving: set[str] = set()
         """The nodes that have served a read since they last refused one."""
-        self._turns = itertools.count()
+        self._rotation = itertools.count()
 
     def run(self) -> float:
         """Work off the open rows, and return the time at which there were none. Raises StallError."""
@@ -169,7 +171,10 @@ class FinalRequests:
         backend = self._backend
         with ExitStack() as joins:
             corrected_s: dict[str, float] = {}
-            while self._start_members() or self._misaddressed_members() or not has_converged(backend):
+            while True:
+                has_started = self._start_members()
+                if not has_started and not self._misaddressed_members() and has_converged(backend):
+                    break
                 self._check_enough_members_run()
                 self._check_deadline()
                 for node in self._misaddressed_members():
@@ -215,7 +220,9 @@ class FinalRequests:
     def _misaddressed_members(self) -> list[str]:
         backend = self._backend
         leader = backend.leader() if backend.supports("moves") else None
-        return [node for node, at in leader.addresses.items() if at != self._processes.address(node)] if leader else []
+        if leader is None:
+            return []
+        return [node for node, address in leader.addresses.items() if address != self._processes.address(node)]
 
     # Writes
 
@@ -240,13 +247,15 @@ class FinalRequests:
         with self._processes.faults.applied(order[quorum:], NodeState(paused=True)):
             since_s = backend.now_s
             for node in itertools.cycle(order[:quorum]):
-                if self._write([node]) or backend.now_s >= self._deadline_s:
+                is_acknowledged = self._write([node])
+                if is_acknowledged or backend.now_s >= self._deadline_s:
                     break
                 backend.pass_time(backend.now_s + RETRY_RATE.pause_s)
             backend.timeline.record(BareMajority(backend.now_s, since_s, tuple(order[:quorum])))
-        has_failed = backend.now_s >= self._deadline_s
-        if has_failed and (refused := [row for row in self._table().service_rows if row.state is State.REFUSED]):
-            raise self._stall_at(refused)
+        if backend.now_s >= self._deadline_s:
+            refused = [row for row in self._table().service_rows if row.state is State.REFUSED]
+            if refused:
+                raise self._stall_at(refused)
         self._deadline_s = backend.deadline_s(self._timeout_s)
 
     # Reads
@@ -269,7 +278,8 @@ class FinalRequests:
             leader = self._backend.leader()
             nodes = sorted(self._serving.intersection(table.servers)) or table.servers
             nodes = sorted(nodes, key=lambda node: leader is None or node != leader.name)
-            self._read({nodes[next(self._turns) % len(nodes)]: table.unread_by_cluster()})
+            node = nodes[next(self._rotation) % len(nodes)]
+            self._read({node: table.unread_by_cluster()})
             return
         node = subjects[0]
         progress = set(self._progress)
@@ -280,7 +290,8 @@ class FinalRequests:
             self._read({node: reads})
             if node not in self._serving or self._backend.now_s >= self._deadline_s:
                 # Another node takes that write, so that it does not count as lost. That is no progress.
-                self._read(dict.fromkeys(sorted(self._serving - {node})[:1], reads))
+                if others := self._serving - {node}:
+                    self._read({min(others): reads})
                 self._progress = progress
                 return
             self._backend.pass_time(self._backend.now_s + POLL_S)
@@ -297,13 +308,17 @@ class FinalRequests:
 
         def read_until_refused(node: str) -> OpGenerator:
             for request in unsent[node]:
-                if not (yield request).ok:
+                operation = yield request
+                if not operation.ok:
                     return
                 have_served.add(node)
                 self._progress.add((node, msgspec.json.encode(request)))
 
         while have_served:  # One refusal must not hide what the node has under other keys.
-            nodes = [node for node in sorted(have_served) for _ in range(min(length_hint(unsent[node]), MAX_READERS))]
+            nodes: list[str] = []
+            for node in sorted(have_served):
+                reader_count = min(length_hint(unsent[node]), MAX_READERS)
+                nodes += [node] * reader_count
             have_served.clear()
             self._run([read_until_refused(node) for node in nodes], nodes)
 

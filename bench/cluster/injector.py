@@ -28,6 +28,7 @@ from faults.links import CLIENT, Link, peer_links
 from faults.phrases import listed
 
 MAX_CALLS_SHOWN = 12
+"""The kinds of file calls that the message of a missed trigger lists. More would not fit a line."""
 
 Resolve = Callable[[str], str]
 
@@ -71,8 +72,10 @@ class Injector:
         """Return the hits so far of the active faults on these nodes or links, by unit. Empty if none has hit."""
         amounts = Counter[str]()
         for injection in self.active():
+            if not isinstance(injection.fault, kind):
+                continue
             own = [target for target in injection.targets if target in targets]
-            if isinstance(injection.fault, kind) and (hits := injection.handle.hits(own)):
+            if hits := injection.handle.hits(own):
                 amounts[hits.unit] += hits.amount
         return +amounts
 
@@ -148,18 +151,21 @@ class Injector:
         backend.timeline.record(ScenarioEnded(backend.now_s))
 
     def _begin(self, fault: Fault, resolve: Resolve) -> Injection:
-        backend, roles = self._backend, dict[str, str]()
+        backend = self._backend
+        roles: dict[str, str] = {}
 
         def resolve_and_remember(name: str) -> str:
             node = resolve(name)
-            roles.update({name: node} if name in ROLES else {})
+            if name in ROLES:
+                roles[name] = node
             return node
 
         self.keep_on_failure.run_deferred()
         backend.require(*fault.all_needs)
         if fault.on:
             return self._arm(fault, fault.on, resolve)
-        number, targets = next(self._numbers), tuple(fault.find_targets(backend.nodes, resolve_and_remember))
+        number = next(self._numbers)
+        targets = tuple(fault.find_targets(backend.nodes, resolve_and_remember))
         self._validate(targets)
         if not targets and resolve == backend.resolve:  # In a schedule, two roles may mean one node by chance.
             raise UserError(f"cannot arrange that {fault.phrase}: there are no such links; name other nodes")
@@ -185,7 +191,10 @@ class Injector:
 
     def _arm(self, fault: Fault, trigger: Trigger, resolve: Resolve) -> Injection:
         """Begin the fault at its trigger's first event. Roles mean the nodes that have them now."""
-        backend, begun, others = self._backend, list[Injection](), dict[str, None]()
+        backend = self._backend
+        begun: list[Injection] = []
+        seen_calls: dict[str, None] = {}
+        waiting = contextlib.ExitStack()
         nodes = {name: resolve(name) for name in (*fault.named(), trigger.node or ANY) if name != ANY}
         named = [trigger.node] if trigger.node else list(fault.named())
         watched = set(backend.nodes if ANY in named or not named else map(nodes.__getitem__, named))
@@ -194,15 +203,16 @@ class Injector:
             fault.check(Mechanisms(backend.processes, backend.disks, backend.links), peer_links(backend.nodes))
 
         def accepts(node: str, event: FileCall | str) -> bool:
-            if isinstance(event, FileCall) and len(others) < MAX_CALLS_SHOWN:
-                others[event.pattern] = None
+            if isinstance(event, FileCall) and len(seen_calls) < MAX_CALLS_SHOWN:
+                seen_calls[event.pattern] = None
             return node in watched and trigger.matches(event)
 
         def fire(node: str) -> None:
-            begun.append(self._begin(msgspec.structs.replace(fault, on=None), lambda name: nodes.get(name, node)))
+            untriggered = msgspec.structs.replace(fault, on=None)
+            begun.append(self._begin(untriggered, lambda name: nodes.get(name, node)))
 
         def hits(_: Sequence[str]) -> Hits:
-            hint = f"; the nodes' calls were: {', '.join(others)}" if others else ""
+            hint = f"; the nodes' calls were: {', '.join(seen_calls)}" if seen_calls else ""
             missed = f"{fault.phrase} {trigger}, but that event never came{hint}"
             return Hits(len(begun), "trigger", "" if begun else missed, by_chance=True)
 
@@ -213,11 +223,11 @@ class Injector:
                 for injection in begun:
                     self._end(injection, None)
 
-        number, targets, waiting = next(self._numbers), tuple(sorted(watched)), contextlib.ExitStack()
+        number = next(self._numbers)
+        targets = tuple(sorted(watched))
         backend.timeline.record(FaultArmed(backend.now_s, number, cast("AnyFault", fault)))
-        waiting.enter_context(
-            backend.watching(Watch(trigger, accepts, fire, holds=not isinstance(fault, LinkFault)), fault.needs)
-        )
+        watch = Watch(trigger, accepts, fire, holds=not isinstance(fault, LinkFault))
+        waiting.enter_context(backend.watching(watch, fault.needs))
         return self._add(Injection(number, fault, targets, Handle(end, hits)))
 
     def _end(self, injection: Injection, targets: Collection[Target] | None) -> None:

@@ -26,6 +26,7 @@ from faults.phrases import describe_target
 PAUSE_S = 0.25
 """Default pause between a response and the next request: about ten operations a second from three clients."""
 STATUS_POLL_S = 0.1
+"""Shorter than an election, so that the checks of statuses see nearly every leader."""
 
 
 class Nemesis:
@@ -66,7 +67,8 @@ class Nemesis:
 
     def _pass_time(self, until_s: float) -> None:
         """Advance to schedule time `until_s`, running each action when it is due."""
-        backend, queue = self._backend, self._queue
+        backend = self._backend
+        queue = self._queue
         while queue and queue[0][0] <= until_s:
             at_s, _, action = heapq.heappop(queue)
             if self._began_s + at_s > backend.now_s:
@@ -87,7 +89,8 @@ class Nemesis:
     # Actions
 
     def _begin(self, action: AnyAction, active: ExitStack) -> None:
-        block, began_s = active.enter_context(ExitStack()), self._backend.now_s
+        block = active.enter_context(ExitStack())
+        began_s = self._backend.now_s
         block.enter_context(self._perform(action))
         if action.BLOCKS:  # Shift the schedule, or later faults would shrink.
             self._began_s += self._backend.now_s - began_s
@@ -98,12 +101,10 @@ class Nemesis:
             case Clients():
                 return self._running_clients(action)
             case Admin(node=node, request=request):
-                # Leave "leader" unresolved, because the leader may change between retries.
-                target = (
-                    node if node == "leader" else self._resolve(node, self._backend.with_clients(self._backend.nodes))
-                )
+                if node != "leader":  # The leader may change between retries, so each resolves it.
+                    node = self._resolve(node, self._backend.with_clients(self._backend.nodes))
                 until_s = self._began_s + action.at_s + action.for_s
-                return self._backend.requesting(target, request.renamed(self._resolve), until_s)
+                return self._backend.requesting(node, request.renamed(self._resolve), until_s)
             case DamagedFile(on=None):
                 return self._damaged(action)
             case fault:
@@ -121,7 +122,7 @@ class Nemesis:
         yield
         later = (op for op in self._backend.history if op.invoked_s >= since_s)
         if any(op.ok and op.request.access is Access.WRITE for op in later):
-            self._cluster.injector.heal(targets, lambda it: isinstance(it, DamagedFile))
+            self._cluster.injector.heal(targets, lambda active: isinstance(active, DamagedFile))
 
     def _halt_simultaneous_crashes(self, action: AnyAction) -> None:
         """At the first of several crashes at one time, freeze all their nodes."""
@@ -129,7 +130,7 @@ class Nemesis:
         together = [
             other for other in crashes if other.at_s == action.at_s and other.node not in ROLES and not other.on
         ]
-        if together[1:] and action is together[0]:
+        if len(together) > 1 and action is together[0]:
             self._backend.processes.halt([other.node for other in together], spare_helpers=True)
 
     def _resolve(self, name: str, among: Sequence[str] = ()) -> str:
@@ -142,10 +143,12 @@ class Nemesis:
         if not self._backend.supports("one_leader"):
             writes = (op.request for op in reversed(list(self._backend.history)) if op.request.access is Access.WRITE)
             self._backend.aim_at(next((write.key for write in writes if hasattr(write, "key")), "x"))
-        leader, nodes = self._backend.leader(), among or self._backend.nodes
+        leader = self._backend.leader()
+        nodes = among or self._backend.nodes
         if leader is not None and name == "leader":
             return leader.name
-        node = self._rng.choice([other for other in nodes if leader is None or other != leader.name] or nodes)
+        followers = [other for other in nodes if leader is None or other != leader.name]
+        node = self._rng.choice(followers or nodes)
         if leader is None:
             self._cluster.annotate(f"no known leader; using {node} as {describe_target(name)}")
         return node
@@ -153,8 +156,10 @@ class Nemesis:
     @contextmanager
     def _running_clients(self, clients: Clients) -> Iterator[None]:
         case = self._case
-        rngs = {it: self._random(f"client/{it}") for it in itertools.islice(self._client_numbers, clients.number)}
-        generators = [make_generator(self._workload, number, rng, retries=case.retries) for number, rng in rngs.items()]
+        generators = []
+        for number in itertools.islice(self._client_numbers, clients.number):
+            rng = self._random(f"client/{number}")
+            generators.append(make_generator(self._workload, number, rng, retries=case.retries))
         workers = self._backend.workers(generators, self._backend.nodes, Rate(PAUSE_S, case.rate_per_s))
         # Queued after everything else that is due now, so that clients at time 0 find the nodes started.
         self._at(clients.at_s, workers.start)

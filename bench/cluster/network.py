@@ -18,6 +18,11 @@ class Network:
 
     `links` are directed; `faults.cuts` builds common sets of them. `mode` says what a cut does to the traffic.
     With `port`, a cut affects only the connections to that port of the description.
+
+        with cluster.network.partitioned(["n1"], ["n2", "n3"]):
+            cluster.put("price", "12", among=["n2", "n3"])
+
+    A fault is in effect when its method returns or its block begins. No method waits for the nodes to react.
     """
 
     def __init__(self, backend: Backend, injector: Injector) -> None:

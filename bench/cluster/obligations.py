@@ -32,6 +32,7 @@ from faults.phrases import listed
 CHECK = "obligations_are_met"
 CLUSTER = "the cluster"
 OWN_ERRORS_OF_A_BROKEN_FUNCTION = 3
+"""Errors that no other function gets, on nodes that were in service. One or two may be chance."""
 FAILURES_OF_A_BROKEN_FUNCTION = 20
 """A state machine often has a reason to refuse, as in a race of compare-and-sets."""
 NEARBY_S = 1.0
@@ -210,8 +211,10 @@ class Obligations:
             return State.MET, "acknowledged it as the leader"
         if self._needs_bare_majority(node):
             return self._write_on_bare_majority(node)
-        if has_acknowledged or not self.unread(node):
-            return State.MET, "acknowledged it" if has_acknowledged else "returned it"
+        if has_acknowledged:
+            return State.MET, "acknowledged it"
+        if not self.unread(node):
+            return State.MET, "returned it"
         return State.NOT_TESTED, "no write was made to depend on it, and it reports no applied index"
 
     def _needs_bare_majority(self, node: str) -> bool:

@@ -1,6 +1,6 @@
 """The ending of every run: heal, and work off the obligations. If that stalls, wait longer, and restart all nodes.
 
-The recovery only steers. It records which step helped, and `bench.checkers.liveness` turns that into a finding.
+The recovery decides nothing. It records which step helped, and `bench.checkers.liveness` turns that into a finding.
 """
 
 import itertools
@@ -18,23 +18,28 @@ from bench.workloads import default_workload
 from faults.kinds import Crash, DamagedFile
 
 LONGER = 3
-"""The second wait, as a multiple of the first."""
+"""The second wait, as a multiple of the first. It tells a slow recovery from one that never comes."""
 WRITE_RATE = Rate(0.05)
+"""A refused write is repeated soon, so that the history shows when the service returned."""
 
 
 class Recovery:
     """The recovery of one cluster. `workload` supplies the requests; by default, it is the system's first."""
 
     def __init__(self, backend: Backend, injector: Injector, workload: Workload | None = None) -> None:
-        self._backend, self._processes, self._injector = backend, backend.processes, injector
+        self._backend = backend
+        self._processes = backend.processes
+        self._injector = injector
         self._workload = workload or default_workload(backend)
+        self._served_s: float | None = None
+        """When the last attempt found no open obligation, if it did."""
 
     def is_done(self) -> bool:
         """Return whether a recovery has ended, and no fault, start, exit or request has followed."""
         backend = self._backend
         self._processes.reap()
         changes = RecoveryEnded | FaultBegan | Started | Stopped
-        last = next((it for it in reversed(backend.timeline) if isinstance(it, changes)), None)
+        last = next((record for record in reversed(backend.timeline) if isinstance(record, changes)), None)
         return isinstance(last, RecoveryEnded) and all(op.invoked_s < last.at_s for op in backend.history)
 
     def probe_majority(self) -> None:
@@ -68,11 +73,15 @@ class Recovery:
         return self._served_s is not None
 
     def _heal(self) -> None:
-        backend, injector = self._backend, self._injector
+        backend = self._backend
+        injector = self._injector
         nodes = injector.nodes_to_heal()
         injector.heal([*nodes, *backend.links.faults.states], lambda fault: not isinstance(fault, DamagedFile))
         # A damaged node may have lost entries, so it must not vote before the others have committed without it.
-        if any(isinstance(it.fault, DamagedFile) for it in injector.active()) and self._await_write():
+        if not any(isinstance(injection.fault, DamagedFile) for injection in injector.active()):
+            return
+        has_committed = self._await_write()
+        if has_committed:
             injector.heal(nodes, lambda _: True)
 
     def _attempt(self, factor: int = 1) -> Stall | None:
@@ -80,16 +89,16 @@ class Recovery:
         delays_s = sum(began.fault.delay_s for began in select(backend.timeline, FaultBegan))
         timeout_s = factor * recovery_timeout_s(backend) + delays_s
         requests = FinalRequests(backend, self._workload, self._began, timeout_s)
-        self._served_s: float | None = None
+        self._served_s = None
         try:
             self._served_s = requests.run()
         except StallError as error:
-            requests.read_what_is_served()  # Each escalation can erase the evidence of a wrong value.
+            requests.read_what_is_served()  # Each further step can erase the evidence of a wrong value.
             return error.stall
         return None
 
     def _escalate(self, may_wait: bool) -> Escalation:
-        """Try each escalation for a stall, and return the one that helps."""
+        """Try one step after the other against a stall, and return the one that helps."""
         backend = self._backend
         if damaged := sorted(filter(self._processes.is_running, backend.roster().damaged)):
             self._await_write()  # A damaged node may stay out, but the history must show if it blocks the others.
@@ -120,11 +129,13 @@ class Recovery:
         nodes = [node for node in backend.nodes if self._processes.exists(node) or node in members]
         self._processes.halt(nodes)
         self._processes.restart(nodes)
-        return "none" if self._attempt() else "restart"
+        stall = self._attempt()
+        return "none" if stall else "restart"
 
     def _await_write(self) -> bool:
         """Keep a client on each node until one write is acknowledged, and return False at the deadline."""
-        backend, workload = self._backend, self._workload
+        backend = self._backend
+        workload = self._workload
 
         def new_writer() -> OpGenerator:
             number = next(backend.client_numbers)
@@ -132,7 +143,8 @@ class Recovery:
                 yield from workload.generator(number, random.Random(number))
                 return
             for attempt in itertools.count():
-                if (yield workload.write(f"probe-{number}-{attempt}", "kept")).ok:
+                operation = yield workload.write(f"probe-{number}-{attempt}", "kept")
+                if operation.ok:
                     return
 
         if not all(map(backend.supports, workload.needs)):
@@ -141,9 +153,13 @@ class Recovery:
         writers = [backend.workers([new_writer()], [node], WRITE_RATE) for node in backend.with_clients(backend.nodes)]
         for writer in writers:
             writer.start(at_once=True)
-        while not (is_served := any(writer.acknowledged() for writer in writers)) and backend.now_s < deadline_s:
+
+        def is_served() -> bool:
+            return any(writer.acknowledged() for writer in writers)
+
+        while not is_served() and backend.now_s < deadline_s:
             backend.poll_statuses()
             backend.pass_time(backend.now_s + POLL_S)
         for writer in writers:
             writer.stop()
-        return is_served
+        return is_served()

@@ -12,6 +12,7 @@ from rich.status import Status
 
 from bench import PROGRAM
 from bench.cluster import Cluster
+from bench.cluster.scenario import Scenario
 from bench.commands.errors import SIGNAL_EXIT_BASE
 from bench.commands.options import state_folder
 from bench.commands.output import cluster_table, console, print_last, print_lines, write_report
@@ -21,7 +22,6 @@ from bench.live.backend import LiveCluster
 from bench.report import terminal
 from bench.runs import store
 from bench.runs.runner import Run, run_scenario
-from bench.scenarios import Scenario
 from faults.processes.signals import handled
 
 SUGGESTED_COMMANDS = ("status", "logs", "down")

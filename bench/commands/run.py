@@ -18,6 +18,7 @@ from rich.table import Table
 from bench import PROGRAM
 from bench.checkers import faults_hit
 from bench.checkers.fault_coverage import REAL_PARTITIONS
+from bench.cluster.scenario import Scenario
 from bench.commands.ci_output import Report, junit_option, reasons, stdout_for_json, writing_report
 from bench.commands.keep import keeping_runner
 from bench.commands.options import (
@@ -38,7 +39,6 @@ from bench.core.verdict import Verdict, worst
 from bench.report import terminal
 from bench.runs.runner import Run, run_scenario
 from bench.runs.scenario_files import select_scenarios
-from bench.scenarios import Scenario
 from bench.search.seeds import format_ranges, parse_seeds, ranges_of, select_seeds
 from bench.systems import BUILT_IN, find_system
 from faults.disk.data_loss import DiskModel

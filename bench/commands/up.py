@@ -265,7 +265,7 @@ def _first_write(cluster: LiveCluster) -> str | None:
     On a busy machine the write can fail because the leader has lost its lease. If the system cannot report its leader,
     every node is tried. If it supports no writes, the first node is returned.
     """
-    if cluster.why_unsupported("put") is not None:
+    if cluster.backend.why_unsupported("put") is not None:
         return cluster.nodes[0]
     cluster.backend.aim_at(FIRST_WRITE_KEY)
     backend = cluster.backend
@@ -298,11 +298,11 @@ def _setup_problems(cluster: LiveCluster, writer: str) -> Iterator[str]:
 
 
 def _print_instructions(cluster: LiveCluster, name: str, leader: str, seconds: float, out: Console) -> None:
-    milestone = "first write acknowledged" if cluster.why_unsupported("put") is None else "all of them ready"
+    milestone = "first write acknowledged" if cluster.supports("put") else "all of them ready"
     out.print(f"[bold]{len(cluster.nodes)} nodes, {milestone} after {seconds:.2f} s[/]")
     for example in cluster.backend.system.examples(cluster.backend.processes[leader].plan):
         out.print(f"  {example}", soft_wrap=True)
-    target = "leader" if cluster.why_unsupported("leader") is None else leader
+    target = "leader" if cluster.supports("leader") else leader
     print_lines(out, "from another terminal (also: split, cut, delay, limit, heal, member, status --open, check, down)")
     print_lines(out, f"  {PROGRAM} kill {target}{name_suffix(name)}")
     out.print(f"logs and data: {cluster.backend.recording.folder}", soft_wrap=True)

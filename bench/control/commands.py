@@ -90,7 +90,7 @@ class Commands:
         return {
             "nodes": rows,
             "leader": leader.name if leader else None,
-            "reports_leader": cluster.why_unsupported("leader") is None,
+            "reports_leader": cluster.supports("leader"),
             "links": {str(link): text for link, text in descriptions.items() if text != str(UP)},
             "waiting": [f"{fault.phrase} {fault.on}" for fault in cluster.injector.waiting()],
             "link_labels": {link: text for link, text in labels.items() if text},
@@ -112,8 +112,8 @@ class Commands:
         faults = [injection.fault for injection in cluster.injector.active(node)]
         # The process's state already shows a pause, or the fault that has ended the process.
         hidden = (Pause,) if process.pid else (Pause, Stop, FailedFsync)
-        has_terms = cluster.why_unsupported("terms") is None
-        has_progress = cluster.why_unsupported("applied_index") is None
+        has_terms = cluster.supports("terms")
+        has_progress = cluster.supports("applied_index")
         version = process.plan.version
         address = str(process.plan.external)
         return {

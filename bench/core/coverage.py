@@ -25,7 +25,7 @@ class RoundResult:
         if reason := self.ended.missed or self.fault_missed:
             return reason
         if not self.ended.observations:
-            return "completed, but the round states no observation; call steer.observe"
+            return "completed, but the round states no observation; call context.observe"
         if unobserved := [what for what, is_seen in self.ended.observations if not is_seen]:
             return f"completed, but it was not observed that {', or that '.join(unobserved)}"
         return ""

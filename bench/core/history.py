@@ -56,6 +56,8 @@ class History:
         self._finished: list[Operation] = []
         self.admin: dict[int, Operation] = {}
         """The operators' requests by number, which saves a search through a long history."""
+        self.writes: list[Operation] = []
+        """The acknowledged writes, in the order of their responses."""
         self.open_blocks: set[int] = set()
         """The requests that the user's own client is sending now, inside `Cluster.record`."""
 
@@ -81,6 +83,8 @@ class History:
         # In this order, so that a concurrent reader sees the request twice rather than not at all.
         self._finished.append(operation)
         del self._pending[number]
+        if operation.ok and operation.request.access is Access.WRITE:
+            self.writes.append(operation)
         return operation
 
     def completed_since(self, at_s: float) -> list[Operation]:

@@ -12,6 +12,7 @@ import pytest
 
 from bench.checkers.fault_coverage import REAL_PARTITIONS
 from bench.cluster import Cluster
+from bench.cluster.scenario import Scenario, validate
 from bench.commands.keep import keep_cluster
 from bench.commands.prerequisites import fetch_programs
 from bench.core.capabilities import CAPABILITIES
@@ -23,9 +24,7 @@ from bench.pytest_plugin.options import NO_FLAW, OPTIONS
 from bench.report.writer import try_write_report
 from bench.runs import case_file, checking, runner, store
 from bench.runs.runner import Run
-from bench.scenarios import Scenario
 from bench.scenarios.known_bugs import BUGS
-from bench.scenarios.registry import validate
 from bench.systems import BUILT_IN, find_system, forkserver, is_same_system, is_shipped, with_workload
 from faults.arguments import convert
 from faults.errors import UserError, require_known

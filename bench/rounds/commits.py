@@ -1,27 +1,28 @@
 """Rounds that test whether an acknowledged write was really committed, and took effect once."""
 
+from bench.api import Cluster, DiskLoss, FailedFsync, PowerLoss, RoundContext, SlowDisk, cuts, fault_round
 from bench.rounds.observations import open_writes, requests_to
-from bench.rounds.registry import fault_round
-from bench.rounds.steering import Steering
-from faults import cuts
-from faults.kinds import Crash, DiskLoss, FailedFsync, PowerLoss, SlowDisk
+
+HARMS = {
+    "cut": ["cut"],
+    "slow_disk": ["cut", "slow_disk", "power_loss"],
+    "failed_fsync": ["cut", "failed_fsync", "power_loss", "crash"],
+}
+"""The variants of `weakest_majority`, and what they need."""
 
 
-@fault_round(needs=[], sources="Galera's lost updates", weight=8, nodes=1, place="first")
-def contention(steer: Steering) -> None:
+@fault_round(sources="Galera's lost updates", weight=8, nodes=1, place="first")
+def contention(cluster: Cluster, context: RoundContext) -> None:
     """Let clients race for the same keys on all nodes. Most bugs of isolation and compare-and-set need no fault."""
-    clients = steer.load.contend(6)
-    try:
-        steer.wait_at_most(steer.election_s, lambda: clients.acknowledged() >= 150)
-        steer.wait_until(lambda: clients.acknowledged() >= 12, "the racing clients make progress")
-        steer.observe("the writes of racing clients are acknowledged")
-    finally:
-        clients.stop()
+    with context.load.contended(6) as clients:
+        cluster.wait(context.election_s, until=lambda: clients.acknowledged() >= 150)
+        cluster.wait_until(lambda: clients.acknowledged() >= 12, "the racing clients make progress")
+        context.observe("the writes of racing clients are acknowledged")
 
 
 @fault_round(
-    needs=lambda harm: ["cut", harm, *["power_loss"] * (harm != "cut"), *["crash"] * (harm == "failed_fsync")],
-    each={"harm": ["cut", "slow_disk", "failed_fsync"]},
+    needs=lambda harm: HARMS[harm],
+    each={"harm": list(HARMS)},
     sources=lambda harm: {
         "cut": "redpanda#3003",
         "slow_disk": "ZOOKEEPER-4646, ZOOKEEPER-4785, robustmq#2039",
@@ -29,88 +30,101 @@ def contention(steer: Steering) -> None:
     }[harm],
     weight=lambda harm: 4 if harm == "slow_disk" else 2,
 )
-def weakest_majority(steer: Steering, harm: str) -> None:
+def weakest_majority(cluster: Cluster, context: RoundContext, harm: str) -> None:
     """Commit on a bare majority, harm the one follower that the next majority shares, and let that one continue."""
-    cast = steer.cast()
-    if steer.chance(0.3):  # The follower has only just caught up.
-        steer.partition(cast.shared[:1])
-        steer.wait_for_writes(10)
-    steer.partition(cast.far)
-    steer.wait_for_writes()
-    if harm != "cut":
-        steer.begin(*(SlowDisk(node, 150) if harm == "slow_disk" else FailedFsync(node) for node in cast.shared))
-        steer.wait_at_most(steer.election_s, steer.written(3))  # A correct node stops at a failed fsync.
-        steer.needs.discard("crash")
-        steer.begin(*map(Crash, cast.shared) if harm == "failed_fsync" else [PowerLoss(tuple(cast.shared))])
-        steer.cluster.injector.heal(cast.shared, lambda fault: isinstance(fault, SlowDisk))
-    steer.depend_on(cast)
-    steer.observe("two bare majorities acknowledge writes, one after the other")
+    sides = context.divide()
+    if context.chance(0.3):  # The follower has only just caught up.
+        context.partition(sides.shared[:1])
+        cluster.wait_for_writes(10)
+    context.partition(sides.far)
+    cluster.wait_for_writes()
+    if harm == "slow_disk":
+        for node in sides.shared:
+            cluster.begin(SlowDisk(node, 150))
+        cluster.wait(context.election_s, until=cluster.written(3))
+        cluster.begin(PowerLoss(tuple(sides.shared)))
+        for node in sides.shared:
+            cluster.heal(node, only=SlowDisk)
+    elif harm == "failed_fsync":
+        for node in sides.shared:
+            cluster.begin(FailedFsync(node))
+        cluster.wait(context.election_s, until=cluster.written(3))
+        context.needs.discard("crash")  # A correct node has stopped at the failed fsync.
+        cluster.kill(sides.shared)
+    context.depend_on(sides)
+    context.observe("two bare majorities acknowledge writes, one after the other")
 
 
 @fault_round(needs=["cut", "slow_disk", "power_loss"], weight=2)
-def leader_syncs_last(steer: Steering) -> None:
+def leader_syncs_last(cluster: Cluster, context: RoundContext) -> None:
     """Commit on a bare majority whose leader has the slowest disk, cut its power, and let it meet the others."""
-    cast = steer.cast()
-    steer.partition(cast.far)
-    steer.wait_for_writes()
-    with steer.cluster.inject(SlowDisk(cast.leader, 100)):
-        has_written = steer.wait_at_most(2 * steer.election_s, steer.written(3))
-        steer.begin(PowerLoss((cast.leader,)))
-    steer.depend_on(cast.sharing_leader())
-    steer.observe("writes are acknowledged while the leader's disk is slow", bool(has_written))
+    sides = context.divide()
+    context.partition(sides.far)
+    cluster.wait_for_writes()
+    with cluster.inject(SlowDisk(sides.leader, 100)):
+        has_written = cluster.wait(2 * context.election_s, until=cluster.written(3))
+        cluster.begin(PowerLoss((sides.leader,)))
+    context.depend_on(sides.sharing_leader())
+    context.observe("writes are acknowledged while the leader's disk is slow", bool(has_written))
 
 
 @fault_round(needs=["cut"], sources="Jepsen's random halves", weight=8, nodes=4)
-def two_halves(steer: Steering) -> None:
+def two_halves(cluster: Cluster, context: RoundContext) -> None:
     """Split the cluster in the middle for longer than an election. At an even size, neither half may serve."""
-    steer.partition(half := steer.cast().followers[: (len(steer.cluster.nodes) + 1) // 2])
-    if len(half) > len(steer.others(*half)):
-        steer.wait_for_writes(on=half)
-        steer.observe("the larger half acknowledges writes")
-    else:
-        split_s = steer.cluster.now_s
-        steer.wait_at_most(2 * steer.election_s)
-        for side in (half, steer.others(*half)):
-            steer.observe("both halves get requests", bool(requests_to(steer, side, split_s)))
+    size = (len(cluster.nodes) + 1) // 2
+    half = context.divide().followers[:size]
+    other_half = cluster.others(*half)
+    context.partition(half)
+    if len(half) > len(other_half):
+        cluster.wait_for_writes(on=half)
+        context.observe("the larger half acknowledges writes")
+        return
+    split_s = cluster.now_s
+    cluster.wait(2 * context.election_s)
+    for side in (half, other_half):
+        context.observe("both halves get requests", bool(requests_to(cluster, side, split_s)))
 
 
 @fault_round(needs=["power_loss"], sources="nats-server#7564, ZOOKEEPER-2003 (with --disk posix)", weight=6, nodes=1)
-def power_loss(steer: Steering) -> None:
+def power_loss(cluster: Cluster, context: RoundContext) -> None:
     """Cut the power of all nodes at an acknowledgement."""
-    steer.wait_for_writes(10)
-    steer.begin(PowerLoss(steer.cluster.nodes))
-    steer.start(*steer.cluster.nodes)
-    steer.wait_for_writes()
-    steer.observe("writes are acknowledged just before the power loss, and after it")
+    cluster.wait_for_writes(10)
+    cluster.begin(PowerLoss(cluster.nodes))
+    cluster.start(cluster.nodes, wait=False)
+    cluster.wait_for_writes()
+    context.observe("writes are acknowledged just before the power loss, and after it")
 
 
 @fault_round(needs=["cut"], sources="golang/go#11978, go-dqlite's repeated statement", weight=3)
-def lost_response(steer: Steering) -> None:
+def lost_response(cluster: Cluster, context: RoundContext) -> None:
     """Let writes reach the followers but drop their responses, overwrite under the next leader, and heal."""
-    old = steer.leader()
-    steer.load.stop_fast_clients()  # A leader may have only one write in flight, which should be one of the burst.
-    steer.wait_at_most(steer.load.timeout_s / 2)
-    steer.cluster.network.cut(cuts.one_way(steer.others(old), [old]))
-    cut_s = steer.cluster.now_s
-    keys = steer.load.burst(old, 4)
-    steer.wait_at_most(steer.load.timeout_s)
-    steer.load.follow_latency()
-    steer.partition([old])
-    new = steer.fail_over(old)
-    steer.load.overwrite(new, keys)
-    steer.observe("the old leader leaves writes without a result", bool(open_writes(steer, [old], cut_s)))
-    steer.partition()
-    steer.wait_at_most(min(2 * steer.election_s, 10))  # The time for a hidden retry.
+    load = context.load
+    old = context.choose_leader()
+    with load.slowed():  # A leader may have only one write in flight, which should be one of the burst.
+        cluster.wait(load.timeout_s / 2)
+        cluster.network.cut(cuts.one_way(cluster.others(old), [old]))
+        cut_s = cluster.now_s
+        keys = load.burst(old, 4)
+        cluster.wait(load.timeout_s)
+    context.partition(old)
+    new = context.wait_for_failover(old)
+    load.overwrite(new, keys)
+    left_open = open_writes(cluster, context, old, cut_s)
+    context.observe("the old leader leaves writes without a result", bool(left_open))
+    context.partition()
+    cluster.wait(min(2 * context.election_s, 10))  # The time for a hidden retry.
 
 
 @fault_round(needs=["cut", "crash", "disk_loss"], sources="NuRaft#185, nats-server#7038, braft#292", weight=0)
-def empty_voter(steer: Steering) -> None:
+def empty_voter(cluster: Cluster, context: RoundContext) -> None:
     """Commit on a bare majority, wipe its follower, and let that meet the others. Raft does not promise to survive."""
-    cast = steer.cast()
-    steer.partition(cast.far)
-    steer.wait_for_writes()
-    steer.begin(*map(DiskLoss, cast.shared))
-    steer.partition(cast.near)
-    steer.start(*cast.shared)
-    steer.wait_at_most(4 * steer.election_s, steer.written(3, cast.shared + cast.far))  # A correct node does not vote.
-    steer.observe("the wiped node responds again", all(map(steer.cluster.status, cast.shared)))
+    sides = context.divide()
+    context.partition(sides.far)
+    cluster.wait_for_writes()
+    for node in sides.shared:
+        cluster.begin(DiskLoss(node))
+    context.partition(sides.near)
+    cluster.start(sides.shared, wait=False)
+    # A correct node does not vote, so these writes need not come.
+    cluster.wait(4 * context.election_s, until=cluster.written(3, on=sides.shared + sides.far))
+    context.observe("the wiped node responds again", all(map(cluster.status, sides.shared)))

@@ -1,12 +1,6 @@
 """Rounds for bugs in the use of TCP: a connect or a request without a timeout, and half-open connections."""
 
-from collections.abc import Callable
-
-from bench.rounds.registry import fault_round
-from bench.rounds.steering import Steering
-from faults import cuts
-from faults.kinds import Cut, PowerLoss, Reset, Strand
-from faults.links import Mode
+from bench.api import Cluster, Cut, Mode, PowerLoss, Reset, RoundContext, Strand, cuts, fault_round
 
 LONG_CUT_S = 6.0
 """Longer than the 5 s after which many nodes give up a connection, and dial again."""
@@ -15,99 +9,101 @@ ACKNOWLEDGED_S = 0.3
 
 
 @fault_round(needs=["cut", "packet_drops"], sources="kvrocks#1170, barge#2", weight=2)
-def long_cut(steer: Steering) -> None:
+def long_cut(cluster: Cluster, context: RoundContext) -> None:
     """Cut a node off until the others have given up their connections and dial again. They must keep serving."""
-    cast = steer.cast()
-    node = steer.rng.choice((cast.leader, *cast.followers))
-    steer.mode = Mode.BLACKHOLE
-    steer.loses_bytes = False
-    steer.partition([node])
-    steer.wait_at_most(max(LONG_CUT_S, 3 * steer.election_s))
-    steer.wait_for_writes(on=steer.others(node))
-    steer.observe("the others acknowledge writes late in the cut")
+    sides = context.divide()
+    node = context.rng.choice((sides.leader, *sides.followers))
+    context.mode = Mode.BLACKHOLE
+    context.loses_bytes = False
+    context.partition(node)
+    cluster.wait(max(LONG_CUT_S, 3 * context.election_s))
+    cluster.wait_for_writes(on=cluster.others(node))
+    context.observe("the others acknowledge writes late in the cut")
 
 
 @fault_round(needs=["power_loss", "packet_drops"], sources="kvrocks#284, flux-core#4086", weight=3)
-def power_cycle(steer: Steering) -> None:
+def power_cycle(cluster: Cluster, context: RoundContext) -> None:
     """Cut the power of an idle node, which leaves half-open connections on its peers. It must then serve again."""
-    cast = steer.cast()
-    node = steer.rng.choice((cast.leader, *cast.followers))
-    with steer.load.paused():  # A peer with unacknowledged bytes would repeat them, and get a reset after the restart.
-        steer.wait_at_most(ACKNOWLEDGED_S)
-        steer.begin(PowerLoss((node,)))
-    steer.wait_for_writes(on=steer.others(node))
-    steer.start(node)
-    steer.wait_until(_takes_part(steer, node), f"{node} takes part again")
-    steer.observe("the node takes part again")
+    sides = context.divide()
+    node = context.rng.choice((sides.leader, *sides.followers))
+    # A peer with unacknowledged bytes would repeat them, and get a reset after the restart.
+    with context.load.paused():
+        cluster.wait(ACKNOWLEDGED_S)
+        cluster.begin(PowerLoss((node,)))
+    cluster.wait_for_writes(on=cluster.others(node))
+    cluster.start(node, wait=False)
+    wait_until_it_takes_part(cluster, context, node)
 
 
 @fault_round(needs=["strand", "reset"], sources="etcd#18052, hashicorp/raft's requests without a deadline", weight=3)
-def forgotten_connections(steer: Steering) -> None:
+def forgotten_connections(cluster: Cluster, context: RoundContext) -> None:
     """Silence a follower's open connections for ever, as when a firewall forgets them. Both ends must dial again."""
-    node = steer.cast().followers[0]
-    steer.needs.discard("reset")
-    steer.begin(Strand(sources=(node,), forever=True))
-    steer.wait_at_most(2 * steer.election_s)
-    steer.cluster.network.heal(only=Strand)  # They stay silent, and deadlines now allow for the nodes' timeouts.
-    steer.wait_until(_takes_part(steer, node), f"{node} takes part again")
-    steer.observe("the node takes part again")
-    steer.begin(Reset(sources=(node,)))  # A silent connection in a pool would disturb the next round.
+    node = context.divide().followers[0]
+    context.needs.discard("reset")
+    cluster.begin(Strand(sources=(node,), forever=True))
+    cluster.wait(2 * context.election_s)
+    cluster.network.heal(only=Strand)  # They stay silent, and deadlines now allow for the nodes' timeouts.
+    wait_until_it_takes_part(cluster, context, node)
+    cluster.begin(Reset(sources=(node,)))  # A silent connection in a pool would disturb the next round.
 
 
 @fault_round(needs=["strand", "leader"])
-def late_connections(steer: Steering) -> None:
+def late_connections(cluster: Cluster, context: RoundContext) -> None:
     """Silence the leader's open connections until writes succeed without them, and then let them deliver."""
-    leader = steer.leader()
-    steer.begin(Strand(sources=(leader,)))
-    steer.load.burst(leader, 8)
-    has_written = steer.wait_at_most(4 * steer.election_s, steer.written(10))
-    steer.observe("writes are acknowledged while the old connections are silent", bool(has_written))
-    steer.cluster.network.heal(only=Strand)
-    steer.wait_at_most(steer.cluster.now_s - steer.since_s)  # TCP's backoff can last as long again.
-    steer.wait_for_writes(10)
+    leader = context.choose_leader()
+    cluster.begin(Strand(sources=(leader,)))
+    context.load.burst(leader, 8)
+    has_written = cluster.wait(4 * context.election_s, until=cluster.written(10))
+    context.observe("writes are acknowledged while the old connections are silent", bool(has_written))
+    cluster.network.heal(only=Strand)
+    cluster.wait(cluster.now_s - context.began_s)  # TCP's backoff can last as long again.
+    cluster.wait_for_writes(10)
 
 
 @fault_round(needs=["reset", "delay"], sources="rqlite#1624", weight=2, nodes=2)
-def reset_connections(steer: Steering) -> None:
+def reset_connections(cluster: Cluster, context: RoundContext) -> None:
     """Reset the leader's connections twice while requests and responses are on their way, which loses them."""
     for _ in range(2):
-        leader = steer.leader()
-        with steer.cluster.network.delayed(cuts.isolate(leader, steer.cluster.nodes), 20):
-            steer.wait_for_writes()
-            steer.begin(Reset(sources=(leader,)))
-        steer.wait_for_writes()
-    steer.observe("writes are acknowledged just before each reset, and after it")
+        leader = context.choose_leader()
+        with cluster.network.delayed(cuts.isolate(leader, cluster.nodes), latency_ms=20):
+            cluster.wait_for_writes()
+            cluster.begin(Reset(sources=(leader,)))
+        cluster.wait_for_writes()
+    context.observe("writes are acknowledged just before each reset, and after it")
 
 
 @fault_round(needs=["cut", "port_cuts"], weight=2)
-def one_port_dies(steer: Steering) -> None:
+def one_port_dies(cluster: Cluster, context: RoundContext) -> None:
     """Cut one port after the other between a node and its peers, so that heartbeats may live while data is dead."""
-    cast = steer.cast()
-    node = steer.rng.choice((cast.leader, cast.followers[0]))
-    links = cuts.isolate(node, steer.cluster.nodes)
-    ports = steer.cluster.network.ports(node)
-    for port in steer.rng.sample(ports, len(ports)):
-        steer.begin(Cut(sources=(node,), port=port))
-        if steer.wait_at_most(steer.election_s / 2, lambda: steer.cluster.injector.hits(links)):
-            steer.wait_at_most(steer.election_s)
-            steer.wait_for_writes()
-            steer.read_back(node)
-            steer.observe("writes are acknowledged while a port in use is cut")
-        steer.cluster.network.heal(only=Cut)
+    sides = context.divide()
+    node = context.rng.choice((sides.leader, sides.followers[0]))
+    links = cuts.isolate(node, cluster.nodes)
+    ports = cluster.network.ports(node)
+    for port in context.rng.sample(ports, len(ports)):
+        cluster.network.isolate(node, port=port)
+        is_in_use = cluster.wait(context.election_s / 2, until=lambda: cluster.has_hit(links))
+        if is_in_use:
+            cluster.wait(context.election_s)
+            cluster.wait_for_writes()
+            context.load.read_on(node)
+            context.observe("writes are acknowledged while a port in use is cut")
+        cluster.network.heal(only=Cut)
 
 
-def _takes_part(steer: Steering, node: str) -> Callable[[], bool]:
-    """Return the condition that the node shows progress from now on, by every sign that the system has."""
-    has_written = steer.written(1, [node])
-    statuses = [status for status in steer.cluster.statuses().values() if status]
+def wait_until_it_takes_part(cluster: Cluster, context: RoundContext, node: str) -> None:
+    """Wait until the node shows progress from now on, by every sign that the system has, and observe that."""
+    all_serve = context.load.all_serve
+    has_written = cluster.written(1, on=node)
+    statuses = [status for status in cluster.statuses().values() if status]
     newest_index = max((status.applied_index for status in statuses), default=0)
 
     def takes_part() -> bool:
-        if steer.all_serve and not has_written():
+        if all_serve and not has_written():
             return False
-        status = steer.cluster.status(node)
+        status = cluster.status(node)
         if status is None or status.applied_index < newest_index:
             return False
-        return bool(status.leader) or steer.all_serve or not steer.supports("leader")
+        return bool(status.leader) or all_serve or not cluster.supports("leader")
 
-    return takes_part
+    cluster.wait_until(takes_part, f"{node} takes part again")
+    context.observe("the node takes part again")

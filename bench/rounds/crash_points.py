@@ -9,79 +9,108 @@ newest writes, so one crash can show a loss. The point counts as tried once that
 
 from collections.abc import Callable
 from fnmatch import fnmatchcase
-from functools import cache
 
-from msgspec.structs import replace
-
-from bench.core.backend import Watch
-from bench.core.errors import WaitTimeoutError
+from bench.api import Cluster, Crash, FileCall, FullDisk, Mode, PowerLoss, RoundContext, WaitTimeoutError, fault_round
 from bench.rounds.observations import Compaction
-from bench.rounds.registry import fault_round
-from bench.rounds.steering import Steering
-from faults.disk.file_calls import FileCall
-from faults.kinds import AnyFault, Crash, FullDisk, PowerLoss, Trigger
-from faults.links import Mode
 
-FAULTS: dict[str, Callable[[str], AnyFault]] = {
+FAULTS: dict[str, Callable[[str], Crash | PowerLoss | FullDisk]] = {
     "crash": Crash,
     "power_loss": lambda node: PowerLoss((node,)),
     "full_disk": FullDisk,
 }
 DESTRUCTIVE = ("rename", "remove", "truncate")
 """These calls come first, because they give up the old state."""
+RISKY_CHANCE = 0.6
+"""The chance of a call that gives up the old state, or begins to replace it. Below 1, later ones get tried too."""
+CHANCE_PER_TRIED_POINT = 0.04
+MAX_OTHER_CHANCE = 0.2
+"""The other calls are many and come earlier, so their chance grows only as the risky ones have been tried."""
 IDLE_S = 0.4
 """A node that has changed no name for this long has finished its installation."""
-Provoke = Callable[[Callable[[], object]], None]
+TWO_COMPACTIONS = 2.2
+"""Enough writes for two compactions, wherever the last one was. The second removes the files of the first."""
+
+Provoke = Callable[[Callable[[], bool]], None]
 """Makes a node change its files, until the given condition holds or the phase is over."""
 
 
-def at_a_point(steer: Steering, node: str, fault: str, provoke: Provoke, prepare: Callable[[], object] = bool) -> None:
-    """Begin the fault at one of the node's calls: by chance at a new one, or in a second try at the least tried."""
-    backend, name, wanted = steer.cluster.backend, steer.round.name, steer.round.point
-    fired, kinds = list[str](), [""]
+class Trap:
+    """A fault that waits for one crash point of a node: the case's, or else one that it draws as the calls come."""
 
-    @cache
-    def is_drawn(point: str) -> bool:
-        # Risky calls give up the old state, or begin to replace it. The others are many and come earlier, so their
-        # chance grows only with the number of tries.
-        is_risky = point.startswith(DESTRUCTIVE) or (fault == "crash" and kinds[-1] in ("remove", "truncate"))
-        chance = 0.6 if is_risky else min(0.2, 0.04 * sum(it == name for it, _ in steer.tries))
-        return not steer.tries[name, point] and steer.chance(chance)
+    def __init__(self, cluster: Cluster, context: RoundContext, node: str, fault: str) -> None:
+        self._cluster = cluster
+        self._context = context
+        self._points = context.crash_points
+        self._node = node
+        self._fault = fault
+        self._wanted = self._points.chosen
+        self._is_drawn: dict[str, bool] = {}
+        self._previous_kind = ""
+        self._has_fired = False
 
-    def accepts(caller: str, call: FileCall | str) -> bool:
-        # A kill leaves the same files before and after a sync.
-        if caller != node or isinstance(call, str) or (fault == "crash" and call.kind == "sync"):
+    def spring(self, provoke: Provoke, prepare: Callable[[], object] | None = None) -> None:
+        """Begin the fault at one of the node's calls: by chance at a new one, or in a second try at the least tried.
+
+        `prepare` runs before each try, while no call is watched. Raises WaitTimeoutError if the call does not come.
+        """
+        cluster = self._cluster
+        after = self._fault != "power_loss" and cluster.supports("after_file_calls")
+        for _ in range(2):
+            if prepare:
+                prepare()
+            with cluster.watch_files(self._selects, self._fire, after=after, needs=[self._fault]):
+                provoke(lambda: self._has_fired)
+            if self._has_fired or not self._points.seen:
+                break
+            least_tried = self._least_tried()
+            self._wanted = self._wanted or least_tried
+        if not self._has_fired:
+            raise WaitTimeoutError(f"the node made no call {self._wanted or 'that changes its files in {data}'}")
+        self._points.tried[self._points.chosen] += 1
+        self._context.observe("the fault begins at a file call of the node")
+        if self._fault == "full_disk":
+            cluster.wait(0.5)  # The time for the node to handle the error.
+            self._context.needs.discard("crash")  # The node may have exited.
+            cluster.kill(self._node)
+
+    def _selects(self, node: str, call: FileCall) -> bool:
+        if node != self._node:
             return False
-        steer.points_seen.add(point := call.pattern)
-        if is_wanted := (point == wanted or fnmatchcase(point, wanted)) if wanted else is_drawn(point):
-            steer.round = replace(steer.round, point=point)
-        kinds.append(call.kind)
+        if self._fault == "crash" and call.kind == "sync":  # A kill leaves the same files before and after a sync.
+            return False
+        point = call.pattern
+        self._points.seen.add(point)
+        is_wanted = self._is_wanted(point)
+        if is_wanted:
+            self._points.chosen = point
+        self._previous_kind = call.kind
         return is_wanted
 
-    def fire(_: str) -> None:
-        steer.begin(FAULTS[fault](node))
-        fired.append(steer.round.point)
+    def _is_wanted(self, point: str) -> bool:
+        if self._wanted:
+            return point == self._wanted or fnmatchcase(point, self._wanted)
+        if point not in self._is_drawn:  # One draw for each point, or frequent calls would always win.
+            self._is_drawn[point] = not self._points.tried[point] and self._context.chance(self._chance_of(point))
+        return self._is_drawn[point]
 
-    for _ in range(2):
-        prepare()
-        after = fault != "power_loss" and steer.supports("after_file_calls")
-        with backend.watching(Watch(Trigger("*", after=after), accepts, fire), [fault]):
-            provoke(lambda: fired)
-        if fired or not (seen := sorted(steer.points_seen)):
-            break
-        steer.rng.shuffle(seen)
-        wanted = wanted or min(seen, key=lambda point: (steer.tries[name, point], not point.startswith(DESTRUCTIVE)))
-    if not fired:
-        raise WaitTimeoutError(f"the node made no call {wanted or 'that changes its files in {data}'}")
-    steer.tries[name, fired[0]] += 1
-    steer.observe("the fault begins at a file call of the node")
-    if fault == "full_disk":
-        steer.wait_at_most(0.5)
-        steer.needs.discard("crash")  # The node may have exited.
-        steer.kill(node)
+    def _chance_of(self, point: str) -> float:
+        replaces_old_state = self._fault == "crash" and self._previous_kind in ("remove", "truncate")
+        if point.startswith(DESTRUCTIVE) or replaces_old_state:
+            return RISKY_CHANCE
+        return min(MAX_OTHER_CHANCE, CHANCE_PER_TRIED_POINT * len(self._points.tried))
+
+    def _least_tried(self) -> str:
+        seen = sorted(self._points.seen)
+        self._context.rng.shuffle(seen)
+        return min(seen, key=lambda point: (self._points.tried[point], not point.startswith(DESTRUCTIVE)))
+
+    def _fire(self, node: str) -> None:
+        self._cluster.begin(FAULTS[self._fault](node))
+        self._has_fired = True
 
 
 def crash_point_round(sources: str, **weights: int) -> Callable[[Callable[..., None]], Callable[..., None]]:
+    """Return the decorator for a round with one variant for each of `FAULTS`."""
     return fault_round(
         needs=lambda fault: ["cut", "crash", "file_calls", "odd_size", fault],
         each={"fault": list(FAULTS)},
@@ -91,101 +120,109 @@ def crash_point_round(sources: str, **weights: int) -> Callable[[Callable[..., N
 
 
 @crash_point_round("ZOOKEEPER-2332, redisraft#43, PySyncObj's compaction", crash=3, power_loss=2)
-def crash_while_serving(steer: Steering, fault: str) -> None:
+def crash_while_serving(cluster: Cluster, context: RoundContext, fault: str) -> None:
     """Stop a node of a bare majority at a file call of a compaction."""
-    cast = steer.cast()
-    steer.partition(cast.far)
-    steer.wait_for_writes(10)
-    if steer.chance(0.3):
-        cast = cast.sharing_leader()
-    at_a_point(steer, cast.shared[0], fault, lambda has_fired: steer.compact(2.2, has_fired))
-    steer.depend_on(cast)
+    sides = context.divide()
+    context.partition(sides.far)
+    cluster.wait_for_writes(10)
+    if context.chance(0.3):
+        sides = sides.sharing_leader()
+    trap = Trap(cluster, context, sides.shared[0], fault)
+    trap.spring(lambda has_fired: context.load.compact(TWO_COMPACTIONS, until=has_fired))
+    context.depend_on(sides)
 
 
 @crash_point_round("VelesDB#898, ZooKeeper's purge", crash=6, power_loss=3)
-def crash_while_starting(steer: Steering, fault: str) -> None:
+def crash_while_starting(cluster: Cluster, context: RoundContext, fault: str) -> None:
     """Restart a node of a bare majority, and stop it again at a file call of its recovery."""
-    cast = steer.cast()
-    steer.partition(cast.far)
-    steer.wait_for_writes(10)
-    steer.compact(steer.rng.choice((0, 0, 1.3, 5)))
-    node = cast.shared[0]
-    at_a_point(steer, node, fault, lambda has_fired: _rejoin(steer, node, has_fired), lambda: steer.kill(node))
-    steer.depend_on(cast)
+    sides = context.divide()
+    context.partition(sides.far)
+    cluster.wait_for_writes(10)
+    context.load.compact(context.rng.choice((0, 0, 1.3, 5)))
+    node = sides.shared[0]
+    trap = Trap(cluster, context, node, fault)
+    trap.spring(lambda has_fired: rejoin(cluster, node, has_fired), prepare=lambda: cluster.kill(node))
+    context.depend_on(sides)
 
 
 @crash_point_round("ZOOKEEPER-2872 (with a power loss), ZOOKEEPER-3104, etcd#7628, RATIS-2507", crash=2, power_loss=4)
-def crash_while_catching_up(steer: Steering, fault: str) -> None:
+def crash_while_catching_up(cluster: Cluster, context: RoundContext, fault: str) -> None:
     """Keep a node away until it needs a snapshot, and stop it, and sometimes the leader, as it installs that."""
-    cast = steer.cast()
-    node = cast.shared[0]
+    sides = context.divide()
+    node = sides.shared[0]
 
-    def catch_up(has_fired: Callable[[], object]) -> None:
-        steer.partition(steer.cast(node).far)
-        _rejoin(steer, node, has_fired)
+    def catch_up(has_fired: Callable[[], bool]) -> None:
+        context.partition(context.divide(node).far)
+        rejoin(cluster, node, has_fired)
 
-    at_a_point(steer, node, fault, catch_up, lambda: _fall_behind(steer, node))
-    if steer.chance(0.25):
-        steer.restart(cast.leader)
-    steer.start(node)
-    steer.wait_for_writes()
-    steer.let_lead(node)
+    trap = Trap(cluster, context, node, fault)
+    trap.spring(catch_up, prepare=lambda: fall_behind(cluster, context, node))
+    if context.chance(0.25):
+        context.crash(sides.leader, restart=True)
+    cluster.start(node, wait=False)
+    cluster.wait_for_writes()
+    context.let_lead(node)
 
 
 @fault_round(needs=["cut", "crash", "file_calls", "power_loss"], sources="etcd's old database", weight=4)
-def power_loss_when_idle(steer: Steering) -> None:
+def power_loss_when_idle(cluster: Cluster, context: RoundContext) -> None:
     """Let a node install a snapshot while no client writes, and cut its power. A write would commit its renames."""
-    node, calls_s = steer.cast().shared[0], list[float]()
+    node = context.divide().shared[0]
+    changes_s: list[float] = []
 
-    def observe(caller: str, call: FileCall | str) -> bool:
-        if caller == node and not isinstance(call, str) and call.kind != "sync":
-            calls_s.append(steer.cluster.now_s)
+    def note_change(caller: str, call: FileCall) -> bool:
+        if caller == node and call.kind != "sync":
+            changes_s.append(cluster.now_s)
         return False
 
-    compaction = _fall_behind(steer, node)
-    watch = Watch(Trigger("*"), observe, lambda _: None)
-    with steer.load.only_reading(), steer.cluster.backend.watching(watch, ["power_loss"]):
-        steer.wait_at_most(steer.load.timeout_s)
-        steer.partition()
-        steer.wait_until(lambda: calls_s, "the node receives a snapshot", 2 + 3 * steer.election_s)
-        steer.wait_at_most(4 * IDLE_S, lambda: steer.cluster.now_s > calls_s[-1] + IDLE_S)
-        steer.begin(PowerLoss((node,)))
-    steer.start(node)
-    steer.wait_for_writes()
-    steer.let_lead(node)
+    compaction = fall_behind(cluster, context, node)
+    with context.load.only_reading(), cluster.watch_files(note_change, needs=["power_loss"]):
+        cluster.wait(context.load.timeout_s)
+        context.partition()
+        cluster.wait_until(lambda: changes_s, "the node receives a snapshot", 2 + 3 * context.election_s)
+        cluster.wait(4 * IDLE_S, until=lambda: cluster.now_s > changes_s[-1] + IDLE_S)
+        cluster.begin(PowerLoss((node,)))
+    cluster.start(node, wait=False)
+    cluster.wait_for_writes()
+    context.let_lead(node)
     compaction.observe_on(node)
 
 
-def _fall_behind(steer: Steering, node: str) -> Compaction:
-    steer.mode = Mode.REFUSE  # Held appends would make the snapshot needless.
-    steer.partition([node])
-    steer.wait_for_writes(1, steer.others(node))
-    compaction = Compaction(steer, steer.others(node))
-    steer.compact(2.2)
+@fault_round(needs=["crash", "cut", "file_calls"], sources="redisraft#43, redisraft#654, etcd#17780", weight=2, nodes=1)
+def all_crash_while_compacting(cluster: Cluster, context: RoundContext) -> None:
+    """Kill all nodes at a file call of the leader's compaction, and again during their start."""
+    sides = context.divide()
+    context.partition(sides.far)
+    cluster.wait_for_writes()
+    trap = Trap(cluster, context, sides.leader, "crash")
+    trap.spring(lambda has_fired: context.load.compact(TWO_COMPACTIONS, until=has_fired))
+    cluster.kill(cluster.nodes)
+    up_to_date = [*sides.shared, *sides.near[1:]]  # They could hide what the leader has lost.
+    context.partition(up_to_date[: len(sides.far)])
+    cluster.start(cluster.nodes, wait=False)
+    cluster.wait(context.rng.random() * context.election_s)
+    context.crash(cluster.nodes, restart=True)
+    cluster.wait_for_writes()
+
+
+def fall_behind(cluster: Cluster, context: RoundContext, node: str) -> Compaction:
+    """Cut the node off until the others have compacted the entries that it lacks."""
+    others = cluster.others(node)
+    context.mode = Mode.REFUSE  # Held appends would make the snapshot needless.
+    context.partition(node)
+    cluster.wait_for_writes(1, on=others)
+    compaction = Compaction(cluster, context, others)
+    context.load.compact(TWO_COMPACTIONS)
     compaction.observe()
-    if steer.chance(0.25):  # Some systems keep compacted entries in memory.
-        steer.kill(*steer.others(node))
-        steer.start(*steer.others(node))
-        steer.wait_for_writes()
+    if context.chance(0.25):  # Some systems keep compacted entries in memory.
+        cluster.kill(others)
+        cluster.start(others, wait=False)
+        cluster.wait_for_writes()
     return compaction
 
 
-def _rejoin(steer: Steering, node: str, has_fired: Callable[[], object]) -> None:
-    steer.start(node)
-    has_written = steer.written(10)
-    steer.wait_until(lambda: has_fired() or has_written(), "a bare majority serves")
-
-
-@fault_round(needs=["crash", "cut", "file_calls"], sources="redisraft#43, redisraft#654, etcd#17780", weight=2, nodes=1)
-def all_crash_while_compacting(steer: Steering) -> None:
-    """Kill all nodes at a file call of the leader's compaction, and again during their start."""
-    nodes, cast = steer.cluster.nodes, steer.cast()
-    steer.partition(cast.far)
-    steer.wait_for_writes()
-    at_a_point(steer, cast.leader, "crash", lambda has_fired: steer.compact(2.2, has_fired))
-    steer.kill(*nodes)
-    steer.partition([*cast.shared, *cast.near[1:]][: len(cast.far)])  # They could hide what the leader has lost.
-    steer.start(*nodes)
-    steer.wait_at_most(steer.rng.random() * steer.election_s)
-    steer.restart(*nodes)
-    steer.wait_for_writes()
+def rejoin(cluster: Cluster, node: str, has_fired: Callable[[], bool]) -> None:
+    """Start a node that the majority needs, and wait until that serves or the trap has sprung."""
+    cluster.start(node, wait=False)
+    has_written = cluster.written(10)
+    cluster.wait_until(lambda: has_fired() or has_written(), "a bare majority serves")

@@ -1,46 +1,59 @@
 """Rounds in which a disk tears a write, stalls, fills up, fails, or damages a file."""
 
-from bench.checkers.liveness import liveness_deadline_s
-from bench.rounds.registry import fault_round
-from bench.rounds.steering import Steering
-from faults.kinds import Damage, DamagedFile, FailedFsync, FullDisk, PowerLoss, SlowDisk, Trigger
+from bench.api import (
+    Cluster,
+    Damage,
+    DamagedFile,
+    FailedFsync,
+    FullDisk,
+    PowerLoss,
+    RoundContext,
+    SlowDisk,
+    Trigger,
+    fault_round,
+)
 
 VICTIMS = {"victim": ["leader", "follower"]}
 MAX_LATENCY_MS = 600_000
 """The most that `SlowDisk` accepts."""
+SEVERAL_PAGES = 9000
+"""The bytes of a value that spans at least three pages, of which a power loss may keep some."""
+
+
+def choose_victim(context: RoundContext, victim: str) -> str:
+    return context.choose_leader() if victim == "leader" else context.divide().followers[0]
 
 
 @fault_round(needs=["power_loss", "file_calls"], sources="Apache Ratis's torn entry", weight=4)
-def torn_write(steer: Steering) -> None:
+def torn_write(cluster: Cluster, context: RoundContext) -> None:
     """Cut the power of two nodes, each while a write of several pages waits for its fsync."""
-    steer.load.stop_fast_clients()  # Their writes are too small to tear, and would spring the traps.
-    with steer.flooded(2, value_bytes=9000):
-        steer.wait_for_writes(8)
-        for node in steer.rng.sample(steer.cluster.nodes, 2):  # Not every power loss tears the write.
-            steer.begin(PowerLoss((node,), on=Trigger("sync")))
-        steer.wait_until(lambda: len(steer.cluster.injector.waiting()) < 2, "a node syncs", 3 * steer.election_s)
-        steer.observe("a node loses power at an fsync, under large writes")
-        steer.wait_at_most(steer.load.timeout_s, lambda: not steer.cluster.injector.waiting())
+    load = context.load
+    # The writes of the fast clients are too small to tear, and would fire the triggers.
+    with load.slowed(), load.flooded(2, value_bytes=SEVERAL_PAGES):
+        cluster.wait_for_writes(8)
+        for node in context.rng.sample(cluster.nodes, 2):  # Not every power loss tears the write.
+            cluster.begin(PowerLoss((node,), on=Trigger("sync")))
+        cluster.wait_until(lambda: len(cluster.armed()) < 2, "a node syncs", 3 * context.election_s)
+        context.observe("a node loses power at an fsync, under large writes")
+        cluster.wait(load.timeout_s, until=lambda: not cluster.armed())
 
 
-def harm_disk(steer: Steering, victim: str, fault: type[FullDisk | FailedFsync]) -> None:
-    """Write until the fault has hit a node. Then repair its disk, and let it lead if it is still running."""
-    node = steer.leader() if victim == "leader" else steer.cast().followers[0]
-    steer.begin(fault(node))
-    with steer.flooded(2, value_bytes=2000):
-        has_hit = steer.wait_at_most(
-            3, lambda: steer.cluster.injector.hits([node]) or not steer.cluster.is_running(node)
-        )
-    if steer.chance(0.5) or not has_hit:  # An election needs the disk too.
-        steer.partition(steer.cast(node).near)
-    steer.wait_at_most(2 * steer.election_s, steer.written(20))
-    steer.partition()
-    steer.start(node)
-    steer.wait_for_writes()
-    if steer.chance(0.5, "crash", "restart"):  # The next compaction would hide a gap in the log.
-        steer.restart(node)
-    steer.let_lead(node)
-    steer.observe("writes are acknowledged after a call of the node has failed")
+def harm_disk(cluster: Cluster, context: RoundContext, fault: FullDisk | FailedFsync) -> None:
+    """Write until the fault has hit its node. Then repair the disk, and let the node lead if it is still running."""
+    node = fault.node
+    cluster.begin(fault)
+    with context.load.flooded(2, value_bytes=2000):
+        has_hit = cluster.wait(3, until=lambda: cluster.has_hit(node) or not cluster.is_running(node))
+    if context.chance(0.5) or not has_hit:  # An election needs the disk too.
+        context.partition(context.divide(node).near)
+    cluster.wait(2 * context.election_s, until=cluster.written(20))
+    context.partition()
+    cluster.start(node, wait=False)
+    cluster.wait_for_writes()
+    if context.chance(0.5, "crash", "restart"):  # The next compaction would hide a gap in the log.
+        context.crash(node, restart=True)
+    context.let_lead(node)
+    context.observe("writes are acknowledged after a call of the node has failed")
 
 
 @fault_round(
@@ -49,58 +62,60 @@ def harm_disk(steer: Steering, victim: str, fault: type[FullDisk | FailedFsync])
     sources=lambda victim: "hashicorp/raft#612, go-dqlite#213" if victim == "follower" else "go-dqlite#213",
     weight=2,
 )
-def full_disk(steer: Steering, victim: str) -> None:
+def full_disk(cluster: Cluster, context: RoundContext, victim: str) -> None:
     """Fill a node's disk for a while, often during an election, and then make the majority depend on that node."""
-    harm_disk(steer, victim, FullDisk)
+    node = choose_victim(context, victim)
+    harm_disk(cluster, context, FullDisk(node))
 
 
 @fault_round(needs=["failed_fsync", "cut"], each=VICTIMS, sources="PostgreSQL's fsyncgate, ZOOKEEPER-2247")
-def failed_fsync(steer: Steering, victim: str) -> None:
+def failed_fsync(cluster: Cluster, context: RoundContext, victim: str) -> None:
     """Fail one fsync of a node, and then make the majority depend on that node."""
-    harm_disk(steer, victim, FailedFsync)
+    node = choose_victim(context, victim)
+    harm_disk(cluster, context, FailedFsync(node))
 
 
 @fault_round(needs=["slow_disk", "cut"], each=VICTIMS, sources="hashicorp/raft#503, etcd#13527, ZOOKEEPER-2201")
-def slow_disk(steer: Steering, victim: str) -> None:
+def slow_disk(cluster: Cluster, context: RoundContext, victim: str) -> None:
     """Stall a node's disk and leave its links, and then make the majority depend on that node."""
-    node = steer.leader() if victim == "leader" else steer.cast().followers[0]
-    with steer.cluster.inject(SlowDisk(node, round(2000 * steer.election_s))):
-        steer.wait_at_most(1.5 * steer.election_s)
-    steer.wait_for_writes()
-    if victim == "leader" and steer.leader() == node:
-        hang_disk(steer, node)
-    steer.let_lead(node)
-    steer.observe("writes are acknowledged after an fsync of the node has stalled")
+    node = choose_victim(context, victim)
+    two_elections_ms = round(2000 * context.election_s)
+    with cluster.inject(SlowDisk(node, two_elections_ms)):
+        cluster.wait(1.5 * context.election_s)
+    cluster.wait_for_writes()
+    if victim == "leader" and context.choose_leader() == node:
+        hang_disk(cluster, context, node)
+    context.let_lead(node)
+    context.observe("writes are acknowledged after an fsync of the node has stalled")
 
 
-def hang_disk(steer: Steering, node: str) -> None:
+def hang_disk(cluster: Cluster, context: RoundContext, node: str) -> None:
     """Hang the node's disk until the other nodes serve, or for long enough to prove an outage."""
-    settings = steer.cluster.plan.settings
-    proof_s = 1.2 * liveness_deadline_s(settings) + settings.client_timeout_s
+    proof_s = cluster.default_timeout_s * cluster.plan.settings.patience
     # One fsync outlasts both waits, because the writes between two fsyncs would end the outage.
-    latency_ms = min(round(1000 * (proof_s + 2 * steer.election_s)), MAX_LATENCY_MS)
-    with steer.cluster.inject(SlowDisk(node, latency_ms)):
-        steer.wait_at_most(steer.election_s)  # Some writes may pass before the node needs its disk.
-        others_serve = steer.wait_at_most(proof_s, steer.written(3, steer.others(node)))
-    if others_serve and steer.supports("crash"):  # Healing does not release an fsync that is waiting.
-        steer.kill(node)
-        steer.start(node)
-    steer.wait_for_writes()
+    latency_ms = min(round(1000 * (proof_s + 2 * context.election_s)), MAX_LATENCY_MS)
+    with cluster.inject(SlowDisk(node, latency_ms)):
+        cluster.wait(context.election_s)  # Some writes may pass before the node needs its disk.
+        others_serve = cluster.wait(proof_s, until=cluster.written(3, on=cluster.others(node)))
+    if others_serve and cluster.supports("crash"):  # Healing does not release an fsync that is waiting.
+        cluster.kill(node)
+        cluster.start(node, wait=False)
+    cluster.wait_for_writes()
 
 
 @fault_round(needs=["crash"], sources="etcd#13766")
-def kill_loop(steer: Steering) -> None:
+def kill_loop(cluster: Cluster, context: RoundContext) -> None:
     """Kill a follower again and again under full load, while it catches up on a slightly slow disk."""
-    node = steer.cast().followers[0]
-    if steer.supports("slow_disk"):
-        steer.begin(SlowDisk(node, 10))
+    node = context.divide().followers[0]
+    if cluster.supports("slow_disk"):
+        cluster.begin(SlowDisk(node, 10))
     for _ in range(3):
-        steer.kill(node)
-        steer.wait_for_writes(1)
-        with steer.flooded(8):
-            steer.cluster.restart(node)
-            steer.wait_at_most(steer.rng.uniform(0, 0.5))
-    steer.observe("the node misses acknowledged writes before each start")
+        cluster.kill(node)
+        cluster.wait_for_writes(1)
+        with context.load.flooded(8):
+            cluster.start(node)
+            cluster.wait(context.rng.uniform(0, 0.5))
+    context.observe("the node misses acknowledged writes before each start")
 
 
 @fault_round(
@@ -110,15 +125,17 @@ def kill_loop(steer: Steering) -> None:
     weight=0,
     place="last",
 )
-def damaged_file(steer: Steering, damage: Damage) -> None:
+def damaged_file(cluster: Cluster, context: RoundContext, damage: Damage) -> None:
     """Damage a file of one node, commit without it, and give it the chance to serve and to lead."""
-    steer.wait_for_writes(30)
-    steer.begin(DamagedFile(node := steer.rng.choice(steer.load.nodes), damage))
-    steer.wait_for_writes()
-    steer.cluster.restart(node)
-    steer.observe("writes are acknowledged without the damaged node, which then starts")
-    cast = steer.cast(node)
-    for away in (cast.far, cast.near) if steer.cluster.is_running(node) else ():
-        steer.partition(away)
-        steer.wait_at_most(3 * steer.election_s, steer.written(3, steer.others(*away)))
-    steer.read_back(node)
+    cluster.wait_for_writes(30)
+    node = context.rng.choice(context.load.nodes)
+    cluster.begin(DamagedFile(node, damage))
+    cluster.wait_for_writes()
+    cluster.start(node)
+    context.observe("writes are acknowledged without the damaged node, which then starts")
+    sides = context.divide(node)
+    if cluster.is_running(node):
+        for away in (sides.far, sides.near):
+            context.partition(away)
+            cluster.wait(3 * context.election_s, until=cluster.written(3, on=cluster.others(*away)))
+    context.load.read_on(node)

@@ -1,51 +1,72 @@
 """The round that overlaps faults at random, for the bugs that follow no known pattern."""
 
 import random
-from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from bench.cluster.nemesis import Nemesis
-from bench.core.case import Case
-from bench.core.schedule import Admin, AnyAction
-from bench.rounds.registry import fault_round
-from bench.rounds.steering import Steering
+from bench.api import (
+    ClockJump,
+    Cluster,
+    Cut,
+    FailedFsync,
+    Mode,
+    PacketLoss,
+    PowerLoss,
+    RoundContext,
+    Shutdown,
+    fault_round,
+)
+from bench.core.schedule import AnyAction, Clients
 from bench.scenarios.random_schedules import generate
-from faults.kinds import AnyFault, ClockJump, Cut, FailedFsync, Fault, PacketLoss, PowerLoss, Shutdown, Stop
-from faults.links import Mode
+from faults.kinds import AnyFault, Stop
 
-LENGTH_S, ELECTION_S = 6.0, 1.5
-"""The length of a schedule, and the failover time for which its patterns are written."""
+LENGTH_S = 6.0
+"""The length of a schedule: four elections, which is enough for its patterns to overlap."""
+ELECTION_S = 1.5
+"""The failover time for which the patterns are written."""
+LIVE_FAULTS = 3
+"""The faults that are drawn besides, of the kinds that the simulator's schedules lack."""
 
 
-@fault_round(needs=[], weight=4, nodes=2)
-def random_schedule(steer: Steering) -> None:
+@fault_round(weight=4, nodes=2)
+def random_schedule(cluster: Cluster, context: RoundContext) -> None:
     """Play one of the simulator's random schedules, at this system's pace and with the faults of real processes."""
-
-    def applies(action: AnyAction) -> bool:
-        needs = (*action.all_needs, *["restart"] * isinstance(action, Stop))
-        is_undone = isinstance(action, Fault | Admin) and not {"join", "leave"} & {*needs}
-        return is_undone and all(map(steer.supports, needs))
-
-    schedule = generate(steer.rng, len(steer.cluster.nodes), length_s=LENGTH_S)
-    drawn = (*schedule.faults, *_live_faults(steer.rng))
-    faults = tuple(_without_hold(action) for action in drawn if applies(action))
-    schedule = replace(schedule, faults=faults).stretched(steer.election_s / ELECTION_S)
-    has_written = steer.written(1)
-    Nemesis(steer.cluster, Case(schedule=schedule, seed=steer.round.seed)).play(start_nodes=False)
-    steer.observe("writes are acknowledged during a schedule with faults", bool(faults and has_written()))
+    schedule = generate(context.rng, len(cluster.nodes), length_s=LENGTH_S)
+    drawn = [*schedule.faults, *(draw_live_fault(context.rng) for _ in range(LIVE_FAULTS))]
+    actions = tuple(without_hold(action) for action in drawn if is_playable(cluster, action))
+    schedule = replace(schedule, faults=actions).stretched(context.election_s / ELECTION_S)
+    has_written = cluster.written(1)
+    context.play_schedule(schedule.faults, schedule.length_s)
+    context.observe("writes are acknowledged during a schedule with faults", bool(actions) and has_written())
 
 
-def _without_hold(action: AnyAction) -> AnyAction:
+def is_playable(cluster: Cluster, action: AnyAction) -> bool:
+    """Return whether the cluster supports the action, and has all its members for the next round afterwards."""
+    if isinstance(action, Clients) or {"join", "leave"}.intersection(action.all_needs):
+        return False
+    if isinstance(action, Stop) and not cluster.supports("restart"):
+        return False
+    return cluster.supports(*action.all_needs)
+
+
+def without_hold(action: AnyAction) -> AnyAction:
     """Turn a hold into a blackhole, whose bytes are late too. A long hold stalls nodes that rely on TCP's timers."""
     if isinstance(action, Cut) and action.mode is Mode.HOLD:
         return replace(action, mode=Mode.BLACKHOLE)
     return action
 
 
-def _live_faults(rng: random.Random) -> Iterator[AnyFault]:
-    for _ in range(3):
-        node, offset_s = rng.choice(("leader", "follower")), rng.choice((-3600, -2, 2, 3600))
-        faults: list[AnyFault] = [PowerLoss((node,)), FailedFsync(node), ClockJump(node, offset_s), Shutdown(node)]
-        faults += [Shutdown(node, upgrade=True), PacketLoss(sources=(node,), loss=rng.choice((0.3, 0.7, 1.0)))]
-        yield replace(rng.choice(faults), at_s=rng.uniform(0, 0.6) * LENGTH_S, for_s=rng.uniform(0.1, 0.35) * LENGTH_S)
+def draw_live_fault(rng: random.Random) -> AnyFault:
+    node = rng.choice(("leader", "follower"))
+    offset_s = rng.choice((-3600, -2, 2, 3600))
+    loss = rng.choice((0.3, 0.7, 1.0))
+    faults: list[AnyFault] = [
+        PowerLoss((node,)),
+        FailedFsync(node),
+        ClockJump(node, offset_s),
+        Shutdown(node),
+        Shutdown(node, upgrade=True),
+        PacketLoss(sources=(node,), loss=loss),
+    ]
+    fault = rng.choice(faults)
+    return replace(fault, at_s=rng.uniform(0, 0.6) * LENGTH_S, for_s=rng.uniform(0.1, 0.35) * LENGTH_S)

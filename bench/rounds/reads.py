@@ -3,13 +3,8 @@
 import contextlib
 from collections.abc import Collection
 
-from bench.rounds.observations import (
-    reads_on,
-)
-from bench.rounds.registry import fault_round
-from bench.rounds.steering import Steering
-from faults.kinds import Bandwidth, ClockJump, Delay, Pause, SlowDisk
-from faults.links import Mode, peer_links
+from bench.api import Bandwidth, ClockJump, Cluster, Delay, Mode, Pause, RoundContext, SlowDisk, fault_round, peer_links
+from bench.rounds.observations import reads_on, status_of
 
 
 @fault_round(
@@ -18,113 +13,141 @@ from faults.links import Mode, peer_links
     sources="consul#54, sofa-jraft#25, nebula#5352, ZOOKEEPER-1675",
     weight=lambda fault: 8 if fault == "cut" else 3,
 )
-def old_leader_reads(steer: Steering, fault: str) -> None:
+def old_leader_reads(cluster: Cluster, context: RoundContext, fault: str) -> None:
     """Cut the leader off, write under its successor, and read on the old one at once."""
-    old = steer.leader()
-    # A leader must confirm its office again, even at the same commit index.
-    with steer.load.only_reading() if steer.chance(0.5) else contextlib.nullcontext():
-        steer.wait_at_most(min(steer.load.timeout_s, 0.3))
-        steer.read_back(old)  # Some clients cannot connect to a node without a majority.
-        if steer.chance(0.25, "clock_jump"):
-            steer.begin(ClockJump(old, -30))
-        steer.mode = Mode.BLACKHOLE  # A refused connection would warn the leader.
-        steer.partition([old])
+    old = context.choose_leader()
+    others = cluster.others(old)
+    with contextlib.ExitStack() as without_writes:
+        if context.chance(0.5):  # A leader must confirm its office again, even at the same commit index.
+            without_writes.enter_context(context.load.only_reading())
+        cluster.wait(min(context.load.timeout_s, 0.3))
+        context.load.read_on(old)  # Some clients cannot connect to a node without a majority.
+        if context.chance(0.25, "clock_jump"):
+            cluster.begin(ClockJump(old, -30))
+        context.mode = Mode.BLACKHOLE  # A refused connection would warn the leader.
+        context.partition(old)
     if fault == "pause":
-        steer.begin(Pause(old))
-    elif steer.chance(0.3, "crash", "restart"):  # Restarted followers may vote before the lease is over.
-        steer.restart(*steer.others(old))
-    steer.wait_for_writes(2, steer.others(old))
-    replaced_s = steer.cluster.now_s
-    steer.start(old)
-    steer.read_back(old)
-    steer.observe("the old leader gets a read after a write of its successor", bool(reads_on(steer, [old], replaced_s)))
+        cluster.begin(Pause(old))
+    elif context.chance(0.3, "crash", "restart"):  # Restarted followers may vote before the lease is over.
+        context.crash(others, restart=True)
+    cluster.wait_for_writes(2, on=others)
+    read_on_replaced_leader(cluster, context, old)
 
 
 @fault_round(needs=["delay", "pause", "leader"], sources="etcd#20418")
-def late_heartbeats(steer: Steering) -> None:
+def late_heartbeats(cluster: Cluster, context: RoundContext) -> None:
     """Pause the leader while its followers' responses are on their way, replace it, and read on it as they arrive."""
-    others, delay_s = steer.others(old := steer.leader()), 2.5 * steer.election_s
-    steer.begin(Delay(sources=tuple(others), targets=(old,), both_ways=False, latency_ms=round(1000 * delay_s)))
-    arrival_s = steer.cluster.now_s + delay_s
-    steer.wait_at_most(steer.election_s / 5)
-    steer.begin(Pause(old))
-    steer.wait_for_writes(1, others)
-    steer.observe("the successor writes before the late responses arrive", steer.cluster.now_s < arrival_s)
-    steer.wait_at_most(arrival_s - 0.05 - steer.cluster.now_s)
-    replaced_s = steer.cluster.now_s
-    steer.start(old)
-    steer.read_back(old)
-    steer.observe("the old leader gets a read after a write of its successor", bool(reads_on(steer, [old], replaced_s)))
+    old = context.choose_leader()
+    others = cluster.others(old)
+    delay_s = 2.5 * context.election_s
+    cluster.begin(Delay(sources=tuple(others), targets=(old,), both_ways=False, latency_ms=round(1000 * delay_s)))
+    arrival_s = cluster.now_s + delay_s
+    cluster.wait(context.election_s / 5)
+    cluster.begin(Pause(old))
+    cluster.wait_for_writes(1, on=others)
+    context.observe("the successor writes before the late responses arrive", cluster.now_s < arrival_s)
+    cluster.wait(arrival_s - 0.05 - cluster.now_s)  # The read must be waiting when they arrive.
+    read_on_replaced_leader(cluster, context, old)
+
+
+def read_on_replaced_leader(cluster: Cluster, context: RoundContext, old: str) -> None:
+    replaced_s = cluster.now_s
+    cluster.start(old, wait=False)
+    context.load.read_on(old)
+    reads = reads_on(cluster, [old], replaced_s)
+    context.observe("the old leader gets a read after a write of its successor", bool(reads))
 
 
 @fault_round(needs=["delay", "cut"], sources="etcd#7331, redisraft#22", weight=2)
-def new_leader_reads(steer: Steering) -> None:
+def new_leader_reads(cluster: Cluster, context: RoundContext) -> None:
     """Lose the leader at an acknowledgement, and read while its successor needs long for its first commit."""
-    old = steer.leader()
-    steer.begin(Delay(links=tuple(sorted(peer_links(steer.cluster.nodes))), latency_ms=50))
-    steer.wait_for_writes()
-    steer.partition([old])
-    cut_s = steer.cluster.now_s
-    steer.wait_for_writes(on=steer.others(old))
-    _observe_early_reads(steer, steer.others(old), cut_s)
+    old = context.choose_leader()
+    others = cluster.others(old)
+    delay_all_links(cluster, latency_ms=50)
+    cluster.wait_for_writes()
+    context.partition(old)
+    cut_s = cluster.now_s
+    cluster.wait_for_writes(on=others)
+    observe_early_reads(cluster, context, others, cut_s)
 
 
 @fault_round(needs=["crash"], sources="redisraft#18, bitcask#82, scylladb#15243", nodes=1)
-def full_restart(steer: Steering) -> None:
+def full_restart(cluster: Cluster, context: RoundContext) -> None:
     """Kill all nodes at an acknowledgement, and read from the first moment of their return, often over slow links."""
-    steer.wait_for_writes()
-    steer.kill(*steer.cluster.nodes)
-    if (links := peer_links(steer.cluster.nodes)) and steer.chance(0.7, "delay"):
-        steer.begin(Delay(links=tuple(sorted(links)), latency_ms=40))
-    started_s = steer.cluster.now_s
-    steer.start(*steer.cluster.nodes)
-    steer.wait_for_writes()
-    _observe_early_reads(steer, steer.cluster.nodes, started_s)
+    cluster.wait_for_writes()
+    cluster.kill(cluster.nodes)
+    if len(cluster.nodes) > 1 and context.chance(0.7, "delay"):
+        delay_all_links(cluster, latency_ms=40)
+    started_s = cluster.now_s
+    cluster.start(cluster.nodes, wait=False)
+    cluster.wait_for_writes()
+    observe_early_reads(cluster, context, cluster.nodes, started_s)
+
+
+def delay_all_links(cluster: Cluster, latency_ms: int) -> None:
+    links = tuple(sorted(peer_links(cluster.nodes)))
+    cluster.begin(Delay(links=links, latency_ms=latency_ms))
+
+
+def observe_early_reads(cluster: Cluster, context: RoundContext, nodes: Collection[str], since_s: float) -> None:
+    """Observe a read on nodes that have acknowledged a write since then, but had not yet when it was sent."""
+    writes = [write for write in cluster.history.writes if write.invoked_s >= since_s and write.node in nodes]
+    first_write_s = min(write.completed_s for write in writes)
+    is_early = any(read.invoked_s < first_write_s for read in reads_on(cluster, nodes, since_s))
+    context.observe("a read comes before the new leader's first write", is_early)
 
 
 @fault_round(needs=lambda slow: ["cut", slow], each={"slow": ["slow_disk", "bandwidth"]})
-def lagging_follower(steer: Steering, slow: str) -> None:
+def lagging_follower(cluster: Cluster, context: RoundContext, slow: str) -> None:
     """Let a follower catch up over a slow disk or link, while clients ask it for the newest write."""
-    node = steer.cast().followers[0]
-    steer.partition([node])
-    steer.wait_for_writes(20)
-    steer.begin(SlowDisk(node, 100) if slow == "slow_disk" else Bandwidth(targets=(node,), rate_kib_s=32))
-    healed_s = steer.cluster.now_s
-    steer.partition()
-    steer.wait_for_writes(40)
-    steer.observe("a follower that has missed writes gets reads", bool(reads_on(steer, [node], healed_s)))
+    node = context.divide().followers[0]
+    context.partition(node)
+    cluster.wait_for_writes(20)
+    if slow == "slow_disk":
+        cluster.begin(SlowDisk(node, latency_ms=100))
+    else:
+        cluster.begin(Bandwidth(targets=(node,), rate_kib_s=32))
+    healed_s = cluster.now_s
+    context.partition()
+    cluster.wait_for_writes(40)
+    context.observe("a follower that has missed writes gets reads", bool(reads_on(cluster, [node], healed_s)))
 
 
 @fault_round(needs=["cut", "leader"], sources="Vault's deposed node", place="first", weight=3)
-def leaders_take_turns(steer: Steering) -> None:
+def leaders_take_turns(cluster: Cluster, context: RoundContext) -> None:
     """Depose one leader after the other without a restart, and read on each when it has returned."""
     for _ in range(3):
-        steer.partition([old := steer.leader()])
-        steer.fail_over(old)
-        steer.partition()
-        steer.wait_until_back(old)
-        steer.read_back(old)
-        steer.observe("each leader is replaced, and returns")
+        old = context.choose_leader()
+        context.partition(old)
+        context.wait_for_failover(old)
+        context.partition()
+        wait_until_back(cluster, context, old)
+        context.load.read_on(old)
+        context.observe("each leader is replaced, and returns")
+
+
+def wait_until_back(cluster: Cluster, context: RoundContext, node: str) -> None:
+    """Wait until a node that was cut off serves, or names a leader if only leaders serve."""
+    if context.load.all_serve:
+        cluster.wait_for_writes(1, on=node)
+        return
+    cluster.wait_until(lambda: status_of(cluster, node).leader, f"{node} is back")
+    cluster.wait(context.election_s / 2, until=cluster.written(10))  # It names its leader before it has caught up.
 
 
 @fault_round(needs=["clock_jump", "cut"], sources="redis#6416, Dragonboat's silent node", weight=2)
-def clock_jumps(steer: Steering) -> None:
+def clock_jumps(cluster: Cluster, context: RoundContext) -> None:
     """Move a node's wall clock, cut the node off, set the clock right, and make the majority depend on that node."""
-    node = steer.rng.choice((steer.leader(), *steer.load.nodes))
-    steer.mode = Mode.REFUSE  # Errors start timers for retries, which may use the wrong clock.
-    with steer.cluster.inject(ClockJump(node, steer.rng.choice((1, 1, 1, -1)) * steer.rng.choice((120, 3600, 10**7)))):
-        has_written = steer.written(1)
-        steer.wait_at_most(steer.election_s, steer.written(20))
-        steer.observe("a write is acknowledged while the clock is wrong", has_written())
-        steer.partition([node])
-        steer.wait_at_most(2 * steer.election_s)
-    steer.partition()
-    steer.wait_for_writes()
-    steer.let_lead(node)
-
-
-def _observe_early_reads(steer: Steering, nodes: Collection[str], since_s: float) -> None:
-    """Observe a read on nodes that have acknowledged a write since then, but had not yet when it was sent."""
-    first_s = min(op.completed_s for op in steer.load.writes if op.invoked_s >= since_s and op.node in nodes)
-    early = [op for op in reads_on(steer, nodes, since_s) if op.invoked_s < first_s]
-    steer.observe("a read comes before the new leader's first write", bool(early))
+    node = context.rng.choice((context.choose_leader(), *context.load.nodes))
+    direction = context.rng.choice((1, 1, 1, -1))
+    distance_s = context.rng.choice((120, 3600, 10**7))
+    context.mode = Mode.REFUSE  # Errors start timers for retries, which may use the wrong clock.
+    with cluster.inject(ClockJump(node, direction * distance_s)):
+        has_written = cluster.written(1)
+        cluster.wait(context.election_s, until=cluster.written(20))
+        context.observe("a write is acknowledged while the clock is wrong", has_written())
+        context.partition(node)
+        cluster.wait(2 * context.election_s)
+    context.partition()
+    cluster.wait_for_writes()
+    context.let_lead(node)

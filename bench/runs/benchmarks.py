@@ -60,7 +60,7 @@ def failover(cluster: LiveCluster, fault: Fault) -> Samples:
 
 def election(cluster: LiveCluster, fault: Fault) -> Samples:
     """Yield the time from the first pre-vote or candidacy to the new leader's first commit, if there are traces."""
-    if cluster.why_unsupported("traces") is not None:
+    if cluster.backend.why_unsupported("traces") is not None:
         return
     with cluster:
         while True:

@@ -18,7 +18,7 @@ def play(cluster: SimulatedCluster, case: Case, visibility: Visibility) -> tuple
     workload = WORKLOADS[case.workload]
     raised: list[Finding] = []
     try:
-        with preserving_interrupt(), cluster.opened():
+        with preserving_interrupt(), cluster.backend.opened():
             Nemesis(cluster, case).play()
             Recovery(backend, cluster.injector, workload).run()
             backend.check_clients()

@@ -25,6 +25,8 @@ from bench.checkers.fault_coverage import coverage_of
 from bench.cluster import Cluster
 from bench.cluster.nemesis import Nemesis
 from bench.cluster.recovery import Recovery
+from bench.cluster.round_runner import Budget, NeverServedError, RoundRunner
+from bench.cluster.scenario import LIMIT_S, Scenario
 from bench.core import event_listing
 from bench.core.case import Case, Settings
 from bench.core.coverage import Coverage
@@ -39,14 +41,12 @@ from bench.core.verdict import Check, Finding, Fingerprint, Verdict, Visibility,
 from bench.core.workload import Workload
 from bench.live.backend import LiveCluster
 from bench.rounds import Round
-from bench.rounds.runner import Budget, NeverServedError, RoundRunner
 from bench.runs import checking, store
 from bench.runs.checking import OUTCOME
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.scenario_files import check_unsupported, known_rounds
 from bench.runs.store import Findings, Recording, StoredRun
 from bench.scenarios import SCENARIOS
-from bench.scenarios.registry import LIMIT_S, Scenario
 from bench.simulated.backend import SimulatedCluster, observer_for
 from bench.systems import BUILT_IN, find_system
 from bench.systems.protocol import System
@@ -322,7 +322,7 @@ def _play_rounds(
         return first_violation(checking.check_all(between_rounds, evidence, checking.run_unguarded))
 
     runner = RoundRunner(cluster, find_workload(case.workload, cluster.backend), case.load)
-    bodies = {name: known_round.steer for name, known_round in known.items()}
+    bodies = {name: known_round.function for name, known_round in known.items()}
     runner.play_case(case, bodies, find_violation, budget)
 
 
@@ -372,8 +372,10 @@ def conclude(
     digest = _collect(cluster, recording)
     evidence = recording.evidence()
 
-    # The waits and assertions of a case only lead the cluster into a state. They test no property.
-    if outcome.verdict is Verdict.FAILED and recording.manifest.kind is RunKind.CASE:
+    # The waits of a case only lead the cluster into a state. Only the user's own rounds can assert a property.
+    manifest = recording.manifest
+    is_users_assertion = manifest.file is not None and outcome.rule != FAILED_WAIT
+    if outcome.verdict is Verdict.FAILED and manifest.kind is RunKind.CASE and not is_users_assertion:
         outcome = replace(outcome, verdict=Verdict.UNKNOWN, reason=f"did not reach its state: {outcome.reason}")
     checked = checking.check_all(scenario.checks, evidence)
     if outcome.verdict is Verdict.SKIPPED and not first_violation(checked):
@@ -414,7 +416,7 @@ def _start_play_stop(
     try:
         with ExitStack() as stop_limit, ExitStack() as running:
             with time_limit(limit_s):
-                running.enter_context(cluster if scenario.starts_nodes else cluster.opened())
+                running.enter_context(cluster if scenario.starts_nodes else cluster.backend.opened())
             # This callback starts the time limit just before the cluster stops; `stop_limit` cancels it afterwards.
             running.callback(lambda: stop_limit.enter_context(time_limit(limit_s)))
             outcome = play(scenario, cluster)
@@ -517,7 +519,7 @@ def _store(recording: Recording, findings: Findings, digest: str | None = None) 
 
 def unmet_needs(cluster: Cluster, needs: Iterable[str]) -> dict[str, str]:
     """Return each capability among `needs` that the cluster lacks, with the reason."""
-    reasons = {need: cluster.why_unsupported(need) for need in needs}
+    reasons = {need: cluster.backend.why_unsupported(need) for need in needs}
     return {need: reason for need, reason in reasons.items() if reason is not None}
 
 

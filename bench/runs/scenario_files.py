@@ -5,11 +5,11 @@ from dataclasses import replace
 from pathlib import Path
 
 from bench import PROGRAM
+from bench.cluster.scenario import Scenario, find, gather
 from bench.core.capabilities import CAPABILITIES
 from bench.core.user_code.loading import execute_file
 from bench.rounds import ROUNDS, Round
 from bench.scenarios import SCENARIOS
-from bench.scenarios.registry import Scenario, find, gather
 from bench.systems.protocol import System
 from bench.workloads import FUNCTIONS
 from faults.errors import UserError
@@ -57,7 +57,7 @@ def known_rounds(file: Path | None) -> dict[str, Round]:
         return dict(ROUNDS)
     own = {name: scenario for name, scenario in load(file).items() if isinstance(scenario, Round)}
     if not own:
-        raise UserError(f"{file} has no round; decorate a function with @fault_round from bench.rounds")
+        raise UserError(f"{file} has no round; decorate a function with @fault_round from bench.api")
     return ROUNDS | own
 
 

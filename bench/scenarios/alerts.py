@@ -1,8 +1,8 @@
 """An end-to-end test of one alert on a real Prometheus. The tests check all rules with promtool."""
 
+from bench.api import scenario
 from bench.cluster import Cluster
-from bench.scenarios.registry import KEYS, scenario
-from bench.scenarios.steps import followers, write
+from bench.scenarios.steps import KEYS, write
 
 SPEEDUP = 20
 """Divisor for Prometheus durations: 30 s become 1.5 s, and scrapes run every 0.75 s."""
@@ -13,7 +13,7 @@ ALERT_TIMEOUT_S = 60.0
 def alert_no_leader(cluster: Cluster) -> None:
     """KonsulNoLeader fires while a majority is down and resolves once a leader is elected."""
     monitor = cluster.monitor(SPEEDUP)
-    victims = followers(cluster, write(cluster, "before"))
+    victims = cluster.followers(write(cluster, "before"))
     for node in victims:
         cluster.kill(node)
     cluster.wait_until(lambda: monitor.fires("KonsulNoLeader"), "the alert fires", ALERT_TIMEOUT_S)

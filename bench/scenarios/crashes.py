@@ -2,37 +2,30 @@
 
 import itertools
 from contextlib import suppress
-from functools import partial
 
+from bench.api import scenario
 from bench.cluster import Cluster
-from bench.core.errors import DidNotStartError
+from bench.core.errors import DidNotStartError, WaitTimeoutError
 from bench.core.operations import Access
 from bench.core.workload import OpGenerator
-from bench.scenarios.registry import KEYS, WRITES, scenario
-from bench.scenarios.steps import (
-    followers,
-    inject_until_exit,
-    restart_and_catch_up,
-    single_write,
-    verified_writes,
-    write_more,
-    write_then_restart,
-)
+from bench.scenarios.steps import KEYS, MANY, WRITES, single_write, wait_until_caught_up, write_then_restart
 from bench.workloads.key_value.requests import Put
-from faults.kinds import NoMemory
+from faults.kinds import FailedFsync, FullDisk, NoMemory
 
 LARGE_VALUE = "x" * 10_000
+EXIT_S = 3.0
+"""The time for a node to exit after a call has failed. Every write meanwhile lengthens the final reads."""
 
 
 @scenario(nodes=3, needs=["leader", "workload"])
 def kill_leader(cluster: Cluster) -> None:
     """After kill -9 of the leader, another takes over, no acknowledged write is lost, and the old one catches up."""
     old = cluster.wait_for_leader()
-    with verified_writes(cluster) as load:
-        write_more(cluster, load)
+    with cluster.run_clients():
+        cluster.wait_for_writes(MANY)
         cluster.kill(old)
         cluster.wait_for_leader(other_than=old)
-        write_more(cluster, load)
+        cluster.wait_for_writes(MANY)
         cluster.restart(old)
         cluster.wait_until(lambda: cluster.status(old) is not None, f"{old} responds again")
 
@@ -49,71 +42,91 @@ def _assert_no_write_succeeds(cluster: Cluster) -> None:
 @scenario(nodes=3, needs=[*WRITES, "identical_nodes", "strong_consistency"])
 def restart_followers(cluster: Cluster) -> None:
     """With all followers down, no write is acknowledged, and earlier writes survive."""
-    with verified_writes(cluster) as load:
-        write_more(cluster, load)
-        for node in followers(cluster, cluster.wait_for_leader()):
-            cluster.kill(node)
-        if cluster.why_unsupported("lease") is None:
+    with cluster.run_clients():
+        cluster.wait_for_writes(MANY)
+        followers = cluster.followers(cluster.wait_for_leader())
+        cluster.kill(followers)
+        if cluster.supports("lease"):
             cluster.wait_until(lambda: cluster.leader() is None, "no node leads without a majority")
         _assert_no_write_succeeds(cluster)
-        cluster.restart_killed()
-        write_more(cluster, load)
+        cluster.start(followers)
+        cluster.wait_for_writes(MANY)
 
 
 @scenario(nodes=5, needs=[*WRITES, "identical_nodes", "strong_consistency"])
 def cascading_failures(cluster: Cluster) -> None:
     """When successive leaders are killed, the cluster accepts writes only while a majority is up."""
     killed: list[str] = []
-    with verified_writes(cluster) as load:
+    with cluster.run_clients():
         while 2 * (len(killed) + 1) < len(cluster.nodes):
-            write_more(cluster, load)
+            cluster.wait_for_writes(MANY)
             killed.append(cluster.kill(cluster.wait_for_leader()))
-        write_more(cluster, load)
+        cluster.wait_for_writes(MANY)
         last = cluster.kill(cluster.wait_for_leader())
         _assert_no_write_succeeds(cluster)
         cluster.restart(last)
-        write_more(cluster, load)
+        cluster.wait_for_writes(MANY)
         for node in killed:
-            restart_and_catch_up(cluster, node)
+            cluster.restart(node)
+            wait_until_caught_up(cluster, node)
 
 
 @scenario(nodes=3, needs=[*WRITES, "older_disk"])
 def older_disk(cluster: Cluster) -> None:
     """A follower restarted from an older copy of its disk catches up."""
-    with verified_writes(cluster) as load:
-        write_more(cluster, load)
-        victim = cluster.kill(followers(cluster, cluster.wait_for_leader())[0])
-        cluster.copy_disk(victim)
-        write_then_restart(cluster, load, victim)
-        write_more(cluster, load)
+    with cluster.run_clients():
+        cluster.wait_for_writes(MANY)
+        victim = cluster.followers(cluster.wait_for_leader())[0]
         cluster.kill(victim)
-        write_more(cluster, load)  # The other nodes then have every write.
+        cluster.copy_disk(victim)
+        write_then_restart(cluster, victim)
+        cluster.wait_for_writes(MANY)
+        cluster.kill(victim)
+        cluster.wait_for_writes(MANY)  # The other nodes then have every write.
         cluster.restart(victim, older=True)
-        cluster.wait_until(partial(cluster.caught_up, victim), f"{victim} has caught up")
+        wait_until_caught_up(cluster, victim)
 
 
 @scenario(nodes=3, needs=[*WRITES, "lost_files", "snapshot"])
 def lost_log(cluster: Cluster) -> None:
     """A node that kept its snapshots but lost its log and vote refuses to start. The others continue."""
-    with cluster.run_clients() as load:
-        write_more(cluster, load)
-        victim = followers(cluster, cluster.wait_for_leader())[0]
+    with cluster.run_clients():
+        cluster.wait_for_writes(MANY)
+        victim = cluster.followers(cluster.wait_for_leader())[0]
         cluster.client(victim).snapshot()
         with suppress(DidNotStartError):
             cluster.restart(victim, without="log")
             raise AssertionError(f"{victim} has started without its log")
-        write_more(cluster, load)
+        cluster.wait_for_writes(MANY)
     cluster.restart(victim, wipe=True)
 
 
 @scenario(nodes=3, each={"role": ["leader", "follower"]}, needs=[*KEYS, "memory_limit"])
 def memory_pressure(cluster: Cluster, role: str) -> None:
     """A node that runs out of memory loses no acknowledged write, and the others continue when it exits."""
-    with verified_writes(cluster) as load, cluster.run_clients([large_values(client) for client in range(2)]):
-        write_more(cluster, load)
+    with cluster.run_clients(), cluster.run_clients([large_values(client) for client in range(2)]):
+        cluster.wait_for_writes(MANY)
         leader = cluster.wait_for_leader()
-        victim = inject_until_exit(cluster, NoMemory(leader if role == "leader" else followers(cluster, leader)[0]))
-        write_then_restart(cluster, load, victim)
+        victim = leader if role == "leader" else cluster.followers(leader)[0]
+        inject_until_exit(cluster, NoMemory(victim))
+        write_then_restart(cluster, victim)
+
+
+def inject_until_exit(cluster: Cluster, fault: FullDisk | FailedFsync | NoMemory) -> str:
+    """Begin a fault that lasts until its node's restart, wait for the node to exit, and return its name.
+
+    A node that keeps running is killed. That is no violation: a correct node may serve reads and reject writes.
+    """
+    node = str(*cluster.begin(fault))
+    what = f"{node} stops because it is {fault.state}"
+    exit_s = None if isinstance(fault, NoMemory) else EXIT_S  # Memory runs out only slowly.
+    try:
+        cluster.wait_until(lambda: not cluster.is_running(node) or cluster.has_hit(node), what)
+        cluster.wait_until(lambda: not cluster.is_running(node), what, exit_s)
+    except WaitTimeoutError:
+        cluster.annotate(f"{node} kept running although it was {fault.state}, and was killed")
+        cluster.kill(node)
+    return node
 
 
 def large_values(client: int) -> OpGenerator:

@@ -2,11 +2,11 @@
 
 import itertools
 
+from bench.api import scenario
 from bench.checkers import no_disruptive_elections
 from bench.cluster import Cluster
 from bench.core.operations import Outcome
-from bench.scenarios.registry import KEYS, WRITES, scenario
-from bench.scenarios.steps import transfer_leadership, write
+from bench.scenarios.steps import KEYS, WRITES, write
 
 
 @scenario(nodes=3, needs=WRITES)
@@ -38,7 +38,7 @@ def minority_never_elects(cluster: Cluster) -> None:
 def redirected_clients(cluster: Cluster) -> None:
     """Every node redirects clients to the current leader, without loops, across leader changes."""
     for leader in cluster.nodes:
-        transfer_leadership(cluster, leader)
+        cluster.transfer_leadership(leader)
         for node in cluster.nodes:
             put_via(cluster, node, f"{leader}-{node}")
     redirects = {(op.node, op.response.redirect_to) for op in cluster.history if op.response.redirect_to}

@@ -1,22 +1,11 @@
 """Scenarios for membership changes and leadership transfer."""
 
+from bench.api import scenario
 from bench.checkers import leadership_transfer_is_prompt, no_disruptive_elections
 from bench.cluster import Cluster
 from bench.core.operations import Join, Leave
 from bench.core.workload import OpGenerator
-from bench.scenarios.registry import KEYS, WRITES, scenario
-from bench.scenarios.steps import (
-    add_member,
-    followers,
-    members,
-    read_back,
-    remove_member,
-    transfer_leadership,
-    verified_writes,
-    write,
-    write_more,
-    write_then_restart,
-)
+from bench.scenarios.steps import KEYS, MANY, WRITES, write, write_then_restart
 
 CHURN_CHANGES = 100
 
@@ -25,20 +14,20 @@ CHURN_CHANGES = 100
 def join_and_leave(cluster: Cluster) -> None:
     """A node joins, catches up and leaves again under load."""
     write(cluster, "before")
-    (newcomer,) = (node for node in cluster.nodes if node not in members(cluster))
-    with cluster.run_clients() as load:
-        write_more(cluster, load)
-        add_member(cluster, newcomer)
-        write_more(cluster, load)
+    (newcomer,) = (node for node in cluster.nodes if node not in cluster.members())
+    with cluster.run_clients():
+        cluster.wait_for_writes(MANY)
+        cluster.add_member(newcomer)
+        cluster.wait_for_writes(MANY)
     cluster.wait_until_converged()
-    assert newcomer in members(cluster), f"{newcomer} has joined, but is not a member"
-    read_back(cluster)
-    with cluster.run_clients() as load:
-        write_more(cluster, load)
-        remove_member(cluster, newcomer)
-        write_more(cluster, load)
+    assert newcomer in cluster.members(), f"{newcomer} has joined, but is not a member"
+    cluster.read_back()
+    with cluster.run_clients():
+        cluster.wait_for_writes(MANY)
+        cluster.remove_member(newcomer)
+        cluster.wait_for_writes(MANY)
     cluster.wait_until_converged()
-    assert newcomer not in members(cluster), f"{newcomer} has left, but is still a member"
+    assert newcomer not in cluster.members(), f"{newcomer} has left, but is still a member"
 
 
 @scenario(nodes=4, checks=[no_disruptive_elections], needs=[*KEYS, "candidates", "identical_nodes", "leave"])
@@ -46,12 +35,12 @@ def removed_node(cluster: Cluster) -> None:
     """A node that was removed while partitioned does not disrupt the cluster when it returns (thesis 4.2.3)."""
     leader = write(cluster, "before")
     cluster.wait_until_converged()
-    removed, *remaining = followers(cluster, leader)
+    removed, *remaining = cluster.followers(leader)
     with cluster.network.isolated(removed):
-        remove_member(cluster, removed)
+        cluster.remove_member(removed)
         cluster.wait_until(lambda: cluster.role(removed) == "Candidate", f"{removed} stands for election")
-    with cluster.run_clients(nodes=[leader, *remaining]) as load:
-        write_more(cluster, load, 300)
+    with cluster.run_clients(nodes=[leader, *remaining]):
+        cluster.wait_for_writes(300)
     # The removed node may forward this write. If it acknowledges it on its own, the final read detects the loss.
     cluster.client(removed).put("outside", "kept")
 
@@ -59,17 +48,17 @@ def removed_node(cluster: Cluster) -> None:
 @scenario(nodes=3, needs=[*WRITES, "join", "leave"])
 def leader_leaves(cluster: Cluster) -> None:
     """A removed leader hands over once its removal is committed, and can rejoin (thesis 4.2.2)."""
-    with cluster.run_clients() as load:
-        write_more(cluster, load)
+    with cluster.run_clients():
+        cluster.wait_for_writes(MANY)
         old = cluster.wait_for_leader()
-        remove_member(cluster, old)
+        cluster.remove_member(old)
         new = cluster.wait_for_leader(other_than=old)
-        assert old not in members(cluster), f"{old} has left, but is still a member"
-        write_more(cluster, load)
-        add_member(cluster, old)
-        write_more(cluster, load)
+        assert old not in cluster.members(), f"{old} has left, but is still a member"
+        cluster.wait_for_writes(MANY)
+        cluster.add_member(old)
+        cluster.wait_for_writes(MANY)
     cluster.wait_until_converged()
-    assert {old, new} < set(members(cluster)), f"a member is missing after {old} has joined again"
+    assert {old, new} < set(cluster.members()), f"a member is missing after {old} has joined again"
 
 
 def joins_and_leaves(node: str) -> OpGenerator:
@@ -82,34 +71,36 @@ def joins_and_leaves(node: str) -> OpGenerator:
 def membership_churn(cluster: Cluster) -> None:
     """After 100 joins and leaves under load, two at a time, nodes agree on the membership and no write is lost."""
     cluster.wait_for_leader()
-    initial_members = members(cluster)
+    initial_members = cluster.members()
     spare = [node for node in cluster.nodes if node not in initial_members]
     # Clients must use all nodes: a new member may become leader, and the others would redirect to it forever.
     with cluster.run_clients(), cluster.run_clients(list(map(joins_and_leaves, spare))) as changes:
-        write_more(cluster, changes, CHURN_CHANGES)
+        cluster.wait_until(lambda: changes.acknowledged() >= CHURN_CHANGES, f"{CHURN_CHANGES} joins and leaves succeed")
     for node in spare:
-        add_member(cluster, node)
+        cluster.add_member(node)
     cluster.wait_until_converged()
-    cluster.wait_until(
-        lambda: all(status and {*status.members} == {*cluster.nodes} for status in cluster.statuses().values()),
-        "every node lists all nodes as members",
-    )
+
+    def lists_all(node: str) -> bool:
+        status = cluster.status(node)
+        return status is not None and set(status.members) == set(cluster.nodes)
+
+    cluster.wait_until(lambda: all(map(lists_all, cluster.nodes)), "every node lists all nodes as members")
 
 
 @scenario(nodes=3, checks=[leadership_transfer_is_prompt], needs=[*WRITES, "identical_nodes", "transfer"])
 def leadership_transfer(cluster: Cluster) -> None:
     """Leadership transfers to each node in turn under load, without an election timeout (thesis 3.10)."""
-    with verified_writes(cluster) as load:
+    with cluster.run_clients():
         for node in (*cluster.nodes, *cluster.nodes):
-            transfer_leadership(cluster, node)
-            write_more(cluster, load)
+            cluster.transfer_leadership(node)
+            cluster.wait_for_writes(MANY)
 
 
 @scenario(nodes=3, checks=[leadership_transfer_is_prompt], needs=["leader", "workload"])
 def graceful_rolling_restart(cluster: Cluster) -> None:
     """In a graceful rolling restart, the leader hands over before it exits, avoiding an election timeout."""
-    with verified_writes(cluster) as load:
+    with cluster.run_clients():
         for node in cluster.nodes:
-            write_more(cluster, load)
+            cluster.wait_for_writes(MANY)
             cluster.shut_down(node)
-            write_then_restart(cluster, load, node)
+            write_then_restart(cluster, node)

@@ -1,7 +1,7 @@
 """Random schedules, built by overlaying short fault patterns.
 
 Most patterns target the leader or the moments after a leader fails, because that is where consensus bugs are. Uniformly
-random faults mostly hit nodes that do not matter.
+random faults mostly hit nodes that do not matter. The times in the patterns are for a failover of about 1.5 s.
 """
 
 import random
@@ -146,7 +146,8 @@ def _partial_partition(draw: _Sampler, at_s: float) -> list[AnyAction]:
     """Cut single links to form bridges, chains and rings."""
     pairs = [draw.sample_nodes(2) for _ in range(draw.rng.randint(2, len(draw.nodes) * 2))]
     both_ways = draw.chance(0.5)
-    span, mode = draw.span(at_s, 0.3, 4), draw.mode()
+    span = draw.span(at_s, 0.3, 4)
+    mode = draw.mode()
     return [Cut(**span, sources=(a,), targets=(b,), both_ways=both_ways, mode=mode) for a, b in dict.fromkeys(pairs)]
 
 
@@ -242,10 +243,12 @@ def _paused_leader(draw: _Sampler, at_s: float) -> list[AnyAction]:
 
     On resuming, it receives those stale responses and new client requests before any message from its successor.
     """
-    leader, latency_ms = draw.rng.choice(draw.nodes), draw.rng.choice((60, 100, 150))
+    leader = draw.rng.choice(draw.nodes)
+    latency_ms = draw.rng.choice((60, 100, 150))
     at_s = draw.fit_start(at_s, 5.5)
     span = draw.span(at_s + 0.6, 2.5, 4)
-    cut_s, back_s = span["at_s"] + 2 * latency_ms / 1000, span["at_s"] + span["for_s"]
+    cut_s = span["at_s"] + 2 * latency_ms / 1000
+    back_s = span["at_s"] + span["for_s"]
     return [
         Admin(**draw.span(at_s, 0, 0), node="leader", request=Transfer(leader)),
         Clients(**draw.span(at_s + 0.3, 3, 4), number=2),
@@ -306,7 +309,8 @@ def _delay(draw: _Sampler, at_s: float) -> list[AnyAction]:
 
 def _limit(draw: _Sampler, at_s: float) -> list[AnyAction]:
     side: dict[str, Any] = {draw.rng.choice(("sources", "targets")): (draw.victim(),)}
-    span, rate_kib_s = draw.span(at_s, 0.5, 5), draw.rng.choice((1, 4, 16, 64))
+    span = draw.span(at_s, 0.5, 5)
+    rate_kib_s = draw.rng.choice((1, 4, 16, 64))
     faults: list[AnyAction] = [Bandwidth(**span, **side, both_ways=draw.chance(0.3), rate_kib_s=rate_kib_s)]
     if draw.chance(0.5):
         faults.append(Clients(**draw.span(at_s, 0.5, 2), number=6))
@@ -315,7 +319,8 @@ def _limit(draw: _Sampler, at_s: float) -> list[AnyAction]:
 
 def _slow_disk(draw: _Sampler, at_s: float) -> list[AnyAction]:
     """Slow a node's fsyncs and sometimes crash it, to expose messages sent before their state was persisted."""
-    span, node = draw.span(at_s, 0.5, 4), draw.victim()
+    span = draw.span(at_s, 0.5, 4)
+    node = draw.victim()
     faults: list[AnyAction] = [SlowDisk(**span, node=node, latency_ms=draw.rng.choice((5, 30, 150, 400)))]
     if draw.chance(0.6):
         crash = draw.span(span["at_s"] + span["for_s"] * draw.rng.random(), 0.0, 1)
@@ -357,7 +362,8 @@ def _move(draw: _Sampler, at_s: float) -> list[AnyAction]:
 
 def _wrong_address(draw: _Sampler, at_s: float) -> list[AnyAction]:
     """Join a node at a wrong address, then at its real one. The two requests may overlap."""
-    node, wrong = draw.victim(), draw.span(at_s, 0.2, 3)
+    node = draw.victim()
+    wrong = draw.span(at_s, 0.2, 3)
     right = draw.span(at_s + draw.rng.uniform(0.1, 2), 1, 4)
     return [JoinAtWrongAddress(**wrong, node=node), Admin(**right, node="leader", request=Join(node))]
 

@@ -1,13 +1,12 @@
 """Scenarios for taking, restoring, installing and corrupting snapshots."""
 
 import itertools
-from functools import partial
 
+from bench.api import scenario
 from bench.cluster import Cluster
 from bench.core.case import Settings
 from bench.core.workload import OpGenerator
-from bench.scenarios.registry import KEYS, WRITES, scenario
-from bench.scenarios.steps import add_member, followers, members, restart_and_catch_up, write, write_more
+from bench.scenarios.steps import KEYS, MANY, WRITES, wait_until_caught_up, write
 from bench.workloads.key_value.requests import Item, SetAll
 from faults.kinds import DamagedFile
 
@@ -29,23 +28,23 @@ def snapshot_is_installed(cluster: Cluster, behind: str) -> None:
     """A node that needs compacted entries receives a snapshot and then the rest of the log (Raft §7)."""
     write(cluster, "before")
     cluster.wait_until_converged()
-    node = cluster.nodes[-1] if behind == "joined" else followers(cluster, cluster.wait_for_leader())[0]
-    others = [other for other in members(cluster) if other != node]
+    node = cluster.nodes[-1] if behind == "joined" else cluster.followers(cluster.wait_for_leader())[0]
+    others = [other for other in cluster.members() if other != node]
     for series in range(RETAINED):
-        with cluster.run_clients([batches(series, client) for client in range(2)], nodes=others) as load:
-            write_more(cluster, load, 5)
+        with cluster.run_clients([batches(series, client) for client in range(2)], nodes=others):
+            cluster.wait_for_writes(5)
         for other in others:
             take_snapshot(cluster, other)
     if behind == "joined":
-        add_member(cluster, node)
+        cluster.add_member(node)
     else:
         cluster.kill(node)
         write(cluster, "without")  # The other nodes then have every write.
         cluster.restart(node, wipe=True)
-    with cluster.run_clients(nodes=others) as load:
+    with cluster.run_clients(nodes=others):
         cluster.wait_until(lambda: snapshot_index(cluster, node) > 0, f"{node} receives a snapshot")
-        cluster.wait_until(partial(cluster.caught_up, node), f"{node} has caught up")
-        write_more(cluster, load)
+        wait_until_caught_up(cluster, node)
+        cluster.wait_for_writes(MANY)
 
 
 @scenario(
@@ -55,27 +54,29 @@ def snapshot_is_installed(cluster: Cluster, behind: str) -> None:
 )
 def damaged_snapshot(cluster: Cluster) -> None:
     """After a bit flip in its latest snapshot, a node restarts from the previous snapshot and its log."""
-    victim = followers(cluster, cluster.wait_for_leader())[0]
+    victim = cluster.followers(cluster.wait_for_leader())[0]
     for _ in range(2 * RETAINED):
-        with cluster.run_clients() as load:
-            write_more(cluster, load)
+        with cluster.run_clients():
+            cluster.wait_for_writes(MANY)
         take_snapshot(cluster, victim)
-    assert (kept := cluster.snapshots(victim)) == RETAINED, f"{victim} keeps {kept} snapshots"
+    files = cluster.backend.disks.snapshots(victim)
+    assert len(files) == RETAINED, f"{victim} keeps {len(files)} snapshots"
     cluster.kill(victim)
     cluster.begin(DamagedFile(victim, file=cluster.backend.disks.snapshots(victim)[-1]))
-    restart_and_catch_up(cluster, victim)
-    assert (kept := cluster.snapshots(victim)) == RETAINED - 1, f"{victim} keeps {kept} snapshots after the damage"
+    cluster.start(victim)
+    wait_until_caught_up(cluster, victim)
+    files = cluster.backend.disks.snapshots(victim)
+    assert len(files) == RETAINED - 1, f"{victim} keeps {len(files)} snapshots after the damage"
 
 
 @scenario(nodes=3, needs=[*KEYS, "identical_nodes", "set_all", "snapshot_index"], settings=FREQUENT_SNAPSHOTS)
 def ten_thousand_keys(cluster: Cluster) -> None:
     """Ten thousand keys written while snapshots are taken survive a simultaneous crash of all nodes."""
-    with cluster.run_clients([batches(0, client) for client in range(4)]) as load:
-        write_more(cluster, load, 10_000 // BATCH_SIZE)
+    with cluster.run_clients([batches(0, client) for client in range(4)]):
+        cluster.wait_for_writes(10_000 // BATCH_SIZE)
         cluster.wait_until(lambda: all(snapshot_index(cluster, node) for node in cluster.nodes), "snapshots everywhere")
-    for node in cluster.nodes:
-        cluster.kill(node)
-    cluster.restart_killed()
+    cluster.kill(cluster.nodes)
+    cluster.start(cluster.nodes)
     write(cluster, "after")
 
 

@@ -12,9 +12,9 @@ from pathlib import Path
 
 import msgspec
 
+from bench.cluster.round_runner import Budget
 from bench.core.coverage import Coverage
 from bench.core.verdict import Finding, Fingerprint, Verdict
-from bench.rounds.runner import Budget
 from bench.runs import case_file
 from bench.runs.manifest import code_digest
 from bench.runs.runner import Run

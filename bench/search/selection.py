@@ -7,10 +7,10 @@ from functools import partial
 from typing import NamedTuple
 
 from bench import PROGRAM
+from bench.cluster.scenario import find
 from bench.core.case import PlannedRound
 from bench.core.expected import FAULT_KINDS
 from bench.rounds import Round
-from bench.scenarios.registry import find
 from faults.errors import UserError, require_known
 
 FAULTS = (*FAULT_KINDS, "upgrades", "join", "leave", "transfer", "snapshot", "perform")

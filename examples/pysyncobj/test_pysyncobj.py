@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 
 import pytest
 
-from bench.scenarios import Cluster, followers, put, write_more
+from bench.api import Cluster
 
 pytestmark = pytest.mark.cluster(system="pysyncobj")
 
@@ -18,7 +18,7 @@ def fill(cluster: Cluster, prefix: str, count: int, size: int = 0, among: Sequen
     """Write `count` keys, with distinct values that are padded to `size` bytes."""
     items = {f"{prefix}{i}": f"{prefix}{i}".ljust(size, ".") for i in range(count)}
     for key, value in items.items():
-        put(cluster, key, value, among=among or cluster.nodes)
+        cluster.put(key, value, among=among or cluster.nodes)
     return items
 
 
@@ -48,23 +48,23 @@ def test_both_nodes_of_a_pair_accept_writes(cluster: Cluster) -> None:
 @pytest.mark.cluster(nodes=2)
 def test_half_of_a_pair_acknowledges_no_write(cluster: Cluster) -> None:
     """After test_hasQuorum."""
-    leader = put(cluster, "x", "1")
+    leader = cluster.put("x", "1")
     with cluster.network.isolated(leader):
         assert not cluster.client(leader).put("x", "2").ok
 
 
 def test_a_deposed_leader_learns_what_it_missed(cluster: Cluster) -> None:
     """After test_syncThreeObjectsLeaderFail."""
-    old = put(cluster, "x", "1")
+    old = cluster.put("x", "1")
     with cluster.network.isolated(old):
-        put(cluster, "y", "2", among=followers(cluster, old))
+        cluster.put("y", "2", among=cluster.followers(old))
     wait_for_copies(cluster, {"x": "1", "y": "2"})
 
 
 def test_an_isolated_follower_catches_up_after_compaction(cluster: Cluster) -> None:
     """After test_manyActionsLogCompaction."""
     leader = cluster.wait_for_leader()
-    behind, other = followers(cluster, leader)
+    behind, other = cluster.followers(leader)
     with cluster.network.isolated(behind):
         items = fill(cluster, "k", 30, among=[leader, other])
     wait_for_copies(cluster, items)
@@ -72,7 +72,7 @@ def test_an_isolated_follower_catches_up_after_compaction(cluster: Cluster) -> N
 
 def test_only_a_connected_follower_acknowledges_a_write(cluster: Cluster) -> None:
     """After test_checkCallbacksSimple."""
-    alone, connected = followers(cluster, put(cluster, "x", "1"))
+    alone, connected = cluster.followers(cluster.put("x", "1"))
     with cluster.network.isolated(alone):
         assert cluster.client(connected).put("x", "2").ok
         assert not cluster.client(alone).put("y", "3").ok
@@ -82,7 +82,7 @@ def test_large_values_survive_a_partition_and_a_crash_of_all_nodes(cluster: Clus
     """After test_checkBigStorage, with 500 KB instead of 50 MB."""
     old = cluster.wait_for_leader()
     with cluster.network.isolated(old):
-        items = fill(cluster, "k", 50, size=10_000, among=followers(cluster, old))
+        items = fill(cluster, "k", 50, size=10_000, among=cluster.followers(old))
     crash_and_restart(cluster)
     wait_for_copies(cluster, items)
 
@@ -90,10 +90,10 @@ def test_large_values_survive_a_partition_and_a_crash_of_all_nodes(cluster: Clus
 @pytest.mark.cluster(system="pysyncobj@compact=1000000")
 def test_the_history_stays_linearizable_under_random_partitions(cluster: Cluster) -> None:
     """After test_randomTest1, and likewise without compaction."""
-    with cluster.run_clients("plain", clients=6) as load:
+    with cluster.run_clients("plain", clients=6):
         for node in random.Random(0).choices(cluster.nodes, k=4):
             with cluster.network.isolated(node):
-                write_more(cluster, load, count=10)
+                cluster.wait_for_writes(10)
                 cluster.wait_until_faults_hit()
             cluster.wait_until_converged()
     crash_and_restart(cluster)
@@ -104,7 +104,7 @@ def test_a_node_with_an_old_snapshot_catches_up_without_the_old_leader(cluster: 
     items = fill(cluster, "early", 30)
     wait_for_copies(cluster, items)
     leader = cluster.wait_for_leader()
-    behind, other = followers(cluster, leader)
+    behind, other = cluster.followers(leader)
     cluster.kill(behind)
     items |= fill(cluster, "late", 30, among=[leader, other])
     with cluster.network.isolated(leader):
@@ -115,8 +115,8 @@ def test_a_node_with_an_old_snapshot_catches_up_without_the_old_leader(cluster: 
 @pytest.mark.cluster(system="pysyncobj@compact=1000000")
 def test_a_majority_recovers_from_its_journals(cluster: Cluster) -> None:
     """After test_applyJournalAfterRestart, which restarts a single node."""
-    old = put(cluster, "x", "1")
-    others = followers(cluster, old)
+    old = cluster.put("x", "1")
+    others = cluster.followers(old)
     with cluster.network.isolated(old):
         crash_and_restart(cluster)
         wait_for_copies(cluster, {"x": "1"}, among=others)
@@ -124,7 +124,7 @@ def test_a_majority_recovers_from_its_journals(cluster: Cluster) -> None:
 
 def test_an_isolated_leader_steps_down(cluster: Cluster) -> None:
     """After test_leaderFallback; the library's default timeout is 30 seconds."""
-    old = put(cluster, "x", "1")
+    old = cluster.put("x", "1")
     with cluster.network.isolated(old):
         assert cluster.role(old) == "Leader"
         cluster.wait_until(lambda: cluster.role(old) != "Leader", f"{old} to step down", timeout_s=45)

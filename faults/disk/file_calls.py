@@ -26,3 +26,8 @@ class FileCall(NamedTuple):
     def pattern(self) -> str:
         """The call without the parts that vary between runs, as in ``rename snap/*.tmp snap/*.snap``."""
         return VARYING.sub("*", str(self))
+
+    @property
+    def path_patterns(self) -> tuple[str, ...]:
+        """The paths without the parts that vary between runs."""
+        return tuple(VARYING.sub("*", path) for path in self.paths)

@@ -7,18 +7,18 @@ import contextlib
 
 import requests
 
+from bench.api import scenario
 from bench.core.errors import WaitTimeoutError
 from bench.live.backend import LiveCluster
-from bench.scenarios import followers, members, put, scenario
 
 
 @scenario(nodes=3)
 def consul_old_snapshot(cluster: LiveCluster) -> None:
     """A follower that was removed while it was down, and then added again, keeps running."""
-    leader = put(cluster, "x", "0")
-    follower = cluster.kill(followers(cluster, leader)[0])
+    leader = cluster.put("x", "0")
+    follower = cluster.kill(cluster.followers(leader)[0])
     _write_and_compact(cluster, leader)
-    cluster.wait_until(lambda: follower not in members(cluster), f"Consul removes {follower}", timeout_s=60)
+    cluster.wait_until(lambda: follower not in cluster.members(), f"Consul removes {follower}", timeout_s=60)
 
     def failed_attempts() -> int:
         return cluster.backend.recording.log.read_text().count("failed to send snapshot")
@@ -34,5 +34,5 @@ def consul_old_snapshot(cluster: LiveCluster) -> None:
 
 def _write_and_compact(cluster: LiveCluster, node: str) -> None:
     for number in range(40):  # A compaction keeps 20 entries.
-        put(cluster, "x", f"{node}.{number}")
+        cluster.put("x", f"{node}.{number}")
     requests.get(f"http://{cluster.client_address(node)}/v1/snapshot?stale", timeout=20).raise_for_status()

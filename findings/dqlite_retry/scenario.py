@@ -2,20 +2,20 @@
 
 import contextlib
 
+from bench.api import Cluster, scenario
 from bench.core.errors import WaitTimeoutError
-from bench.scenarios import Cluster, followers, put, read_newest, scenario
 from faults.cuts import one_way
 
 
 @scenario(nodes=3)
 def dqlite_retry(cluster: Cluster) -> None:
     """A value that was read and then overwritten does not return."""
-    put(cluster, "x", "0")
+    cluster.put("x", "0")
     old = cluster.wait_for_leader()
-    others = followers(cluster, old)
+    others = cluster.followers(old)
     with cluster.network.cutting(one_way(others, [old])):
         cluster.client(old).put("x", "1")  # The followers store it, but their responses are lost.
-        read_newest(cluster, "x", among=others)
-        put(cluster, "x", "2", among=others)
+        cluster.read_newest("x", among=others)
+        cluster.put("x", "2", among=others)
     with contextlib.suppress(WaitTimeoutError):
-        cluster.wait_until(lambda: read_newest(cluster, "x") == "1", "the old leader repeats its write", timeout_s=10)
+        cluster.wait_until(lambda: cluster.read_newest("x") == "1", "the old leader repeats its write", timeout_s=10)

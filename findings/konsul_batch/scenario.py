@@ -4,7 +4,7 @@ Each node assigns indexes to the keys of a batch in its own order. A compare-and
 succeeds on the leader and fails on the followers. The leader acknowledges it, and the next leader has the old value.
 """
 
-from bench.scenarios import Cluster, Outcome, followers, read_newest, scenario
+from bench.api import Cluster, Outcome, scenario
 
 KEYS = [f"k{number}" for number in range(32)]
 """Enough keys that two nodes rarely give the first one the same index by chance."""
@@ -21,4 +21,4 @@ def cas_after_batch_survives_failover(cluster: Cluster) -> None:
     assert client.cas(KEYS[0], "new", index).outcome is Outcome.OK
     cluster.wait_until_converged()
     cluster.kill(leader)
-    read_newest(cluster, KEYS[0], among=followers(cluster, leader))
+    cluster.read_newest(KEYS[0], among=cluster.followers(leader))

@@ -3,13 +3,13 @@
 Replication is asynchronous, and an isolated primary accepts writes until Patroni notices that etcd has no quorum.
 """
 
-from bench.scenarios import Cluster, put, scenario
+from bench.api import Cluster, scenario
 
 
 @scenario(nodes=3)
 def patroni_1411(cluster: Cluster) -> None:
     """A write that an isolated primary acknowledges survives the failover."""
-    old = put(cluster, "x", "1")
+    old = cluster.put("x", "1")
     with cluster.network.isolated(old):
         cluster.client(old).put("x", "2")
         cluster.wait_for_leader(other_than=old)

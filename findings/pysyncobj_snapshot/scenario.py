@@ -5,10 +5,9 @@ message the logs were never compared, so the old leader commits its own stale en
 """
 
 import os
-from contextlib import ExitStack
 
-from bench.scenarios import Cluster, OpGenerator, Put, cuts, followers, put, scenario
-from bench.scenarios.steps import background_requests
+from bench.api import Cluster, Put, cuts, scenario
+from bench.core.workload import OpGenerator
 
 
 def large_write(key: str) -> OpGenerator:
@@ -19,15 +18,14 @@ def large_write(key: str) -> OpGenerator:
 @scenario(nodes=3)
 def pysyncobj_snapshot(cluster: Cluster) -> None:
     """A leader that returns by snapshot does not acknowledge the write that it received while it was cut off."""
-    old = put(cluster, "before", "1")
-    others = followers(cluster, old)
-    with ExitStack() as partition:
-        partition.enter_context(cluster.network.isolated(old))
-        with background_requests(cluster, {old: Put("lost", "1")}):
-            new = put(cluster, "after", "1", among=others)
-            with cluster.run_clients([large_write(f"large-{number}") for number in range(40)], nodes=[new]) as load:
-                cluster.wait_until(lambda: load.idle, "enough writes for a snapshot")
-            for _ in range(3):  # The snapshot is written in the background.
-                put(cluster, "after", "2", among=others)
-            cluster.network.reset(cuts.isolate(old, cluster.nodes))  # Or the appends of the cut would arrive first.
-            partition.close()
+    old = cluster.put("before", "1")
+    others = cluster.followers(old)
+    with cluster.network.isolated(old):
+        response = cluster.send(old, Put("lost", "1"))
+        new = cluster.put("after", "1", among=others)
+        with cluster.run_clients([large_write(f"large-{number}") for number in range(40)], nodes=[new]) as load:
+            cluster.wait_until(lambda: load.idle, "enough writes for a snapshot")
+        for _ in range(3):  # The snapshot is written in the background.
+            cluster.put("after", "2", among=others)
+        cluster.network.reset(cuts.isolate(old, cluster.nodes))  # Or the appends of the cut would arrive first.
+    cluster.wait_until(response, "the old leader responds")

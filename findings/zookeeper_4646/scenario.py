@@ -3,9 +3,9 @@
 A follower acknowledges a new leader before it has persisted the entries that it received from it.
 """
 
+from bench.api import Evidence, Finding, Get, SlowDisk, Verdict, scenario
 from bench.checkers.calls import violation
 from bench.live.backend import LiveCluster
-from bench.scenarios import Evidence, Finding, Get, Verdict, followers, put, read_newest, scenario
 
 
 def served_value_survives(evidence: Evidence) -> Finding:
@@ -21,8 +21,8 @@ def served_value_survives(evidence: Evidence) -> Finding:
 @scenario(nodes=3, checks=[served_value_survives], needs=["power_loss", "slow_disk"])
 def zookeeper_4646(cluster: LiveCluster) -> None:
     """A value that a leader has served is on the disks of a majority."""
-    old = put(cluster, "before", "1")
-    others = followers(cluster, old)
+    old = cluster.put("before", "1")
+    others = cluster.followers(old)
     writer, reader = cluster.client(old), cluster.client(old)
     for client in (writer, reader):  # Open the sessions now, because that takes a write.
         client.get("x")
@@ -33,13 +33,13 @@ def zookeeper_4646(cluster: LiveCluster) -> None:
         cluster.kill(node)
     for node in others:
         cluster.restart(node)
-        cluster.slow_disk(node, 1000)
+        cluster.begin(SlowDisk(node, 1000))
     cluster.wait_until(lambda: reader.get("x").ok, "the leader serves a read")
     _lose_unsynced_entries(cluster)
     for node in others:
-        cluster.slow_disk(node, 0)
+        cluster.heal(node, only=SlowDisk)
         cluster.restart(node)
-    read_newest(cluster, "x", among=others)
+    cluster.read_newest("x", among=others)
 
 
 def _lose_unsynced_entries(cluster: LiveCluster) -> None:

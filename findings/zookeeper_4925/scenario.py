@@ -4,18 +4,18 @@ In 3.9.3, writes that a follower receives while it catches up are missing from i
 it later synchronises others from that cache, gap included.
 """
 
-from bench.scenarios import Cluster, put, scenario
+from bench.api import Cluster, scenario
 
 
 @scenario(nodes=5)
 def zookeeper_4925(cluster: Cluster) -> None:
     """A node gets the writes that it missed, even from a leader that had missed them too."""
-    put(cluster, "before", "1")
+    cluster.put("before", "1")
     cluster.kill("n4")
     cluster.kill("n5")
-    put(cluster, "missed", "1")
+    cluster.put("missed", "1")
     cluster.restart("n5")
     cluster.wait_until_converged()
-    cluster.kill(put(cluster, "after", "1"))
+    cluster.kill(cluster.put("after", "1"))
     cluster.wait_for_leader()  # Among equal logs the highest number wins, which is n5.
     cluster.restart("n4")

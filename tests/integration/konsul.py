@@ -6,7 +6,7 @@ from typing import Any
 import requests
 from prometheus_client.parser import text_string_to_metric_families
 
-from bench.scenarios import Cluster
+from bench.api import Cluster
 
 IS_LEADER = "konsul_raft_is_leader"
 LEADER_CHANGES = "konsul_raft_leader_changes_total"

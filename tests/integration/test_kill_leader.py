@@ -2,14 +2,14 @@
 
 import pytest
 
-from bench.scenarios import Cluster, put, read_newest
+from bench.api import Cluster
 from tests.integration.konsul import IS_LEADER, LEADER_CHANGES, get_json, metric, metric_sum, reported_leaders
 
 pytestmark = pytest.mark.cluster(nodes=3, profile="default")
 
 
 def test_a_follower_takes_over_and_the_old_leader_returns_as_a_follower(cluster: Cluster) -> None:
-    old_leader = put(cluster, "price", "10")
+    old_leader = cluster.put("price", "10")
     survivors = cluster.others(old_leader)
     changes_before = {node: metric(cluster, node, LEADER_CHANGES) for node in survivors}
 
@@ -19,9 +19,9 @@ def test_a_follower_takes_over_and_the_old_leader_returns_as_a_follower(cluster:
     assert reported_leaders(cluster, survivors) == {new_leader}
     assert metric_sum(cluster, IS_LEADER) == 1
     assert metric(cluster, new_leader, LEADER_CHANGES) > changes_before[new_leader]
-    assert read_newest(cluster, "price") == "10"
+    assert cluster.read_newest("price") == "10"
 
-    put(cluster, "price", "12")
+    cluster.put("price", "12")
     cluster.restart(old_leader)
     cluster.wait_until_converged()
 
@@ -30,7 +30,7 @@ def test_a_follower_takes_over_and_the_old_leader_returns_as_a_follower(cluster:
 
 
 def test_no_leader_is_elected_until_a_majority_runs_again(cluster: Cluster) -> None:
-    leader = put(cluster, "price", "10")
+    leader = cluster.put("price", "10")
     follower, survivor = cluster.others(leader)
 
     cluster.kill(follower)
@@ -43,5 +43,5 @@ def test_no_leader_is_elected_until_a_majority_runs_again(cluster: Cluster) -> N
 
     cluster.restart(follower)
 
-    assert read_newest(cluster, "price") == "10"
+    assert cluster.read_newest("price") == "10"
     assert metric_sum(cluster, IS_LEADER) == 1

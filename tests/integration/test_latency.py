@@ -2,7 +2,7 @@
 
 import pytest
 
-from bench.scenarios import Cluster, peer_links, put, write_more
+from bench.api import Cluster, peer_links
 from tests.integration.konsul import FREQUENT_CHANGES, IS_LEADER, LEADER_CHANGES, metric_sum
 
 
@@ -19,8 +19,8 @@ def test_a_profile_keeps_a_stable_leader_on_the_network_that_it_is_for(cluster: 
     changes_before = metric_sum(cluster, LEADER_CHANGES)
 
     with cluster.network.delayed(peer_links(cluster.nodes), latency_ms=round_trip_ms // 2):
-        with cluster.run_clients(clients=1) as load:
-            write_more(cluster, load, count=15)  # One round trip each, so the lease must be renewed several times.
+        with cluster.run_clients(clients=1):
+            cluster.wait_for_writes(15)  # One round trip each, so the lease must be renewed several times.
 
         cluster.wait_until(lambda: metric_sum(cluster, IS_LEADER) == 1, "one node leads")
         assert metric_sum(cluster, LEADER_CHANGES) - changes_before <= FREQUENT_CHANGES
@@ -28,11 +28,11 @@ def test_a_profile_keeps_a_stable_leader_on_the_network_that_it_is_for(cluster: 
 
 @pytest.mark.cluster(profile="low-latency")
 def test_leaders_change_frequently_while_the_round_trip_exceeds_their_lease(cluster: Cluster) -> None:
-    put(cluster, "price", "10")
+    cluster.put("price", "10")
     alert_above = metric_sum(cluster, LEADER_CHANGES) + FREQUENT_CHANGES
 
     with cluster.network.delayed(peer_links(cluster.nodes), latency_ms=140):  # The lease lasts 250 ms.
         cluster.wait_until(lambda: metric_sum(cluster, LEADER_CHANGES) > alert_above, "leaders keep changing", 60)
 
-    put(cluster, "price", "12")
+    cluster.put("price", "12")
     cluster.wait_until_converged()

@@ -2,14 +2,14 @@
 
 import pytest
 
-from bench.scenarios import Cluster, Settings, put, read_newest
+from bench.api import Cluster, Settings
 from tests.integration.konsul import IS_LEADER, get_json, metric_sum, reported_leaders
 
 pytestmark = pytest.mark.cluster(nodes=3, profile="default", settings=Settings(client_timeout_s=2))
 
 
 def test_an_isolated_leader_steps_down_and_the_majority_carries_on(cluster: Cluster) -> None:
-    old_leader = put(cluster, "price", "10")
+    old_leader = cluster.put("price", "10")
 
     with cluster.network.isolated(old_leader):
         assert not cluster.client(old_leader).put("price", "11").ok
@@ -19,7 +19,7 @@ def test_an_isolated_leader_steps_down_and_the_majority_carries_on(cluster: Clus
         assert reported_leaders(cluster, cluster.others(old_leader)) == {new_leader}
         assert get_json(cluster, old_leader, "/cluster/leader")["error"] == "no leader"
 
-        put(cluster, "price", "12")
+        cluster.put("price", "12")
         assert not cluster.client(old_leader).get("price", consistent=True).ok
 
     cluster.wait_until_converged()
@@ -29,7 +29,7 @@ def test_an_isolated_leader_steps_down_and_the_majority_carries_on(cluster: Clus
 
 @pytest.mark.cluster(nodes=4)
 def test_neither_half_of_an_even_split_has_a_leader(cluster: Cluster) -> None:
-    put(cluster, "price", "10")
+    cluster.put("price", "10")
 
     with cluster.network.partitioned(["n1", "n2"], ["n3", "n4"]):
         cluster.wait_until(lambda: reported_leaders(cluster, cluster.nodes) == {None}, "no node reports a leader")
@@ -38,5 +38,5 @@ def test_neither_half_of_an_even_split_has_a_leader(cluster: Cluster) -> None:
         for node in cluster.nodes:
             assert not cluster.client(node).put("price", "11").ok
 
-    assert read_newest(cluster, "price") == "10"
+    assert cluster.read_newest("price") == "10"
     assert metric_sum(cluster, IS_LEADER) == 1

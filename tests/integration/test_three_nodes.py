@@ -2,7 +2,7 @@
 
 import pytest
 
-from bench.scenarios import Cluster, add_member, put, read_newest
+from bench.api import Cluster
 from tests.integration.konsul import IS_LEADER, get_json, metric_sum, reported_leaders
 
 pytestmark = pytest.mark.cluster(nodes=3, profile="default")
@@ -12,8 +12,8 @@ pytestmark = pytest.mark.cluster(nodes=3, profile="default")
 def test_the_bootstrap_node_leads_and_two_nodes_join_it(cluster: Cluster) -> None:
     assert cluster.wait_for_leader() == "n1"
 
-    add_member(cluster, "n2")  # POST /cluster/join
-    add_member(cluster, "n3")
+    cluster.add_member("n2")  # POST /cluster/join
+    cluster.add_member("n3")
     cluster.wait_until_converged()
 
     for node in cluster.nodes:
@@ -34,8 +34,8 @@ def test_all_nodes_report_the_same_single_leader(cluster: Cluster) -> None:
 
 
 def test_a_write_reaches_every_node(cluster: Cluster) -> None:
-    put(cluster, "greeting", "hello")
-    assert read_newest(cluster, "greeting") == "hello"
+    cluster.put("greeting", "hello")
+    assert cluster.read_newest("greeting") == "hello"
 
     cluster.wait_until_converged()
     for node in cluster.nodes:

@@ -24,7 +24,6 @@ def test_it(cluster):
 """
 PATCHES = """
 import os, tempfile
-from bench.scenarios import put
 def test_it(monkeypatch, cluster_factory):
     for name, value in (("monotonic", 5.0), ("time", 5.0), ("sleep", None)):
         monkeypatch.setattr(f"time.{name}", lambda *_, value=value: value)
@@ -36,7 +35,7 @@ def test_it(monkeypatch, cluster_factory):
         monkeypatch.chdir(deleted)
     cluster = cluster_factory(1)
     assert "127.0.0.1" in os.environ["no_proxy"]
-    put(cluster, "x", "1")
+    cluster.put("x", "1")
     cluster.kill("n1")
 """
 LOADS_FINDINGS = """

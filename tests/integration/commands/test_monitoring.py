@@ -23,7 +23,6 @@ from bench.live.monitoring.files import CONFIGURATION, FILES, faster, write_conf
 from bench.live.monitoring.prometheus import Prometheus, find_prometheus
 from bench.live.ports import Ports
 from bench.live.waiting import wait_until
-from bench.scenarios.steps import add_member, followers, remove_member, transfer_leadership, write_more
 from faults.errors import UserError
 from faults.links import CLIENT, Address, Link
 from tests.docs import ROOT
@@ -131,7 +130,7 @@ def test_panels_match_the_cluster_state(cluster: LiveCluster) -> None:
     cluster.wait_until(
         lambda: run_query(cluster, "konsul_raft_is_leader").get(former) == 1, f"{former} is seen to lead"
     )
-    transfer_leadership(cluster, followers(cluster, former)[0])
+    cluster.transfer_leadership(cluster.followers(former)[0])
     cluster.wait_until_converged()
     assert list(panels()) == list(expected_panels(cluster))
 
@@ -159,13 +158,13 @@ def test_scraping_is_unaffected_by_cuts(cluster: LiveCluster) -> None:
 def test_scrape_targets_follow_membership_and_include_down_nodes(cluster: LiveCluster) -> None:
     spare = cluster.nodes[-1]
     assert spare not in run_query(cluster, "up")
-    add_member(cluster, spare)
+    cluster.add_member(spare)
     cluster.wait_until(lambda: run_query(cluster, "up").get(spare) == 1, f"{spare} is watched")
     cluster.kill(spare)
     cluster.wait_until(lambda: run_query(cluster, "up").get(spare) == 0, f"{spare} is seen to be down")
     cluster.restart(spare)
     cluster.wait_until(lambda: run_query(cluster, "up").get(spare) == 1, f"{spare} is seen again")
-    remove_member(cluster, spare)
+    cluster.remove_member(spare)
     cluster.wait_until(lambda: spare not in run_query(cluster, "up"), f"{spare} is not watched any more")
 
 
@@ -178,8 +177,8 @@ def test_prometheus_exit_is_reported_and_the_cluster_keeps_running(cluster: Live
     assert "monitoring stopped: Prometheus exited" in cluster.backend.warnings[-1]
     with pytest.raises(UserError, match="exited with status"):
         prometheus_of(cluster).fires("KonsulNoLeader")
-    with cluster.run_clients() as load:
-        write_more(cluster, load)
+    with cluster.run_clients():
+        cluster.wait_for_writes(30)
 
 
 def test_prometheus_start_failure_reports_the_cause(prometheus: Path, tmp_path: Path) -> None:

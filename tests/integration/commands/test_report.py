@@ -12,13 +12,14 @@ from selenium.webdriver.common.by import By
 from selenium.webdriver.remote.webelement import WebElement
 from selenium.webdriver.support.wait import WebDriverWait
 
+from bench.api import Cluster
 from bench.core.case import PlannedRound
 from bench.core.timeline import FaultBegan, FaultEnded, RoundEnded
 from bench.core.verdict import Finding, Verdict, Visibility
 from bench.report.writer import write
 from bench.runs import case_file
 from bench.runs.runner import run_case, run_scenario
-from bench.scenarios import SCENARIOS, Cluster
+from bench.scenarios import SCENARIOS
 from bench.scenarios.known_bugs import BUGS
 from bench.workloads.key_value.requests import Put
 from faults.kinds import ClockJump

@@ -26,7 +26,9 @@ CONTENT = """
 import threading
 import time
 
-from bench.scenarios import SAFETY, scenario, write, write_more
+from bench.checkers import SAFETY
+from bench.api import scenario
+from bench.scenarios.steps import write
 
 @scenario(nodes=3, checks=SAFETY)
 def kept(cluster):
@@ -37,14 +39,14 @@ def kept(cluster):
 @scenario(nodes=3, checks=SAFETY, limit_s=1)
 def hangs(cluster):
     "It ends."
-    with cluster.run_clients() as load, cluster.network.isolated(cluster.wait_for_leader()):
+    with cluster.run_clients(), cluster.network.isolated(cluster.wait_for_leader()):
         time.sleep(600)
 
 @scenario(nodes=3, checks=SAFETY)
 def leaves_clients(cluster):
     "They go with their cluster."
     load = cluster.start_clients()
-    write_more(cluster, load)
+    cluster.wait_for_writes(30)
     cluster.client("n1").put("k", "v")
 
 @scenario(nodes=3, checks=SAFETY)
@@ -56,15 +58,16 @@ def leaves_a_thread(cluster):
 
 
 KEPT = """
-from bench.scenarios import SAFETY, Cluster, followers, put, scenario
+from bench.checkers import SAFETY
+from bench.api import Cluster, scenario
 from faults.kinds import Pause
 from faults.links import Link
 
 @scenario(nodes=3, checks=SAFETY)
 def Goes_Wrong(cluster: Cluster) -> None:
     "It does not."
-    old = put(cluster, "k", "1")
-    first, second = followers(cluster, old)
+    old = cluster.put("k", "1")
+    first, second = cluster.followers(old)
     with cluster.network.partitioned([old], [first, second]), cluster.network.delayed([Link(first, second)], 5):
         cluster.wait_until_faults_hit()
         with cluster.inject(Pause(second)):

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -12,14 +11,12 @@ import psutil
 import pytest
 
 from bench.cluster import Cluster
-from bench.core.errors import WaitTimeoutError
+from bench.cluster.scenario import Scenario
 from bench.core.verdict import Verdict
 from bench.live.backend import LiveCluster
 from bench.live.waiting import wait_until
 from bench.report.terminal import explain
 from bench.runs.runner import Run, run_scenario
-from bench.scenarios import Scenario
-from bench.scenarios.steps import background_requests
 from bench.workloads.key_value.requests import Put
 from faults.kinds import (
     AnyFault,
@@ -122,10 +119,10 @@ def restart_after(fault: AnyFault, cluster: Cluster) -> None:
 def pause(cluster: Cluster) -> None:
     """The correct store does not respond until n2 is resumed."""
     cluster.begin(Pause("n2"))
-    with background_requests(cluster, {"n1": Put("a", "value")}) as done:
-        with contextlib.suppress(WaitTimeoutError):
-            cluster.wait_until(lambda: done, "a response", 0.8)
-        cluster.resume("n2")
+    response = cluster.send("n1", Put("a", "value"))
+    cluster.wait(0.8, until=response)
+    cluster.resume("n2")
+    cluster.wait_until(response, "n1 responds")
     cluster.client("n2").get("a", consistent=True)
 
 

@@ -7,9 +7,10 @@ from pathlib import Path
 
 import pytest
 
+from bench.api import CLIENT, Cluster, Finding, Link, Mode, Settings, Verdict, cuts
+from bench.cluster.scenario import Scenario
 from bench.report.terminal import explain
 from bench.runs.runner import Run, run_scenario
-from bench.scenarios import CLIENT, Cluster, Finding, Link, Mode, Scenario, Settings, Verdict, cuts
 from faults.errors import UserError
 from tests.integration.live import TOYS
 from tests.integration.network.messenger import MESSENGER, SILENCE_S, Session, call

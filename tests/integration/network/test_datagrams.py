@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 
 from bench.cluster import Cluster
+from bench.cluster.scenario import Scenario
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
 from bench.runs.runner import run_scenario
-from bench.scenarios import Scenario
 from bench.systems import find_system
 from faults.errors import UserError
 from faults.kinds import PacketLoss

@@ -17,10 +17,10 @@ pytestmark = pytest.mark.usefixtures("interceptor")  # It shows that this machin
 REASON = "pidfd_getfd is not available"
 NOTE = f"a blackhole is only a stalled proxy here, and a power loss closes connections: {REASON}"
 USERS_TESTS = """
-from bench.scenarios import peer_links, put
+from bench.api import peer_links
 
 def test_write(cluster):
-    put(cluster, "greeting", "hello")
+    cluster.put("greeting", "hello")
 
 def test_strand(cluster):
     with cluster.network.stranded(peer_links(cluster.nodes)):

@@ -9,11 +9,12 @@ import pytest
 from msgspec.structs import replace
 
 from bench.cluster import Cluster
+from bench.cluster.scenario import Scenario
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
 from bench.runs import case_file
 from bench.runs.runner import Run, run_scenario
-from bench.scenarios import Scenario, known_bugs
+from bench.scenarios import known_bugs
 from bench.search.trial import run_trial
 from faults.kinds import Bandwidth, Cut, Delay, MessageFaults
 from faults.links import Mode

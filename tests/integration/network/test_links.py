@@ -18,7 +18,7 @@ from bench.core.timeline import Bypassed, FaultEnded, select
 from bench.core.verdict import Finding, Verdict
 from bench.live.backend import LiveCluster
 from bench.live.waiting import wait_until
-from bench.scenarios.steps import transfer_leadership, write
+from bench.scenarios.steps import write
 from bench.systems.konsul import KonsulSystem
 from bench.systems.module import NodeProcess
 from bench.systems.protocol import NodePlan
@@ -105,7 +105,7 @@ def bypassing(tmp_path: Path, toxiproxy: Path) -> Iterator[LiveCluster]:
 
 
 def make_leader(cluster: LiveCluster, node: str) -> None:
-    transfer_leadership(cluster, node)
+    cluster.transfer_leadership(node)
     cluster.wait_until_converged()
 
 

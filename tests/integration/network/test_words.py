@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from bench.scenarios import Cluster, Cut, DamagedFile, Get, Link, Settings, put, read_newest
+from bench.api import Cluster, Cut, DamagedFile, Get, Link, Settings
 
 pytestmark = pytest.mark.cluster(profile="default", settings=Settings(client_timeout_s=1))
 each_mode = pytest.mark.parametrize("mode", ["blackhole", "refuse", "hold"])
@@ -12,7 +12,7 @@ each_mode = pytest.mark.parametrize("mode", ["blackhole", "refuse", "hold"])
 
 @each_mode
 def test_an_isolated_leader_acknowledges_no_write(shared_cluster: Cluster, mode: Any) -> None:
-    leader = put(shared_cluster, "x", "1")
+    leader = shared_cluster.put("x", "1")
     with shared_cluster.network.isolated(leader, mode=mode):
         assert not shared_cluster.client(leader).put("x", "2").ok
 
@@ -20,10 +20,10 @@ def test_an_isolated_leader_acknowledges_no_write(shared_cluster: Cluster, mode:
 @each_mode
 def test_a_follower_behind_a_cut_misses_a_write(shared_cluster: Cluster, mode: Any) -> None:
     cluster = shared_cluster
-    follower: Any = cluster.others(put(cluster, "price", "10"))[0]
+    follower: Any = cluster.others(cluster.put("price", "10"))[0]
     cluster.wait_until_converged()
     with cluster.inject(Cut(targets=follower, mode=mode)):
-        put(cluster, "price", "12")
+        cluster.put("price", "12")
         cluster.wait_until(lambda: cluster.role(follower) == "Candidate", "the follower misses its leader")
         assert cluster.client(follower).get("price").value == "10"
 
@@ -37,8 +37,8 @@ def test_a_request_is_lost_refused_or_late(cluster: Cluster, mode: Any, error: s
     cluster.wait_for_leader()
     with cluster.network.cutting([Link("client", "n1")], mode):
         assert cluster.client("n1").put("x", "late").reason == error
-    put(cluster, "y", "after")
-    cluster.wait_until(lambda: read_newest(cluster, "x") == value, f"x is {value}")
+    cluster.put("y", "after")
+    cluster.wait_until(lambda: cluster.read_newest("x") == value, f"x is {value}")
 
 
 @pytest.mark.parametrize(("freshness", "is_served"), [("stale", True), ("lease", False), ("linearizable", False)])

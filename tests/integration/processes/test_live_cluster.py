@@ -15,6 +15,7 @@ from pathlib import Path
 import psutil
 import pytest
 
+from bench.api import SlowDisk
 from bench.checkers import leadership_transfer_is_prompt, no_bench_failure
 from bench.checkers.crashes import crashes
 from bench.core.case import Plan, plan
@@ -31,7 +32,7 @@ from bench.core.verdict import Verdict
 from bench.core.workload import OpGenerator
 from bench.live.backend import LiveCluster
 from bench.live.waiting import wait_until
-from bench.scenarios.steps import add_member, read_back, write
+from bench.scenarios.steps import write
 from bench.workloads.key_value.durability import acknowledged_writes_survive
 from bench.workloads.key_value.generators import distinct_writes
 from bench.workloads.key_value.requests import Freshness, Get, Put
@@ -155,7 +156,7 @@ def test_nodes_use_planned_names_and_a_spare_waits_to_join(tmp_path: Path, toxip
         leader = cluster.wait_for_leader()
         assert sorted(cluster.wait_until(lambda: cluster.status(leader), "a status").members) == ["alpha", "b-2"]
         assert cluster.wait_until(lambda: cluster.status("C_3"), "a status").members == ()
-        add_member(cluster, "C_3")
+        cluster.add_member("C_3")
         cluster.wait_until_converged()
         addresses = cluster.wait_until(lambda: cluster.status(leader), "a status").addresses
         assert addresses == {node: cluster.backend.processes.address(node) for node in planned.nodes}
@@ -185,9 +186,9 @@ def test_unsupported_faults_are_rejected_with_a_reason(tmp_path: Path, toxiproxy
         with pytest.raises(UnsupportedError, match="have one monotonic clock"):
             cluster.begin(ClockDrift("n1", 2))
         for need in ("clock_drift", "message_faults", "moves"):
-            assert cluster.why_unsupported(need)
+            assert cluster.backend.why_unsupported(need)
         for need in ("full_disk", "memory_limit", "snapshot_files", "flaws", "join", "set_all"):
-            assert cluster.why_unsupported(need) is None
+            assert cluster.backend.why_unsupported(need) is None
 
 
 def test_without_the_interceptor_only_features_that_need_it_are_rejected(
@@ -197,7 +198,7 @@ def test_without_the_interceptor_only_features_that_need_it_are_rejected(
     with unopened(plan(1), tmp_path / "konsul", toxiproxy) as cluster, cluster:
         write(cluster, "k")
         with pytest.raises(UnsupportedError, match="the kernel is too old"):
-            cluster.slow_disk("n1", 10)
+            cluster.begin(SlowDisk("n1", 10))
 
 
 # Node faults
@@ -317,10 +318,10 @@ def test_acknowledged_writes_survive_power_loss_on_all_nodes(cluster: LiveCluste
         cluster.wait_until(lambda: load.acknowledged() > 20, "some writes")
         cluster.power_off(cluster.nodes)
         assert {record.node for record in select(cluster.timeline, UnsyncedDataLost)} == set(cluster.nodes)
-        cluster.restart_killed()
+        cluster.start(cluster.nodes)
         cluster.wait_for_leader()
     cluster.wait_until_converged()
-    read_back(cluster)
+    cluster.read_back()
     assert acknowledged_writes_survive(cluster.backend.recording.evidence()).verdict is Verdict.VALID
 
 
@@ -358,7 +359,7 @@ def test_node_that_dies_while_being_paused_restarts_on_heal(
 
 
 def test_cluster_forms_when_the_bootstrap_node_starts_last(tmp_path: Path, toxiproxy: Path) -> None:
-    with unopened(plan(3, profile="low-latency"), tmp_path, toxiproxy) as cluster, cluster.opened():
+    with unopened(plan(3, profile="low-latency"), tmp_path, toxiproxy) as cluster, cluster.backend.opened():
         with cluster.inject(Crash("n1")):
             for node in cluster.nodes:
                 cluster.backend.processes.start(node)

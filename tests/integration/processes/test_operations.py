@@ -10,9 +10,9 @@ import pytest
 import requests
 
 from bench.cluster import Cluster
+from bench.cluster.scenario import Scenario
 from bench.core.case import plan
 from bench.runs.runner import run_scenario
-from bench.scenarios import Scenario
 from faults.errors import UserError
 from faults.kinds import ClockJump, Shutdown
 from faults.processes import wall_clock

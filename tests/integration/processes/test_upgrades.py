@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from bench.cluster import Cluster
+from bench.cluster.scenario import Scenario
 from bench.core.verdict import Finding, Verdict
 from bench.runs.runner import run_scenario
-from bench.scenarios import Scenario
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
 

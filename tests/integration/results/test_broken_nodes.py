@@ -24,14 +24,13 @@ VERDICTS = {
     "transactions": ("CRASH", "OUTAGE", "OUTAGE", "OUTAGE", "OUTAGE", "INVALID"),
 }
 ROUND = '''
-from bench.rounds import fault_round
-from bench.scenarios import Pause
+from bench.api import Pause, fault_round
 
 @fault_round(needs=["pause"])
-def harmless(steer):
+def harmless(cluster, context):
     """Pause n2 for a moment."""
-    steer.begin(Pause("n2"))
-    steer.wait_at_most(0.1)
+    cluster.begin(Pause("n2"))
+    cluster.wait(0.1)
 '''
 
 

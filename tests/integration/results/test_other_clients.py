@@ -6,9 +6,10 @@ from pathlib import Path
 import pytest
 import requests
 
+from bench.api import Access, Cluster, Verdict
+from bench.cluster.scenario import Scenario
 from bench.report.terminal import explain
 from bench.runs.runner import run_scenario
-from bench.scenarios import Access, Cluster, Scenario, Verdict, put, read_newest
 
 pytestmark = pytest.mark.usefixtures("toxiproxy")
 
@@ -19,7 +20,7 @@ def url(cluster: Cluster, *, recorded: bool = False) -> str:
 
 def writes(cluster: Cluster) -> None:
     requests.put(url(cluster), json={"value": "paid"}, timeout=10)
-    assert read_newest(cluster, "order") == "paid"
+    assert cluster.read_newest("order") == "paid"
 
 
 def deletes(cluster: Cluster) -> None:
@@ -62,7 +63,7 @@ def vouches_for_a_write_that_it_does_not_record(cluster: Cluster) -> None:
 )
 def test_the_verdict(application: Callable[[Cluster], None], verdict: Verdict, tmp_path: Path) -> None:
     def play(cluster: Cluster) -> None:
-        put(cluster, "order", "new")
+        cluster.put("order", "new")
         application(cluster)
 
     scenario = Scenario(name="application", family="application", description="", play=play, nodes=1)

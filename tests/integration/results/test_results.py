@@ -14,6 +14,7 @@ from click.testing import CliRunner, Result
 
 from bench.cluster import Cluster
 from bench.cluster.final_requests import FinalRequests
+from bench.cluster.scenario import Scenario
 from bench.commands.main import cli
 from bench.core.case import Case, PlannedRound
 from bench.core.phrases import times
@@ -36,11 +37,12 @@ from bench.live.waiting import wait_until
 from bench.report.terminal import explain
 from bench.runs import store
 from bench.runs.runner import Run, run_case, run_scenario
-from bench.scenarios import SCENARIOS, Scenario, inject_until_exit, put
+from bench.scenarios import SCENARIOS
+from bench.scenarios.crashes import inject_until_exit
 from faults.kinds import DamagedFile, FullDisk
 from tests.docs import ROOT
 from tests.integration.live import TOYS
-from tests.unit.bench.rounds.test_life import write_rounds
+from tests.unit.bench.rounds.test_cases import write_rounds
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
 
@@ -138,7 +140,7 @@ def test_a_lost_write_is_found_however_the_scenario_ends(end: Play, tmp_path: Pa
     def play(cluster: Cluster) -> None:
         for node in NODES:
             cluster.kill(node)
-        cluster.restart_killed()
+        cluster.start(cluster.nodes)
         end(cluster)
 
     run = run_toy(tmp_path, play, "forgets")
@@ -148,7 +150,7 @@ def test_a_lost_write_is_found_however_the_scenario_ends(end: Play, tmp_path: Pa
 def test_refused_reads_do_not_hide_a_lost_write(tmp_path: Path) -> None:
     def play(cluster: Cluster) -> None:
         for number in range(1, 10):
-            put(cluster, f"k{number}", "1")
+            cluster.put(f"k{number}", "1")
         switch(cluster, "n3", "patchy").touch()
 
     run = run_toy(tmp_path, play, keys=TERMS + IMPATIENT)
@@ -160,7 +162,7 @@ def test_refused_reads_do_not_hide_a_lost_write(tmp_path: Path) -> None:
 
 def panic(cluster: Cluster) -> None:
     switch(cluster, "n1", "panics").touch()
-    put(cluster, "y", "1")
+    cluster.put("y", "1")
 
 
 def panic_after_a_power_loss(cluster: Cluster) -> None:

@@ -25,7 +25,7 @@ from bench.search.pool import THIS_PROCESS
 from bench.search.worlds import Live, Simulated
 from tests.integration.live import TOYS, find_by_env
 from tests.integration.shell import BASE
-from tests.unit.bench.rounds.test_life import write_rounds
+from tests.unit.bench.rounds.test_cases import write_rounds
 
 pytestmark = pytest.mark.long
 

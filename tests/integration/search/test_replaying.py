@@ -24,7 +24,7 @@ from bench.search.cases import case_of
 from tests.docs import ROOT
 from tests.integration.live import TOYS
 from tests.integration.results.test_results import DIGESTS, describe
-from tests.unit.bench.rounds.test_life import write_rounds
+from tests.unit.bench.rounds.test_cases import write_rounds
 
 RELIABLE_CASE = ROOT / "bench" / "scenarios" / "known_bugs" / "cases" / "forget_vote.json"
 """A single node that loses its vote when it is killed."""
@@ -160,14 +160,14 @@ def test_lost_writes_in_toy_database_are_found_shrunk_and_replayed(
 
 
 WEDGE = """
-from bench.rounds import fault_round
+from bench.api import fault_round
 
 @fault_round(needs=[])
-def wedge(steer):
+def wedge(cluster, context):
     'Make all nodes refuse requests.'
-    for node in steer.cluster.nodes:
-        steer.cluster.backend.processes[node].plan.data.with_name("refuses").touch()
-    steer.wait_at_most(0.2)
+    for node in cluster.nodes:
+        cluster.backend.processes[node].plan.data.with_name("refuses").touch()
+    cluster.wait(0.2)
 """
 
 

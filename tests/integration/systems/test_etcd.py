@@ -21,7 +21,6 @@ from bench.live.backend import LiveCluster
 from bench.report.terminal import explain
 from bench.runs.runner import run_case, run_scenario
 from bench.scenarios import SCENARIOS
-from bench.scenarios.steps import put, write_more
 from bench.systems import find_system
 from bench.workloads.key_value.requests import Freshness, Get, WriteRequest
 from faults.errors import UserError
@@ -72,7 +71,7 @@ def test_clients_get_the_result_of_each_operation(cluster: LiveCluster) -> None:
 
 @pytest.mark.long
 def test_a_wiped_member_rejoins_and_can_lead(cluster: LiveCluster) -> None:
-    old = put(cluster, "k", "kept")
+    old = cluster.put("k", "kept")
     new = next(node for node in cluster.nodes if node != old)
     cluster.restart(new, wipe=True)
     cluster.wait_until_converged()
@@ -86,7 +85,7 @@ def test_a_wiped_member_rejoins_and_can_lead(cluster: LiveCluster) -> None:
 
 
 def test_members_are_compared_at_the_same_revision(cluster: LiveCluster) -> None:
-    put(cluster, "k", "v")
+    cluster.put("k", "v")
     cluster.wait_until_converged()
     cluster.backend.poll_statuses(at_once=True)
     digests = list(select(cluster.timeline, StateDigest))
@@ -98,12 +97,12 @@ def test_members_are_compared_at_the_same_revision(cluster: LiveCluster) -> None
 def test_a_member_whose_data_differs_is_detected(tmp_path: Path, toxiproxy: Path) -> None:
     def play(cluster: Cluster) -> None:
         assert isinstance(cluster, LiveCluster)
-        put(cluster, "k", "the original value")
+        cluster.put("k", "the original value")
         cluster.wait_until_converged()
         database = cluster.backend.processes[cluster.shut_down("n2")].plan.data / "member/snap/db"
         database.write_bytes(database.read_bytes().replace(b"the original value", b"the replaced value"))
         cluster.restart("n2")
-        put(cluster, "other", "v")
+        cluster.put("other", "v")
 
     scenario = replace(SCENARIOS["three_nodes"], play=play)
     run = run_scenario(scenario, runs=tmp_path, world="live", system=SYSTEM)
@@ -117,8 +116,8 @@ def test_an_unsupported_admin_request_gives_the_reason(cluster: LiveCluster) -> 
 
 
 def test_clients_do_not_retry_writes(cluster: LiveCluster) -> None:
-    with cluster.run_clients("register") as load:
-        write_more(cluster, load)
+    with cluster.run_clients("register"):
+        cluster.wait_for_writes(30)
     assert {one.request.sequence for one in cluster.history if isinstance(one.request, WriteRequest)} == {0}
 
 

@@ -14,7 +14,6 @@ from bench.live.backend import LiveCluster
 from bench.report.terminal import explain
 from bench.runs.runner import run_scenario
 from bench.scenarios import SCENARIOS
-from bench.scenarios.steps import put
 from bench.systems import find_system
 from bench.workloads.key_value.requests import Freshness, Get
 from faults.errors import UserError
@@ -55,7 +54,7 @@ def test_clients_get_the_result_of_each_operation(cluster: LiveCluster) -> None:
 
 
 def test_a_wiped_member_rejoins_and_catches_up(cluster: LiveCluster) -> None:
-    leader = put(cluster, "k", "kept")
+    leader = cluster.put("k", "kept")
     new = next(node for node in cluster.nodes if node != leader)
     cluster.restart(new, wipe=True)
     cluster.wait_until_converged()

@@ -10,14 +10,13 @@ import pytest
 from msgspec.structs import replace
 
 from bench.cluster import Cluster
+from bench.cluster.scenario import Scenario
 from bench.core.operations import Perform
 from bench.core.timeline import Evicted, select
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
 from bench.rounds import ROUNDS
 from bench.runs.runner import Run, run_case, run_scenario
-from bench.scenarios import Scenario
-from bench.scenarios.steps import add_member, members
 from bench.search.cases import SearchSpace
 from faults.kinds import Damage, DamagedFile
 
@@ -157,8 +156,8 @@ def members(db):
 @pytest.mark.usefixtures("toxiproxy")
 def test_adding_a_member_waits_for_a_promotion_after_the_response(tmp_path: Path) -> None:
     def play(cluster: Cluster) -> None:
-        add_member(cluster, "n2")
-        assert "n2" in members(cluster)
+        cluster.add_member("n2")
+        assert "n2" in cluster.members()
 
     done = run(tmp_path, play, functions=PROMOTING_LATE)
     assert done.verdict is Verdict.VALID, explain(done.stored)

@@ -16,6 +16,7 @@ import requests
 
 from bench.checkers.crashes import crashes
 from bench.cluster import Cluster
+from bench.cluster.scenario import Scenario
 from bench.commands.ci_output import reasons
 from bench.control.commands import Commands
 from bench.core.case import Case, Settings, plan
@@ -29,8 +30,7 @@ from bench.report.terminal import explain
 from bench.rounds import ROUNDS
 from bench.runs import case_file, store
 from bench.runs.runner import Run, run_case, run_scenario
-from bench.scenarios import SCENARIOS, members
-from bench.scenarios.registry import Scenario
+from bench.scenarios import SCENARIOS
 from bench.systems import command_system_name
 from faults.errors import UserError
 from faults.kinds import Crash, FullDisk
@@ -103,7 +103,6 @@ def test_a_power_loss_discards_unsynced_writes_since_the_cluster_was_ready(tmp_p
     [
         ("kill_leader", "register.toml", "leader: the description does not cover finding the leader"),
         ("restart_followers", "register.toml", "leader: "),
-        ("faults_at_random[counter]", "register.toml", "cas: "),
         ("compare_and_set", "etcd.toml", "delete: "),
         ("power_loss", None, "workload: the description does not cover put"),
     ],
@@ -174,9 +173,9 @@ def test_files_and_actions_of_a_description(tmp_path: Path, toxiproxy: Path) -> 
         assert found.wait_for_leader() == "n2"
         assert requests.get(f"http://{found.client_address('n2')}/members", timeout=10).text == "n1\nn2"
         assert found.client("n2").leave("n1").ok
-        assert members(found) == ("n2",)
+        assert found.members() == ("n2",)
         assert found.client("n2").join("n1").ok
-        assert members(found) == ("n1", "n2")
+        assert found.members() == ("n1", "n2")
         found.shut_down("n1")
         assert (n1 / "stopped").exists()
     assert left_behind() == []

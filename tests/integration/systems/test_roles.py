@@ -7,10 +7,11 @@ from pathlib import Path
 import pytest
 
 from bench.cluster import Cluster
+from bench.cluster.scenario import Scenario
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
 from bench.runs.runner import run_scenario
-from bench.scenarios import SCENARIOS, Scenario, verified_writes, write_more
+from bench.scenarios import SCENARIOS
 from bench.systems import find_system
 from faults.errors import UserError
 from faults.kinds import PowerLoss
@@ -50,9 +51,9 @@ def describe(folder: Path, text: str = ROLES) -> str:
 @pytest.mark.usefixtures("toxiproxy")
 def test_each_role_runs_its_own_command_and_only_servers_get_clients(tmp_path: Path) -> None:
     def play(cluster: Cluster) -> None:
-        with verified_writes(cluster) as load:
+        with cluster.run_clients():
             assert cluster.kill("witness") == "n3"
-            write_more(cluster, load, 6)
+            cluster.wait_for_writes(6)
 
     scenario = Scenario(name="roles", family="roles", description="", play=play, nodes=1)
     run = run_scenario(scenario, runs=tmp_path / "runs", world="live", system=describe(tmp_path))

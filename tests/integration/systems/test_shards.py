@@ -9,12 +9,14 @@ from pathlib import Path
 
 import pytest
 
+from bench.api import CLIENT, Link
 from bench.cluster import Cluster
+from bench.cluster.scenario import Scenario
 from bench.core.timeline import Bypassed, Status, select
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
 from bench.runs.runner import Run, run_scenario
-from bench.scenarios import CLIENT, SCENARIOS, Link, Scenario, put
+from bench.scenarios import SCENARIOS
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
 
@@ -47,7 +49,7 @@ def run(folder: Path, play: Callable[[Cluster], None]) -> Run:
 def test_the_leader_is_that_of_the_key_in_use(tmp_path: Path) -> None:
     def play(cluster: Cluster) -> None:
         for key, leader in {"c": "n1", "a": "n2", "b": "n3"}.items():
-            assert put(cluster, key, "value") == cluster.resolve("leader") == leader
+            assert cluster.put(key, "value") == cluster.resolve("leader") == leader
         seen = ("n3", "Leader", "b")
         cluster.wait_until(lambda: seen in [(it.node, it.role, it.key) for it in select(cluster.timeline, Status)], "")
         SCENARIOS["three_nodes"].play(cluster)
@@ -62,7 +64,7 @@ def test_a_client_that_discovers_a_node_is_a_bypass_unless_it_maps_the_address(
 ) -> None:
     def play(cluster: Cluster) -> None:
         discovered, link = next(iter(cluster.network.address_map().items()))
-        put(cluster, "a", "value")
+        cluster.put("a", "value")
         with cluster.network.delayed([Link(CLIENT, "n1")], 1), contextlib.ExitStack() as sockets:
 
             def send() -> object:

@@ -7,12 +7,13 @@ from typing import Any
 
 import pytest
 
+from bench.api import ILLEGAL, linearizable_as
 from bench.cluster import Cluster
+from bench.cluster.scenario import Scenario
 from bench.core.operations import Outcome
 from bench.core.verdict import Verdict
 from bench.rounds import ROUNDS
 from bench.runs.runner import Run, run_scenario
-from bench.scenarios import ILLEGAL, Scenario, linearizable_as, write_more
 from bench.search.cases import SearchSpace
 from bench.systems import find_system
 from faults.errors import UserError
@@ -20,7 +21,7 @@ from faults.errors import UserError
 DESCRIPTION = 'command = "{python} -S -m http.server --bind 127.0.0.1 {client.port}"\nclient = "client.py"'
 TICKETS = """
 import collections, itertools
-from bench.scenarios import ILLEGAL
+from bench.api import ILLEGAL
 counters = collections.defaultdict(itertools.count)
 def connect(host, port, timeout_s): return counters[%s]
 def take(db): return next(db)
@@ -50,8 +51,8 @@ def describe(folder: Path, client: str) -> str:
 def play(folder: Path, client: str) -> Run:
     def take_on_each_node(cluster: Cluster) -> None:
         for node in cluster.nodes:
-            with cluster.run_clients(clients=1, nodes=[node]) as load:
-                write_more(cluster, load, 2)
+            with cluster.run_clients(clients=1, nodes=[node]):
+                cluster.wait_for_writes(2)
 
     scenario = Scenario(name="tickets", family="tickets", description="", play=take_on_each_node, nodes=2)
     return run_scenario(scenario, runs=folder / "runs", world="live", system=describe(folder, client))

@@ -7,11 +7,13 @@ from pathlib import Path
 
 import pytest
 
+from bench.api import Cluster
+from bench.cluster.scenario import Scenario
 from bench.core.verdict import Verdict
 from bench.core.workload import Rate
 from bench.report.terminal import explain
 from bench.runs.runner import Run, run_scenario
-from bench.scenarios import CLIENTS, Cluster, Scenario, write_more
+from bench.workloads.key_value import CLIENTS
 from bench.workloads.log.requests import Append
 from bench.workloads.queue import Enqueue, Take
 from tests.integration.live import TOYS
@@ -23,15 +25,15 @@ pytestmark = pytest.mark.usefixtures("toxiproxy")
 def hold_a_message(cluster: Cluster) -> None:
     assert cluster.client("n1").call(Enqueue("unlucky")).ok
     assert cluster.client("n1").call(Take()).value == "unlucky"
-    with cluster.run_clients() as load:
-        write_more(cluster, load)
+    with cluster.run_clients():
+        cluster.wait_for_writes(30)
     assert cluster.client("n1").call(Enqueue("last")).ok
 
 
 def lose_a_response(cluster: Cluster) -> None:
     assert not cluster.client("n1").call(Append("unlucky")).ok
-    with cluster.run_clients() as load:
-        write_more(cluster, load)
+    with cluster.run_clients():
+        cluster.wait_for_writes(30)
 
 
 def replace_keys(cluster: Cluster) -> None:

@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+import random
+
 from bench.checkers import service_recovers
 from bench.checkers.crashes import crashes
 from bench.cluster import Cluster
 from bench.cluster.nemesis import Nemesis
 from bench.cluster.recovery import Recovery
 from bench.core.case import Case
+from bench.core.evidence import Evidence
 from bench.core.verdict import Verdict
+from bench.scenarios.random_schedules import generate
+from bench.simulated.backend import SimulatedCluster
 from bench.workloads import WORKLOADS
 
 
@@ -22,3 +27,13 @@ def assert_recovered(cluster: Cluster) -> None:
     evidence = cluster.backend.evidence()
     for finding in (*crashes(evidence), service_recovers(evidence)):
         assert finding.verdict is Verdict.VALID, finding.reason
+
+
+def under_random_faults(workload: str, *, seed: int) -> Evidence:
+    """Return the evidence of a random schedule on five simulated nodes, whose clients run this workload."""
+    schedule = generate(random.Random(f"{seed}/faults"), 5)
+    case = Case(schedule=schedule, seed=seed, workload=workload, rate_per_s=20.0)
+    cluster = SimulatedCluster(case.plan)
+    with cluster.backend.opened():
+        play_and_recover(cluster, case)
+    return cluster.backend.evidence()

@@ -11,25 +11,29 @@ from typing import Annotated, Any, Literal
 import msgspec
 import pytest
 
-from bench import scenarios as api
+from bench import api
+from bench.cluster import Client
+from bench.cluster.load import Load
 from bench.cluster.network import Network
+from bench.core.backend import Workers
 from bench.core.case import plan
 from bench.core.operations import Request
-from bench.rounds import Steering, fault_round
 from bench.simulated.backend import SimulatedCluster
+from bench.workloads.key_value.generators import distinct_writes
+from bench.workloads.key_value.requests import Item
 from faults.errors import UserError
+from faults.kinds import NodeFault
 
-WITH_METHODS = (api.Cluster, Network, api.Client, Steering)
-NOT_CONSTRUCTED = (api.Evidence, api.NodeStatus, api.Operation, api.Workers, api.WaitTimeoutError)
+WITH_METHODS = (api.Cluster, Network, Client, api.RoundContext, Load)
+NOT_CONSTRUCTED = (api.Evidence, api.NodeStatus, api.Operation, api.Sides, api.FileCall, api.WaitTimeoutError)
 """The bench returns or raises these."""
-PARTS = (api.Link, api.Rate, api.Item)
+PARTS = (api.Link, api.Rate, Item)
 """These are converted by the call that receives them."""
 EXAMPLES_BY_NAME = {"links": (api.Link("n1", "n2"),), "sources": ("n1",), "call": "sync"}
 NODE_PARAMETERS = ("node", "nodes", "among", "other_than", "to", "leader", "groups")
 
 
 def public_callables() -> Iterator[tuple[str, Any]]:
-    yield "fault_round", fault_round
     for name in api.__all__:
         member = getattr(api, name)
         is_check = inspect.isfunction(member) and "evidence" in inspect.signature(member).parameters
@@ -65,9 +69,9 @@ def example(annotation: Any, cluster: api.Cluster) -> Any:
         return (example(parts[0], cluster),)
     if issubclass(kind, Enum):
         return list(kind)[-1]
-    if kind is api.Workers:
+    if kind is Workers:
         return cluster.start_clients()
-    if issubclass(kind, api.NodeFault):
+    if issubclass(kind, NodeFault):
         return kind("n2")
     if issubclass(kind, tuple):
         return kind(*(example(field, cluster) for field in typing.get_type_hints(kind).values()))
@@ -80,9 +84,9 @@ def example(annotation: Any, cluster: api.Cluster) -> Any:
         Mapping: {},
         Callable: print,
         api.Cluster: cluster,
-        api.Item: api.Item("x", "1"),
+        Item: Item("x", "1"),
         Request: api.Put("x", "1"),
-        Generator: api.distinct_writes(0, 0),
+        Generator: distinct_writes(0, 0),
     }.get(kind)
 
 
@@ -153,7 +157,7 @@ def exact_value(case: str) -> object:
     return example(PARAMETERS[case], SimulatedCluster(plan(3)))
 
 
-ON_A_CLUSTER = [case for case in PARAMETERS if not case.startswith("Steering.")]
+ON_A_CLUSTER = [case for case in PARAMETERS if not case.startswith(("RoundContext.", "Load."))]
 
 
 @pytest.mark.parametrize("case", PARAMETERS)
@@ -193,7 +197,7 @@ def test_a_misspelt_node_is_refused(case: str) -> None:
 @pytest.mark.parametrize(
     ("mistake", "message"),
     [
-        (lambda cluster: cluster.why_unsupported("power_los"), "did you mean power_loss"),
+        (lambda cluster: cluster.supports("power_los"), "did you mean power_loss"),
         (lambda cluster: cluster.clock_offset("n1", hour=1), "did you mean hours"),
         (lambda cluster: cluster.restart("n1", wiped=True), "it takes node, wipe"),
         (lambda cluster: cluster.network.partitioned(["n1", "n2"]), "needs two groups"),

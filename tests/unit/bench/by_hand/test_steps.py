@@ -8,17 +8,18 @@ from pathlib import Path
 
 import pytest
 
+from bench.api import Cluster, Crash, Cut, Delay, Get, Pause, Put, cuts
 from bench.by_hand.as_test import write_steps, write_test
 from bench.by_hand.derivation import derive_steps
 from bench.by_hand.player import play_steps
 from bench.control.command_log import recording_commands
 from bench.core import steps
 from bench.core.case import Case, plan
-from bench.core.operations import Request, Transfer
+from bench.core.operations import Invoke, Request, TakeSnapshot, Transfer
 from bench.core.periods import fault_periods
 from bench.runs import case_file
-from bench.scenarios import Cluster, Crash, Cut, Delay, Freshness, Get, Invoke, Pause, Put, TakeSnapshot, cuts
 from bench.simulated.backend import SimulatedCluster
+from bench.workloads.key_value.requests import Freshness
 from faults.errors import UserError
 
 
@@ -53,11 +54,11 @@ class Person:
 def failover(person: Person) -> None:
     """
     old_leader = cluster.wait_for_leader()
-    put(cluster, "x", "1")
+    cluster.put("x", "1")
     cluster.wait_until_converged()
     cluster.network.isolate(old_leader)
     new_leader = cluster.wait_for_leader(other_than=old_leader)
-    put(cluster, "x", "2")
+    cluster.put("x", "2")
     read = cluster.client(old_leader).get("x", consistent=True)  # by hand: failed
     if read.ok:
         assert read.value == "2"
@@ -88,7 +89,7 @@ def link_by_link(person: Person) -> None:
     new_leader = cluster.wait_for_leader(other_than=old_leader)
     follower_3 = cluster.others(old_leader, new_leader)[0]
     cluster.pause(follower_3)
-    wait_until_deposed(cluster, new_leader)
+    cluster.wait_until_deposed(new_leader)
     cluster.resume(follower_3)
     """
     person.cut([person.leader], person.followers[1:])
@@ -106,9 +107,9 @@ def slow_leader(person: Person) -> None:
     old_leader = cluster.wait_for_leader()
     cluster.wait_until_converged()
     cluster.begin(Delay(sources=[old_leader], latency_ms=3000))
-    wait_for_election(cluster, old_leader, at_most_s=20)
+    cluster.wait_for_leader(other_than=old_leader, may_stay=True, timeout_s=20)
     cluster.client(old_leader).put("x", "1")  # by hand: failed
-    read_newest(cluster, "x")  # by hand: ok
+    cluster.read_newest("x")  # by hand: ok
     """
     person.do(steps.Inject(Delay(links=tuple(cuts.isolate(person.leader, person.followers)), latency_ms=3000)))
     person.pause(10)
@@ -142,7 +143,7 @@ def former_leader(person: Person) -> None:
     old_leader = cluster.wait_for_leader()
     cluster.wait_until_converged()
     follower_1 = cluster.others(old_leader)[0]
-    transfer_leadership(cluster, follower_1)
+    cluster.transfer_leadership(follower_1)
     new_leader = cluster.wait_for_leader()
     cluster.wait_until_converged()
     follower_2 = cluster.others(new_leader)[0]

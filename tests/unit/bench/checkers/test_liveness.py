@@ -37,7 +37,7 @@ from bench.core.timeline import (
 from bench.core.verdict import Finding, Verdict, distinct_violations
 from bench.core.workload import OpGenerator, Rate
 from bench.runs.checking import check_all
-from bench.scenarios import write
+from bench.scenarios.steps import write
 from bench.search.cases import case_of
 from bench.search.trial import run_trial
 from bench.simulated.backend import SimulatedCluster
@@ -490,7 +490,7 @@ def test_a_reset_during_a_cut_is_not_suggested_as_the_cause() -> None:
 
 
 def hang_disk(cluster: SimulatedCluster, leader: str) -> None:
-    cluster.slow_disk(leader, 60_000)
+    cluster.begin(SlowDisk(leader, 60_000))
 
 
 # Recovery
@@ -609,7 +609,7 @@ def test_correct_nodes_pass_under_random_faults(seed: int) -> None:
 def check_case(seed: int, flaw: str | None = None) -> Finding:
     case = case_of(seed, 5, flaw, length_s=30.0)
     cluster = SimulatedCluster(case.plan, observer=Observer())
-    with contextlib.suppress(ViolationError), cluster.opened():
+    with contextlib.suppress(ViolationError), cluster.backend.opened():
         play_and_recover(cluster, case)
     return healthy_majority_is_available(cluster.backend.evidence())
 

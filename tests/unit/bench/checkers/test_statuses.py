@@ -178,6 +178,6 @@ def test_correct_nodes_pass() -> None:
 def simulate(seed: int, core: type[Raft]) -> Evidence:
     case = case_of(seed, 5)
     cluster = SimulatedCluster(case.plan, parts=Parts(raft=core))
-    with contextlib.suppress(ViolationError), cluster.opened():
+    with contextlib.suppress(ViolationError), cluster.backend.opened():
         play_and_recover(cluster, case)
     return cluster.backend.black_box_evidence()

@@ -354,7 +354,7 @@ def simulate(seed: int, flaw: str | None = None) -> Evidence:
     case = case_of(seed, 5, flaw)
     cluster = SimulatedCluster(case.plan)
     try:
-        with cluster.opened():
+        with cluster.backend.opened():
             play_and_recover(cluster, case)
             assert_recovered(cluster)
     except (ViolationError, AssertionError):

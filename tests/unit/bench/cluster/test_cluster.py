@@ -15,7 +15,6 @@ from bench.core.case import Settings, plan
 from bench.core.errors import ViolationError, WaitTimeoutError
 from bench.core.status import NodeStatus, leader_among, members_of
 from bench.core.timeline import Remark, select
-from bench.scenarios.steps import followers
 from bench.simulated.backend import SimulatedBackend, SimulatedCluster
 from faults.cuts import between
 from faults.errors import UserError
@@ -53,7 +52,7 @@ def test_a_failed_wait_for_a_leader_names_the_nodes_that_should_lead() -> None:
 
 def test_restart_during_startup_takes_the_full_startup_time() -> None:
     cluster = SimulatedCluster(plan(1, seed=1, settings=Settings(start_s=1.0)))
-    with cluster.opened():
+    with cluster.backend.opened():
         cluster.backend.processes.start("n1")
         cluster.backend.pass_time(0.9)
         with cluster.inject(Crash("n1")):
@@ -79,7 +78,7 @@ def test_node_stays_down_until_both_torn_write_faults_end() -> None:
 def test_wait_until_faults_hit_requires_traffic() -> None:
     with SimulatedCluster(plan(3, seed=1)) as cluster:
         leader = cluster.wait_for_leader()
-        others = followers(cluster, leader)
+        others = cluster.followers(leader)
         silent, used = sorted(between(*others)), [Link(leader, peer) for peer in others]
         with cluster.network.delayed(silent, 1), cluster.network.delayed(used, 1):
             assert not cluster.injector.hits([*silent, *used])
@@ -167,7 +166,7 @@ def test_stale_leader_is_ignored() -> None:
     cluster = Cluster(backend := FixedStatuses(plan(3, seed=1)))
     backend.reports = node_status("n1", 1), node_status("n2", 2, "n3", "Follower"), node_status("n3", 2)
     assert cluster.resolve("leader") == cluster.wait_for_leader() == "n3"
-    assert followers(cluster, "n3") == ["n1", "n2"]
+    assert cluster.followers("n3") == ["n1", "n2"]
 
 
 def test_follower_with_unknown_term_counts_toward_majority() -> None:

@@ -33,7 +33,7 @@ def run_faults(
     schedule = Schedule(nodes=THREE, members=THREE, length_s=3.0, faults=faults)
     case = Case(schedule=schedule, settings=Settings(start_s=0.0), seed=3)
     cluster = Cluster(backend := kind(case.plan))
-    with cluster.opened():
+    with cluster.backend.opened():
         backend.pass_time(BEFORE_S)
         play_and_recover(cluster, case)
         if recovers:

@@ -13,7 +13,6 @@ from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Outcome, Request, Response
 from bench.core.timeline import DigestFailed, Record, RoundsPlanned
 from bench.core.verdict import Verdict
-from bench.scenarios import put
 from bench.simulated.backend import SimulatedCluster
 from bench.workloads import WORKLOADS
 from bench.workloads.key_value.requests import Cas, Get
@@ -30,7 +29,7 @@ PARTS: dict[str, Selector] = {
 @pytest.fixture(scope="module")
 def evidence() -> Evidence:
     with SimulatedCluster(plan(3, seed=1)) as cluster:
-        put(cluster, "x", "1")
+        cluster.put("x", "1")
         cluster.recover()
         return cluster.backend.evidence()
 

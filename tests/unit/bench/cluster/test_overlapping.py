@@ -14,7 +14,7 @@ from bench.core.errors import NoSuchNodeError
 from bench.core.periods import fault_periods
 from bench.core.schedule import AnyAction, Clients, Schedule
 from bench.core.timeline import FaultEnded, select
-from bench.scenarios.steps import inject_until_exit
+from bench.scenarios.crashes import inject_until_exit
 from bench.simulated.backend import SimulatedCluster
 from bench.simulated.invariants import Invariants
 from faults import cuts
@@ -308,7 +308,7 @@ def sample_n3(*faults: AnyAction) -> list[tuple[bool, float, bool, float]]:
 
     for at_s in SAMPLE_TIMES_S:
         world.engine.at(at_s, sample)
-    with cluster.opened():
+    with cluster.backend.opened():
         play_and_recover(cluster, case)
         assert_recovered(cluster)
     return samples
@@ -368,7 +368,7 @@ def test_scheduled_link_faults_end_independently(first: str, second: str, over: 
     states: list[LinkState] = []
     for at_s in (1.5, 2.5, 3.5, 4.5):
         cluster.backend.world.engine.at(at_s, lambda _: states.append(cluster.network.state()[Link("n1", "n2")]))
-    with cluster.opened():
+    with cluster.backend.opened():
         play_and_recover(cluster, case)
         assert_recovered(cluster)
     assert states == [alone, alone + also, left, UP]
@@ -404,16 +404,16 @@ def test_one_resume_undoes_two_pause_commands(cluster: SimulatedCluster) -> None
 def test_latest_disk_latency_survives_a_wipe(
     cluster: SimulatedCluster,
 ) -> None:
-    cluster.slow_disk("n3", 40)
-    cluster.slow_disk("n3", 20)
+    cluster.begin(SlowDisk("n3", 40))
+    cluster.begin(SlowDisk("n3", 20))
     cluster.restart("n3", wipe=True)
     assert cluster.backend.world.nodes["n3"].disk.extra_s == 0.02
-    cluster.slow_disk("n3", 0)
+    cluster.heal("n3", only=SlowDisk)
     assert cluster.backend.world.nodes["n3"].disk.extra_s == 0
 
 
 def test_restart_clears_a_full_disk_but_not_a_slow_one(cluster: SimulatedCluster) -> None:
-    cluster.slow_disk("n3", 20)
+    cluster.begin(SlowDisk("n3", 20))
     with cluster.run_clients():
         inject_until_exit(cluster, FullDisk("n3"))
     cluster.restart("n3")

@@ -22,37 +22,37 @@ from bench.search.cases import case_of
 
 FILE = """
 import sys
-from bench.scenarios import *
+from bench.api import *
 
 print("loading")
 
-@scenario(nodes=3, checks=SAFETY)
+@scenario(nodes=3)
 def holds(cluster):
     'It holds.'
     print("playing")
-    write(cluster, "x")
+    cluster.put("x", "1")
     cluster.wait_until_converged()
 
-@scenario(nodes=3, checks=SAFETY)
+@scenario(nodes=3)
 def breaks(cluster):
     'It breaks.'
     raise AssertionError("\\x00 \\x1b[31mred <&> ]]> \\ufffe \\U0001f600")
 
-@scenario(nodes=3, checks=SAFETY)
+@scenario(nodes=3)
 def raises(cluster):
     'It raises.'
     1 / 0
 
-@scenario(nodes=3, checks=SAFETY, needs=["memory_limit"])
+@scenario(nodes=3, needs=["memory_limit"])
 def starves(cluster):
     'It starves.'
 
-@scenario(nodes=3, checks=SAFETY)
+@scenario(nodes=3)
 def stopped(cluster):
     'Somebody presses Ctrl-C.'
     raise KeyboardInterrupt
 
-@scenario(nodes=3, checks=SAFETY)
+@scenario(nodes=3)
 def after(cluster):
     'It comes later.'
 """
@@ -224,7 +224,7 @@ def test_initial_junit_file_marks_scenarios_as_not_run(run_file: RunFile, tmp_pa
     """If the bench is killed, this is what remains."""
     (tmp_path / "junit.xml").write_text("all is well")
     (tmp_path / "mine.py").write_text(
-        FILE + "\n@scenario(nodes=3, checks=SAFETY)\ndef looks(cluster):\n    'It looks.'\n"
+        FILE + "\n@scenario(nodes=3)\ndef looks(cluster):\n    'It looks.'\n"
         "    assert 'not run: the bench was killed' in open('junit.xml').read()\n"
     )
     assert run_file("looks", "--junit", "junit.xml").exit_code == 0

@@ -63,7 +63,7 @@ def test_path_that_is_not_utf8_is_refused_in_one_line(
 ) -> None:
     (tmp_path / (name := os.fsdecode(b"pr\xfcfung"))).mkdir()
     (tmp_path / name / "mine.py").write_text(
-        "from bench.scenarios import scenario\n@scenario(nodes=1, checks=[])\ndef idle(cluster): 'Nothing happens.'"
+        "from bench.api import scenario\n@scenario(nodes=1, checks=[])\ndef idle(cluster): 'Nothing happens.'"
     )
     monkeypatch.chdir(tmp_path / folder.format(name))
     result = CliRunner().invoke(cli, command.format(name), env={"BENCH_RUNS": "runs"})

@@ -66,7 +66,7 @@ def test_every_model_reads_json(missing: str, model: str, function: str, argumen
 
 
 MODELS = """
-from bench.scenarios import ILLEGAL
+from bench.api import ILLEGAL
 
 class Lock:
     def init(self):

@@ -10,6 +10,9 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
+from bench.api import Cluster, Finding, Verdict, scenario
+from bench.checkers import SAFETY
+from bench.cluster.scenario import Scenario, scenarios_of
 from bench.commands import run
 from bench.commands.main import cli
 from bench.core.capabilities import NOT_SIMULATED
@@ -17,8 +20,7 @@ from bench.core.case import Case
 from bench.rounds import ROUNDS
 from bench.runs import store
 from bench.runs.runner import Run
-from bench.scenarios import SAFETY, SCENARIOS, Cluster, Finding, Scenario, Verdict, scenario
-from bench.scenarios.registry import scenarios_of
+from bench.scenarios import SCENARIOS
 from bench.search.trial import PASSED, Trial
 
 

@@ -225,7 +225,8 @@ def test_a_changed_run_gets_no_verdict(command: str, file: str, runs: Path) -> N
 
 
 USER_FILE = """
-from bench.scenarios import *
+from bench.api import *
+from bench.checkers import traces_follow_raft
 
 def somebody_wrote(evidence):
     wrote = len([one for one in evidence.history if one.request == Put("k", "v")])
@@ -257,7 +258,7 @@ def test_user_check_needs_scenarios_option(user_file: Path) -> None:
 
 SAME_NAME_CHECKS = """
 from functools import partial
-from bench.scenarios import *
+from bench.api import *
 
 def at_least(number):
     def wrote(evidence):

@@ -16,9 +16,9 @@ from bench.runs import store
 
 HEADING = """
 import sys, threading, time
-from bench.scenarios import *
+from bench.api import *
 
-basic = scenario(nodes=3, checks=SAFETY)
+basic = scenario(nodes=3)
 """
 
 LIMIT = "300ms"
@@ -174,7 +174,7 @@ def test_a_failure_ends_with_the_command_that_repeats_it(run_file: RunFile, tmp_
     "leaves",
     [
         "cluster.client('n1').put('k', 'v')",
-        "cluster.backend.workers([distinct_writes(0, 0)], cluster.nodes).start()",
+        "cluster.start_clients()",
         "cluster.kill('n1')",
         "cluster.pause('n1')",
     ],
@@ -190,7 +190,7 @@ def test_failing_scenario_does_not_stop_later_ones(run_file: RunFile) -> None:
     sources = [
         source_of("first", "sys.exit(1)"),
         source_of("second", "1 / 0"),
-        source_of("third", "write(cluster, 'x')"),
+        source_of("third", "cluster.put('x', '1')"),
     ]
     result = run_file("".join(sources))
     lines = [
@@ -205,7 +205,7 @@ def test_failing_scenario_does_not_stop_later_ones(run_file: RunFile) -> None:
 
 
 def test_one_scenario_of_a_file_can_be_selected(run_file: RunFile) -> None:
-    result = run_file(source_of("first", "1 / 0") + source_of("second", "write(cluster, 'x')"), name="::second")
+    result = run_file(source_of("first", "1 / 0") + source_of("second", "cluster.put('x', '1')"), name="::second")
     assert (result.exit_code, "1 of 1 VALID" in result.output) == (0, True)
 
 
@@ -224,7 +224,7 @@ def somebody_wrote(evidence):
 def writes(cluster, how_often):
     "It writes."
     for number in range(how_often):
-        write(cluster, f"k{number}")
+        cluster.put(f"k{number}", "kept")
 """
     result = run_file(source)
     assert result.exit_code == 1
@@ -248,7 +248,7 @@ def waits(cluster):
 
 
 def test_unsupported_scenario_is_skipped_with_reason(run_file: RunFile) -> None:
-    marked = "@scenario(nodes=3, checks=SAFETY, needs=['memory_limit'])\n"
+    marked = "@scenario(nodes=3, needs=['memory_limit'])\n"
     result = run_file(marked + "def starves(cluster):\n    'It starves.'\n    1 / 0\n", "--seeds", "0-99999999")
     assert (result.exit_code, "0 of 1 VALID, 1 SKIPPED" in result.output) == (0, True)
     assert "memory_limit: simulated nodes share the memory of one process" in result.output
@@ -285,7 +285,7 @@ def test_manifest_records_scenario_file(run_file: RunFile, tmp_path: Path) -> No
 def test_client_that_ends_by_an_exception_is_never_a_pass(error: str, verdict: str, run_file: RunFile) -> None:
     client = f"""
 import contextlib
-from bench.scenarios import Put
+from bench.api import Put
 
 def leave_a_dead_client(cluster):
     def client():

@@ -7,7 +7,7 @@ import pytest
 from bench.core.case import plan
 from bench.core.timeline import StateDigest, Status, select
 from bench.live.statuses import StatusLog
-from bench.scenarios import write
+from bench.scenarios.steps import write
 from bench.simulated.backend import SimulatedCluster
 
 

@@ -11,13 +11,13 @@ import bench.pytest_plugin.runs  # noqa: F401  Pytester unloads the modules that
 from bench.core.case import Case
 from bench.scenarios.known_bugs import BUGS
 from tests.docs import write_files
-from tests.unit.bench.rounds.test_life import FAILING, case_of, write_rounds
+from tests.unit.bench.rounds.test_cases import FAILING, case_of, write_rounds
 
 PLUGIN = ("-p", "bench.pytest_plugin")
 PREAMBLE = """
 import pytest, unittest
-from faults.kinds import NoMemory
-from bench.scenarios import *
+from bench.api import *
+from bench.workloads.key_value import CLIENTS
 
 def no_bad_key(evidence):
     bad = any(getattr(op.request, "key", "") == "bad" for op in evidence.history)
@@ -47,7 +47,7 @@ def test_the_documented_tests_pass_with_each_seed_and_leave_no_runs(pytester: py
 
 
 def test_a_violation_fails_the_test_with_evidence_and_a_command_that_repeats_it(pytester: pytest.Pytester) -> None:
-    result = run(pytester, "def test_it(cluster): put(cluster, 'bad', '1')", "--cluster-seeds=7")
+    result = run(pytester, "def test_it(cluster): cluster.put('bad', '1')", "--cluster-seeds=7")
     result.assert_outcomes(failed=1)
     result.stdout.fnmatch_lines(["INVALID no_bad_key*", "the last distinct lines of n3's log", "  *", "evidence: *"])
     shown = {name: rest.strip() for name, _, rest in (line.partition(":") for line in result.outlines)}
@@ -65,13 +65,13 @@ def test_a_violation_fails_the_test_with_evidence_and_a_command_that_repeats_it(
         ("cluster()", "cluster.begin(NoMemory('n1'))", "skipped", "share the memory"),
         ("cluster(system='etcd')", "pass", "skipped", "only the bundled node"),
         ("cluster(needs=['magic'])", "pass", "errors", "unknown capability magic"),
-        ("cluster(checks=[SAFETY])", "pass", "errors", "each item to be a function"),
+        ("cluster(checks=[CLIENTS])", "pass", "errors", "each item to be a function"),
         ("cluster(checks=[lambda _: 1 / 0])", "pass", "failed", "ZeroDivisionError"),
         ("cluster(system='konsull')", "pass", "errors", "there is no system"),
         ("cluster()", "cluster.network.isolated('n1')", "failed", "a fault never began"),
         ("cluster(node=5)", "pass", "errors", "has no argument node"),
-        ("xfail(strict=True)", "put(cluster, 'bad', '1')", "xfailed", ""),
-        ("cluster()", "put(cluster_factory(nodes=1), 'bad', '1')", "failed", "no_bad_key"),
+        ("xfail(strict=True)", "cluster.put('bad', '1')", "xfailed", ""),
+        ("cluster()", "cluster_factory(nodes=1).put('bad', '1')", "failed", "no_bad_key"),
         ("cluster()", "cluster.network.cut([Link('n1', 'n2')])", "passed", "UNKNOWN faults_hit"),
     ],
 )
@@ -86,7 +86,7 @@ def test_a_violation_fails_a_unittest_method(pytester: pytest.Pytester) -> None:
 class TestIt(unittest.TestCase):
     def test_it(self):
         for key in ("good", "bad"):
-            with self.subTest(): put(self.cluster, key, "1")"""
+            with self.subTest(): self.cluster.put(key, "1")"""
     result = run(pytester, tests)
     result.assert_outcomes(failed=1)
     result.stdout.fnmatch_lines(["INVALID no_bad_key*"])
@@ -95,9 +95,9 @@ class TestIt(unittest.TestCase):
 def test_a_shared_cluster_recovers_from_each_test_until_a_violation(pytester: pytest.Pytester) -> None:
     tests = """
 def test_leaves_a_mess(shared_cluster):
-    shared_cluster.kill(put(shared_cluster, "x", "1"))
+    shared_cluster.kill(shared_cluster.put("x", "1"))
     shared_cluster.network.cut(peer_links(shared_cluster.nodes))
-    shared_cluster.backend.workers([distinct_writes(0, 0)], ["n2"]).start()
+    shared_cluster.start_clients(nodes="n2")
     assert False
 def test_finds_it_healed_and_idle(shared_cluster):
     before = len(list(shared_cluster.history))
@@ -105,7 +105,7 @@ def test_finds_it_healed_and_idle(shared_cluster):
     assert len(list(shared_cluster.history)) == before
     assert [shared_cluster.client(node).get("x").value for node in shared_cluster.nodes] == ["1"] * 3
 def test_violates(request):
-    put(request.getfixturevalue("shared_cluster"), "bad", "1")
+    request.getfixturevalue("shared_cluster").put("bad", "1")
     pytest.skip("a skip does not hide it")
 def test_comes_too_late(shared_cluster): pass
 """

@@ -1,9 +1,9 @@
 """A user's file with a round that injects nothing."""
 
-from bench.rounds import Steering, fault_round
+from bench.api import Cluster, RoundContext, fault_round
 
 
 @fault_round(needs=[])
-def idle(steer: Steering) -> None:
+def idle(cluster: Cluster, context: RoundContext) -> None:
     """Let the load run."""
-    steer.wait_for_writes(100)
+    cluster.wait_for_writes(100)

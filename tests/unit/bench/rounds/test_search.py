@@ -14,7 +14,7 @@ from bench.runs import case_file
 from bench.scenarios.known_bugs import THIRD_PARTY_BUGS
 from bench.search.pool import THIS_PROCESS
 from bench.search.worlds import Live
-from tests.unit.bench.rounds.test_life import FAILING, case_of, write_rounds
+from tests.unit.bench.rounds.test_cases import FAILING, case_of, write_rounds
 from tests.unit.bench.search.test_campaign import bench
 
 EXPLORE = "explore --world live --black-box --nodes 3 --no-shrink --json"
@@ -37,7 +37,7 @@ def test_the_summary_has_a_row_for_each_chosen_round_and_names_the_others(tmp_pa
     assert [row["fault"] for row in summary["faults"]] == ["pause"]
     gaps = {name: why for names, why in summary["not_tested"].items() for name in names.split(", ")}
     assert gaps["longer_log"] == gaps["crash"] == "left out by --faults"
-    assert gaps["hopeless"] == "timed out waiting until two nodes lead"
+    assert gaps["hopeless"] == "timed out after 0.1 s waiting until: two nodes lead"
     assert "not chosen" in gaps["all other rounds"]
     assert summary["time_shares"].keys() == {"starts", "rounds", "endings"}
     assert re.search(r"harmless +(\d+) +\1 .* mydb#1", result.stderr)

@@ -17,6 +17,7 @@ import pytest
 from bench import checkers
 from bench.cluster import Cluster
 from bench.cluster.nemesis import Nemesis
+from bench.cluster.scenario import Scenario
 from bench.core.case import Case, Settings
 from bench.core.errors import DidNotStartError, ViolationError
 from bench.core.evidence import Evidence
@@ -30,7 +31,7 @@ from bench.runs import checking, runner, store
 from bench.runs.checking import recheck
 from bench.runs.runner import Run, run_case, run_scenario
 from bench.runs.store import RunOverError, RunState
-from bench.scenarios import SCENARIOS, Scenario
+from bench.scenarios import SCENARIOS
 from bench.search.cases import case_of
 from bench.search.trial import run_trial
 from bench.simulated import backend as simulated

@@ -8,14 +8,14 @@ from pathlib import Path
 
 import pytest
 
-import bench.scenarios
 from bench.runs.scenario_files import load, select_scenarios
 from faults.errors import UserCodeError, UserError
 
 GOOD = """
 from __future__ import annotations
 from dataclasses import dataclass
-from bench.scenarios import SAFETY, Cluster, scenario
+from bench.checkers import SAFETY
+from bench.api import Cluster, scenario
 
 @dataclass
 class Plan:
@@ -122,7 +122,7 @@ def test_files_with_the_same_name_stay_distinct(write: Write, tmp_path: Path) ->
     [
         ("def f(:\n", "def f(:", "SyntaxError: invalid syntax"),
         ("import no_such_thing\n", "import no_such_thing", "ModuleNotFoundError: No module named 'no_such_thing'"),
-        ("from bench.scenarios import nothing\n", "import nothing", "ImportError: cannot import name 'nothing'"),
+        ("from bench.api import nothing\n", "import nothing", "ImportError: cannot import name 'nothing'"),
         ("def f():\n    return {}['k']\nf()\n", "return {}['k']", "KeyError: 'k'"),
         ("import sys\nsys.exit(0)\n", "sys.exit(0)", "SystemExit: 0"),
         ("open('/no/such/file')\n", "open(", "FileNotFoundError"),
@@ -152,7 +152,7 @@ def test_error_in_a_sibling_module_shows_both_frames(write: Write) -> None:
 
 
 def test_chained_exception_omits_bench_frames(write: Write) -> None:
-    content = "from bench.scenarios import Settings\ntry:\n    Settings(heartbeat_timeout_s=9)\nfinally:\n    1 / 0\n"
+    content = "from bench.api import Settings\ntry:\n    Settings(heartbeat_timeout_s=9)\nfinally:\n    1 / 0\n"
     with pytest.raises(UserCodeError) as error:
         load(write(content))
     assert "heartbeat_timeout_s >= leader_lease_timeout_s must hold" in str(error.value)
@@ -192,8 +192,3 @@ def test_unknown_name_suggests_names_from_the_file(write: Write) -> None:
         select_scenarios([f"{path}::othre"])
     with pytest.raises(UserError, match=rf"there is no scenario ''\. See: python -m bench list {path}"):
         select_scenarios([f"{path}::"])
-
-
-def test_package_exports_the_scenario_api() -> None:
-    exported = vars(bench.scenarios)
-    assert [name for name in bench.scenarios.__all__ if name not in exported] == []

@@ -13,7 +13,7 @@ from bench.core.status import NodeStatus
 from bench.core.timeline import Remark, select
 from bench.rounds import ROUNDS
 from bench.scenarios import SCENARIOS
-from bench.scenarios.steps import inject_until_exit
+from bench.scenarios.crashes import inject_until_exit
 from bench.simulated.backend import SimulatedBackend, SimulatedCluster
 from bench.workloads.key_value.requests import Put
 from faults.kinds import FullDisk
@@ -65,13 +65,12 @@ def test_write_that_a_minority_acknowledges_fails() -> None:
         scenario.play(cluster)
 
 
-LEADERLESS = {scenario.family: name for name, scenario in SCENARIOS.items() if "leader" not in scenario.needs}
-LEADERLESS["faults_at_random"] = "faults_at_random[mixed]"  # The simulated node serves only keys.
+LEADERLESS = ["contention", "random_schedule", "old_leader_reads[cut]", "conflicting_tails"]
 
 
-@pytest.mark.parametrize("name", LEADERLESS.values())
-def test_scenario_that_does_not_declare_a_leader_runs_without_one(name: str) -> None:
-    scenario = (SCENARIOS | ROUNDS)[name]
+@pytest.mark.parametrize("name", LEADERLESS)
+def test_round_that_does_not_declare_a_leader_runs_without_one(name: str) -> None:
+    scenario = ROUNDS[name]
 
     class WithoutLeader(SimulatedBackend):
         def why_unsupported(self, need: str) -> str | None:

@@ -8,15 +8,16 @@ from typing import Any
 
 import pytest
 
+from bench.api import scenario
 from bench.checkers import SAFETY, traces_follow_raft
 from bench.cluster import Cluster
+from bench.cluster.scenario import Scenario, find, gather, scenarios_of
 from bench.core.capabilities import CAPABILITIES
 from bench.core.case import Settings
-from bench.scenarios import SCENARIOS, crashes, find, scenario
-from bench.scenarios.registry import Scenario, gather, scenarios_of
+from bench.scenarios import SCENARIOS, crashes
 from faults.errors import UserError
 
-HEADING = "from bench.scenarios import SAFETY, scenario\n"
+HEADING = "from bench.api import scenario; from bench.checkers import SAFETY\n"
 FIRST = "@scenario(nodes=3, checks=SAFETY)\ndef first(cluster):\n    '''It is there.'''\n"
 SECOND = FIRST.replace("first", "second")
 

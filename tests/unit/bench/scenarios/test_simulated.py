@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from bench.cluster.scenario import Scenario
 from bench.core.case import Case, plan
 from bench.core.errors import ViolationError
 from bench.core.schedule import Clients, Schedule
@@ -18,7 +19,7 @@ from bench.rounds import ROUNDS
 from bench.runs.checking import recheck
 from bench.runs.runner import run_case, run_scenario
 from bench.runs.store import read
-from bench.scenarios import SCENARIOS, Scenario
+from bench.scenarios import SCENARIOS
 from bench.simulated import backend as simulated
 from bench.simulated.backend import SimulatedCluster
 from bench.simulated.invariants import Invariants
@@ -30,8 +31,7 @@ from tests.marks import long_except
 
 SEED = 1
 """One seed per scenario keeps the suite fast; `python -m bench run --world simulated --seeds 0-99` tries more."""
-SAMPLE = {name for name in SCENARIOS if not name.startswith("faults_at_random")} - {"ten_thousand_keys"}
-"""The tests of the search and of the checkers play random faults too."""
+SAMPLE = set(SCENARIOS) - {"ten_thousand_keys"}
 
 
 @pytest.mark.parametrize("name", long_except(SAMPLE, SCENARIOS))

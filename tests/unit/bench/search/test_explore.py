@@ -84,7 +84,7 @@ def run_faults(*faults: AnyAction, length_s: float = 4.0) -> tuple[VirtualWorld,
     case = Case(schedule=schedule, settings=Settings(start_s=0.0, trailing_logs=1024), seed=1)
     cluster = SimulatedCluster(case.plan, observer=Invariants())
     sampler = Sampler(cluster.backend.world)
-    with cluster.opened():
+    with cluster.backend.opened():
         play_and_recover(cluster, case)
         assert_recovered(cluster)
     return cluster.backend.world, sampler

@@ -9,11 +9,11 @@ from typing import get_args
 import pytest
 
 from bench.cluster import Cluster
+from bench.cluster.scenario import Scenario
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
 from bench.runs.runner import Run, run_scenario
-from bench.scenarios import Scenario
-from bench.scenarios.steps import followers, put, remove_member, write
+from bench.scenarios.steps import write
 from bench.workloads.key_value import CLIENTS
 from faults.kinds import (
     AnyFault,
@@ -39,15 +39,15 @@ def simulate(folder: Path, play: Callable[[Cluster], None], flaw: str | None = N
 
 def read_from_frozen_leader(cluster: Cluster) -> None:
     """Without the frozen clock, the old leader would step down before it could serve the read."""
-    others = followers(cluster, old := put(cluster, "x", "old"))
+    others = cluster.followers(old := cluster.put("x", "old"))
     with cluster.inject(ClockDrift(old, 0)), cluster.network.partitioned([old], others):
-        put(cluster, "x", "new", among=others)
+        cluster.put("x", "new", among=others)
         assert not cluster.client(old).get("x", consistent=True).ok, "a stale read"
     cluster.recover()
 
 
 def move_a_follower(cluster: Cluster) -> None:
-    node = followers(cluster, cluster.wait_for_leader())[0]
+    node = cluster.followers(cluster.wait_for_leader())[0]
     with cluster.inject(Move(node, for_s=30)):
         write(cluster, "a")
         cluster.wait_until(lambda: cluster.caught_up(node), f"{node} has caught up at its new address")
@@ -56,8 +56,8 @@ def move_a_follower(cluster: Cluster) -> None:
 
 def join_at_wrong_address(cluster: Cluster) -> None:
     """A single voter loses its majority if an unreachable node becomes the second."""
-    for node in followers(cluster, cluster.wait_for_leader()):
-        remove_member(cluster, node)
+    for node in cluster.followers(cluster.wait_for_leader()):
+        cluster.remove_member(node)
     with cluster.inject(JoinAtWrongAddress(node, for_s=30)):
         cluster.backend.pass_time(cluster.now_s + 2)
         write(cluster, "a")

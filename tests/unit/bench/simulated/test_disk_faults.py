@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from bench.core.case import plan
-from bench.scenarios import write
+from bench.scenarios.steps import write
 from bench.simulated.backend import SimulatedCluster
 from bench.simulated.invariants import Invariants
 from faults.kinds import (

@@ -11,7 +11,6 @@ from bench.core.history import History
 from bench.core.operations import Operation, Request, Response
 from bench.core.workload import FULL_SPEED, OpGenerator
 from bench.live.workers import LiveWorkers
-from bench.scenarios.steps import write_more
 from bench.simulated.backend import SimulatedCluster
 from bench.systems.http_request import HttpRequest
 from bench.systems.konsul_http import build_request, parse_response
@@ -98,9 +97,9 @@ def test_invalid_request_from_simulated_worker_fails_the_scenario() -> None:
     with (
         SimulatedCluster(plan(1, seed=1)) as cluster,
         pytest.raises(ValueError, match="invalid key"),
-        cluster.run_clients([invalid_write()]) as load,
+        cluster.run_clients([invalid_write()]),
     ):
-        write_more(cluster, load)
+        cluster.wait_for_writes(30)
 
 
 def test_invalid_request_from_live_worker_fails_the_scenario() -> None:

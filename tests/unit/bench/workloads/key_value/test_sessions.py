@@ -31,7 +31,7 @@ from faults.kinds import (
     MessageFaults,
 )
 from node.machine.kv import Batch, Command, KeyValueStore, Result
-from tests.unit.bench.cases import assert_recovered, play_and_recover
+from tests.unit.bench.cases import assert_recovered, play_and_recover, under_random_faults
 from tests.unit.bench.operations import (
     LOST,
     MISMATCH,
@@ -190,11 +190,7 @@ def test_store_that_applies_half_a_batch_is_detected(monkeypatch: pytest.MonkeyP
         return APPLY(store, index, command)
 
     monkeypatch.setattr(KeyValueStore, "apply", half)
-    scenario = SCENARIOS["faults_at_random[batches]"]
-    cluster = SimulatedCluster(scenario.plan(seed=1))
-    with cluster:
-        scenario.play(cluster)
-    assert batch_reads_are_atomic(cluster.backend.evidence()).verdict is Verdict.INVALID
+    assert batch_reads_are_atomic(under_random_faults("batches", seed=1)).verdict is Verdict.INVALID
 
 
 def test_store_without_deduplication_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -208,7 +204,7 @@ def test_store_without_deduplication_is_detected(monkeypatch: pytest.MonkeyPatch
 def evidence_of(seed: int) -> Evidence:
     case = case_of(seed, 5)
     cluster = SimulatedCluster(case.plan)
-    with cluster.opened():
+    with cluster.backend.opened():
         play_and_recover(cluster, case)
         assert_recovered(cluster)
     return cluster.backend.evidence()

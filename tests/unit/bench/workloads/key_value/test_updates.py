@@ -5,12 +5,9 @@ from __future__ import annotations
 import pytest
 
 from bench.checkers import no_bench_failure, some_fault_hit
-from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome, Response
 from bench.core.verdict import Verdict, Visibility
 from bench.runs import checking
-from bench.scenarios import SCENARIOS
-from bench.simulated.backend import SimulatedCluster
 from bench.workloads import WORKLOADS
 from bench.workloads.key_value.generators import COUNTER, LIST, SET
 from bench.workloads.key_value.linearizability import linearizable
@@ -20,6 +17,7 @@ from faults.kinds import (
     MessageFaults,
 )
 from node.machine.kv import Command, KeyValueStore, Result, SetKey
+from tests.unit.bench.cases import under_random_faults
 from tests.unit.bench.operations import LOST, MISMATCH, as_evidence, done, fresh, operation, read, violation_in
 from tests.unit.bench.records import active
 
@@ -92,7 +90,7 @@ def test_mismatch_during_noise_is_final_only_with_a_sequence_number() -> None:
 
 @pytest.mark.parametrize("workload", ["append", "counter", "set"])
 def test_updates_are_linearizable_under_faults(workload: str) -> None:
-    assert linearizable(simulate(workload)).verdict is Verdict.VALID
+    assert linearizable(under_random_faults(workload, seed=2)).verdict is Verdict.VALID
 
 
 @pytest.mark.parametrize("workload", ["append", "counter", "set"])
@@ -106,15 +104,7 @@ def test_store_that_skips_some_cas_conditions_is_detected(workload: str, monkeyp
         return apply(store, index, command)
 
     monkeypatch.setattr(KeyValueStore, "apply", skip_condition)
-    assert violation_in(simulate(workload))
-
-
-def simulate(workload: str) -> Evidence:
-    scenario = SCENARIOS[f"faults_at_random[{workload}]"]
-    cluster = SimulatedCluster(scenario.plan(seed=2))
-    with cluster:
-        scenario.play(cluster)
-    return cluster.backend.evidence()
+    assert violation_in(under_random_faults(workload, seed=2))
 
 
 def test_request_in_flight_when_noise_starts_may_be_duplicated() -> None:

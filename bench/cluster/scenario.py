@@ -18,20 +18,16 @@ from bench.core.case import Plan, Settings
 from bench.core.schedule import MAX_NODES
 from bench.core.verdict import Check, Finding
 from bench.workloads import FUNCTIONS
-from bench.workloads.key_value import PLAIN
 from faults.arguments import convert, convert_fields, converts_arguments
 from faults.errors import UserError
 
-ScenarioBody = TypeVar("ScenarioBody", bound=Callable[..., None])
+T = TypeVar("T")
+Body = TypeVar("Body", bound=Callable[..., None])
 
 SCENARIOS_ATTRIBUTE = "scenarios"
 ALL = "all"
 LIMIT_S = 300.0
 """Default time limit, many times the duration of the longest built-in scenario."""
-WRITES = ("workload", "single_writes", "leader")
-"""The needs of a scenario that sends writes of the system's workload to the leader."""
-KEYS = (*PLAIN, "leader")
-"""The needs of a scenario that sends its own key-value requests to the leader."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -58,7 +54,7 @@ class Scenario:
     limit_s: float = LIMIT_S
     """Wall-clock time limit, for simulated runs too."""
     starts_nodes: bool = True
-    """Whether the bench starts the nodes. If False the scenario does, for example through `play_faults`."""
+    """Whether the bench starts the nodes. The schedule of a case starts them itself."""
     file: Path | None = None
     """The user's file, or None for a built-in scenario."""
 
@@ -96,46 +92,79 @@ def scenario(
     needs: Sequence[str] | Callable[..., Sequence[str]] = (),
     settings: Settings | None = None,
     limit_s: float = LIMIT_S,
-    starts_nodes: bool = True,
     each: Mapping[str, Sequence[Any]] | None = None,
-) -> Callable[[ScenarioBody], ScenarioBody]:
-    """Declare a function as a scenario. The first line of its docstring states the property under test.
+) -> Callable[[Body], Body]:
+    """Declare a function of a `Cluster` as a scenario, which `run FILE` plays on a new cluster and checks.
 
-    `each` creates one scenario per combination of parameter values, and `nodes`, `checks` and `needs` may be functions
-    of those parameters. See `Scenario` for the other arguments. Raises UserError.
+        @scenario(nodes=3)
+        def write_survives_failover(cluster: Cluster) -> None:
+            '''An acknowledged write survives the loss of the leader.'''
+            cluster.kill(cluster.put("x", "1"))
+            assert cluster.read_newest("x") == "1"
+
+    The first line of the docstring states the property under test. A failed assertion or a wait that times out makes
+    the run FAILED, and any other exception makes it UNKNOWN. The ending and all checks follow in either case.
+
+    Args:
+        nodes: The number of members, unless `--nodes` overrides it.
+        checks: Functions from `Evidence` to a `Finding`, besides the checks of every run.
+        minimum: The smallest `--nodes` that it accepts; by default `nodes`.
+        spare: The number of further nodes, which run outside the cluster until they join.
+        needs: Capabilities, such as "power_loss". The run is SKIPPED if one is missing.
+        settings: Those of the nodes and clients. The timeouts of elections come from the profile.
+        limit_s: The limit in real seconds, for simulated runs too.
+        each: Values by the name of a parameter. Each combination is one scenario, and `nodes`, `checks` and `needs` may
+            be functions of these parameters.
+
+    Raises:
+        UserError: The name is taken, a size is impossible, or a capability is unknown.
     """
 
-    def mark(function: ScenarioBody) -> ScenarioBody:
+    def declare(function: Callable[..., None], arguments: Mapping[str, Any]) -> Scenario:
         family = function.__name__
-        description = inspect.cleandoc(function.__doc__ or "").strip().partition("\n")[0]
-        if not description:
-            raise UserError(f"{family} has no docstring; add one that states the property under test")
-        if scenarios_of(function.__globals__.get(family)) or scenarios_of(function):
-            raise UserError(f"two scenarios are called {family}; rename one of them")
-        variants = []
-        for values in itertools.product(*(each or {}).values()):
-            arguments = dict(zip(each or {}, values, strict=True))
-            size = nodes(**arguments) if callable(nodes) else nodes
-            variant = Scenario(
-                name=f"{family}[{'-'.join(map(_label, values))}]" if values else family,
-                family=family,
-                description=description,
-                play=partial(function, **arguments),
-                nodes=size,
-                minimum=size if minimum is None else minimum,
-                spare=spare,
-                checks=_checks_of(checks, arguments),
-                needs=convert(needs(**arguments) if callable(needs) else needs, Sequence[str], "needs", family),
-                settings=settings or Settings(),
-                limit_s=limit_s,
-                starts_nodes=starts_nodes,
-            )
-            validate(variant)
-            variants.append(variant)
+        size = value_for(nodes, arguments)
+        labels = "-".join(map(_label, arguments.values()))
+        variant = Scenario(
+            name=f"{family}[{labels}]" if arguments else family,
+            family=family,
+            description=_description_of(function),
+            play=partial(function, **arguments),
+            nodes=size,
+            minimum=size if minimum is None else minimum,
+            spare=spare,
+            checks=_checks_of(checks, arguments),
+            needs=convert(value_for(needs, arguments), Sequence[str], "needs", family),
+            settings=settings or Settings(),
+            limit_s=limit_s,
+        )
+        validate(variant)
+        return variant
+
+    def mark(function: Body) -> Body:
+        if scenarios_of(function.__globals__.get(function.__name__)) or scenarios_of(function):
+            raise UserError(f"two scenarios are called {function.__name__}; rename one of them")
+        parameters = each or {}
+        combinations = itertools.product(*parameters.values())
+        variants = [declare(function, dict(zip(parameters, values, strict=True))) for values in combinations]
         vars(function)[SCENARIOS_ATTRIBUTE] = tuple(by_name(variants).values())
         return function
 
     return mark
+
+
+def value_for(option: T | Callable[..., T], arguments: Mapping[str, Any]) -> T:
+    """Return an option of a decorator for one variant. The option may be a function of the variant's `arguments`."""
+    return option(**arguments) if callable(option) else option
+
+
+def _description_of(function: Callable[..., None]) -> str:
+    """Return the first line of the docstring, or the words of a pytest test's name. Raises UserError."""
+    name = function.__name__
+    if summary := inspect.cleandoc(function.__doc__ or "").strip().partition("\n")[0]:
+        return summary
+    if name.startswith("test_"):
+        return name.removeprefix("test_").replace("_", " ")
+    raise UserError(f"{name} has no docstring; add one that states the property under test")
 
 
 def _checks_of(checks: Callable[..., Any] | Sequence[Check], arguments: Mapping[str, Any]) -> Any:
@@ -194,8 +223,11 @@ def find(
     If none matches, raises a UserError that suggests the command `listing`.
     """
     named = [scenario for scenario in among.values() if name in (scenario.name, scenario.family)]
-    if selected := named or [scenario for scenario in among.values() if name == ALL or _matches_glob(scenario, name)]:
-        return selected
+    if named:
+        return named
+    matching = [scenario for scenario in among.values() if name == ALL or _matches_glob(scenario, name)]
+    if matching:
+        return matching
     known = {*among, *(scenario.family for scenario in among.values())}
     similar = difflib.get_close_matches(name, known, n=3)
     hint = f"; did you mean {', '.join(similar)}?" if similar else "."

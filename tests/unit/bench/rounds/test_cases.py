@@ -10,6 +10,8 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from bench.cluster.fault_round import SETTINGS
+from bench.cluster.round_runner import Budget, RoundRunner
 from bench.core.case import Case, LoadSize, PlannedRound
 from bench.core.operations import Outcome
 from bench.core.timeline import Killed, RecoveryEnded
@@ -17,8 +19,6 @@ from bench.core.verdict import Verdict, Visibility
 from bench.core.workload import Workload
 from bench.report.terminal import explain
 from bench.rounds import ROUNDS
-from bench.rounds.registry import SETTINGS
-from bench.rounds.runner import Budget, RoundRunner
 from bench.runs.checking import recheck
 from bench.runs.runner import Run, run_case
 from bench.search.selection import FAULTS
@@ -30,53 +30,52 @@ from faults.links import peer_links
 from tests.marks import long_except
 
 OWN_ROUNDS = '''
-from faults.kinds import Pause
-from bench.rounds import fault_round
+from bench.api import Pause, fault_round
 
 @fault_round(needs=["pause"], sources="mydb#1")
-def harmless(steer):
+def harmless(cluster, context):
     """Pause a follower."""
-    steer.begin(Pause(steer.cast().followers[0]))
-    steer.wait_for_writes()
-    steer.observe("the others serve")
+    cluster.begin(Pause(context.divide().followers[0]))
+    cluster.wait_for_writes()
+    context.observe("the others serve")
 
 @fault_round(needs=["pause"], sources="mydb#2")
-def unseen(steer):
+def unseen(cluster, context):
     """Look for a state that is not there."""
-    harmless(steer)
-    steer.observe("all nodes lead", all(map(steer.cluster.leads, steer.cluster.nodes)))
+    harmless(cluster, context)
+    context.observe("all nodes lead", all(map(cluster.leads, cluster.nodes)))
 
 @fault_round(needs=["pause"])
-def blind(steer):
+def blind(cluster, context):
     """Observe nothing."""
-    steer.begin(Pause(steer.cast().followers[0]))
-    steer.wait_for_writes()
+    cluster.begin(Pause(context.divide().followers[0]))
+    cluster.wait_for_writes()
 
 @fault_round(needs=["crash", "pause"])
-def too_late(steer):
+def too_late(cluster, context):
     """Pause a node that is down."""
-    node = steer.cast().followers[0]
-    steer.kill(node)
-    steer.begin(Pause(node))
-    steer.wait_for_writes()
-    steer.observe("the others serve")
+    node = context.divide().followers[0]
+    cluster.kill(node)
+    cluster.begin(Pause(node))
+    cluster.wait_for_writes()
+    context.observe("the others serve")
 
 @fault_round(needs=["pause"])
-def hopeless(steer):
+def hopeless(cluster, context):
     """Wait for a state that never comes."""
-    harmless(steer)
-    steer.wait_until(bool, "two nodes lead", 0.1)
+    harmless(cluster, context)
+    cluster.wait_until(bool, "two nodes lead", 0.1)
 
 @fault_round(needs=["pause"], place="last")
-def once(steer):
+def once(cluster, context):
     """Make the shortest case that a search can have."""
-    harmless(steer)
+    harmless(cluster, context)
 
 @fault_round(needs=["pause"])
-def busy(steer):
+def busy(cluster, context):
     """Write enough for the rarer requests."""
-    harmless(steer)
-    steer.wait_for_writes(200)
+    harmless(cluster, context)
+    cluster.wait_for_writes(200)
 '''
 FAILING = "longer_log"
 """A round that is INVALID with the flaw `ack_on_append`."""
@@ -88,8 +87,8 @@ def write_rounds(folder: Path) -> Path:
 
 
 def case_of(*names: str, flaw: str | None = None) -> Case:
-    turns = tuple(PlannedRound(name, seed) for seed, name in enumerate(names))
-    return Case(rounds=turns, flaw=flaw, workload="plain", settings=SETTINGS.with_profile("low-latency"))
+    rounds = tuple(PlannedRound(name, seed) for seed, name in enumerate(names))
+    return Case(rounds=rounds, flaw=flaw, workload="plain", settings=SETTINGS.with_profile("low-latency"))
 
 
 def play(case: Case, folder: Path) -> Run:
@@ -98,8 +97,8 @@ def play(case: Case, folder: Path) -> Run:
 
 
 def test_a_case_survives_its_file_which_has_nothing_about_schedules() -> None:
-    turns = PlannedRound("two_votes", 3), PlannedRound("crash_while_serving[crash]", 4, "rename *")
-    case = Case(rounds=turns, nodes=5, load=LoadSize(32, 0), left_out=("delay",), repeat=8, seed=9, system="etcd")
+    rounds = PlannedRound("two_votes", 3), PlannedRound("crash_while_serving[crash]", 4, "rename *")
+    case = Case(rounds=rounds, nodes=5, load=LoadSize(32, 0), left_out=("delay",), repeat=8, seed=9, system="etcd")
     assert Case.from_json(case.to_json()) == case
     assert json.loads(case.to_json()).keys().isdisjoint({"schedule", "rate_per_s", "retries", "flaw"})
 
@@ -121,28 +120,28 @@ def test_a_mistake_in_a_case_is_named(fields: dict[str, object], words: str, tmp
 
 
 @pytest.fixture(scope="module")
-def life(tmp_path_factory: pytest.TempPathFactory) -> Run:
+def played(tmp_path_factory: pytest.TempPathFactory) -> Run:
     """A run whose rounds kill no node, and whose workload only reads and writes."""
-    return play(case_of("longer_log", "hopeless").repeated(2), tmp_path_factory.mktemp("life"))
+    return play(case_of("longer_log", "hopeless").repeated(2), tmp_path_factory.mktemp("played"))
 
 
-def test_a_passing_case_plays_every_repetition_even_after_a_missed_state(life: Run) -> None:
-    assert life.verdict is Verdict.VALID, explain(life.stored)
-    once = [("longer_log", ""), ("hopeless", "timed out waiting until two nodes lead")]
-    assert [(it.round.name, it.missed) for it in life.coverage.rounds] == 2 * once
-    assert recheck(life.stored).agrees
+def test_a_passing_case_plays_every_repetition_even_after_a_missed_state(played: Run) -> None:
+    assert played.verdict is Verdict.VALID, explain(played.stored)
+    once = [("longer_log", ""), ("hopeless", "timed out after 0.1 s waiting until: two nodes lead")]
+    assert [(it.round.name, it.missed) for it in played.coverage.rounds] == 2 * once
+    assert recheck(played.stored).agrees
 
 
 def test_the_load_reaches_every_node_and_also_deletes_and_compares(tmp_path: Path) -> None:
-    life = play(case_of("busy"), tmp_path)
-    load = [op for op in life.stored.evidence().history if op.invoked_s < life.coverage.rounds[-1].at_s]
+    played = play(case_of("busy"), tmp_path)
+    load = [op for op in played.stored.evidence().history if op.invoked_s < played.coverage.rounds[-1].at_s]
     assert {type(op.request) for op in load if op.ok} == {Put, Get, Delete, Cas}
     for kind in Put, Get:
         assert {op.node for op in load if isinstance(op.request, kind)} == {"n1", "n2", "n3"}
 
 
-def test_the_ending_reads_unknown_writes_too_and_again_after_a_restart_of_all_nodes(life: Run) -> None:
-    evidence = life.stored.evidence()
+def test_the_ending_reads_unknown_writes_too_and_again_after_a_restart_of_all_nodes(played: Run) -> None:
+    evidence = played.stored.evidence()
     writes = [op for op in evidence.history if isinstance(op.request, Put) and op.request.key.startswith("key-")]
     acknowledged, unknown = (
         {key for op in writes if op.outcome is outcome for key in op.request.objects}
@@ -179,8 +178,8 @@ def test_a_case_needs_a_hit_of_a_rounds_own_fault_but_no_observation(
     assert play(case_of(name), tmp_path).verdict is verdict
 
 
-def test_each_round_has_its_own_gap_in_writes(life: Run) -> None:
-    assert life.coverage.write_gaps_ms["longer_log"] > life.coverage.write_gaps_ms["hopeless"] > 0
+def test_each_round_has_its_own_gap_in_writes(played: Run) -> None:
+    assert played.coverage.write_gaps_ms["longer_log"] > played.coverage.write_gaps_ms["hopeless"] > 0
 
 
 def test_the_same_case_gives_the_same_run(tmp_path: Path) -> None:

@@ -1,0 +1,113 @@
+"""The public API: everything that your tests, scenarios and rounds import. Other modules may change without notice.
+
+A pytest test needs no import, because the fixture `cluster` is a `Cluster`. Start reading there.
+
+* Declaring: `scenario`, `fault_round` with its `RoundContext` and `Sides`, and `Settings`.
+* Faults, for `Cluster.inject` and `Cluster.begin`: `Crash`, `Pause`, `SlowDisk`, `Cut` and the others, and `Trigger`.
+* Links: `Link`, `CLIENT`, `Mode`, and the sets of links from `peer_links` and `cuts`.
+* Requests, for `Cluster.send`: `Put`, `Get`, `Delete`, `Join`, `Leave`, `Transfer` and `Perform`. Their result is an
+  `Operation` with an `Outcome`.
+* What nodes report and do: `NodeStatus` and `FileCall`. A wait raises `WaitTimeoutError`.
+* Your own checks: functions from `Evidence` to a `Finding` with a `Verdict`, or `linearizable_as` with your model.
+
+docs/scenarios.md is the guide.
+"""
+
+from bench.checkers.models import ILLEGAL
+from bench.cluster import Cluster
+from bench.cluster.fault_round import fault_round
+from bench.cluster.round_context import RoundContext, Sides
+from bench.cluster.scenario import scenario
+from bench.core.case import Settings
+from bench.core.errors import WaitTimeoutError
+from bench.core.evidence import Evidence
+from bench.core.operations import Access, Join, Leave, Operation, Outcome, Perform, Transfer
+from bench.core.status import NodeStatus
+from bench.core.verdict import Finding, Verdict
+from bench.core.workload import Rate
+from bench.workloads.key_value.requests import Delete, Get, Put
+from bench.workloads.own import linearizable_as
+from faults import cuts
+from faults.disk.file_calls import FileCall
+from faults.kinds import (
+    Bandwidth,
+    ClockDrift,
+    ClockJump,
+    Crash,
+    Cut,
+    Damage,
+    DamagedFile,
+    Delay,
+    DiskLoss,
+    FailedFsync,
+    FullDisk,
+    JoinAtWrongAddress,
+    MessageFaults,
+    Move,
+    NoMemory,
+    PacketLoss,
+    Pause,
+    PowerLoss,
+    Reset,
+    Shutdown,
+    SlowDisk,
+    Strand,
+    Trigger,
+)
+from faults.links import CLIENT, Link, Mode, peer_links
+
+__all__ = [
+    "CLIENT",
+    "ILLEGAL",
+    "Access",
+    "Bandwidth",
+    "ClockDrift",
+    "ClockJump",
+    "Cluster",
+    "Crash",
+    "Cut",
+    "Damage",
+    "DamagedFile",
+    "Delay",
+    "Delete",
+    "DiskLoss",
+    "Evidence",
+    "FailedFsync",
+    "FileCall",
+    "Finding",
+    "FullDisk",
+    "Get",
+    "Join",
+    "JoinAtWrongAddress",
+    "Leave",
+    "Link",
+    "MessageFaults",
+    "Mode",
+    "Move",
+    "NoMemory",
+    "NodeStatus",
+    "Operation",
+    "Outcome",
+    "PacketLoss",
+    "Pause",
+    "Perform",
+    "PowerLoss",
+    "Put",
+    "Rate",
+    "Reset",
+    "RoundContext",
+    "Settings",
+    "Shutdown",
+    "Sides",
+    "SlowDisk",
+    "Strand",
+    "Transfer",
+    "Trigger",
+    "Verdict",
+    "WaitTimeoutError",
+    "cuts",
+    "fault_round",
+    "linearizable_as",
+    "peer_links",
+    "scenario",
+]

@@ -1,0 +1,63 @@
+"""The wait for nodes that were started again."""
+
+from collections.abc import Sequence
+from functools import partial
+
+from bench.core.backend import UP_DEADLINE_S, Backend
+from bench.core.errors import DidNotStartError, WaitTimeoutError
+from bench.core.timeline import FileDamaged, Remark, select
+from faults.links import Link
+
+MINORITY_UP_S = 10.0
+"""The wait for a restarted node that cannot reach a majority. Some systems open their client port only with one."""
+
+
+def await_restarted(backend: Backend, nodes: Sequence[str]) -> None:
+    """Wait until those of the nodes respond that no fault keeps down. Raises WaitTimeoutError and DidNotStartError.
+
+    A node that has a damaged file or cannot reach a majority may stay silent, which the timeline then records.
+    """
+    started = [node for node in nodes if backend.processes.faults.states[node].may_start]
+    damaged = {damage.node for damage in select(backend.timeline, FileDamaged)}
+    for node in sorted(damaged.intersection(started)):
+        _await_damaged(backend, node)
+    intact = [node for node in started if node not in damaged]
+    if not intact:
+        return
+    may_be_silent = not all(_reaches_majority(backend, node) for node in intact)
+    what = f"{', '.join(intact)} responds after it was started"
+    timeout_s = MINORITY_UP_S if may_be_silent else UP_DEADLINE_S
+    try:
+        backend.wait_until(lambda: all(_responds_if_it_may(backend, node) for node in intact), what, timeout_s)
+    except WaitTimeoutError as error:
+        if isinstance(error, DidNotStartError) or not may_be_silent:
+            raise
+        backend.timeline.record(Remark(backend.now_s, f"no majority is reachable, so the run continues before {what}"))
+
+
+def _await_damaged(backend: Backend, node: str) -> None:
+    try:
+        backend.wait_until(partial(backend.processes.responds, node), f"{node} responds", MINORITY_UP_S)
+    except WaitTimeoutError:
+        words = f"{node} did not start with its damaged file, and the run continues without it"
+        backend.timeline.record(Remark(backend.now_s, words))
+
+
+def _responds_if_it_may(backend: Backend, node: str) -> bool:
+    """Return whether the node responds, or a trigger has stopped it again while it started."""
+    faults = backend.processes.faults
+    try:
+        return not faults.states[node].may_start or backend.processes.responds(node)
+    except DidNotStartError:
+        if faults.states[node].may_start:
+            raise
+        return True
+
+
+def _reaches_majority(backend: Backend, node: str) -> bool:
+    """Return whether the node reaches a majority of each role."""
+    members = backend.plan.members
+    cut = backend.blockers().cut
+    running = filter(backend.processes.is_running, set(members) - backend.roster().damaged)
+    reached = [peer for peer in running if Link(node, peer) not in cut and Link(peer, node) not in cut]
+    return all(2 * len(backend.alike(member, reached)) > len(backend.alike(member, members)) for member in members)

@@ -1,0 +1,257 @@
+"""`RoundContext`: what a round has beside the `Cluster`."""
+
+import random
+import statistics
+from collections import Counter, defaultdict
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from bench.cluster.cluster import Cluster
+from bench.cluster.load import Load
+from bench.cluster.nemesis import Nemesis
+from bench.core.case import Case, PlannedRound
+from bench.core.schedule import AnyAction, Schedule
+from faults import cuts
+from faults.arguments import converts_method_arguments
+from faults.disk.file_calls import FileCall
+from faults.kinds import Cut, PowerLoss
+from faults.links import Link, Mode
+
+CUTS = ((Mode.BLACKHOLE, True), (Mode.REFUSE, False), (Mode.BLACKHOLE, False))
+"""The mode of a round's partitions, and whether a reset loses the bytes that TCP would deliver after the heal.
+
+A hold is not among them: it keeps the kernel's timers from firing, which stalls correct nodes that rely on them.
+"""
+
+
+class Sides(NamedTuple):
+    """The members, divided into two smallest majorities that share as few nodes as possible.
+
+    Of five nodes, `near` has the leader and one follower, `shared` has one follower, and `far` has the other two.
+    """
+
+    leader: str
+    near: list[str]
+    """A minority, with the leader first."""
+    shared: list[str]
+    """The followers that make either side a majority: one, or two if the size is even."""
+    far: list[str]
+    """The other minority."""
+
+    @property
+    def followers(self) -> list[str]:
+        """All nodes but the leader, beginning with the shared ones."""
+        return [*self.shared, *self.far, *self.near[1:]]
+
+    def sharing_leader(self) -> "Sides":
+        """Return the sides on which the leader and a shared follower have changed places."""
+        return self._replace(near=[self.shared[0], *self.near[1:]], shared=[self.leader, *self.shared[1:]])
+
+
+@dataclass
+class CrashPoints:
+    """The kinds of file calls, such as ``rename snap/*.tmp snap/*.snap``, at which a round can begin its fault."""
+
+    chosen: str
+    """The point of this round, as a wildcard. The case stores it, and a replay begins with it set."""
+    tried: Counter[str]
+    """How often this search has begun the round's fault at each point."""
+    seen: set[str] = field(default_factory=set)
+    """The points that this round has met."""
+
+
+@dataclass
+class Experience:
+    """What earlier rounds have shown."""
+
+    failovers_s: list[float] = field(default_factory=list)
+    crash_points: defaultdict[str, Counter[str]] = field(default_factory=lambda: defaultdict(Counter))
+    """`CrashPoints.tried`, by the name of the round."""
+
+
+@converts_method_arguments
+class RoundContext:
+    """The load, the random choices and the observations of one round, and its division of the nodes.
+
+    A round gets it by naming a parameter `context`:
+
+        @fault_round(needs=["cut"])
+        def bare_majorities(cluster: Cluster, context: RoundContext) -> None:
+            '''Commit on a bare majority, and continue with the other one.'''
+            sides = context.divide()
+            context.partition(sides.far)
+            cluster.wait_for_writes()
+            context.depend_on(sides)
+            context.observe("both majorities acknowledge writes")
+
+    A `WaitTimeoutError` ends the round, which has then not completed.
+    """
+
+    def __init__(
+        self, cluster: Cluster, load: Load, planned: PlannedRound, needs: Collection[str], experience: Experience
+    ) -> None:
+        self._cluster = cluster
+        self._seed = planned.seed
+        self._failovers_s = experience.failovers_s
+        self.load = load
+        self.began_s = cluster.now_s
+        self.rng = random.Random(planned.seed)
+        """The source of all random choices, so that a replay repeats them."""
+        self.mode, self.loses_bytes = self.rng.choice(CUTS)
+        """What `partition` does to the traffic. A round that needs one kind of cut may set them."""
+        self.needs = set(needs)
+        """The round's `needs`. The faults among them must hit, so discard one that may miss."""
+        self.observations: dict[str, bool] = {}
+        self.file_calls: list[tuple[float, str, FileCall]] = []
+        """The time, node and call of each change of a file in this round. Empty without the capability `file_calls`."""
+        self.crash_points = CrashPoints(planned.point, experience.crash_points[planned.name])
+
+    @property
+    def election_s(self) -> float:
+        """The usual time from the loss of a leader to the next write: measured, or else guessed from the settings."""
+        return usual_election_s(self._cluster, self._failovers_s)
+
+    def observe(self, what: str, seen: bool = True) -> None:
+        """Record whether a part of the round's state was `seen` in a status, a file call or a response.
+
+            context.observe("the old leader still claims to lead", cluster.leads(old))
+
+        The round continues either way. It reaches its state only if it observes something, and everything was seen.
+        Omit `seen` after a wait that has shown the state.
+        """
+        self.observations[what] = seen and self.observations.get(what, True)
+
+    # Random choices
+
+    def chance(self, probability: float, *needs: str) -> bool:
+        """Return True with this probability, if the cluster has these capabilities."""
+        is_drawn = self.rng.random() < probability
+        return self._cluster.supports(*needs) and is_drawn
+
+    def partition(self, *groups: Collection[str]) -> None:
+        """Cut each group off from all other nodes in this round's `mode`, and then heal every other cut.
+
+        Without groups, heal all cuts.
+        """
+        cluster = self._cluster
+        wanted: set[Link] = set()
+        for group in groups:
+            nodes = [cluster.resolve(node) for node in group]
+            wanted.update(cuts.split(nodes, cluster.others(*nodes)))
+        present = {link for link, state in cluster.network.state().items() if state.cut}
+        if new := wanted - present:
+            cluster.network.cut(new, self.mode)
+            if self.loses_bytes and self.mode is Mode.BLACKHOLE and cluster.supports("reset", "packet_drops"):
+                cluster.network.reset(new)
+        cluster.network.heal(present - wanted, Cut)
+
+    def crash(self, nodes: Collection[str], *, restart: bool = False) -> None:
+        """Kill the nodes at one instant, or half the time cut their power if the system supports that.
+
+        With `restart`, start them again at once, without waiting until they respond.
+        """
+        cluster = self._cluster
+        names = tuple(map(cluster.resolve, nodes))
+        if self.chance(0.5, "power_loss") and all(map(cluster.is_running, names)):
+            cluster.begin(PowerLoss(names))
+        else:
+            cluster.kill(names)
+        if restart:
+            cluster.start(names, wait=False)
+
+    def play_schedule(self, actions: Sequence[AnyAction], length_s: float) -> None:
+        """Begin each fault `at_s` seconds from now, end it after its `for_s`, and return after `length_s`.
+
+        If no node leads when a fault names "leader" or "follower", it gets a random node.
+        """
+        nodes = self._cluster.nodes
+        schedule = Schedule(nodes=nodes, members=nodes, length_s=length_s, faults=tuple(actions))
+        Nemesis(self._cluster, Case(schedule=schedule, seed=self._seed)).play(start_nodes=False)
+
+    # The division of the nodes
+
+    def choose_leader(self, among: Sequence[str] = ()) -> str:
+        """Wait until one of these nodes (default: any) claims to lead, and return it.
+
+        In a system without leaders, return one of them at random, so that the round can be played there too.
+        """
+        cluster = self._cluster
+        nodes = cluster.backend.with_clients(map(cluster.resolve, among or cluster.nodes))
+        if not cluster.supports("leader"):
+            return self.rng.choice(nodes)
+
+        def find_leader() -> str | None:
+            # A node that has just served names the present leader, and other queries may be slow.
+            has_served = cluster.history.writes[-1].node
+            for node in sorted(nodes, key=lambda node: node != has_served):
+                status = cluster.status(node)
+                if status is None or status.leader is None or status.leader not in nodes:
+                    continue
+                if status.leader == status.name or has_won(cluster, status.leader):
+                    return status.leader
+            return None
+
+        return cluster.wait_until(find_leader, "a node leads")
+
+    def divide(self, shared: str = "") -> Sides:
+        """Divide the nodes at random around `choose_leader`. Unless it leads, the node `shared` gets that part.
+
+        In a system with several roles, only the nodes of the leader's role take part.
+        """
+        leader = self.choose_leader()
+        followers = self._cluster.backend.alike(leader, self._cluster.others(leader))
+        followers = self.rng.sample(followers, len(followers))
+        followers.sort(key=lambda node: node != shared)
+        shared_end = 1 + len(followers) % 2
+        far_end = shared_end + len(followers) // 2
+        near = [leader, *followers[far_end:]]
+        return Sides(leader, near, shared=followers[:shared_end], far=followers[shared_end:far_end])
+
+    def wait_for_failover(self, away: Collection[str]) -> str:
+        """Wait until the nodes other than `away` acknowledge a write, and return their leader.
+
+        The time that this takes goes into `election_s`.
+        """
+        since_s = self._cluster.now_s
+        others = self._cluster.others(*away)
+        self._cluster.wait_for_writes(1, others)
+        self._failovers_s.append(max(self._cluster.now_s - since_s, self.load.timeout_s))
+        return self.choose_leader(others)
+
+    def depend_on(self, sides: Sides) -> None:
+        """Let the shared nodes continue with the far side alone, wait for writes, and read what they have kept."""
+        majority = self._cluster.others(*sides.near)
+        self.partition(sides.near)
+        self._cluster.start(sides.shared + sides.far, wait=False)
+        self._cluster.wait_for_writes(on=majority)
+        self.load.read_on(majority)
+
+    def let_lead(self, node: str) -> None:
+        """Give the node the longest log of a majority, so that only it can win the election, and read.
+
+        This shows whatever the node has lost. If the statuses then name another leader, the round has not reached its
+        state.
+        """
+        cluster = self._cluster
+        node = cluster.resolve(node)
+        sides = self.divide(node)
+        if sides.leader == node:
+            return
+        self.partition(sides.far)
+        cluster.wait_for_writes()
+        self.depend_on(sides)
+        if cluster.supports("leader") and not cluster.wait(self.load.timeout_s, until=lambda: has_won(cluster, node)):
+            self.observe("the chosen node leads", seen=False)
+
+
+def usual_election_s(cluster: Cluster, failovers_s: Sequence[float]) -> float:
+    """Return the median of the failovers and of a guess: a follower's timeout is random, up to twice the setting."""
+    settings = cluster.plan.settings
+    return statistics.median_low([2 * settings.heartbeat_timeout_s * settings.patience, *failovers_s])
+
+
+def has_won(cluster: Cluster, node: str) -> bool:
+    """Return whether the node names itself as the leader, which it may do before its first commit."""
+    status = cluster.status(node)
+    return status is not None and status.leader == node

@@ -1,0 +1,307 @@
+"""The runner of a case's rounds on one cluster.
+
+    start the load -> for each round: play, heal, wait for service, read -> ending -> restart all nodes -> ending
+
+The checks also run between rounds, but only to end the case early. The run's verdict comes from its stored evidence.
+"""
+
+import contextlib
+import math
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from bench.checkers.liveness import liveness_deadline_s
+from bench.cluster.cluster import Cluster
+from bench.cluster.load import BackgroundClients, Load
+from bench.cluster.recovery import Recovery
+from bench.cluster.round_context import Experience, RoundContext, usual_election_s
+from bench.core.case import Case, LoadSize, PlannedRound, Settings
+from bench.core.errors import NoSuchNodeError, UnsupportedError, WaitTimeoutError
+from bench.core.operations import Access
+from bench.core.timeline import EndingBegan, RoundEnded, RoundsPlanned, RoundsStopped, select
+from bench.core.verdict import Finding, Verdict
+from bench.core.workload import Workload
+from bench.workloads import default_workload
+from faults.disk.file_calls import FileCall
+from faults.errors import UserError
+from faults.kinds import DamagedFile, Target
+from faults.phrases import listed
+from faults.unpatched import time
+
+OVERHEAD_SHARE = 0.2
+"""The share of a case's time for its start and ending. Longer cases would try fewer sizes and settings."""
+CHECK_SHARE = 0.05
+"""The share of the time for the checks between rounds. They only save time, so they must take little."""
+MAX_WRITES = 20_000
+"""A longer history takes too long to check."""
+MIN_ROUNDS = 14
+"""Otherwise a system with a quick start and slow elections would play little but first and last rounds."""
+TRIES_ALONE = 3
+"""A round can lose a race on a correct system, but rarely three times."""
+WARM_UP_WRITES = 3
+"""The writes per node before the first round. They give the latency, and show whether followers serve."""
+
+CheckSoFar = Callable[[], Finding | None]
+"""Returns the worst violation so far."""
+
+
+class RoundFunction(NamedTuple):
+    """The code of a round, and the capabilities that it declares."""
+
+    call: Callable[[Cluster, RoundContext], None]
+    needs: Sequence[str]
+
+
+class NeverServedError(UserError):
+    """A new cluster that acknowledged no write, so that no round can begin and nothing needs an ending."""
+
+
+@dataclass(frozen=True)
+class Budget:
+    """The limits and the memory of a search. Its cases play only as many of their rounds as are worth a start."""
+
+    ends_at: float = math.inf
+    """The time after which only a case's first round begins, in seconds since the epoch."""
+    points: tuple[tuple[str, str], ...] = ()
+    """The round and the crash point of each fault that earlier cases have placed at one."""
+    progress: Path | None = None
+    """A folder with a file for each running case, which names its present round."""
+
+
+def outage_proof_s(settings: Settings) -> float:
+    """Return the time without a write that proves an outage: its deadline with a margin, and one more request."""
+    return 1.2 * liveness_deadline_s(settings) + settings.client_timeout_s
+
+
+class RoundRunner:
+    """The runner of rounds on a started cluster. Raises UserError if that acknowledges no write."""
+
+    def __init__(self, cluster: Cluster, workload: Workload, size: LoadSize) -> None:
+        self._cluster = cluster
+        self._backend = cluster.backend
+        self._workload = workload
+        self._clients = BackgroundClients(cluster, workload, size)
+        self._experience = Experience()
+        self._start_s = cluster.now_s
+        """The time that the cluster took to start."""
+        self._next_check_s = 0.0
+        self.why_not_serving = ""
+        """Why the cluster can play no further round, or ""."""
+
+        settings = cluster.plan.settings
+        cluster.default_timeout_s = outage_proof_s(settings) / settings.patience  # Each wait multiplies it again.
+        expected = self._backend.evidence().expected or ()
+        cluster.outage_logs = {entry.log for entry in expected if entry.outage == "any" and not entry.fault}
+        self._backend.links.scans_rarely = True
+        self._start_load()
+
+    def _start_load(self) -> None:
+        clients = self._clients
+        writes = self._cluster.history.writes
+        clients.start_slow()
+        try:
+            self._cluster.wait_until(lambda: writes, "the new cluster acknowledges a write")
+            clients.follow_latency()
+            self._cluster.wait_for_writes(WARM_UP_WRITES * len(clients.nodes))
+            clients.follow_latency()
+        except WaitTimeoutError as error:
+            advice = "check the client and the nodes' logs, or raise --patience"
+            problem = f"{error.problem} ({self._describe_start()}); {advice}"
+            if writes:
+                raise UserError(problem) from None
+            raise NeverServedError(f"the cluster never started: {problem}") from None
+        clients.all_serve = {write.node for write in writes} == set(clients.nodes)
+
+    def _describe_start(self) -> str:
+        """Return the most common error of the writes so far, and each node's status."""
+        failed = [op for op in self._backend.history if op.request.access is Access.WRITE and not op.ok]
+        errors = Counter(op.reason or "no response" for op in failed)
+        facts = [f"most common error: {error}" for error, _ in errors.most_common(1)]
+        facts += [f"{node}: {status or 'no status'}" for node, status in self._backend.statuses().items()]
+        if hint := self._backend.links.startup_hint():
+            facts.append(hint)
+        return "; ".join(facts)
+
+    @property
+    def _election_s(self) -> float:
+        return usual_election_s(self._cluster, self._experience.failovers_s)
+
+    # A case
+
+    def play_case(
+        self, case: Case, rounds: Mapping[str, RoundFunction], check: CheckSoFar, budget: Budget | None
+    ) -> None:
+        """Play the case's rounds and its ending."""
+        timeline = self._backend.timeline
+        timeline.record(RoundsPlanned(self._cluster.now_s, 1 if budget else len(case.rounds)))
+        to_play = self._within(budget, case) if budget else case.rounds * case.repeat
+        why_stop = ""
+        for planned in to_play:
+            if why_stop:
+                timeline.record(RoundsStopped(self._cluster.now_s, why_stop))
+                break
+            if budget and budget.progress:
+                with contextlib.suppress(FileNotFoundError):  # The search may just have ended.
+                    (budget.progress / str(case.seed)).write_text(planned.name)
+            self.play(planned, rounds[planned.name])
+            found = self._check_if_due(check)
+            why_stop = self.why_not_serving
+            if found and (found.verdict is Verdict.INVALID or case.repeat > 1):
+                why_stop = f"the run was already {found.verdict}"
+        found = check()
+        if found and found.verdict is Verdict.INVALID:
+            # The reads tell a stale read from a lost write. A diverged cluster would stall every further step.
+            Recovery(self._backend, self._cluster.injector, self._workload).run(escalates=False)
+        else:
+            self.end()
+
+    def _within(self, budget: Budget, case: Case) -> Iterator[PlannedRound]:
+        """Yield rounds until the start and the ending have become a small share of the time, and then the last one.
+
+        The end of the search stops all rounds but the first.
+        """
+        for name, point in budget.points:
+            self._experience.crash_points[name][point] += 1
+        # The ending kills all nodes, and waits for their start, their election and the final reads.
+        ending_s = 1 + self._start_s + 2 * self._election_s + self._clients.final_reads_s
+        until_s = (self._start_s + ending_s) / OVERHEAD_SHARE - ending_s
+        for number, planned in enumerate(case.rounds, 1):
+            has_time = number <= MIN_ROUNDS or self._cluster.now_s < until_s
+            has_room = len(self._cluster.history.writes) < MAX_WRITES
+            is_last = number == len(case.rounds)
+            if (has_time and has_room) or is_last:
+                yield planned
+            if time.time() >= budget.ends_at:
+                return
+
+    def _check_if_due(self, check: CheckSoFar) -> Finding | None:
+        since_s = self._cluster.now_s
+        if since_s < self._next_check_s:
+            return None
+        found = check()
+        self._next_check_s = since_s + (self._cluster.now_s - since_s) / CHECK_SHARE
+        return found
+
+    def end(self) -> None:
+        """Play the ending. Repeat it after a restart of all nodes, because damage on a disk shows only then."""
+        recovery = Recovery(self._backend, self._cluster.injector, self._workload)
+        can_restart = all(map(self._backend.supports, ("crash", "restart", "full_restart")))
+        is_in_service = recovery.run(precedes_restart=can_restart)
+        if is_in_service and can_restart:
+            self._cluster.annotate("restarting all nodes, to read again what is on their disks")
+            self._cluster.kill(self._backend.roster().members)
+            recovery.run()
+
+    # One round
+
+    def play(self, planned: PlannedRound, function: RoundFunction) -> str:
+        """Play one round and heal its faults. Return why it did not complete, or "".
+
+        An AssertionError of the round ends the case.
+        """
+        cluster = self._cluster
+        context = RoundContext(cluster, Load(cluster, self._clients), planned, function.needs, self._experience)
+        cluster.annotate(f"the round {planned.name} begins")
+        missed = ""
+        with self._backend.processes.supervised():
+            try:
+                with self._collecting_file_calls(context):
+                    function.call(cluster, context)
+            except WaitTimeoutError as error:
+                missed = error.problem
+            except (NoSuchNodeError, UnsupportedError) as error:
+                missed = str(error)
+            except AssertionError:
+                self._record_end(planned, context, "its assertion failed")
+                raise
+            self._settle(planned.name, context.began_s)
+        self._record_end(planned, context, missed)
+        return missed
+
+    def _collecting_file_calls(self, context: RoundContext) -> contextlib.AbstractContextManager[None]:
+        def collect(node: str, call: FileCall) -> bool:
+            context.file_calls.append((self._cluster.now_s, node, call))
+            return False
+
+        if not self._cluster.supports("file_calls"):
+            return contextlib.nullcontext()
+        return self._cluster.watch_files(collect)
+
+    def _record_end(self, planned: PlannedRound, context: RoundContext, missed: str) -> None:
+        ended = RoundEnded(
+            self._cluster.now_s,
+            since_s=context.began_s,
+            round=replace(planned, point=context.crash_points.chosen),
+            missed=missed,
+            points=tuple(sorted(context.crash_points.seen)),
+            observations=tuple(context.observations.items()),
+            needs=tuple(sorted(context.needs)),
+        )
+        self._backend.timeline.record(ended)
+
+    def _settle(self, name: str, since_s: float) -> None:
+        """Heal all faults, wait until every node is back, and read. A cluster that does not return ends the case."""
+        backend = self._backend
+        backend.check_clients()
+        self._restore_load(since_s)
+        targets: list[Target] = [*backend.nodes, *backend.links.faults.states]
+        self._cluster.injector.heal(targets, lambda fault: not isinstance(fault, DamagedFile))
+        roster = backend.roster()
+        members = [node for node in roster.members if not roster.was_asked_to_leave(node, backend.now_s)]
+        try:
+            has_written = self._cluster.written(1)
+            self._wait_until_back(backend.with_clients(members))
+            self._cluster.wait_until(has_written, "the healed cluster serves")
+        except WaitTimeoutError as error:
+            self.why_not_serving = f"after {name}, the bench {error.problem}"
+            return
+        self._clients.follow_latency()
+        self._clients.review(since_s)
+        if missing := sorted({*backend.processes.reap(), *self._cluster.others(*members)}):
+            self.why_not_serving = f"after {name}, the cluster may lack {listed(missing)}"
+
+    def _restore_load(self, since_s: float) -> None:
+        """Stop the clients that the round has started, and start the load again if `Cluster.recover` has stopped it."""
+        while self._cluster.background_clients:
+            self._cluster.background_clients.pop().stop()
+        if any(began.at_s >= since_s for began in select(self._backend.timeline, EndingBegan)):
+            self._clients.stop()
+            self._clients.start_slow()
+            self._clients.follow_latency()
+
+    def _wait_until_back(self, nodes: Sequence[str]) -> None:
+        """Wait until each node serves, or follows a leader if only leaders serve, or has exited for good."""
+        cluster = self._cluster
+        has_written = {node: cluster.written(1, node) for node in nodes}
+
+        def is_back(node: str) -> bool:
+            if node in self._backend.processes.reap():
+                return True
+            if self._clients.all_serve:
+                return has_written[node]()
+            status = cluster.status(node)
+            return status is not None and (bool(status.leader) or not cluster.supports("leader"))
+
+        for node in nodes:
+            cluster.wait_until(partial(is_back, node), f"{node} is back")
+        if not self._clients.all_serve:  # A follower names its leader before it has caught up.
+            cluster.wait(self._election_s / 2, until=cluster.written(10))
+
+
+def play_alone(name: str, function: RoundFunction, cluster: Cluster) -> None:
+    """Play one round until it completes, and then the ending. Raises UserError if it never does."""
+    runner = RoundRunner(cluster, default_workload(cluster.backend), LoadSize())
+    cluster.timeline.record(RoundsPlanned(cluster.now_s, 1))
+    for attempt in range(TRIES_ALONE):
+        missed = runner.play(PlannedRound(name, TRIES_ALONE * cluster.plan.seed + attempt), function)
+        if not missed or runner.why_not_serving:
+            break
+    runner.end()
+    if missed:
+        raise UserError(f"the round did not reach its state: {missed}; run it again, or raise --patience")

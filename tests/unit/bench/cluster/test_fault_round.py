@@ -1,0 +1,91 @@
+"""The body of a pytest test as a round."""
+
+from pathlib import Path
+
+import pytest
+
+from bench.api import Cluster, Verdict, fault_round
+from bench.cluster.fault_round import SETTINGS
+from bench.core.case import Case, PlannedRound
+from bench.core.verdict import Visibility
+from bench.runs.runner import Run, run_case
+from faults.errors import UserError
+
+TESTS = """
+from bench.api import Pause, fault_round
+
+@fault_round
+def test_a_write_survives_a_partition(cluster):
+    old = cluster.put("price", "10")
+    with cluster.network.isolated(old):
+        cluster.client(old).put("lost", "11")
+        cluster.put("price", "12", among=cluster.others(old))
+    assert cluster.read_newest("price") == "12"
+
+@fault_round
+def test_wrong_claim(cluster):
+    cluster.put("price", "10")
+    assert cluster.read_newest("price") == "11", "the price is not 11"
+
+@fault_round
+def test_one_fault_misses(cluster):
+    node = cluster.kill("follower")
+    cluster.begin(Pause(node))
+    cluster.put("price", "10")
+
+@fault_round
+def test_recovers_and_leaves_clients(cluster):
+    cluster.kill("follower")
+    cluster.recover()
+    cluster.start_clients("register")
+"""
+
+
+def play(folder: Path, *names: str, flaw: str | None = None) -> Run:
+    file = folder / "test_partition.py"
+    file.write_text(TESTS)
+    rounds = tuple(PlannedRound(name, seed) for seed, name in enumerate(names))
+    case = Case(rounds=rounds, flaw=flaw, workload="plain", settings=SETTINGS.with_profile("low-latency"))
+    return run_case(case, runs=folder / "runs", world="simulated", visibility=Visibility.BLACK_BOX, round_file=file)
+
+
+def test_a_test_reaches_its_state_each_time_among_other_rounds(tmp_path: Path) -> None:
+    run = play(tmp_path, "test_a_write_survives_a_partition", "power_loss", "test_a_write_survives_a_partition")
+    assert run.verdict is Verdict.VALID, run.decisive.reason
+    assert [result.why_not_reached for result in run.coverage.results] == ["", "", ""]
+
+
+def test_it_finds_a_bug(tmp_path: Path) -> None:
+    assert play(tmp_path, "test_a_write_survives_a_partition", flaw="ack_on_append").verdict is Verdict.INVALID
+
+
+def test_its_failed_assertion_fails_the_run_and_names_the_round(tmp_path: Path) -> None:
+    run = play(tmp_path, "power_loss", "test_wrong_claim", "power_loss")
+    assert run.verdict is Verdict.FAILED
+    assert "the price is not 11" in run.decisive.reason
+    assert [ended.round.name for ended in run.coverage.rounds] == ["power_loss", "test_wrong_claim"]
+
+
+def test_each_of_its_faults_must_hit(tmp_path: Path) -> None:
+    (result,) = play(tmp_path, "test_one_fault_misses").coverage.results
+    assert result.why_not_reached.startswith("its fault pause hit nothing")
+
+
+def test_the_next_round_has_the_load_again_after_a_recovery(tmp_path: Path) -> None:
+    run = play(tmp_path, "test_recovers_and_leaves_clients", "power_loss")
+    assert run.verdict is Verdict.VALID, run.decisive.reason
+    assert [ended.missed for ended in run.coverage.rounds] == ["", ""]
+
+
+def test_the_function_stays_a_pytest_test(pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
+    pytester.makepyfile(test_partition=TESTS)
+    result = pytester.runpytest("-p", "bench.pytest_plugin", "--cluster-world=simulated", "-k", "survives or wrong")
+    result.assert_outcomes(passed=1, failed=1)
+
+
+def test_another_fixture_is_refused_by_name() -> None:
+    def test_with_a_folder(cluster: Cluster, tmp_path: Path) -> None: ...
+
+    with pytest.raises(UserError, match="cannot be a round: nothing gives it tmp_path"):
+        fault_round(test_with_a_folder)

@@ -1,0 +1,48 @@
+"""The public API: what it exports, its docstrings, and that the built-in rounds need nothing else."""
+
+import ast
+import inspect
+import re
+from pathlib import Path
+
+import pytest
+
+from bench import api, rounds
+from bench.cluster.load import Load
+from tests.docs import ROOT
+
+PAGES = [ROOT / "README.md", *ROOT.glob("docs/*.md")]
+ROUND_FILES = sorted(set(Path(rounds.__file__).parent.glob("*.py")) - {Path(rounds.__file__)})
+INTERNAL_ATTRIBUTES = {"backend", "injector", "timeline"}
+
+
+def verbs_of(kind: type) -> dict[str, object]:
+    members = inspect.getmembers(kind, lambda member: inspect.isfunction(member) or isinstance(member, property))
+    return {name: member for name, member in members if not name.startswith("_")}
+
+
+@pytest.mark.parametrize("name", api.__all__)
+def test_each_exported_name_is_in_the_documentation(name: str) -> None:
+    assert any(re.search(rf"(`|import )[^`\n]*\b{name}\b", page.read_text()) for page in PAGES)
+
+
+def test_the_documentation_imports_only_from_the_api() -> None:
+    text = "".join(page.read_text() for page in PAGES)
+    assert set(re.findall(r"^from ((?:bench|faults)[\w.]*) import", text, re.MULTILINE)) == {"bench.api"}
+
+
+def test_no_verb_exists_twice() -> None:
+    verbs = [name for kind in (api.Cluster, api.RoundContext, Load) for name in verbs_of(kind)]
+    assert len(verbs) == len(set(verbs))
+
+
+@pytest.mark.parametrize("file", ROUND_FILES, ids=lambda file: file.name)
+def test_the_built_in_rounds_use_only_the_api(file: Path) -> None:
+    nodes = list(ast.walk(ast.parse(file.read_text())))
+    assert {node.attr for node in nodes if isinstance(node, ast.Attribute)} & INTERNAL_ATTRIBUTES == set()
+    modules = {str(node.module) for node in nodes if isinstance(node, ast.ImportFrom)}
+    ours = {module for module in modules if module.startswith(("bench", "faults"))}
+    others = {module for module in ours if module != "bench.api" and not module.startswith("bench.rounds")}
+    # That round takes its faults from the simulator's generator, which is pure data.
+    generator = {"bench.scenarios.random_schedules", "bench.core.schedule", "faults.kinds"}
+    assert others == (generator if file.name == "random_faults.py" else set())
