@@ -66,5 +66,6 @@ class ActiveFaults(Generic[T, S]):
             previous = {target: self.states[target] for target in targets}
             for target in targets:
                 change(self._effects[target])
-            self.states = {**self.states, **{target: sum(self._effects[target], self._healthy) for target in targets}}
+            changed = {target: sum(self._effects[target], self._healthy) for target in targets}
+            self.states = {**self.states, **changed}
             self._enforce(previous)

@@ -218,7 +218,9 @@ def _convert_each(converter: Converter, values: Iterable[object]) -> tuple[objec
 def _to_tuple(convert_item: Converter, value: Any) -> tuple[object, ...]:
     is_collection = isinstance(value, Iterable) and not isinstance(value, str | bytes)
     if convert_item is _unchanged:
-        return tuple(value) if is_collection and not isinstance(value, Mapping) else (value,)
+        if is_collection and not isinstance(value, Mapping):
+            return tuple(value)
+        return (value,)
     # One item can be a tuple itself, as a `Link` is. A list of two nodes must not pass for one direction of a link.
     if not isinstance(value, list):
         try:
@@ -238,7 +240,8 @@ def _to_named_tuple(kind: Any, value: object) -> object:
     converters = _field_converters(kind)
     if not isinstance(value, tuple | list) or len(value) != len(converters):
         raise _MismatchError(f"{kind.__name__}({', '.join(converters)})")
-    return kind(*(converter(field) for converter, field in zip(converters.values(), value, strict=True)))
+    fields = [converter(field) for converter, field in zip(converters.values(), value, strict=True)]
+    return kind(*fields)
 
 
 def _to_dict(convert_key: Converter, convert_value: Converter, value: Any) -> dict[object, object]:

@@ -1,18 +1,23 @@
 """Partition shapes: pure functions from node names to the directed links to cut.
 
-`faults.network.proxies` decides what happens to the traffic.
+They cut nothing themselves. Pass their result to a fault, whose class and mode decide what happens to the traffic::
+
+    with cluster.inject(Cut(links=split(["n1", "n2"], ["n3", "n4", "n5"]))):
 """
 
 import itertools
 from collections.abc import Collection, Iterable, Sequence
 
 from faults.arguments import converts_arguments
-from faults.links import CLIENT, Link
+from faults.links import CLIENT, Link, peer_links
 
 
 @converts_arguments
 def isolate(node: str, nodes: Iterable[str]) -> frozenset[Link]:
-    """Return all links between `node` and its peers, but not its client link. Raises ValueError without peers."""
+    """Return the links between `node` and the other `nodes`, in both directions.
+
+    `node` must be a name, not a role. Its client link is not included. Raises ValueError if there is no other node.
+    """
     others = [other for other in nodes if other != node]
     if not others:
         raise ValueError(f"cannot isolate {node}: it is alone in the cluster")
@@ -21,26 +26,40 @@ def isolate(node: str, nodes: Iterable[str]) -> frozenset[Link]:
 
 @converts_arguments
 def split(*groups: Collection[str]) -> frozenset[Link]:
-    """Return all links between different groups. Other nodes are bridges. Raises ValueError if a node is in two."""
+    """Return the links between nodes of different groups, in both directions.
+
+    A node that is in no group keeps all its links, and so forms a bridge. Raises ValueError if a node is named twice.
+
+    Example: ``with cluster.inject(Cut(links=split(["n1"], ["n2", "n3"]))):``
+    """
     names = list(itertools.chain.from_iterable(groups))
     duplicates = sorted({node for node in names if names.count(node) > 1})
     if duplicates:
         raise ValueError(f"{', '.join(duplicates)} cannot be on two sides of one split")
-    return frozenset(
-        Link(source, target) for near, far in itertools.permutations(groups, 2) for source in near for target in far
-    )
+    links: set[Link] = set()
+    for near, far in itertools.permutations(groups, 2):
+        links |= one_way(near, far)
+    return frozenset(links)
 
 
 @converts_arguments
 def between(a: str, b: str) -> frozenset[Link]:
-    """Return the links between two nodes, or the single link between the client and a node."""
+    """Return both links between two nodes, or the single link from `CLIENT` to a node.
+
+    The order of the arguments does not matter. Raises ValueError if they are equal.
+    """
     if a == b:
         raise ValueError(f"there is no link from {a} to itself")
-    return frozenset({Link(a, b), Link(b, a)} if CLIENT not in (a, b) else {Link(CLIENT, b if a == CLIENT else a)})
+    links = (Link(a, b), Link(b, a))
+    return frozenset(link for link in links if link.target != CLIENT)
 
 
 @converts_arguments
 def one_way(sources: Collection[str], targets: Collection[str]) -> frozenset[Link]:
+    """Return the links from each of `sources` to each of `targets`, without the links back.
+
+    Raises ValueError if a node is on both sides.
+    """
     both = sorted(set(sources) & set(targets))
     if both:
         raise ValueError(f"{', '.join(both)} cannot be cut off from itself")
@@ -49,11 +68,17 @@ def one_way(sources: Collection[str], targets: Collection[str]) -> frozenset[Lin
 
 @converts_arguments
 def majorities_ring(nodes: Sequence[str]) -> frozenset[Link]:
-    """Return the links to cut so that each node sees a different majority, as in Jepsen.
+    """Return the links to cut so that each node reaches a different majority, as in Jepsen.
 
-    The nodes form a ring, and each keeps the links to its nearest neighbours.
+    The nodes form a ring in the given order. Each keeps the links to as many neighbours on both sides as it needs for a
+    majority. With fewer than four nodes that is all links, so the result is empty.
     """
     size = len(nodes)
-    reach = (size // 2 + 1) // 2
-    near = {(nodes[i], nodes[(i + step) % size]) for i in range(size) for step in range(-reach, reach + 1) if step}
-    return frozenset(Link(a, b) for a, b in itertools.permutations(nodes, 2) if (a, b) not in near)
+    peers_for_majority = size // 2
+    reach = (peers_for_majority + 1) // 2
+    kept = set()
+    for index, node in enumerate(nodes):
+        for step in range(1, reach + 1):
+            neighbour = nodes[(index + step) % size]
+            kept |= {Link(node, neighbour), Link(neighbour, node)}
+    return frozenset(link for link in peer_links(nodes) if link not in kept)

@@ -6,6 +6,8 @@ import re
 from collections.abc import Collection
 
 DISK_FULL_ERRNOS = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
+MAX_REASON_LENGTH = 200
+"""The limit on a reason that may quote a line of a file, which can have any length."""
 
 
 class UserError(ValueError):
@@ -22,7 +24,8 @@ class UserCodeError(Exception):
 
 def error_at_line(number: int, reason: str) -> UserError:
     """Return the error for a line of a file. The reason may quote the file, so it is shortened and made printable."""
-    return UserError(f"line {number}: {printable(reason.strip()[:200])}")
+    shortened = reason.strip()[:MAX_REASON_LENGTH]
+    return UserError(f"line {number}: {printable(shortened)}")
 
 
 def printable(line: str) -> str:
@@ -33,11 +36,13 @@ def printable(line: str) -> str:
 
 def require_known(kind: str, name: str, known: Collection[str]) -> str:
     """Return the name if it is known. Otherwise raise a UserError that suggests similar names."""
-    if name not in known:
-        similar = difflib.get_close_matches(name, known)
-        hint = f"did you mean {', '.join(similar)}?" if similar else f"there are {', '.join(known) or 'none'}"
-        raise UserError(f"there is no {kind} {name!r}; {hint}")
-    return name
+    if name in known:
+        return name
+    if similar := difflib.get_close_matches(name, known):
+        hint = f"did you mean {', '.join(similar)}?"
+    else:
+        hint = f"there are {', '.join(known) or 'none'}"
+    raise UserError(f"there is no {kind} {name!r}; {hint}")
 
 
 def require_utf8(path: object) -> None:
@@ -49,7 +54,7 @@ def require_utf8(path: object) -> None:
 
 
 def describe_os_error(error: OSError) -> str | None:
-    """Describe an OS error and its remedy in one line. Return None if the error may be a bug in the bench."""
+    """Describe an OS error and what to do about it in one line. Return None if it may be a bug in the bench."""
     if error.errno == errno.EMFILE:
         return "too many open files; raise the limit with ulimit -n, or use fewer nodes and clients"
     if error.errno in DISK_FULL_ERRNOS:
@@ -57,4 +62,6 @@ def describe_os_error(error: OSError) -> str | None:
     if isinstance(error, FileNotFoundError) and error.filename is None:
         # Only tempfile raises FileNotFoundError without a filename.
         return f"{error.strerror}; set TMPDIR to a folder that can be written"
-    return None if error.filename is None else f"cannot use {error.filename}: {error.strerror}"
+    if error.filename is not None:
+        return f"cannot use {error.filename}: {error.strerror}"
+    return None

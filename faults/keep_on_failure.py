@@ -50,7 +50,8 @@ class KeepOnFailure:
         Does nothing while the exception is still propagating, or on another thread.
         """
         if self._deferred and threading.get_ident() == self._thread and not self._is_unwinding():
-            deferred, self._deferred = self._deferred, []
+            deferred = self._deferred
+            self._deferred = []
             for _, end in reversed(deferred):
                 end()
 
@@ -60,7 +61,9 @@ class KeepOnFailure:
         self._deferred.clear()
 
     def _is_unwinding(self) -> bool:
-        return any(current is error for current in handled_errors() for error, _ in self._deferred)
+        """Return whether an error whose cleanup was deferred is still being handled."""
+        deferred_ids = {id(error) for error, _ in self._deferred}
+        return any(id(error) in deferred_ids for error in handled_errors())
 
 
 def handled_errors() -> Iterator[BaseException]:

@@ -11,8 +11,12 @@ from typing import NamedTuple
 from faults.arguments import convert_fields, converts_arguments
 
 CLIENT = "client"
-"""The source of every client link."""
+"""The name that stands for all clients as the source of a link.
+
+``Link(CLIENT, "n1")`` carries the requests to n1 and their responses. No link has `CLIENT` as its target.
+"""
 LOCALHOST = "127.0.0.1"
+MAX_PORT = 65535
 
 
 class Address(NamedTuple):
@@ -23,7 +27,8 @@ class Address(NamedTuple):
     def parse(cls, text: str) -> Address:
         """Parse host:port. Raises ValueError."""
         host, _, port = text.rpartition(":")
-        if not host or not port.isascii() or not port.isdigit() or not 0 < int(port) < 65536:
+        is_port = port.isascii() and port.isdigit() and 0 < int(port) <= MAX_PORT
+        if not host or not is_port:
             raise ValueError(f"{text!r} is not an address; use host:port, such as 127.0.0.1:7001")
         return cls(host, int(port))
 
@@ -32,7 +37,11 @@ class Address(NamedTuple):
 
 
 class Link(NamedTuple):
-    """A directed network link."""
+    """A directed network link from a node, or from `CLIENT`, to another node. It prints as ``n1->n2``.
+
+    The two directions between two nodes are separate links, and a fault can affect just one. In a fault, an end may
+    also be a role such as ``"leader"``. A plain pair can stand for a link: ``Cut(links=[("n1", "n2")])``.
+    """
 
     source: str
     target: str
@@ -42,6 +51,7 @@ class Link(NamedTuple):
 
     @property
     def reverse(self) -> Link:
+        """The link in the opposite direction."""
         return Link(self.target, self.source)
 
     def renamed(self, rename: Callable[[str], str]) -> Link:
@@ -67,7 +77,11 @@ class Route:
 
 
 class Mode(StrEnum):
-    """How a cut link treats its traffic."""
+    """The effect of a `Cut` on the traffic of its links. A word such as ``"hold"`` can stand for a member.
+
+    If cuts overlap on a link, the strictest mode applies: REFUSE, then BLACKHOLE, then HOLD. On a machine without the
+    capability ``packet_drops``, BLACKHOLE acts as HOLD.
+    """
 
     BLACKHOLE = "blackhole"
     """Packets are dropped, as by a firewall. After healing, TCP retransmits on the connections that are still open."""
@@ -99,7 +113,7 @@ class LinkState:
     loss: float = 0.0
     duplication: float = 0.0
     reordering: float = 0.0
-    """Per-message probabilities. A TCP proxy sees no message boundaries, so live only datagrams are lost."""
+    """These three are probabilities per message. On real processes, only `loss` applies, and only to datagrams."""
     port_cuts: tuple[PortCut, ...] = ()
     stranded: bool = False
     """Whether some connections are silent although new ones pass."""
@@ -131,7 +145,8 @@ class LinkState:
 
     def cut_of_port(self, name: str) -> LinkState:
         """Return the effect of the `port_cuts` alone on one port of the link's target."""
-        return sum((LinkState(cut=mode) for port, mode in self.port_cuts if port == name), UP)
+        cuts = [LinkState(cut=mode) for port, mode in self.port_cuts if port == name]
+        return sum(cuts, UP)
 
     def on_port(self, name: str) -> LinkState:
         """Return the state of the traffic to one port of the link's target."""
@@ -146,8 +161,10 @@ class LinkState:
         parts += [f"cut ({mode}) on the port {port}" for port, mode in self.port_cuts]
         if self.stranded:
             parts.append("stranded")
-        if self.latency_ms or self.jitter_ms:
-            parts.append(f"{self.latency_ms}ms" + (f"±{self.jitter_ms}ms" if self.jitter_ms else ""))
+        if self.jitter_ms:
+            parts.append(f"{self.latency_ms}ms±{self.jitter_ms}ms")
+        elif self.latency_ms:
+            parts.append(f"{self.latency_ms}ms")
         if self.rate_kib_s is not None:
             parts.append(f"{self.rate_kib_s} KiB/s")
         noise = {"loss": self.loss, "duplication": self.duplication, "reordering": self.reordering}
@@ -166,8 +183,13 @@ UP = LinkState()
 
 @converts_arguments
 def peer_links(nodes: Iterable[str]) -> tuple[Link, ...]:
-    return tuple(itertools.starmap(Link, itertools.permutations(nodes, 2)))
+    """Return all links among `nodes`, in both directions. Client links are not included.
+
+    Example: ``with cluster.inject(Delay(links=peer_links(cluster.nodes), latency_ms=50)):``
+    """
+    return tuple(Link(source, target) for source, target in itertools.permutations(nodes, 2))
 
 
 def client_links(nodes: Iterable[str]) -> tuple[Link, ...]:
+    """Return the link from `CLIENT` to each of `nodes`."""
     return tuple(Link(CLIENT, node) for node in nodes)

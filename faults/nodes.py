@@ -12,11 +12,17 @@ from enum import StrEnum
 
 
 class Damage(StrEnum):
-    """A kind of damage: one flipped bit, one zeroed block of 4 KiB, or the loss of the file's end."""
+    """The change that `DamagedFile` makes to a file. A word such as ``"zero"`` can stand for a member.
+
+    Each kind hits a byte that is not zero, because most of a preallocated log is never read.
+    """
 
     FLIP = "flip"
+    """One bit is inverted."""
     ZERO = "zero"
+    """One aligned block of 4 KiB is overwritten with zeros."""
     TRUNCATE = "truncate"
+    """The file loses its end."""
 
 
 @dataclass(frozen=True)

@@ -15,7 +15,7 @@ def describe_links(directed: Iterable[Link]) -> str:
     """Join link names, merging opposite directions: ``n1<->n2, n3->n1``."""
     merged: dict[Link, str] = {}
     for link in directed:
-        back = Link(link.target, link.source)
+        back = link.reverse
         if back in merged:
             merged[back] = f"{back.source}<->{back.target}"
         else:

@@ -35,7 +35,8 @@ def _private_copy(name: str) -> Any:
 def _wall_clock_s() -> float:
     timespec = (ctypes.c_long * 2)()
     _LIBC.clock_gettime(time.CLOCK_REALTIME, timespec)
-    return float(timespec[0] + timespec[1] / 1e9)
+    seconds, nanoseconds = timespec
+    return float(seconds + nanoseconds / 1e9)
 
 
 if TYPE_CHECKING:
@@ -45,7 +46,8 @@ if TYPE_CHECKING:
 else:
     time = _private_copy("time")
     # time-machine replaces the C code behind these two, which the copy shares.
-    time.monotonic, time.time = partial(time.clock_gettime, time.CLOCK_MONOTONIC), _wall_clock_s
+    time.monotonic = partial(time.clock_gettime, time.CLOCK_MONOTONIC)
+    time.time = _wall_clock_s
 
 
 def now() -> datetime:
@@ -71,7 +73,8 @@ def _sessions() -> Any:
 def direct_loopback() -> contextlib.AbstractContextManager[None]:
     """Exempt loopback from the environment's proxies during the block, for the nodes and for client libraries."""
     exempt = os.environ.get("no_proxy") or os.environ.get("NO_PROXY", "")
-    exempt = exempt if exempt == "*" else f"{exempt},{LOOPBACK}".lstrip(",")
+    if exempt != "*":
+        exempt = f"{exempt},{LOOPBACK}".lstrip(",")
     return environment(no_proxy=exempt, NO_PROXY=exempt)
 
 
@@ -84,8 +87,10 @@ def environment(**variables: str) -> Iterator[None]:
         yield
     finally:
         for name, value in previous.items():
-            os.environ.pop(name, None)
-            os.environ.update({} if value is None else {name: value})
+            if value is None:
+                os.environ.pop(name, None)
+            else:
+                os.environ[name] = value
 
 
 @contextlib.contextmanager

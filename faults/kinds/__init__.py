@@ -1,12 +1,35 @@
 """The kinds of faults, one class each.
 
 A fault is data: schedules, the timeline and the control API store and send it as JSON. Its class also says which
-capability it needs, how it begins and ends, and how it is put into words.
+capability it needs, how it begins and ends, and how reports describe it. `Fault` states what all faults have in common.
 
 * `base`: `Fault`, and the `Trigger` at which one can begin.
-* `mechanisms`: the processes, disks and links on which a fault acts.
 * `nodes`: faults of processes, disks, clocks and addresses.
 * `links`: faults of the network.
+* `mechanisms`: the interfaces on which a fault acts. `bench.live` and `bench.simulated` implement them.
+
+Adding a fault
+--------------
+1. Write its class in `nodes` (a `NodeFault`) or in `links` (an `OnLinks`, which also needs `BEGAN`). For example::
+
+       class NoMemory(NodeFault, frozen=True):
+           node: Name
+
+           NEEDS: ClassVar[tuple[str, ...]] = ("memory_limit",)
+
+           state = "out of memory"  # as in "n1 is out of memory"
+           effect = NodeState(memory_full=True)
+
+   A fault that does more than change the state overrides `inject`, as `DamagedFile` does, or `begin`, as `Reset` does.
+2. Add the class to `AnyFault` and `__all__` below. Cases, `Cluster.inject`, the control API, reports and shrinking
+   then accept it.
+3. Name its capability (`Fault.kind`) in `bench.core.capabilities`. If it works on real processes, also add that name to
+   `FAULT_KINDS` in `bench.core.expected`.
+4. If no mechanism has its effect yet, add a field to `faults.nodes.NodeState` or `faults.links.LinkState`, including
+   its `__add__`, or add a method in `mechanisms`. Implement that in `bench.live`, `bench.simulated` or both.
+5. Extend the unit tests that now fail. Add an instance to `EXAMPLES` in test_faults.py, and list the class in
+   test_schedule.py unless random schedules generate it. A fault of nodes also needs a test in test_controls.py, which
+   shows that it has its effect.
 """
 
 from typing import get_args
@@ -56,7 +79,9 @@ AnyFault = (
     | PacketLoss
     | MessageFaults
 )
+"""The union of all faults, by which msgspec decodes one."""
 FAULTS: dict[str, type[Fault]] = {kind.__name__: kind for kind in get_args(AnyFault)}
+"""The classes by name."""
 
 __all__ = [
     "AnyFault",

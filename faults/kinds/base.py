@@ -1,5 +1,6 @@
 """The base classes of faults and of the other actions of a schedule."""
 
+import posixpath
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from fnmatch import fnmatchcase
@@ -32,18 +33,20 @@ Target = str | Link
 
 
 NODE = "node"
-"""The unit of faults that have no amount but the number of their nodes."""
+"""The unit of `Hits` for faults that count only the nodes that they reach."""
 
 
 def combined_hits(each: Iterable[Hits | None]) -> Hits | None:
     """Return the sum of one fault's hits on several targets, with the worst miss among them."""
-    counted = list(filter(None, each))
-    worst = max(counted, key=lambda hits: (bool(hits.missed), not hits.by_chance), default=None)
-    return worst and worst._replace(amount=sum(hits.amount for hits in counted))
+    counted = [hits for hits in each if hits is not None]
+    if not counted:
+        return None
+    worst = max(counted, key=lambda hits: (bool(hits.missed), not hits.by_chance))
+    return worst._replace(amount=sum(hits.amount for hits in counted))
 
 
 class Handle(NamedTuple):
-    """The control over an active fault. Both functions take some or all of its targets."""
+    """The functions that end an active fault and count its hits. Both take some or all of its targets."""
 
     end: Callable[[Sequence[Any]], None]
     hits: Callable[[Sequence[Any]], Hits | None]
@@ -51,13 +54,20 @@ class Handle(NamedTuple):
 
 
 class Trigger(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True, repr_omit_defaults=True):
-    """An event at which a fault begins: a file call, or a line in a log. Raises UserError unless it is one of these.
+    """An event at which a fault begins: a file call in a node's data folder, or a line in its log.
 
-    The process is stopped at the call until the fault has begun. A line takes up to 50 ms to reach the bench.
+    Pass it to any fault as `on`. The fault begins once, at the first matching event, and may name the node of that
+    event as ``"any"``. At a call, the process is stopped until the fault has begun. A line takes up to 50 ms to reach
+    the bench, and the node runs on meanwhile. If the event never comes, the fault has missed.
+
+    Needs ``file_calls``, with `after` also ``after_file_calls``, or ``log_lines``; the simulator has none of them.
+    Raises UserError unless exactly one of `call` and `log` is set, and for an unknown call or an absolute path.
+
+    Example: ``with cluster.inject(Crash("any", on=Trigger("rename", "snap/*", after=True))):``
     """
 
     call: str = ""
-    """One of `faults.disk.file_calls.KINDS`, or ``*`` for any."""
+    """One of create, sync, rename, link, remove, truncate, allocate and mkdir, or ``*`` for any."""
     path: str = "*"
     """A wildcard for the name of one of the call's files, or for its path within the data folder."""
     after: bool = False
@@ -69,7 +79,9 @@ class Trigger(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defa
 
     def __post_init__(self) -> None:
         convert_fields(self)
-        if bool(self.call) == bool(self.log) or (self.log and (self.after or self.path != "*")):
+        is_call = self.call and not self.log
+        is_log_line = self.log and not (self.call or self.after or self.path != "*")
+        if not (is_call or is_log_line):
             raise UserError("a trigger is either a file call with its path, or a log line; give one of them")
         if self.path.startswith("/"):
             raise UserError(
@@ -80,19 +92,25 @@ class Trigger(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defa
 
     def __str__(self) -> str:
         if self.log:
-            return f"when {describe_target(self.node) if self.node else 'it'} logs {self.log!r}"
+            subject = describe_target(self.node) if self.node else "it"
+            return f"when {subject} logs {self.log!r}"
+        when = "after" if self.after else "before"
         of_node = f" of {describe_target(self.node)}" if self.node else ""
-        return f"{'after' if self.after else 'before'} the call `{self.call} {self.path}`{of_node}"
+        return f"{when} the call `{self.call} {self.path}`{of_node}"
 
     @property
     def needs(self) -> tuple[str, ...]:
-        return ("log_lines",) if self.log else ("file_calls", "after_file_calls") if self.after else ("file_calls",)
+        if self.log:
+            return ("log_lines",)
+        if self.after:
+            return ("file_calls", "after_file_calls")
+        return ("file_calls",)
 
     def matches(self, event: FileCall | str) -> bool:
         """Return whether a call or a log line is this trigger's event."""
         if isinstance(event, str):
             return bool(self.log) and (self.log in event or fnmatchcase(event, f"*{self.log}*"))
-        names = (*event.paths, *(path.rpartition("/")[2] for path in event.paths))
+        names = [*event.paths, *map(posixpath.basename, event.paths)]
         return self.call in ("*", event.kind) and any(fnmatchcase(name, self.path) for name in names)
 
 
@@ -131,7 +149,8 @@ class Action(
         raise NotImplementedError
 
     def __str__(self) -> str:
-        return f"at {self.at_s:g} s {self.phrase}{f' for {self.for_s:g} s' if self.for_s else ''}"
+        duration = f" for {self.for_s:g} s" if self.for_s else ""
+        return f"at {self.at_s:g} s {self.phrase}{duration}"
 
     @property
     def all_needs(self) -> tuple[str, ...]:
@@ -142,11 +161,25 @@ class Action(
         """Yield the node names and unresolved roles in the action."""
         for field in self.NAMES:
             value = getattr(self, field)
-            yield from value if isinstance(value, tuple) else [value]
+            if isinstance(value, tuple):
+                yield from value
+            else:
+                yield value
 
 
 class Fault(Action, frozen=True, kw_only=True):
-    """A disturbance of nodes or links. Faults can overlap, and each ends independently of the others."""
+    """A disturbance of nodes or links. Creating one does nothing; pass it to a cluster.
+
+    With `Cluster.inject` it lasts until the block ends, with `Cluster.begin` until it is healed, and in a schedule from
+    `at_s` to `at_s + for_s`. Faults can overlap, and each ends independently of the others.
+
+    A node is a name, ``"leader"`` or ``"follower"``. A role is resolved once, when the fault is injected. A fault that
+    affects nothing, such as a pause of a node that is down, has *missed*, and the run reports that.
+
+    Creating a fault raises UserError for a field of the wrong type or out of range. Injecting it raises
+    UnsupportedError if the cluster lacks a capability that it needs, and NoSuchNodeError for an unknown node or a role
+    that no node has.
+    """
 
     on: Trigger | None = None
     """The event for which the fault waits from `at_s` on. It still ends at `at_s + for_s`."""
@@ -155,17 +188,26 @@ class Fault(Action, frozen=True, kw_only=True):
     """Whether the fault ends as soon as it has begun."""
 
     def __str__(self) -> str:
-        until = f"from {self.at_s:g} to {self.at_s + self.for_s:g} s"
-        return f"{until} {self.phrase} {self.on}" if self.on else super().__str__()
+        if not self.on:
+            return super().__str__()
+        return f"from {self.at_s:g} to {self.at_s + self.for_s:g} s {self.phrase} {self.on}"
 
     @property
     def all_needs(self) -> tuple[str, ...]:
-        return tuple(dict.fromkeys((self.kind, *self.needs, *(self.on.needs if self.on else ()))))
+        needs = [self.kind, *self.needs]
+        if self.on:
+            needs += self.on.needs
+        return tuple(dict.fromkeys(needs))
 
     @property
     def kind(self) -> str:
-        """The name under which a search counts the fault: its capability, or else its class, as in ``cut``."""
-        return self.needs[0] if self.needs else re.sub("(?<!^)(?=[A-Z])", "_", type(self).__name__).lower()
+        """The fault's main capability, under which a search counts it.
+
+        This is the first of its `needs`, or else the name of its class in snake case, as in ``disk_loss``.
+        """
+        if self.needs:
+            return self.needs[0]
+        return re.sub("(?<!^)(?=[A-Z])", "_", type(self).__name__).lower()
 
     @property
     def state(self) -> str:
@@ -175,11 +217,12 @@ class Fault(Action, frozen=True, kw_only=True):
     @property
     def phrase(self) -> str:
         names = [describe_target(name) for name in self.named()]
-        return f"{listed(names)} {'are' if names[1:] else 'is'} {self.state}"
+        verb = "are" if len(names) > 1 else "is"
+        return f"{listed(names)} {verb} {self.state}"
 
     @property
     def delay_s(self) -> float:
-        """The time by which messages or fsyncs that the fault delays can outlast it."""
+        """The longest delay that the fault adds to a message or an fsync. Its effect outlasts it by this time."""
         return 0.0
 
     def renamed(self, rename: Callable[[str], str]) -> Self:

@@ -20,7 +20,7 @@ class LinkFault(Fault, frozen=True):
     """A fault on directed links. Its hits are measured at the links, such as the packets that it has dropped."""
 
     BEGAN: ClassVar[str]
-    """The start of the fault in the words of an explanation, followed by "to n2" or "with n3"."""
+    """The words for the fault's start in an explanation, such as "lost the links" in "n1 lost the links to n2"."""
 
     @property
     def effect(self) -> LinkState:
@@ -37,8 +37,9 @@ class LinkFault(Fault, frozen=True):
 class OnLinks(LinkFault, frozen=True, kw_only=True):
     """A fault on the links from `sources` to `targets`, and back if `both_ways`. An empty side means all other nodes.
 
-    Any other set of links, including client links, goes into `links` instead, which names each direction by itself.
-    Raises UserError without any link.
+    For any other set of links, including client links, give `links` instead. It names each direction separately, and
+    `both_ways` does not apply to it. Raises UserError unless either sides or `links` are given, and for a node that is
+    on both sides.
     """
 
     sources: tuple[Name, ...] = ()
@@ -57,28 +58,50 @@ class OnLinks(LinkFault, frozen=True, kw_only=True):
 
     def named(self) -> Iterator[str]:
         yield from super().named()
-        yield from (name for link in self.links for name in link if name != CLIENT)
+        for link in self.links:
+            yield from (name for name in link if name != CLIENT)
 
     @property
     def phrase(self) -> str:
-        near, far = (
-            ", ".join(map(describe_target, side)) or "all other nodes" for side in (self.sources, self.targets)
-        )
-        sides = f"between {near} and {far}" if self.both_ways else f"from {near} to {far}"
-        return f"links {describe_links(self.links) or sides} are {self.state}"
+        if self.links:
+            which = describe_links(self.links)
+        elif self.both_ways:
+            which = f"between {_describe_side(self.sources)} and {_describe_side(self.targets)}"
+        else:
+            which = f"from {_describe_side(self.sources)} to {_describe_side(self.targets)}"
+        return f"links {which} are {self.state}"
 
     def find_targets(self, nodes: Sequence[str], resolve: Callable[[str], str]) -> Sequence[Link]:
         if self.links:
             names = {CLIENT: CLIENT} | {name: resolve(name) for name in dict.fromkeys(self.named())}
             return sorted({Link(names[source], names[target]) for source, target in self.links})
-        sources, targets = ({resolve(name) for name in side} for side in (self.sources, self.targets))
-        sources, targets = sources or set(nodes) - targets, targets or set(nodes) - sources
-        links = cuts.one_way(sources, targets - sources)
-        return sorted(links | {Link(target, source) for source, target in links} if self.both_ways else links)
+        sources = {resolve(name) for name in self.sources}
+        targets = {resolve(name) for name in self.targets}
+        if not sources:
+            sources = set(nodes) - targets
+        elif not targets:
+            targets = set(nodes) - sources
+        links = cuts.one_way(sources, targets - sources)  # Two roles can mean the same node.
+        if self.both_ways:
+            links |= {link.reverse for link in links}
+        return sorted(links)
+
+
+def _describe_side(names: Sequence[str]) -> str:
+    return ", ".join(map(describe_target, names)) or "all other nodes"
 
 
 class Cut(OnLinks, frozen=True, kw_only=True):
-    """Links that carry nothing. `mode` says what becomes of their traffic."""
+    """A partition: the links carry nothing until the fault ends. `mode` says what becomes of their traffic.
+
+    Choose the links with `sources`, `targets` and `both_ways`, where an empty side means all other nodes, or list them
+    in `links`. Clients still reach the nodes, unless `links` has their links.
+
+    Needs ``cut``, and with `port` also ``port_cuts``. Injecting it raises UserError for an unknown port, and for a port
+    of a client link.
+
+    Example: ``with cluster.inject(Cut(sources=["leader"])):``
+    """
 
     mode: Mode = Mode.BLACKHOLE
     port: str = ""
@@ -98,27 +121,33 @@ class Cut(OnLinks, frozen=True, kw_only=True):
 
     @property
     def effect(self) -> LinkState:
-        return LinkState(port_cuts=(PortCut(self.port, self.mode),)) if self.port else LinkState(cut=self.mode)
+        if self.port:
+            return LinkState(port_cuts=(PortCut(self.port, self.mode),))
+        return LinkState(cut=self.mode)
 
     def replaces(self, earlier: Fault) -> bool:
         return isinstance(earlier, Cut) and earlier.port == self.port
 
     def check(self, cluster: Mechanisms, targets: Sequence[Link]) -> None:
-        if self.port and any(CLIENT in link for link in targets):
+        if not self.port:
+            return
+        if any(CLIENT in link for link in targets):
             raise UserError(f"cannot cut the port {self.port!r} of a client link: it has only one; leave out the port")
-        if self.port:
-            ports = {port for link in targets for port in cluster.links.ports(link.target)}
-            require_known("port", self.port, sorted(ports))
+        ports = {port for link in targets for port in cluster.links.ports(link.target)}
+        require_known("port", self.port, sorted(ports))
 
 
 class Strand(OnLinks, frozen=True, kw_only=True):
-    """Open connections that go silent while new ones pass, as when a firewall or a NAT has forgotten them.
+    """Open connections that go silent while new ones pass, as when a firewall or a NAT has lost their state.
 
-    The connections of a link are those that its source has opened. They deliver again when the fault ends.
+    The connections of a link are those that its source has opened. Their packets are dropped in both directions until
+    the fault ends. Choose the links as for `Cut`. Needs ``strand``, which the simulator lacks.
+
+    Example: ``with cluster.inject(Strand(sources=["leader"])):``
     """
 
     forever: bool = False
-    """Whether they stay silent even then, so that the nodes must give them up (`bench.core.backoff.ABANDON_S`)."""
+    """Whether they stay silent afterwards, so that the nodes must give them up (`bench.core.backoff.ABANDON_S`)."""
 
     NEEDS: ClassVar[tuple[str, ...]] = ("strand",)
     BEGAN: ClassVar[str] = "had silent connections"
@@ -142,9 +171,12 @@ class Strand(OnLinks, frozen=True, kw_only=True):
 
 
 class Reset(OnLinks, frozen=True, kw_only=True):
-    """A reset of the open connections, which loses the bytes on their way. It takes no time, and needs no heal.
+    """A reset of the links' open connections, which loses the bytes in flight. It ends at once, and needs no heal.
 
-    On a blackholed link, the nodes see the reset only when that link heals.
+    On a blackholed link, the nodes see the reset only when that link heals. Choose the links as for `Cut`.
+    Needs ``reset``.
+
+    Example: ``cluster.begin(Reset(sources=["leader"]))``
     """
 
     NEEDS: ClassVar[tuple[str, ...]] = ("reset",)
@@ -159,7 +191,13 @@ class Reset(OnLinks, frozen=True, kw_only=True):
 
 
 class Delay(OnLinks, frozen=True, kw_only=True):
-    """Extra latency, which varies by up to `jitter_ms` but never reorders messages."""
+    """Extra latency on each link until the fault ends. It never reorders messages.
+
+    Each link gets `latency_ms`, plus or minus up to `jitter_ms`. Overlapping delays add up. Choose the links as for
+    `Cut`. Needs ``delay``.
+
+    Example: ``with cluster.inject(Delay(sources=["leader"], latency_ms=200)):``
+    """
 
     latency_ms: Milliseconds
     jitter_ms: Milliseconds = 0
@@ -168,7 +206,8 @@ class Delay(OnLinks, frozen=True, kw_only=True):
 
     @property
     def state(self) -> str:
-        return f"delayed by {self.latency_ms} ms{f' with {self.jitter_ms} ms jitter' if self.jitter_ms else ''}"
+        jitter = f" with {self.jitter_ms} ms jitter" if self.jitter_ms else ""
+        return f"delayed by {self.latency_ms} ms{jitter}"
 
     @property
     def effect(self) -> LinkState:
@@ -180,7 +219,13 @@ class Delay(OnLinks, frozen=True, kw_only=True):
 
 
 class Bandwidth(OnLinks, frozen=True, kw_only=True):
-    """A bandwidth limit."""
+    """A limit of `rate_kib_s` KiB per second on each link, until the fault ends.
+
+    On real processes, the limit applies to each connection separately. Of overlapping limits, the lowest applies.
+    Choose the links as for `Cut`. Needs ``bandwidth``.
+
+    Example: ``with cluster.inject(Bandwidth(sources=["leader"], rate_kib_s=16)):``
+    """
 
     rate_kib_s: Annotated[int, msgspec.Meta(ge=1, le=1_048_576)]
 
@@ -196,7 +241,13 @@ class Bandwidth(OnLinks, frozen=True, kw_only=True):
 
 
 class PacketLoss(OnLinks, frozen=True, kw_only=True):
-    """Random loss of the datagrams to UDP ports. TCP is unaffected, as it would retransmit."""
+    """Random loss of datagrams to the UDP ports that the description declares, until the fault ends.
+
+    `loss` is the probability for each datagram, above 0 and at most 1. TCP is unaffected. Choose the links as for
+    `Cut`. Needs ``packet_loss``; in the simulator, use `MessageFaults`. Raises UserError for a client link.
+
+    Example: ``with cluster.inject(PacketLoss(sources=["n1"], loss=0.3)):``
+    """
 
     loss: Annotated[float, msgspec.Meta(gt=0, le=1)]
 
@@ -218,9 +269,12 @@ class PacketLoss(OnLinks, frozen=True, kw_only=True):
 
 
 class MessageFaults(LinkFault, frozen=True, kw_only=True):
-    """Random loss, duplication and reordering of messages on all links between nodes.
+    """Random loss, duplication and reordering of messages on all links between nodes, until the fault ends.
 
-    Client requests are duplicated too, and the duplicate may arrive after the client's next request.
+    Each field is a probability per message, from 0 to 1. Client requests are duplicated too, and the duplicate may
+    arrive after the client's next request. Needs ``message_faults``, which only the simulator has.
+
+    Example: ``with cluster.inject(MessageFaults(loss=0.1, reordering=0.2)):``
     """
 
     loss: Probability = 0.0

@@ -15,7 +15,7 @@ from faults.nodes import DOWN, HEALTHY, Damage, NodeState
 
 
 class Hits(NamedTuple):
-    """The amount that a fault affected, such as 12 messages."""
+    """A measure of what a fault has affected, such as 12 messages."""
 
     amount: int
     unit: str
@@ -81,7 +81,10 @@ class Processes(abc.ABC):
 
     @abc.abstractmethod
     def killed_during_fsync(self, node: str) -> AbstractContextManager[Callable[[], bool]]:
-        """Keep the node down from its next fsync until the block ends. The block's value returns whether that came."""
+        """Kill the node during its next fsync, and keep it down until the block ends.
+
+        The block's value is a function that returns whether the node has been killed.
+        """
 
     def halt(self, nodes: Collection[str], *, spare_helpers: bool = False) -> None:  # noqa: B027
         """Freeze nodes that are about to be killed, so that they die at one instant although each kill takes time.
@@ -102,7 +105,10 @@ class Processes(abc.ABC):
         raise NotImplementedError
 
     def joined_at_wrong_address(self, node: str, for_s: float) -> AbstractContextManager[Callable[[], bool]]:
-        """Request an address that is dead until the block ends. The block's value returns whether a leader got that."""
+        """Send joins for `for_s`, with an address that is dead until the block ends.
+
+        The block's value is a function that returns whether a leader may have accepted one.
+        """
         raise NotImplementedError
 
 
@@ -124,7 +130,8 @@ class Disks(abc.ABC):
         """Replace the node's data with its copy."""
 
     @abc.abstractmethod
-    def wipe(self, node: str) -> None: ...
+    def wipe(self, node: str) -> None:
+        """Delete all of the node's data."""
 
     def prepare_full_disk(self, node: str) -> None:  # noqa: B027
         """Make sure that the node's disk can become full. That may take a restart."""
@@ -133,7 +140,7 @@ class Disks(abc.ABC):
         """Note the synced state of a running node's files, which `discard_unsynced` will need."""
 
     def discard_unsynced(self, node: str) -> Hits:
-        """Discard the node's unsynced writes, and count their bytes. A simulated kill has done so."""
+        """Discard the node's unsynced writes, and count their bytes. In the simulator, the kill discards them."""
         return Hits(0, "unsynced byte")
 
     def hits(self, node: str) -> Mapping[str, int] | None:
@@ -198,6 +205,8 @@ class Links(abc.ABC):
 
 
 class Mechanisms(NamedTuple):
+    """All parts of a cluster that a fault can act on."""
+
     processes: Processes
     disks: Disks
     links: Links

@@ -35,12 +35,18 @@ class NodeFault(Fault, frozen=True):
     @contextmanager
     def inject(self, cluster: Mechanisms, node: str) -> Iterator[CountHits | None]:
         """Disturb one node until the block ends. The block's value, if any, counts the fault's hits."""
-        # A fault that precedes all starts delays or accompanies the node's first one.
         starts = cluster.processes.starts
-        is_hit, before = cluster.processes.exists(node) or not starts.total(), starts[node]
+        starts_before = starts[node]
+        # A fault that precedes all starts delays or accompanies the node's first one.
+        is_hit = cluster.processes.exists(node) or not starts.total()
         missed = f"{node} was down when it was to be {self.state}; start it before this fault"
+
+        def count_hits() -> Hits:
+            has_started = starts[node] > starts_before
+            return _on_node("" if is_hit or has_started else missed)
+
         with cluster.processes.faults.applied([node], self.effect):
-            yield lambda: _on_node("" if is_hit or starts[node] > before else missed)
+            yield count_hits
 
     def find_targets(self, nodes: Sequence[str], resolve: Callable[[str], str]) -> Sequence[str]:
         return list(dict.fromkeys(map(resolve, self.named())))
@@ -55,24 +61,34 @@ class NodeFault(Fault, frozen=True):
             for node in nodes:
                 blocks[node].close()
 
-        return Handle(end, lambda nodes: combined_hits(count() for node in nodes if (count := counters[node])))
+        def hits(nodes: Sequence[str]) -> Hits | None:
+            selected = [counters[node] for node in nodes]
+            return combined_hits(count_hits() for count_hits in selected if count_hits is not None)
+
+        return Handle(end, hits)
 
 
 class Stop(NodeFault, frozen=True):
-    """A fault that stops nodes, and starts them when it ends."""
+    """A fault that stops nodes. Its end starts them, unless another fault keeps them down."""
 
     effect = DOWN
 
 
 class Crash(Stop, frozen=True):
-    """A kill with SIGKILL. In a schedule, a crash at time 0 delays the node's first start."""
+    """A kill of all the node's processes with SIGKILL. The node starts again on its data when the fault ends.
+
+    The kernel keeps the node's unsynced writes; `PowerLoss` discards them. In a schedule, a crash at time 0 delays the
+    node's first start. Needs ``crash``, or with `during_fsync` ``crash_during_fsync``.
+
+    Example: ``with cluster.inject(Crash("leader")):``
+    """
 
     node: Name
     during_fsync: bool = False
     """Whether to kill the node during its next fsync instead, if one happens while the fault is active.
 
-    Some of the write's entries survive, but not its term and vote. None of it was acknowledged, so a correct node
-    recovers.
+    In the simulator, some of the write's entries survive, but not its term and vote. None of it was acknowledged, so a
+    correct node recovers.
     """
 
     @property
@@ -95,11 +111,18 @@ class Crash(Stop, frozen=True):
 
 
 class Shutdown(Stop, frozen=True):
-    """A graceful stop, in which a leader may transfer leadership. A paused node is killed instead."""
+    """A graceful stop, in which a leader may transfer leadership. The node starts again when the fault ends.
+
+    Injecting it waits until the node has exited. A real node gets its description's `stop`, then SIGTERM, and SIGKILL
+    after 20 s times the system's patience. A paused node is killed instead. Needs ``shutdown``, and with `upgrade` also
+    ``upgrades``.
+
+    Example: ``with cluster.inject(Shutdown("leader")):``
+    """
 
     node: Name
     upgrade: bool = False
-    """Whether the node restarts with the last version that the system's name lists."""
+    """Whether the node restarts with the last of the system's versions, as listed in ``etcd@3.5.17,etcd@3.6.14``."""
 
     BLOCKS: ClassVar[bool] = True
 
@@ -117,7 +140,8 @@ class Shutdown(Stop, frozen=True):
     def inject(self, cluster: Mechanisms, node: str) -> Iterator[CountHits]:
         if self.upgrade:
             cluster.processes.set_version(node)
-        if was_running := cluster.processes.is_running(node):
+        was_running = cluster.processes.is_running(node)
+        if was_running:
             cluster.processes.stop_gracefully(node)
         missed = f"{node} was down or paused when it was to be shut down; start or resume it before this fault"
         with super().inject(cluster, node):
@@ -125,9 +149,13 @@ class Shutdown(Stop, frozen=True):
 
 
 class PowerLoss(Stop, frozen=True):
-    """A simultaneous kill of nodes that also discards their unsynced writes. Its hits are the lost bytes.
+    """A simultaneous kill of nodes that also discards their unsynced writes. They start again when the fault ends.
 
-    Unlike a kill, it is silent: peers and clients keep their half-open connections, and their packets are dropped.
+    Unlike a kill, it is silent: peers and clients keep their half-open connections, and their packets are dropped. The
+    seed and the disk model decide which parts of the unsynced writes survive. Its hits are the lost bytes.
+    Needs ``power_loss``.
+
+    Example: ``with cluster.inject(PowerLoss(["n1", "n2", "n3"])):``
     """
 
     nodes: Annotated[tuple[Name, ...], msgspec.Meta(min_length=1)]
@@ -151,7 +179,14 @@ class PowerLoss(Stop, frozen=True):
 
 
 class DiskLoss(Stop, frozen=True):
-    """A kill that loses synced data: all of it, unless `older` or `without` is set. Raises UserError for both."""
+    """A kill that loses synced data: all of it, unless `older` or `without` is set.
+
+    The node starts on what is left when the fault ends; the data does not return. Needs ``disk_loss``, or with `older`
+    ``older_disk``, or with `without` ``lost_files``. Raises UserError if both are set. Injecting it raises ValueError
+    if there is no copy, or for an unknown kind of files.
+
+    Example: ``with cluster.inject(DiskLoss("follower")):``
+    """
 
     node: Name
     older: bool = False
@@ -166,13 +201,19 @@ class DiskLoss(Stop, frozen=True):
 
     @property
     def needs(self) -> tuple[str, ...]:
-        return ("older_disk",) if self.older else ("lost_files",) if self.without else ()
+        if self.older:
+            return ("older_disk",)
+        if self.without:
+            return ("lost_files",)
+        return ()
 
     @property
     def state(self) -> str:
         if self.without:
             return f"left without its {self.without}"
-        return f"left with {'an older copy of its' if self.older else 'an empty'} disk"
+        if self.older:
+            return "left with an older copy of its disk"
+        return "left with an empty disk"
 
     @contextmanager
     def inject(self, cluster: Mechanisms, node: str) -> Iterator[CountHits]:
@@ -181,7 +222,8 @@ class DiskLoss(Stop, frozen=True):
         with super().inject(cluster, node):
             before = cluster.disks.state(node)
             lose_data()
-            hits = _on_node(missed if before is not None and before == cluster.disks.state(node) else "")
+            is_unchanged = before is not None and before == cluster.disks.state(node)
+            hits = _on_node(missed if is_unchanged else "")
             yield lambda: hits
 
     def _prepare(self, cluster: Mechanisms, node: str) -> Callable[[], None]:
@@ -190,16 +232,20 @@ class DiskLoss(Stop, frozen=True):
             return cluster.disks.prepare_deletion(node, self.without)
         if not self.older:
             cluster.processes.founders.discard(node)
-        elif node not in cluster.disks.copied:
+            return partial(cluster.disks.wipe, node)
+        if node not in cluster.disks.copied:
             raise ValueError(f"there is no copy of the disk of {node}; kill {node} and copy its disk first")
-        return partial(cluster.disks.restore if self.older else cluster.disks.wipe, node)
+        return partial(cluster.disks.restore, node)
 
 
 class DamagedFile(Stop, frozen=True):
-    """A kill, and silent damage to one of the node's files. Its hits are the damaged bytes.
+    """A kill, and silent damage to one of the node's files. The node starts on the damaged file when the fault ends.
 
-    From then on the node may refuse to start, exit or lag, but it must not serve or spread wrong data. Raises UserError
-    unless the nodes that were damaged in the whole run remain a minority of the members.
+    From then on the node may refuse to start, exit or lag, but it must not serve or spread wrong data. The hits are the
+    damaged bytes. Needs ``damaged_files``, which the simulator lacks. Injecting it raises UserError unless the nodes
+    that were damaged in the whole run remain a minority of the members.
+
+    Example: ``with cluster.inject(DamagedFile("follower", Damage.TRUNCATE, "*.wal")):``
     """
 
     node: Name
@@ -212,7 +258,8 @@ class DamagedFile(Stop, frozen=True):
     @property
     def state(self) -> str:
         what = {Damage.FLIP: "a flipped bit in", Damage.ZERO: "a zeroed block in", Damage.TRUNCATE: "only the start of"}
-        return f"left with {what[self.damage]} {'a file' if self.file == '*' else self.file}"
+        file = "a file" if self.file == "*" else self.file
+        return f"left with {what[self.damage]} {file}"
 
     @contextmanager
     def inject(self, cluster: Mechanisms, node: str) -> Iterator[CountHits]:
@@ -223,7 +270,12 @@ class DamagedFile(Stop, frozen=True):
 
 
 class Pause(NodeFault, frozen=True):
-    """A freeze with SIGSTOP."""
+    """A freeze of all the node's processes with SIGSTOP. They continue when the fault ends.
+
+    The node's connections stay open, and its clocks run on, as in a long garbage collection. Needs ``pause``.
+
+    Example: ``with cluster.inject(Pause("leader")):``
+    """
 
     node: Name
 
@@ -241,13 +293,16 @@ class DiskFault(NodeFault, frozen=True):
     ADVICE: ClassVar[str] = (
         "made no fsync meanwhile; write while the fault lasts, and make the system call fsync, fdatasync or msync"
     )
+    """The words after the node's name if the fault has missed."""
 
     @contextmanager
     def inject(self, cluster: Mechanisms, node: str) -> Iterator[CountHits | None]:
         before = cluster.disks.hits(node)
 
         def count_hits() -> Hits:
-            calls = (cluster.disks.hits(node) or {}).get(self.COUNTER, 0) - (before or {}).get(self.COUNTER, 0)
+            assert before is not None
+            now = cluster.disks.hits(node) or {}
+            calls = now.get(self.COUNTER, 0) - before.get(self.COUNTER, 0)
             return Hits(calls, "call", "" if calls else f"{node} {self.ADVICE}", by_chance=True)
 
         with super().inject(cluster, node):
@@ -255,7 +310,13 @@ class DiskFault(NodeFault, frozen=True):
 
 
 class SlowDisk(DiskFault, frozen=True):
-    """Extra latency on every fsync."""
+    """Extra latency of `latency_ms` on each fsync, fdatasync and msync of the node, until the fault ends.
+
+    Writes themselves are not delayed. The fault outlasts a restart, and overlapping latencies add up.
+    Needs ``slow_disk``.
+
+    Example: ``with cluster.inject(SlowDisk("leader", latency_ms=500)):``
+    """
 
     latency_ms: Milliseconds
 
@@ -277,7 +338,13 @@ class SlowDisk(DiskFault, frozen=True):
 
 
 class FullDisk(DiskFault, frozen=True):
-    """ENOSPC for every call that needs more space for data. A node that exits is started when the fault ends."""
+    """A full disk: each call that needs more space in the node's data folder fails with ENOSPC, until the fault ends.
+
+    Overwriting allocated space still works. A node that exits is started when the fault ends. Needs ``full_disk``.
+    Unless the test has declared that need, the fault first restarts a real node, to intercept its writes.
+
+    Example: ``with cluster.inject(FullDisk("leader")):``
+    """
 
     COUNTER: ClassVar[str] = "full"
     ADVICE: ClassVar[str] = "needed no more space in {data} meanwhile; keep its files there, or let it preallocate less"
@@ -292,7 +359,13 @@ class FullDisk(DiskFault, frozen=True):
 
 
 class FailedFsync(DiskFault, frozen=True):
-    """An EIO from the node's next fsync, whose data is lost. A node that exits is started when the fault ends."""
+    """An EIO from the node's next fsync, if one happens before the fault ends. The data of that fsync is lost.
+
+    Later fsyncs succeed, but do not bring the data back. A node that exits is started when the fault ends.
+    Needs ``failed_fsync``.
+
+    Example: ``with cluster.inject(FailedFsync("leader")):``
+    """
 
     COUNTER: ClassVar[str] = "failed"
     NEEDS: ClassVar[tuple[str, ...]] = ("failed_fsync",)
@@ -302,7 +375,10 @@ class FailedFsync(DiskFault, frozen=True):
 
 
 class NoMemory(NodeFault, frozen=True):
-    """A failure of all further allocations. A node that exits is started when the fault ends."""
+    """A limit of the node's processes to the memory that they have, so that they get no more until the fault ends.
+
+    A node that exits is started when the fault ends. Needs ``memory_limit``, which the simulator lacks.
+    """
 
     node: Name
 
@@ -313,7 +389,13 @@ class NoMemory(NodeFault, frozen=True):
 
 
 class ClockDrift(NodeFault, frozen=True):
-    """A clock that runs at `rate` times real time. At 0 it stops, as in a suspended machine."""
+    """A monotonic clock that runs at `rate` times real time, until the fault ends.
+
+    At a rate of 0 it stops, as in a suspended machine. The fault outlasts a restart. Of overlapping drifts, the newest
+    applies. Needs ``clock_drift``, which only the simulator has.
+
+    Example: ``with cluster.inject(ClockDrift("leader", rate=0.5)):``
+    """
 
     node: Name
     rate: Annotated[float, msgspec.Meta(ge=0, le=100)]
@@ -331,9 +413,13 @@ class ClockDrift(NodeFault, frozen=True):
 
 
 class ClockJump(NodeFault, frozen=True):
-    """A jump of the wall clock, and a jump back when the fault ends.
+    """A jump of the node's wall clock by `offset_s` whole seconds, and a jump back when the fault ends.
 
-    The kernel's timers do not jump (`faults.processes.wall_clock`), which can stall a correct node meanwhile.
+    A negative offset moves the clock into the past. The fault outlasts a restart, and overlapping offsets add up. The
+    monotonic clock and the kernel's timers do not jump (`faults.processes.wall_clock`), which can stall a correct node
+    meanwhile. Needs ``clock_jump``, which takes real processes on x86-64.
+
+    Example: ``with cluster.inject(ClockJump("leader", offset_s=-3600)):``
     """
 
     node: Name
@@ -352,16 +438,21 @@ class ClockJump(NodeFault, frozen=True):
 
     @contextmanager
     def inject(self, cluster: Mechanisms, node: str) -> Iterator[CountHits]:
-        with super().inject(cluster, node) as on_node:
-            assert on_node is not None
-            yield lambda: Hits(1, NODE, why) if (why := cluster.processes.why_clock_jump_missed(node)) else on_node()
+        def count_hits() -> Hits:
+            if why := cluster.processes.why_clock_jump_missed(node):
+                return Hits(1, NODE, why)
+            assert hits_on_node is not None
+            return hits_on_node()
+
+        with super().inject(cluster, node) as hits_on_node:
+            yield count_hits
 
 
 class Move(NodeFault, frozen=True):
-    """A restart at a new address, followed by join requests for that address.
+    """A restart at a new address, followed by join requests for that address, which are retried for `for_s` seconds.
 
     The old address is unreachable until the fault ends. Afterwards both addresses work, because some configurations
-    may still list the old one.
+    may still list the old one. Needs ``join`` and ``moves``, which only the simulator has.
     """
 
     node: Name
@@ -378,7 +469,10 @@ class Move(NodeFault, frozen=True):
 
 
 class JoinAtWrongAddress(NodeFault, frozen=True):
-    """Join requests with an unreachable address. When the fault ends, that address leads to the node."""
+    """Join requests for the node with an unreachable address, which are retried for `for_s` seconds.
+
+    When the fault ends, that address leads to the node. Needs ``join`` and ``moves``, which only the simulator has.
+    """
 
     node: Name
 
