@@ -1,5 +1,8 @@
-"""The files of a node: what a `power_loss` leaves of them, and the space that `sparse_files` need.
+"""Faults of a node's files.
 
-A power loss returns each `tracked_file` to its synced content, and reports its `data_loss`. It undoes the changes of
-names that ext4's `journal` has not committed, or under POSIX all unsynced changes to `folder_trees`.
+* `power_loss` returns each `tracked_file` to its synced content, and reports the `data_loss`. It also undoes changes of
+  names: those that ext4's `journal` has not committed, or under POSIX all unsynced changes to `folder_trees`.
+* `damage` corrupts a file.
+* `file_calls` names the calls at which a fault can begin.
+* `sparse_files` frees the space that programs preallocate.
 """

@@ -2,8 +2,8 @@
 
 import math
 import random
+import stat
 from fnmatch import fnmatchcase
-from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
@@ -14,7 +14,7 @@ ZEROS = bytes(BLOCK_BYTES)
 
 
 class Damaged(NamedTuple):
-    """The place of a damage. `file` is relative to the folder."""
+    """The damaged bytes of a file. `file` is relative to the folder."""
 
     file: str
     offset: int
@@ -27,15 +27,17 @@ def damage_file(folder: Path, damage: Damage, pattern: str, rng: random.Random) 
     The damage always hits a byte that is not zero, because most of a preallocated log is never read. Larger files are
     more likely to be chosen. Raises OSError.
     """
-    files = (path for path in sorted(folder.rglob("*")) if path.is_file() and not path.is_symlink())
-    named = (it for it in files if fnmatchcase(str(it.relative_to(folder)), pattern) or fnmatchcase(it.name, pattern))
-    used = {path: blocks for path in named if (blocks := _used_blocks(path))}
+    used: dict[Path, dict[int, int]] = {}
+    for path in _matching_files(folder, pattern):
+        if blocks := _used_blocks(path):
+            used[path] = blocks
     if not used:
         return None
-    (path,) = rng.choices(list(used), [math.sqrt(sum(blocks.values())) for blocks in used.values()])
+    file_weights = [math.sqrt(sum(blocks.values())) for blocks in used.values()]
+    (path,) = rng.choices(list(used), file_weights)
     (start,) = rng.choices(list(used[path]), list(used[path].values()))
     status = path.stat()
-    path.chmod(status.st_mode | 0o200)  # Some programs make finished files read-only.
+    path.chmod(status.st_mode | stat.S_IWUSR)  # Some programs make finished files read-only.
     with path.open("r+b") as file:
         file.seek(start)
         block = file.read(BLOCK_BYTES)
@@ -43,18 +45,30 @@ def damage_file(folder: Path, damage: Damage, pattern: str, rng: random.Random) 
         offset = start if damage is Damage.ZERO else start + within
         file.seek(offset)
         if damage is Damage.TRUNCATE:
-            length = status.st_size - file.truncate()
+            new_size = file.truncate()
+            length = status.st_size - new_size
         else:
-            flipped = bytes([block[within] ^ 1 << rng.randrange(8)])
-            length = file.write(flipped if damage is Damage.FLIP else bytes(len(block)))
+            bit = 1 << rng.randrange(8)
+            replacement = bytes([block[within] ^ bit]) if damage is Damage.FLIP else bytes(len(block))
+            length = file.write(replacement)
     path.chmod(status.st_mode)
     return Damaged(str(path.relative_to(folder)), offset, length)
 
 
+def _matching_files(folder: Path, pattern: str) -> list[Path]:
+    files = [path for path in sorted(folder.rglob("*")) if path.is_file() and not path.is_symlink()]
+    return [
+        path for path in files if fnmatchcase(str(path.relative_to(folder)), pattern) or fnmatchcase(path.name, pattern)
+    ]
+
+
 def _used_blocks(path: Path) -> dict[int, int]:
     """Return the number of bytes that are not zero, by the offset of each block that has any."""
+    used = {}
+    offset = 0
     with path.open("rb") as file:
-        blocks = enumerate(iter(partial(file.read, BLOCK_BYTES), b""))
-        return {
-            n * BLOCK_BYTES: used for n, block in blocks if block != ZEROS and (used := len(block) - block.count(0))
-        }
+        while block := file.read(BLOCK_BYTES):
+            if not ZEROS.startswith(block):
+                used[offset] = len(block) - block.count(0)
+            offset += BLOCK_BYTES
+    return used

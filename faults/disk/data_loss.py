@@ -4,8 +4,11 @@ from dataclasses import dataclass, field
 from typing import Literal
 
 DiskModel = Literal["ext4", "posix"]
-"""The model of a power loss. With ext4, the names at the journal's last commit and a prefix of each file's unsynced
-sectors survive. With posix, the names at each folder's last sync and any of the unsynced blocks survive."""
+"""The rules for what survives a power loss, besides the synced data.
+
+* ext4: the names at the journal's last commit, and a prefix of each file's unsynced sectors.
+* posix: the names at each folder's last sync, and any of the unsynced blocks.
+"""
 
 
 @dataclass

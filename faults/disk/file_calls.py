@@ -1,4 +1,7 @@
-"""The calls by which a program changes or syncs its files, apart from writes. A crash between two of them is rare."""
+"""The calls by which a program changes or syncs its files, apart from writes.
+
+A kill at a random time rarely falls between two such calls, so a fault can wait for one (`faults.kinds.Trigger`).
+"""
 
 import re
 from typing import NamedTuple
@@ -11,6 +14,7 @@ VARYING = re.compile(
     r"|(?<=tmp)\w{6,}"  # a name from mkstemp
     r"|\d+"
 )
+"""The parts of file names that differ between runs."""
 
 
 class FileCall(NamedTuple):

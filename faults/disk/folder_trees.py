@@ -1,4 +1,4 @@
-"""The names below a folder, now and at the last sync of each subfolder, and the way back to the synced ones."""
+"""Trees of file names: reads the present one, computes the synced one, and restores that."""
 
 import contextlib
 import os
@@ -38,7 +38,10 @@ def walk(root: Path) -> dict[Path, os.stat_result]:
     except FileNotFoundError:
         return {}
     for name, info in list_folder(root).items():
-        found |= walk(root / name) if stat.S_ISDIR(info.st_mode) else {root / name: info}
+        if stat.S_ISDIR(info.st_mode):
+            found |= walk(root / name)
+        else:
+            found[root / name] = info
     return found
 
 
@@ -53,7 +56,8 @@ def synced_tree(present: Tree, listings: Listings) -> Tree:
                 descend(path / name, child)
 
     if present:
-        descend(*next(iter(present.items())))
+        root = next(iter(present))
+        descend(root, present[root])
     # A rename is atomic: once the new name is durable, the old one does not return, even in another folder.
     settled = {inode for path, inode in listed.items() if present.get(path) == inode}
     old_names = {path for path, inode in listed.items() if inode in settled and present.get(path) != inode}
@@ -61,7 +65,8 @@ def synced_tree(present: Tree, listings: Listings) -> Tree:
 
 
 def differences(first: Tree, second: Tree) -> list[Path]:
-    return sorted(path for path in {*first, *second} if first.get(path) != second.get(path))
+    """Return the paths that are in only one of the trees, or lead to different files."""
+    return sorted(path for path in first.keys() | second.keys() if first.get(path) != second.get(path))
 
 
 def rebuild(present: Tree, wanted: Tree, files: Mapping[Inode, TrackedFile]) -> None:
@@ -75,6 +80,10 @@ def rebuild(present: Tree, wanted: Tree, files: Mapping[Inode, TrackedFile]) -> 
 
 def remove(path: Path) -> None:
     """Remove a file or a whole folder, if it exists."""
-    if os.path.lexists(path):
-        with writable(path.parent):
-            (shutil.rmtree if path.is_dir() and not path.is_symlink() else os.unlink)(path)
+    if not os.path.lexists(path):
+        return
+    with writable(path.parent):
+        if path.is_dir() and not path.is_symlink():
+            shutil.rmtree(path)
+        else:
+            path.unlink()

@@ -1,6 +1,6 @@
 """ext4's journal: changes of names and sizes survive a power loss in order, up to the last commit.
 
-One commit covers the whole file system. With default mount options, these cause one (tools/ext4 asks a real kernel):
+One commit covers the whole file system. With default mount options, these cause one (tools/ext4 tests a real kernel):
 
 * `sync`, a sync of any folder, and a timer of 5 s;
 * `fsync` of a file that has changed in any way since the last commit;
@@ -20,15 +20,17 @@ from functools import partial
 from pathlib import Path
 
 from faults.disk.folder_trees import remove
-from faults.disk.tracked_file import BLOCK_BYTES, SMALL_BYTES, WHOLE_FILE, TrackedFile, writable
+from faults.disk.tracked_file import BLOCK_BYTES, SMALL_BYTES, WHOLE_FILE, TrackedFile, round_up, writable
 from faults.unpatched import time
 
 COMMIT_NS = 5 * 10**9
+"""ext4's default interval between commits."""
 MAX_CHANGES = 256
 """Older changes count as committed, because each may hold a removed file open."""
 LATE_COMMIT_CHANCE = 0.25
 """The share of power losses before which the timer, or another program, has committed some more changes."""
 CLOCK_REALTIME_COARSE = 5
+"""Linux's number for the clock of file timestamps."""
 
 
 def file_clock_ns() -> int:
@@ -36,17 +38,26 @@ def file_clock_ns() -> int:
     return time.clock_gettime_ns(CLOCK_REALTIME_COARSE)
 
 
+def _do_nothing() -> None:
+    pass
+
+
 @dataclass
 class Change:
     """A call that awaits a commit. It is recorded before it runs, so `undo` must allow for its failure."""
 
-    keep: Callable[[], object] = bool
-    undo: Callable[[], object] = bool
+    keep: Callable[[], object] = _do_nothing
+    """Runs when the change is committed."""
+    undo: Callable[[], object] = _do_nothing
+    """Runs when a power loss comes first."""
     resized: TrackedFile | None = None
     removed: dict[Path, TrackedFile] = field(default_factory=dict)
     at_ns: int = field(default_factory=file_clock_ns)
     before: os.stat_result | None = None
     """The status of the file before a truncation."""
+
+    def is_truncation_that_never_ran(self) -> bool:
+        return self.resized is not None and self.before is not None and self.resized.is_unchanged_since(self.before)
 
 
 class Journal:
@@ -54,13 +65,20 @@ class Journal:
 
     def __init__(self, track: Callable[[Path], TrackedFile], write_back: Callable[[TrackedFile], None]) -> None:
         self.changes: list[Change] = []
-        self._track, self._write_back, self._committed_ns = track, write_back, 0
+        self._track = track
+        self._write_back = write_back
+        self._committed_ns = 0
         self._rewritten: dict[TrackedFile, list[Path]] = {}
         """The files whose truncation to zero is committed, each with the descriptors that then led to it."""
 
-    def files(self) -> set[TrackedFile | None]:
+    def files(self) -> set[TrackedFile]:
         """Return the files that must stay open."""
-        return {*self._rewritten, *(file for it in self.changes for file in (it.resized, *it.removed.values()))}
+        files = set(self._rewritten)
+        for change in self.changes:
+            files.update(change.removed.values())
+            if change.resized:
+                files.add(change.resized)
+        return files
 
     def record_creation(self, path: Path) -> None:
         if not os.path.lexists(path):
@@ -71,7 +89,8 @@ class Journal:
 
     def record_rename(self, source: Path, target: Path, max_bytes: int) -> None:
         """Record a rename. A copy of the file may take `max_bytes`."""
-        removal, mode = self._removal(target), source.lstat().st_mode
+        removal = self._removal(target)
+        mode = source.lstat().st_mode
 
         def undo() -> None:
             if os.path.lexists(target) and not os.path.lexists(source):
@@ -82,18 +101,22 @@ class Journal:
                 removal.undo()
 
         change = Change(undo=undo, removed=removal.removed)
-        if change.removed and source.is_file() and (file := self._track(source)).awaits_blocks():
-            written = copy.copy(file)
-            written.record_sync(os.fstat(file.descriptor))
-            written.copy(max_bytes)
-            change.resized, change.keep = file, lambda: file.take_copy_of(written)
-            file.allocated_bytes = written.allocated_bytes
+        if change.removed and source.is_file():
+            file = self._track(source)
+            if file.awaits_blocks():  # auto_da_alloc writes its data, which becomes durable with the rename.
+                written = copy.copy(file)
+                written.record_sync(os.fstat(file.descriptor))
+                written.copy(max_bytes)
+                change.resized = file
+                change.keep = partial(file.take_copy_of, written)
+                file.allocated_bytes = written.allocated_bytes
         self._add(change)
 
     def record_truncation(self, path: Path, size: int, descriptors: Path) -> None:
         """Record a new size. `descriptors` is the folder in /proc with the caller's open files."""
-        file, before = self._track(path), path.stat()
-        file.allocated_bytes = min(file.allocated_bytes, size + -size % BLOCK_BYTES)
+        file = self._track(path)
+        before = path.stat()
+        file.allocated_bytes = min(file.allocated_bytes, round_up(size, BLOCK_BYTES))
 
         def keep() -> None:
             if size != before.st_size:
@@ -108,25 +131,32 @@ class Journal:
     def record_allocation(self, path: Path, end: int, *, grows: bool) -> None:
         """Record an `fallocate` up to the offset `end`, which `grows` the file unless it has a mode."""
         file = self._track(path)
-        file.may_be_preallocated, file.allocated_bytes = True, max(file.allocated_bytes, end)
-        self._add(Change(lambda: file.resize_copy(max(file.size, end if grows else 0)), resized=file))
+        file.may_be_preallocated = True
+        file.allocated_bytes = max(file.allocated_bytes, end)
+        min_size = end if grows else 0
+        self._add(Change(lambda: file.resize_copy(max(file.size, min_size)), resized=file))
 
     def record_sync(self, file: TrackedFile, span: range, *, data_only: bool) -> None:
         """Commit if ext4 does at this sync of the bytes `span`. Call this before the file's copy changes."""
-        info = os.fstat(file.descriptor)
-        if (
-            (info.st_ctime_ns >= self._committed_ns and not (data_only and file.size))
-            or self._is_resized(file)
-            # Comparing a large file is slow, and matters only while changes wait.
-            or ((self.changes or info.st_size <= SMALL_BYTES) and file.has_new_blocks(span))
-        ):
+        if self._sync_commits(file, span, data_only=data_only):
             self.commit()
         if span is WHOLE_FILE:  # Otherwise the kill of a power loss would count as the close of a log.
             self._rewritten.pop(file, None)
 
+    def _sync_commits(self, file: TrackedFile, span: range, *, data_only: bool) -> bool:
+        info = os.fstat(file.descriptor)
+        has_changed = info.st_ctime_ns >= self._committed_ns
+        syncs_inode = not data_only or not file.size
+        if (has_changed and syncs_inode) or self._is_resized(file):
+            return True
+        # Comparing a large file is slow, and matters only while changes wait.
+        if info.st_size > SMALL_BYTES and not self.changes:
+            return False
+        return file.has_new_blocks(span)
+
     def record_exit(self) -> None:
         """Drop a truncation that a kill has prevented."""
-        self.changes = [it for it in self.changes if not (it.resized and it.before and it.resized.is_as(it.before))]
+        self.changes = [change for change in self.changes if not change.is_truncation_that_never_ran()]
 
     def commit(self) -> None:
         self._notice_closes()
@@ -147,10 +177,12 @@ class Journal:
         return self.changes[::-1]
 
     def _notice_closes(self) -> None:
+        """Record a change for each rewritten file that has been closed. Its commit writes the file back."""
         for file, descriptors in list(self._rewritten.items()):
             if descriptors and not any(map(file.is_opened_by, descriptors)):
                 del self._rewritten[file]
-                self.changes.append(Change(partial(self._rewritten.setdefault, file, []), resized=file))
+                mark_as_closed = partial(self._rewritten.setdefault, file, [])
+                self.changes.append(Change(mark_as_closed, resized=file))
 
     def _is_resized(self, file: TrackedFile) -> bool:
         return any(change.resized is file for change in self.changes)
@@ -164,6 +196,7 @@ class Journal:
             self._keep(1)
 
     def _keep(self, count: int) -> None:
+        """Commit the oldest `count` changes, and write back the rewritten files that are closed."""
         for _ in range(count):
             self.changes.pop(0).keep()
         for file, descriptors in list(self._rewritten.items()):

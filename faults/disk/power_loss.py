@@ -24,18 +24,25 @@ from pathlib import Path
 from faults.disk.data_loss import DataLoss, DiskModel
 from faults.disk.folder_trees import Inode, Tree, differences, inode_of, list_folder, rebuild, synced_tree, walk
 from faults.disk.journal import Journal, file_clock_ns
-from faults.disk.tracked_file import BLOCK_BYTES, SECTOR_BYTES, SMALL_BYTES, WHOLE_FILE, Tear, TrackedFile
+from faults.disk.tracked_file import BLOCK_BYTES, SECTOR_BYTES, SMALL_BYTES, WHOLE_FILE, Tear, TrackedFile, round_up
 from faults.unpatched import time
 
 MAX_BYTES = 512 << 20
 """The memory for the copies of one node's files."""
 MAX_FILES = 8192
+"""The limit on one node's tracked files, because each takes a descriptor."""
 COPY_SHARE = 0.01
 """The share of a core that the copies of one node's larger files may take, after a burst of `COPY_BURST_S`."""
 COPY_BURST_S = 0.2
 CATCH_UP_S = 1.0
 """The longest time by which a power loss waits for the next sync of a file that is behind."""
+CATCH_UP_POLL_S = 0.005
 PRUNE_S = 1.0
+"""The shortest pause between two searches for removed files, unless the number of files has doubled."""
+FILE_CLOCK_LAG_S = 0.01
+"""File timestamps advance in the kernel's ticks of up to 10 ms."""
+TEAR_CHANCE = 2 / 3
+"""The share of unsynced writes of which a prefix may survive."""
 ZEROS_CHANCE = 0.2
 """The share of lost appends that leave zeros."""
 LINK_LEADS_OUTSIDE = "it is a link that leads out of the data folder; keep the files themselves in {data}"
@@ -45,8 +52,10 @@ class SyncTracker:
     """The synced state of a node's data folder, through all its incarnations. Thread-safe; `close` it after use."""
 
     def __init__(self, folder: Path, model: DiskModel = "ext4", max_bytes: int = MAX_BYTES) -> None:
-        self.folder, self.model = folder, model
-        self._max_bytes, self._began_s = max_bytes, time.time() - 0.01  # The clock of files is coarse.
+        self.folder = folder
+        self.model = model
+        self._max_bytes = max_bytes
+        self._began_s = time.time() - FILE_CLOCK_LAG_S
         self._lock = threading.RLock()
         self._files: dict[Inode, TrackedFile] = {}
         self._memory_bytes = 0
@@ -58,18 +67,25 @@ class SyncTracker:
         self.not_followed: dict[str, str] = {}
         """The interfaces that the node has used and that escape some faults, each with what that means."""
         self._why_blind = ""
+        """The error that made the tracker miss a sync. While it is set, the synced content of all files is unknown."""
         self._stamps: dict[Path, tuple[int, int, int]] = {}
         """The state of the files when the node last started or exited."""
-        self._was_written = self._has_synced = False
-        self._budget_s, self._budget_at_s = COPY_BURST_S, time.monotonic()
-        self._prune_at_s, self._prune_at_files = 0.0, 0
+        self._was_written = False
+        self._has_synced = False
+        self._budget_s = COPY_BURST_S
+        """The CPU time that is left for copies, as of `_budget_at_s`."""
+        self._budget_at_s = time.monotonic()
+        self._prune_at_s = 0.0
+        self._prune_at_files = 0
 
     def close(self) -> None:
         """Drop all records. Whatever the folder holds at the next start counts as synced."""
         with self._lock:
             for inode in list(self._files):
                 self._drop(inode)
-            self._stamps, self._why_blind, self._budget_s = {}, "", COPY_BURST_S
+            self._stamps = {}
+            self._why_blind = ""
+            self._budget_s = COPY_BURST_S
             self._journal = Journal(self._track, self._write_back)
 
     # What the node does. These methods raise OSError.
@@ -77,7 +93,8 @@ class SyncTracker:
     def record_start(self) -> None:
         """Count as synced what has changed while the node was down: the syncs of other programs are invisible."""
         with self._lock:
-            previous, self._stamps = self._stamps, self._read_stamps()
+            previous = self._stamps
+            self._stamps = self._read_stamps()
             if previous != self._stamps:
                 self._sync_each(path for path, stamp in self._stamps.items() if previous.get(path) != stamp)
                 for file in self._files.values():
@@ -90,12 +107,15 @@ class SyncTracker:
                 if file.sync_failed and not self._why_unknown(file):
                     self._journal.commit()
                     file.revert()
-            self._was_written, self._stamps = self.was_written(), self._read_stamps()
+            self._was_written = self.was_written()
+            self._stamps = self._read_stamps()
 
     def assume_synced(self) -> None:
         """Count the folder's present content as synced. The node may be running."""
         with self._lock:
-            self._stamps, self._was_written, self._has_synced = self._read_stamps(), False, False
+            self._stamps = self._read_stamps()
+            self._was_written = False
+            self._has_synced = False
             self._sync_each(self._stamps)
 
     def was_written(self) -> bool:
@@ -104,17 +124,21 @@ class SyncTracker:
             return self._was_written or (bool(self._stamps) and self._stamps != self._read_stamps())
 
     def record_sync_all(self) -> None:
+        """Record a sync of the whole file system."""
         with self._lock:
-            untracked = [path for path, info in walk(self.folder).items() if inode_of(info) not in self._files]
-            self._sync_each([*untracked, *(file.path for file in self._files.values())], is_budgeted=True)
+            untracked = list(self._untracked_paths(self.folder))
+            tracked = [file.path for file in self._files.values()]
+            self._sync_each(untracked + tracked, is_budgeted=True)
 
     def record_sync(self, path: Path, span: range = WHOLE_FILE, *, data_only: bool = False) -> None:
         """Record a sync of a folder, or of a file's bytes `span`. It may be outside the data folder, and move there."""
         with self._lock:
-            if stat.S_ISDIR((info := path.stat()).st_mode):
+            info = path.stat()
+            if stat.S_ISDIR(info.st_mode):
                 self._sync_folder(path)
             elif stat.S_ISREG(info.st_mode):
-                self._journal.record_sync(file := self._track(path), span, data_only=data_only)
+                file = self._track(path)
+                self._journal.record_sync(file, span, data_only=data_only)
                 if self.model == "posix":  # It has no journal that would keep the size from before an msync.
                     file.resize_copy(info.st_size)
                 self._write_back(file, span, is_budgeted=True)
@@ -125,14 +149,16 @@ class SyncTracker:
         Linux does so once it evicts the pages. The size stays until the node exits, because the file may be mapped.
         """
         with self._lock:
-            if path.is_file():
-                self._journal.commit()  # The failure must not undo a truncation.
-                if (file := self._track(path)).is_behind:
-                    self._write_back(file)
-                    return False
-                if not self._why_unknown(file):
-                    file.revert(lambda sectors: [it for it in sectors if it not in span], keep_size=True)
-                    file.sync_failed = span is WHOLE_FILE
+            if not path.is_file():
+                return True
+            self._journal.commit()  # The failure must not undo a truncation.
+            file = self._track(path)
+            if file.is_behind:
+                self._write_back(file)
+                return False
+            if not self._why_unknown(file):
+                file.revert(lambda sectors: [offset for offset in sectors if offset not in span], keep_size=True)
+                file.sync_failed = span is WHOLE_FILE
             return True
 
     def record_bypass(self, path: Path, interface: str, *, is_durable: bool) -> None:
@@ -140,7 +166,8 @@ class SyncTracker:
         with self._lock:
             if stat.S_ISREG(path.stat().st_mode):  # The caller needs the error for a file that does not exist yet.
                 file = self._track(path)
-                file.bypass, file.is_synchronous = interface, file.is_synchronous or is_durable
+                file.bypass = interface
+                file.is_synchronous |= is_durable
                 self.not_followed[interface] = "such writes are never lost, torn, delayed or failed"
 
     def record_name(self, kind: str, paths: Sequence[Path]) -> None:
@@ -149,7 +176,7 @@ class SyncTracker:
             is_inside = [path.is_relative_to(self.folder.resolve()) for path in paths]
             if is_inside == [False, True]:  # Files from elsewhere may have been synced long ago.
                 self.not_followed["files that move into {data}"] = "one that was never synced counts as synced"
-                self._sync_each(path for path, info in walk(paths[0]).items() if inode_of(info) not in self._files)
+                self._sync_each(self._untracked_paths(paths[0]))
             if self.model != "ext4" or not any(is_inside):
                 return
             self._note_sizes()
@@ -171,6 +198,9 @@ class SyncTracker:
                     self._journal.record_truncation(path, size, descriptors)
                 else:
                     self._journal.record_allocation(path, size, grows=kind == "allocate")
+
+    def _untracked_paths(self, root: Path) -> Iterator[Path]:
+        return (path for path, info in walk(root).items() if inode_of(info) not in self._files)
 
     def _note_sizes(self) -> None:
         if not self._journal.changes:
@@ -198,23 +228,29 @@ class SyncTracker:
             self._budget_s = math.inf
         deadline_s = time.monotonic() + CATCH_UP_S
         while not self.catch_up() and time.monotonic() < deadline_s:
-            time.sleep(0.005)
+            time.sleep(CATCH_UP_POLL_S)
 
     def _write_back(self, file: TrackedFile, span: range = WHOLE_FILE, *, is_budgeted: bool = False) -> None:
         """Make the bytes `span` durable. Only the node's own syncs have a budget."""
         if file.is_behind and span is not WHOLE_FILE:
             self.not_followed["msync at a high rate"] = "some calls count for the whole file, and not for their range"
-        span = WHOLE_FILE if file.is_behind or file.is_too_large else span
+        if file.is_behind or file.is_too_large:
+            span = WHOLE_FILE
         file.record_sync(os.fstat(file.descriptor), span)
         self._behind.add(file)
         self._has_synced |= is_budgeted
         is_large = min(file.size, len(span)) > SMALL_BYTES
-        (self._copy_within_budget if is_budgeted and is_large else self._copy)(file, span)
+        if is_budgeted and is_large:
+            self._copy_within_budget(file, span)
+        else:
+            self._copy(file, span)
 
     def _copy_within_budget(self, file: TrackedFile, span: range = WHOLE_FILE) -> None:
-        previous_s, self._budget_at_s = self._budget_at_s, time.monotonic()
+        now_s = time.monotonic()
+        earned_s = (now_s - self._budget_at_s) * COPY_SHARE
+        self._budget_at_s = now_s
         if self._budget_s < COPY_BURST_S:
-            self._budget_s = min(COPY_BURST_S, self._budget_s + (self._budget_at_s - previous_s) * COPY_SHARE)
+            self._budget_s = min(COPY_BURST_S, self._budget_s + earned_s)
         if self._budget_s > 0:
             began_s = time.thread_time()
             self._copy(file, span)
@@ -224,9 +260,8 @@ class SyncTracker:
         others_bytes = self._memory_bytes - file.memory_bytes
         file.copy(self._max_bytes - others_bytes, span)
         if file.is_too_large:
-            self.not_followed[f"more than {self._max_bytes >> 20} MB of files"] = (
-                "a power loss leaves the largest alone"
-            )
+            excess = f"more than {self._max_bytes >> 20} MB of files"
+            self.not_followed[excess] = "a power loss leaves the largest alone"
         self._memory_bytes = others_bytes + file.memory_bytes
         self._behind.discard(file)
 
@@ -246,19 +281,26 @@ class SyncTracker:
     def _sync_folder(self, path: Path) -> None:
         self._journal.commit()
         if self.model == "posix":
-            inode, entries = inode_of(os.fstat(self._track(path).descriptor)), list_folder(path)
+            folder = self._track(path)
+            inode = inode_of(os.fstat(folder.descriptor))
+            entries = list_folder(path)
             self._listings[inode] = {name: inode_of(info) for name, info in entries.items()}
             for name in entries:
                 with contextlib.suppress(FileNotFoundError, PermissionError):
                     self._track(path / name)
 
     def _track(self, path: Path) -> TrackedFile:
-        if (file := self._files.get(inode_of(info := path.stat()))) is None:
+        """Return the tracked file at this path. Open it if it is new."""
+        info = path.stat()
+        file = self._files.get(inode_of(info))
+        if file is None:
             self._prune()
             if len(self._files) >= MAX_FILES:
                 raise OSError(f"the node has more than {MAX_FILES} files")
-            new = TrackedFile(path)  # The path may lead to another file by now.
-            if (file := self._files.setdefault(inode_of(os.fstat(new.descriptor)), new)) is not new:
+            new = TrackedFile(path)
+            inode = inode_of(os.fstat(new.descriptor))  # The path may lead to another file by now.
+            file = self._files.setdefault(inode, new)
+            if file is not new:
                 os.close(new.descriptor)
         file.had_name |= info.st_nlink > 0
         return file
@@ -267,12 +309,14 @@ class SyncTracker:
         """Drop the removed files that no power loss can bring back."""
         if time.monotonic() < self._prune_at_s and len(self._files) < self._prune_at_files:
             return
-        needed = {self._files.get(inode) for it in self._listings.values() for inode in it.values()}
-        needed |= self._journal.files()
+        needed = self._journal.files()
+        for listing in self._listings.values():
+            needed.update(self._files[inode] for inode in listing.values() if inode in self._files)
         for inode, file in list(self._files.items()):
             if file.had_name and file not in needed and not os.fstat(file.descriptor).st_nlink:
                 self._drop(inode)
-        self._prune_at_s, self._prune_at_files = time.monotonic() + PRUNE_S, min(MAX_FILES, 2 * len(self._files))
+        self._prune_at_s = time.monotonic() + PRUNE_S
+        self._prune_at_files = min(MAX_FILES, 2 * len(self._files))
 
     def _drop(self, inode: Inode) -> None:
         file = self._files.pop(inode)
@@ -284,60 +328,82 @@ class SyncTracker:
     def _read_stamps(self) -> dict[Path, tuple[int, int, int]]:
         return {path: (info.st_ino, info.st_size, info.st_ctime_ns) for path, info in walk(self.folder).items()}
 
+    def _read_tree(self) -> Tree:
+        return {path: inode_of(info) for path, info in walk(self.folder).items()}
+
     # The power loss
 
     def lose_power(self, rng: random.Random | None = None) -> DataLoss:
         """Discard the unsynced data, of which `rng` lets some survive. The node must be down. Raises OSError."""
         # A node that syncs nothing loses everything. A lost write is better evidence than a node that does not start.
-        rng = rng if self.model == "posix" or self._has_synced else None
+        if self.model == "ext4" and not self._has_synced:
+            rng = None
         with self._lock:
             self.record_start()
-            present = {path: inode_of(info) for path, info in walk(self.folder).items()}
+            present = self._read_tree()
             loss = DataLoss(files=sum(path.is_file() for path in present))
-            loss.skipped = dict.fromkeys(map(self._name, self._links_to_new_data()), LINK_LEADS_OUTSIDE)
-            left = (self._lose_on_ext4 if self.model == "ext4" else self._lose_on_posix)(present, rng, loss)
-            loss.undone = list(map(self._name, differences(present, left)))
+            loss.skipped = {self._name(link): LINK_LEADS_OUTSIDE for link in self._links_to_new_data()}
+            if self.model == "ext4":
+                left = self._lose_on_ext4(present, rng, loss)
+            else:
+                left = self._lose_on_posix(present, rng, loss)
+            loss.undone = [self._name(path) for path in differences(present, left)]
             self._was_written |= bool(loss.lost_bytes)
             self.close()
             return loss
 
     def _lose_on_posix(self, present: Tree, rng: random.Random | None, loss: DataLoss) -> Tree:
+        """Discard unsynced data and names, add them to `loss`, and return the tree that is left."""
         wanted = present if self._why_blind else synced_tree(present, self._listings)
+        tear = partial(any_blocks, rng) if rng else None
         for path, inode in wanted.items():
-            if (source := self._files[inode].path if inode in self._files else path).is_file():
-                self._discard_unsynced(source, self._name(path), partial(any_blocks, rng) if rng else None, loss)
+            source = self._files[inode].path if inode in self._files else path
+            if source.is_file():
+                self._discard_unsynced(source, self._name(path), tear, loss)
         rebuild(present, wanted, self._files)
         return wanted
 
     def _lose_on_ext4(self, present: Tree, rng: random.Random | None, loss: DataLoss) -> Tree:
-        # A write or a sync that the bench has not seen may have committed the journal.
-        unseen_ns = [file.path.stat().st_ctime_ns for file in self._files.values() if file.bypass]
-        # A truncation of unknown content cannot be undone, so the changes before it must survive too.
-        unseen_ns += (it.at_ns for it in self._journal.changes if it.resized and self._why_unknown(it.resized))
-        lost = self._journal.lose_power(rng, file_clock_ns() if self._why_blind else max(unseen_ns, default=0))
+        """Discard unsynced data and uncommitted changes, add them to `loss`, and return the tree that is left."""
+        lost = self._journal.lose_power(rng, self._assumed_commit_ns())
         for file in self._files.values():
             size = self._sizes.get(file, 0) if lost else file.path.stat().st_size
-            if rng and not file.is_behind and size > file.size and rng.random() < ZEROS_CHANCE:
+            has_unsynced_append = not file.is_behind and size > file.size
+            if rng and has_unsynced_append and rng.random() < ZEROS_CHANCE:
                 file.resize_copy(size_without_data(rng, file.size, size))
         tear = partial(prefix, rng) if rng and not lost else None  # A torn append needs a commit too.
         sources = [(self._name(path), path) for path in present]
         root = self.folder.resolve()
-        sources += [(str(path.relative_to(root)), file.path) for it in lost for path, file in it.removed.items()]
+        for change in lost:
+            sources += [(str(path.relative_to(root)), file.path) for path, file in change.removed.items()]
         for name, source in sources:
             if source.is_file():
                 self._discard_unsynced(source, name, tear, loss)
         for change in lost:
             change.undo()
-        return {path: inode_of(info) for path, info in walk(self.folder).items()}
+        return self._read_tree()
+
+    def _assumed_commit_ns(self) -> int:
+        """Return the time up to which the journal's changes must survive, because the tracker's knowledge has gaps."""
+        # A write or a sync that the bench has not seen may have committed the journal.
+        times_ns = [file.path.stat().st_ctime_ns for file in self._files.values() if file.bypass]
+        # A truncation of unknown content cannot be undone, so the changes before it must survive too.
+        for change in self._journal.changes:
+            if change.resized and self._why_unknown(change.resized):
+                times_ns.append(change.at_ns)
+        return file_clock_ns() if self._why_blind else max(times_ns, default=0)
 
     def _links_to_new_data(self) -> Iterator[Path]:
         """Yield the symbolic links that lead out of the folder, to a regular file that has changed during the run."""
         root = self.folder.resolve()
-        for link in (path for path in self.folder.rglob("*") if path.is_symlink() and path.exists()):
-            if not (target := link.resolve()).is_relative_to(root):
-                infos = walk(target).values() if target.is_dir() else [target.stat()]
-                if any(stat.S_ISREG(info.st_mode) and info.st_mtime >= self._began_s for info in infos):
-                    yield link
+        links = (path for path in self.folder.rglob("*") if path.is_symlink() and path.exists())
+        for link in links:
+            target = link.resolve()
+            if target.is_relative_to(root):
+                continue
+            infos = walk(target).values() if target.is_dir() else [target.stat()]
+            if any(stat.S_ISREG(info.st_mode) and info.st_mtime >= self._began_s for info in infos):
+                yield link
 
     def _discard_unsynced(self, path: Path, name: str, tear: Tear | None, loss: DataLoss) -> None:
         try:
@@ -352,7 +418,9 @@ class SyncTracker:
         if why := self._why_unknown(file):
             if file.has_changed() and (file.has_dirty_pages() or not file.is_synchronous):
                 loss.skipped[name] = why
-        elif lost_bytes := file.revert(tear):
+            return
+        lost_bytes = file.revert(tear)
+        if lost_bytes:
             loss.lost_bytes[name] = lost_bytes
 
     def _why_unknown(self, file: TrackedFile) -> str:
@@ -363,7 +431,9 @@ class SyncTracker:
             return f"the bench cannot follow {file.bypass}; use plain writes and fsync, or --faults -power_loss"
         if file.is_too_large:
             return f"it is too large to track; configure files of less than {self._max_bytes >> 20} MB in all"
-        return "it was synced too often to copy; configure smaller files, or write less" if file.is_behind else ""
+        if file.is_behind:
+            return "it was synced too often to copy; configure smaller files, or write less"
+        return ""
 
     def _name(self, path: Path) -> str:
         return str(path.relative_to(self.folder))
@@ -375,16 +445,22 @@ def prefix(rng: random.Random, sectors: Sequence[int]) -> Sequence[int]:
     Scattered changes are lost as a whole: their offsets say nothing about the order in which they were written.
     """
     is_one_write = all(second - first == SECTOR_BYTES for first, second in itertools.pairwise(sectors))
-    return sectors[: rng.randint(0, len(sectors) // 2)] if is_one_write and rng.random() < 2 / 3 else ()
+    if is_one_write and rng.random() < TEAR_CHANCE:
+        count = rng.randint(0, len(sectors) // 2)
+        return sectors[:count]
+    return ()
 
 
 def size_without_data(rng: random.Random, synced: int, present: int) -> int:
     """Select a size within the last synced block. ext4 commits such a size without waiting for the data."""
-    end = min(present, synced + -synced % BLOCK_BYTES)
-    return rng.choice((end, min(end, synced + SECTOR_BYTES * rng.randint(1, 7))))
+    end = min(present, round_up(synced, BLOCK_BYTES))
+    sectors = rng.randint(1, BLOCK_BYTES // SECTOR_BYTES - 1)
+    earlier = min(end, synced + SECTOR_BYTES * sectors)
+    return rng.choice((end, earlier))
 
 
 def any_blocks(rng: random.Random, sectors: Sequence[int]) -> Sequence[int]:
     """Select the sectors of some blocks, but never of all."""
     blocks = [list(block) for _, block in itertools.groupby(sectors, lambda offset: offset // BLOCK_BYTES)]
-    return [offset for block in rng.sample(blocks, rng.randrange(len(blocks) or 1)) for offset in block]
+    count = rng.randrange(len(blocks) or 1)
+    return list(itertools.chain.from_iterable(rng.sample(blocks, count)))

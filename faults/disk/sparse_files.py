@@ -7,8 +7,9 @@ from pathlib import Path
 
 from faults.disk.tracked_file import CHUNK_BYTES, ZEROS, data_spans
 
-KEEP_SIZE, PUNCH_HOLE = 1, 2
-"""Flags of fallocate(2)."""
+# Flags of fallocate(2)
+KEEP_SIZE = 1
+PUNCH_HOLE = 2
 
 
 def punch_holes(folder: Path) -> None:
@@ -25,5 +26,6 @@ def _punch_file(file: int) -> None:
     size = os.fstat(file).st_size
     spans = data_spans(file, size)  # Preallocated space that was never written is not among them, and is not read.
     for offset in range(0, size, CHUNK_BYTES):
-        if ZEROS.startswith(os.pread(file, spans.get(offset, 0), offset)):
+        chunk = os.pread(file, spans.get(offset, 0), offset)
+        if ZEROS.startswith(chunk):
             fallocate(file, PUNCH_HOLE | KEEP_SIZE, offset, CHUNK_BYTES)

@@ -13,8 +13,14 @@ from pathlib import Path
 
 SECTOR_BYTES = 512
 """The unit that a disk writes atomically. Correct programs such as etcd rely on it."""
-BLOCK_BYTES, CHUNK_BYTES = 4096, 1 << 20
+BLOCK_BYTES = 4096
+"""The unit in which ext4 allocates space."""
+STAT_BLOCK_BYTES = 512
+"""The unit of `st_blocks`."""
+CHUNK_BYTES = 1 << 20
+"""The unit in which files are copied and compared. A chunk of zeros takes no memory."""
 WHOLE_FILE = range(1 << 62)
+"""The span of a sync that has no range. Compare it by identity."""
 SMALL_BYTES = 64 << 10
 """Copying a file of this size costs less than looking for its holes."""
 ZEROS = bytes(CHUNK_BYTES)
@@ -45,9 +51,14 @@ class TrackedFile:
         """False for an O_TMPFILE file, which may get a name later."""
         self.may_be_preallocated = False
         """Whether blocks of zeros may be reserved but never written, as after `fallocate`."""
-        self.size = self.allocated_bytes = self._modified_ns = 0
-        """The status at the last sync."""
+        self.size = 0
+        """The size at the last sync."""
+        self.allocated_bytes = 0
+        """The space that the file is known to have on the disk."""
+        self._modified_ns = 0
+        """The modification time at the last sync."""
         self.memory_bytes = 0
+        """The memory that the copy takes."""
         self._chunks: dict[int, bytes] = {}
         """The synced content by offset. The rest is zeros."""
 
@@ -58,34 +69,52 @@ class TrackedFile:
 
     def record_sync(self, info: os.stat_result, span: range = WHOLE_FILE) -> None:
         """Record a sync of the bytes `span` of the file, whose status is `info`. The file is behind until `copy`."""
-        self.size, self._modified_ns = min(info.st_size, max(self.size, span.stop)), info.st_mtime_ns
-        self.is_behind, self.sync_failed = True, False
+        self.size = min(info.st_size, max(self.size, span.stop))
+        self._modified_ns = info.st_mtime_ns
+        self.is_behind = True
+        self.sync_failed = False
         if span is WHOLE_FILE:
-            self.allocated_bytes = 512 * info.st_blocks
+            self.allocated_bytes = STAT_BLOCK_BYTES * info.st_blocks
 
     def copy(self, max_bytes: int, span: range = WHOLE_FILE) -> None:
         """Copy the bytes `span`, up to the synced size, unless the content exceeds `max_bytes`."""
-        lengths, chunks = data_spans(self.descriptor, self.size), {} if span is WHOLE_FILE else self._chunks
-        self.is_behind, self.is_too_large = False, sum(lengths.values()) > max_bytes
-        for base, length in () if self.is_too_large else lengths.items():
-            if (start := max(0, span.start - base)) < (stop := min(length, span.stop - base)):
-                old, new = chunks.pop(base, b""), os.pread(self.descriptor, stop - start, base + start)
-                if not ZEROS.startswith(chunk := old[:start].ljust(start, b"\0") + new + old[stop:]):
-                    chunks[base] = chunk
-        self._chunks, self.memory_bytes = chunks, sum(map(len, chunks.values()))
+        lengths = data_spans(self.descriptor, self.size)
+        chunks = {} if span is WHOLE_FILE else self._chunks
+        self.is_behind = False
+        self.is_too_large = sum(lengths.values()) > max_bytes
+        if not self.is_too_large:
+            for base, length in lengths.items():
+                start = max(0, span.start - base)
+                stop = min(length, span.stop - base)
+                if start < stop:
+                    self._copy_into(chunks, base, start, stop)
+        self._chunks = chunks
+        self.memory_bytes = sum(map(len, chunks.values()))
+
+    def _copy_into(self, chunks: dict[int, bytes], base: int, start: int, stop: int) -> None:
+        """Update the bytes from `start` to `stop` within the chunk at the offset `base`."""
+        old = chunks.pop(base, b"")
+        new = os.pread(self.descriptor, stop - start, base + start)
+        chunk = old[:start].ljust(start, b"\0") + new + old[stop:]
+        if not ZEROS.startswith(chunk):
+            chunks[base] = chunk
 
     def take_copy_of(self, other: TrackedFile) -> None:
         """Count the synced content of the other file as that of this one."""
-        self.size, self._modified_ns, self._chunks = other.size, other._modified_ns, other._chunks
+        self.size = other.size
+        self._modified_ns = other._modified_ns
+        self._chunks = other._chunks
         self.is_too_large = other.is_too_large
 
     def resize_copy(self, size: int) -> None:
         """Cut the synced content, or extend it with zeros."""
-        self.size, self._chunks = size, {base: it[: size - base] for base, it in self._chunks.items() if base < size}
+        self.size = size
+        self._chunks = {base: chunk[: size - base] for base, chunk in self._chunks.items() if base < size}
 
     def awaits_blocks(self) -> bool:
         """Return whether the file has data for which ext4 has delayed the allocation."""
-        return 512 * os.fstat(self.descriptor).st_blocks > self.allocated_bytes or (not self.size and self.has_grown())
+        needed_bytes = STAT_BLOCK_BYTES * os.fstat(self.descriptor).st_blocks
+        return needed_bytes > self.allocated_bytes or (not self.size and self.has_grown())
 
     def has_new_blocks(self, span: range) -> bool:
         """Return whether a sync of the bytes `span` changes the size, or writes a block for the first time."""
@@ -118,7 +147,7 @@ class TrackedFile:
         info = os.fstat(self.descriptor)
         return info.st_size != self.size or (info.st_size > 0 and info.st_mtime_ns != self._modified_ns)
 
-    def is_as(self, before: os.stat_result) -> bool:
+    def is_unchanged_since(self, before: os.stat_result) -> bool:
         info = os.fstat(self.descriptor)
         return (info.st_size, info.st_ctime_ns) == (before.st_size, before.st_ctime_ns)
 
@@ -127,16 +156,22 @@ class TrackedFile:
 
     def has_dirty_pages(self) -> bool:
         """Return whether the kernel holds data that it has not written yet. False if it cannot report that."""
-        whole_file, pages = (ctypes.c_uint64 * 2)(), (ctypes.c_uint64 * 5)()
-        return ctypes.CDLL(None).syscall(CACHESTAT, self.descriptor, whole_file, pages, 0) == 0 and pages[1] > 0
+        whole_file = (ctypes.c_uint64 * 2)()  # struct cachestat_range
+        pages = (ctypes.c_uint64 * 5)()  # struct cachestat
+        result = ctypes.CDLL(None).syscall(CACHESTAT, self.descriptor, whole_file, pages, 0)
+        _, dirty, *_ = pages
+        return bool(result == 0 and dirty > 0)
 
     def revert(self, tear: Tear | None = None, *, keep_size: bool = False) -> int:
         """Return to the copy, except for the sectors that `tear` selects. Return the number of bytes lost."""
-        size, changed = os.fstat(self.descriptor).st_size, self._changed_sectors()
+        size = os.fstat(self.descriptor).st_size
+        changed = self._changed_sectors()
         # No file system mixes the content from before a truncation with the content after it.
-        kept = set(tear(changed) if tear and size >= self.size else ())
-        new_size = size if keep_size else max([self.size, *(min(size, offset + SECTOR_BYTES) for offset in kept)])
-        lost, overwritten = [offset for offset in changed if offset not in kept and offset < new_size], 0
+        kept = set(tear(changed)) if tear and size >= self.size else set()
+        kept_ends = [min(size, offset + SECTOR_BYTES) for offset in kept]
+        new_size = size if keep_size else max([self.size, *kept_ends])
+        lost = [offset for offset in changed if offset not in kept and offset < new_size]
+        overwritten = 0
         if lost or new_size != size:
             with writable(self.path), self.path.open("r+b", buffering=0) as file:
                 for offset in lost:
@@ -154,11 +189,14 @@ class TrackedFile:
 
     def _changed_sectors(self) -> list[int]:
         """Return the offset of each sector that differs from the copy."""
-        size, changed = os.fstat(self.descriptor).st_size, []
-        for base in sorted({*self._chunks, *data_spans(self.descriptor, size)}):
+        size = os.fstat(self.descriptor).st_size
+        changed = []
+        for base in sorted(self._chunks.keys() | data_spans(self.descriptor, size).keys()):
             new = os.pread(self.descriptor, CHUNK_BYTES, base).ljust(CHUNK_BYTES, b"\0")
             old = self._synced(base, CHUNK_BYTES)
-            for start in range(0, CHUNK_BYTES, SECTOR_BYTES) if new != old else ():
+            if new == old:
+                continue
+            for start in range(0, CHUNK_BYTES, SECTOR_BYTES):
                 if new[start : start + SECTOR_BYTES] != old[start : start + SECTOR_BYTES]:
                     changed.append(base + start)
         return changed
@@ -175,17 +213,28 @@ def writable(path: Path) -> Iterator[None]:
         path.chmod(mode)
 
 
+def round_up(size: int, unit: int) -> int:
+    """Return the smallest multiple of `unit` that is at least `size`."""
+    return size + -size % unit
+
+
 def _count_differences(first: bytes, second: bytes) -> int:
-    return len(first) - (int.from_bytes(first) ^ int.from_bytes(second)).to_bytes(len(first)).count(0)
+    """Return the number of positions at which two equally long byte strings differ."""
+    xor = int.from_bytes(first) ^ int.from_bytes(second)
+    return len(first) - xor.to_bytes(len(first)).count(0)
 
 
 def data_spans(file: int, size: int) -> dict[int, int]:
     """Return the offset of each chunk that holds data, with the length after which it has only holes."""
     if size <= SMALL_BYTES:
         return {0: size}
-    spans, end = {}, 0
+    spans = {}
+    end = 0
     try:
-        while end < size and (start := os.lseek(file, end, os.SEEK_DATA)) < size:
+        while end < size:
+            start = os.lseek(file, end, os.SEEK_DATA)
+            if start >= size:
+                break
             end = min(size, os.lseek(file, start, os.SEEK_HOLE))
             for base in range(start - start % CHUNK_BYTES, end, CHUNK_BYTES):
                 spans[base] = min(CHUNK_BYTES, end - base)

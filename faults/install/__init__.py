@@ -1,1 +1,1 @@
-"""The installation of Toxiproxy and other programs, by `download` or `go_build`."""
+"""The installation of programs. `download` finds or fetches Toxiproxy, and `go_build` builds any Go program."""

@@ -64,17 +64,18 @@ def find_server(progress: Progress) -> Path:
         tried.append(f"{name}: {failure}")
     if target.exists():
         return target
+    attempts = "".join(f"  tried {line}\n" for line in tried)
     raise UserError(
-        "there is no toxiproxy-server, and none could be fetched.\n"
-        + "".join(f"  tried {line}\n" for line in tried)
-        + f"Install it from {RELEASE} so that it is on PATH, or set {VARIABLE} to it."
+        f"there is no toxiproxy-server, and none could be fetched.\n{attempts}"
+        f"Install it from {RELEASE} so that it is on PATH, or set {VARIABLE} to it."
     )
 
 
 def installed_server() -> Path:
     """Return the server that is already here. Raises UnavailableError with a line for each source, or UserError."""
     cached = cached_server()
-    configured, problem = os.environ.get(VARIABLE), f"no {NAME}"
+    configured = os.environ.get(VARIABLE)
+    problem = f"no {NAME}"
     if candidate := configured or shutil.which(NAME):
         try:
             return _verify(Path(candidate).absolute())
@@ -110,9 +111,7 @@ def _download(target: Path, report: ReportProgress) -> None:
     asset = f"{NAME}-linux-{GO_ARCHITECTURES.get(machine, machine)}"
     try:
         checksums = _get(f"{RELEASE}/checksums.txt").decode()
-        checksum = next((line.split()[0] for line in checksums.splitlines() if line.split()[1:] == [asset]), None)
-        if checksum is None:
-            raise UnavailableError(f"the release has no {asset}")
+        checksum = _checksum_of(asset, checksums)
         report(f"downloading {asset}")
         content = _get(f"{RELEASE}/{asset}")
     except OSError as error:
@@ -123,6 +122,15 @@ def _download(target: Path, report: ReportProgress) -> None:
         draft = Path(folder) / NAME
         draft.write_bytes(content)
         go_build.install_binary(draft, target)
+
+
+def _checksum_of(asset: str, checksums: str) -> str:
+    """Return the asset's checksum from lines of the form ``CHECKSUM  NAME``. Raises UnavailableError."""
+    for line in checksums.splitlines():
+        words = line.split()
+        if words[1:] == [asset]:
+            return words[0]
+    raise UnavailableError(f"the release has no {asset}")
 
 
 def _get(url: str) -> bytes:
