@@ -8,6 +8,7 @@ import contextlib
 import json
 import socket
 from collections.abc import Iterator, Sequence
+from http import HTTPStatus
 from http.client import HTTPException
 from urllib.parse import urlsplit
 
@@ -24,8 +25,8 @@ RESPONSE_TIMEOUT_S = 11.0
 NO_RESPONSE = (OSError, HTTPException, HttpParserError)
 """Exceptions for a missing or malformed response."""
 
-
 PLACEHOLDER = HttpResponse(200, b"{}")
+"""The response to a request that is only queued."""
 
 
 class Requests:
@@ -76,6 +77,7 @@ def _exchange(server: Address, requests: Sequence[bytes]) -> Sequence[HttpRespon
         connection.sendall(b"".join(requests))
         responses = ResponseReader().read(connection, len(requests))
     for response in responses:
-        if response.status_code >= 500 or response.status_code == 403:
+        # toxiproxy-python would take these for a success.
+        if response.status_code >= HTTPStatus.INTERNAL_SERVER_ERROR or response.status_code == HTTPStatus.FORBIDDEN:
             raise HTTPException(f"{response.status_code} {response.content.decode(errors='replace').strip()}")
     return responses

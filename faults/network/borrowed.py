@@ -19,19 +19,25 @@ from faults.links import LOCALHOST, Address
 from faults.processes.managed import launch
 from faults.unpatched import time
 
+# Linux's numbers of a system call and of socket options, which Python does not name
 PIDFD_GETFD = 438
 IP_MINTTL = 21
 SO_MEMINFO = 55
 SO_COOKIE = 57
-MAX_TTL = 255
-SOCKADDR_BYTES = 16
+
+# Values of `TcpInfo.state`
 ESTABLISHED = 1
 LISTEN = 10
+
+MAX_TTL = 255
+SOCKADDR_BYTES = 16
+"""sizeof(struct sockaddr_in)."""
 TCP_INFO = struct.Struct("=BxB21xI16xI4xI44xI48xII")
 """The fields of `TcpInfo` in the kernel's `struct tcp_info`."""
 MEMINFO = struct.Struct("=32xI")
 """SK_MEMINFO_DROPS."""
 PROBE_S = 0.1
+"""The time that a busy kernel gets to deliver the probe's packet."""
 
 # Unlike CDLL, PyDLL keeps the GIL. Regaining it from busy clients for each socket made a heal take 130 ms.
 _LIBC = ctypes.PyDLL(None, use_errno=True)
@@ -73,7 +79,8 @@ class TcpSocket(socket.socket):
         return Address(socket.inet_ntoa(sockaddr.raw[4:8]), int.from_bytes(sockaddr.raw[2:4]))
 
     def info(self) -> TcpInfo:
-        return TcpInfo(*TCP_INFO.unpack(self.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, TCP_INFO.size)))
+        packed = self.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, TCP_INFO.size)
+        return TcpInfo(*TCP_INFO.unpack(packed))
 
     def dropped_packets(self) -> int:
         (dropped,) = MEMINFO.unpack(self.getsockopt(socket.SOL_SOCKET, SO_MEMINFO, MEMINFO.size))
@@ -132,22 +139,27 @@ def _borrow_sockets(pid: int) -> Iterator[TcpSocket]:
         end.callback(_LIBC.close, process)
         for name in os.listdir(f"/proc/{pid}/fd"):  # noqa: PTH208
             duplicate = _LIBC.syscall(PIDFD_GETFD, process, int(name), 0)
-            if duplicate >= 0:
-                yield from _if_tcp(duplicate)
-            elif (code := ctypes.get_errno()) != errno.EBADF:  # The process may just have closed it.
-                raise OSError(code, os.strerror(code))
+            if duplicate < 0:
+                code = ctypes.get_errno()
+                if code != errno.EBADF:  # The process may just have closed it.
+                    raise OSError(code, os.strerror(code))
+                continue
+            borrowed = _adopt_if_tcp(duplicate)
+            if borrowed is not None:
+                yield borrowed
 
 
-def _if_tcp(descriptor: int) -> Iterator[TcpSocket]:
+def _adopt_if_tcp(descriptor: int) -> TcpSocket | None:
+    """Return the TCP socket behind the descriptor. Close a descriptor of any other kind."""
     try:
         borrowed = TcpSocket(fileno=descriptor)
     except OSError:
         _LIBC.close(descriptor)
-        return
+        return None
     if borrowed.type == socket.SOCK_STREAM and borrowed.family in (socket.AF_INET, socket.AF_INET6):
-        yield borrowed
-    else:
-        borrowed.close()
+        return borrowed
+    borrowed.close()
+    return None
 
 
 def reset_on_exit(pids: Iterable[int]) -> None:

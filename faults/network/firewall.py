@@ -13,7 +13,7 @@ import math
 import os
 import socket
 from collections import Counter, defaultdict
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
 from faults.links import CLIENT, Route
@@ -32,6 +32,8 @@ SETTLE_S = 0.5
 BUSY_SETTLE_S = 3.0
 """The same while Toxiproxy runs or waits for a core."""
 SETTLE_POLL_S = 0.0005
+QUIET_SCANS = 2
+"""Toxiproxy can accept a connection after a scan has listed its sockets, so one quiet scan proves nothing."""
 RESCAN_S = 1.0
 """After a change, the pauses between scans double up to this. Scans end this long after the last rule."""
 TICK_S = 0.02
@@ -54,12 +56,17 @@ class _End:
     stalls_s: float | None = None
     """The time at which it becomes deaf under a cut of the other direction."""
     strands: int = 0
+    """The number of faults that have stranded it."""
     is_reset: bool = False
     """Whether an RST waits for the cut to heal."""
 
     @property
     def faces_source(self) -> bool:
         return self.node == self.route.link.source
+
+    @property
+    def is_deaf(self) -> bool:
+        return self.deaf_since_s < math.inf
 
 
 class Firewall:
@@ -78,18 +85,20 @@ class Firewall:
         """The sockets of client links that have been duplicated into this process."""
         self._servers = servers
         self._held: dict[bytes, _End] = {}
+        """The duplicated sockets, by cookie."""
         self._stand_ins: dict[Route, TcpSocket] = {}
         self._counted: dict[bytes, int] = {}
         """The kernel's count of dropped packets for each listener and held socket, as of the last look."""
         self._since_s: dict[tuple[Route, str], float] = {}
         """The time since which a rule has dropped each sender's packets."""
         self._changed_s: dict[str, float] = {}
+        """The time of the last change to each source's rules."""
         self._next_scan_s: dict[str, float] = {}
 
     # Cuts
 
     def add_rules(self, rules: Rules) -> None:
-        """Drop what these rules say, in addition to the present ones. Nothing that is sent afterwards passes."""
+        """Enforce these rules in addition to the present ones. They apply to every packet that is sent afterwards."""
         merged = {route: senders | self.rules.get(route, senders) for route, senders in rules.items()}
         changed = [route for route in merged if merged[route] != self.rules.get(route)]
         self.rules = {**self.rules, **merged}
@@ -100,10 +109,12 @@ class Firewall:
                 self._since_s.setdefault((route, sender), time.monotonic())
 
     def keep_rules(self, rules: Rules) -> None:
-        """Stop dropping whatever these rules, which have been added, do not drop."""
+        """Lift all rules except these, which `add_rules` must have added."""
         changed = [route for route in self.rules if self.rules[route] != rules.get(route)]
         self.rules = rules
-        self._since_s = {key: since_s for key, since_s in self._since_s.items() if key[1] in rules.get(key[0], ())}
+        for route, sender in list(self._since_s):
+            if sender not in rules.get(route, ()):
+                del self._since_s[route, sender]
         self._note_change(changed)
         try:
             for source in _sources(changed):
@@ -163,12 +174,11 @@ class Firewall:
             self._inspect(end)
 
     def retransmitting(self, routes: Collection[Route]) -> set[Route]:
-        """Return those of the routes on which a socket hears again, but still waits for its next retransmission."""
+        """Return those of the routes on which a socket is no longer deaf, but still waits to retransmit."""
         found = set()
         for source in _sources(routes):
             server = self._servers[source]
-            pid = server.pid
-            for borrowed in borrow_sockets(pid) if pid else ():
+            for borrowed in _sockets_of(server):
                 with borrowed:
                     is_waiting = borrowed.cookie not in self._held and borrowed.info().timeouts > 0
                     if is_waiting and (end := _identify(server, borrowed)):
@@ -191,7 +201,7 @@ class Firewall:
         self._stall_other_directions()
 
     def clear(self) -> None:
-        """Close all duplicates and forget the rules. The sockets stay deaf, so the servers must stop too."""
+        """Close all duplicates and remove the rules. The sockets stay deaf, so the servers must stop too."""
         self.rules = {}
         self._since_s.clear()
         self._next_scan_s.clear()
@@ -212,9 +222,8 @@ class Firewall:
     def _hold_connections(self, routes: Collection[Route]) -> list[_End]:
         """Hold the sockets of all connections on these routes, including those that Toxiproxy is just opening."""
         began_s = time.monotonic()
-        # Toxiproxy can accept a connection after a scan has listed its sockets, so one quiet scan proves nothing.
         quiet_scans = dict.fromkeys(_sources(routes), 0)
-        while unsettled := [source for source, count in quiet_scans.items() if count < 2]:
+        while unsettled := [source for source, count in quiet_scans.items() if count < QUIET_SCANS]:
             waited_s = time.monotonic() - began_s
             is_stuck = waited_s > SETTLE_S and not any(self._servers[source].is_busy() for source in unsettled)
             for source in unsettled:
@@ -235,8 +244,7 @@ class Firewall:
         server = self._servers[source]
         seen: dict[tuple[Route, str], list[TcpInfo]] = defaultdict(list)
         is_accepting = False
-        pid = server.pid
-        for borrowed in borrow_sockets(pid) if pid else ():
+        for borrowed in _sockets_of(server):
             with borrowed:
                 if source == CLIENT:
                     self.client_inodes.add(os.fstat(borrowed.fileno()).st_ino)
@@ -248,8 +256,12 @@ class Firewall:
                 elif end := self._held.get(borrowed.cookie) or _identify(server, borrowed):
                     seen[end.route, end.node].append(info)
                     self._filter_connection(end, hold=end.route in holding)
-        sides = ((seen[route, source], seen[route, route.link.target]) for route in holding)
-        return not is_accepting and not any(_may_be_dialling(server, *side) for side in sides)
+        if is_accepting:
+            return False
+        for route in holding:
+            if _may_be_dialling(server, to_source=seen[route, source], to_target=seen[route, route.link.target]):
+                return False
+        return True
 
     def _filter_listener(self, server: ToxiproxyServer, listener: TcpSocket) -> Route | None:
         route = server.routes_by_listener.get(listener.local_address())
@@ -269,15 +281,16 @@ class Firewall:
             end.socket.set_keepalive(None)  # Toxiproxy's own probes would reveal a dead peer.
             self._held[end.socket.cookie] = end
             self._count_drops(end.route, end.socket)
-        if end.node in senders and math.isinf(end.deaf_since_s):
+        if end.node in senders and not end.is_deaf:
             _deafen(end)
-            if _received_s(end.socket) > self._since_s.get((end.route, end.node), math.inf) + TICK_S:
+            cut_s = self._since_s.get((end.route, end.node), math.inf)
+            if _received_s(end.socket) > cut_s + TICK_S:
                 self.leaks.add(end.route)
 
     # Held sockets
 
-    def _count_drops(self, route: Route, of: TcpSocket) -> None:
-        self._count_up_to(route, of.cookie, of.dropped_packets())
+    def _count_drops(self, route: Route, own: TcpSocket) -> None:
+        self._count_up_to(route, own.cookie, own.dropped_packets())
 
     def _count_up_to(self, route: Route, cookie: bytes, total: int) -> None:
         counted = self._counted.setdefault(cookie, total)
@@ -299,7 +312,7 @@ class Firewall:
 
     def _stall_other_directions(self) -> None:
         """Deafen each socket whose node would by now miss an acknowledgement, of data or of a keepalive probe."""
-        hearing = [end for end in self._held.values() if math.isinf(end.deaf_since_s)]
+        hearing = [end for end in self._held.values() if not end.is_deaf]
         due_s = keepalives_due_s() if any(end.stalls_s is None for end in hearing) else {}
         now_s = time.monotonic()
         for end in hearing:
@@ -307,7 +320,8 @@ class Firewall:
             if end.stalls_s is None:
                 probe_s = now_s + due_s.get(end.ports, math.inf)
                 end.stalls_s = max(cut_s + STALL_S, probe_s - STALL_S)
-            if (received_s := _received_s(end.socket)) > cut_s:
+            received_s = _received_s(end.socket)
+            if received_s > cut_s:
                 end.stalls_s = min(end.stalls_s, received_s + STALL_S)
             if end.stalls_s <= now_s:
                 _deafen(end)
@@ -332,6 +346,12 @@ def _sources(routes: Iterable[Route]) -> set[str]:
     return {route.link.source for route in routes}
 
 
+def _sockets_of(server: ToxiproxyServer) -> Iterator[TcpSocket]:
+    """Yield a duplicate of each TCP socket of the server, if it runs. The caller closes them."""
+    if pid := server.pid:
+        yield from borrow_sockets(pid)
+
+
 def _deaf_listener(route: Route) -> TcpSocket:
     listener = TcpSocket()
     try:
@@ -346,7 +366,7 @@ def _deaf_listener(route: Route) -> TcpSocket:
 
 
 def _deafen(end: _End) -> None:
-    if math.isinf(end.deaf_since_s):
+    if not end.is_deaf:
         end.socket.set_deaf(True)
         end.deaf_since_s = time.monotonic()
         end.counters_then = end.socket.info()
@@ -360,7 +380,9 @@ def _old_acknowledgements(then: TcpInfo, now: TcpInfo) -> int:
     """
     repeated = now.retransmissions - then.retransmissions
     has_sent_more = now.segments_sent - then.segments_sent > repeated
-    return 1 + repeated if then.pending and not has_sent_more else 0
+    if not then.pending or has_sent_more:
+        return 0
+    return 1 + repeated
 
 
 def _identify(server: ToxiproxyServer, borrowed: TcpSocket) -> _End | None:
@@ -392,11 +414,13 @@ def _received_s(connection: TcpSocket) -> float:
     """Return the time at which the connection last received data."""
     now_s = time.monotonic()
     info = connection.info()
-    return now_s - info.received_ms_ago / 1000 if info.segments_received else -math.inf
+    if not info.segments_received:
+        return -math.inf
+    return now_s - info.received_ms_ago / 1000
 
 
 def _relay_half_open(ends: Collection[_End]) -> None:
-    """Let a node learn that its peer has lost their connection in the way that it would without a proxy.
+    """Make a half-open connection end for its node as it would without a proxy.
 
     The proxy's kernel acknowledges the node's keepalive probes, so the proxy must probe the peer as soon. If the peer
     then responds with an RST, Toxiproxy would pass that on as an orderly close.

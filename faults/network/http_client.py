@@ -15,6 +15,9 @@ from faults.links import Address
 RECV_BYTES = 1 << 16
 LENGTH_HEADERS = ("content-length", "transfer-encoding")
 URL_SYNTAX = "!$%&'()*+,/:;=?@[]"
+"""The characters that stay unescaped in a path."""
+FIRST_FINAL_STATUS = 200
+"""Lower statuses, such as 100 Continue, only precede the response."""
 
 
 class HttpResponse(NamedTuple):
@@ -36,21 +39,25 @@ class HttpClient:
     """A connection that opens on demand and stays open. It never retries or follows a redirect. Not thread-safe."""
 
     def __init__(self, address: Address, timeout_s: float) -> None:
-        self._address, self._timeout_s = address, timeout_s
+        self._address = address
+        self._timeout_s = timeout_s
         self._socket: socket.socket | None = None
 
     def request(self, method: str, path: str, body: bytes = b"", headers: Mapping[str, str] = {}) -> HttpResponse:
         """Send a request and return its response. Raises OSError, such as TimeoutError."""
         fields = {"Host": str(self._address), "Accept": "*/*"}
-        fields |= {"Content-Length": str(len(body))} if body or method != "GET" else {}
+        if body or method != "GET":
+            fields["Content-Length"] = str(len(body))
         fields |= {name.title(): value for name, value in headers.items()}
         lines = [f"{method} {quote(path, URL_SYNTAX)} HTTP/1.1", *map(": ".join, fields.items())]
         if any("\r" in line or "\n" in line for line in lines):
             raise OSError("a header has a line break")
-        reader, connection = ResponseReader(), self._connect()
+        head = "\r\n".join(lines) + "\r\n\r\n"
+        reader = ResponseReader()
+        connection = self._connect()
         try:
             with contextlib.suppress(ConnectionError):  # A server may respond and close before it has read the body.
-                connection.sendall("\r\n".join((*lines, "", "")).encode() + body)
+                connection.sendall(head.encode() + body)
             return reader.read(connection, 1)[0]
         except HttpParserError as error:
             raise ConnectionError(f"the response is not HTTP: {error}") from None
@@ -64,8 +71,10 @@ class HttpClient:
             idle.register(self._socket, select.POLLIN)
             if idle.poll(0):  # The server has closed the connection.
                 self.close()
-        if (connection := self._socket) is None:
-            connection = self._socket = socket.create_connection(self._address, self._timeout_s)
+        connection = self._socket
+        if connection is None:
+            connection = socket.create_connection(self._address, self._timeout_s)
+            self._socket = connection
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         return connection
 
@@ -110,7 +119,10 @@ class ResponseReader:
         self._parts.append(part)
 
     def on_message_complete(self) -> None:
-        if (status := self._parser.get_status_code()) >= 200:
+        status = self._parser.get_status_code()
+        if status >= FIRST_FINAL_STATUS:
             self._responses.append(HttpResponse(status, b"".join(self._parts), self._headers))
             self.keeps_alive = self._parser.should_keep_alive()
-        self._headers, self._parts, self._ends_at_close = {}, [], False
+        self._headers = {}
+        self._parts = []
+        self._ends_at_close = False

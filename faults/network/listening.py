@@ -5,9 +5,10 @@ import errno
 import socket
 import threading
 
-from faults.links import Address
+from faults.links import LOCALHOST, Address
 
 BACKLOG = 1024
+RECV_BYTES = 1 << 16
 
 
 def is_listening(address: Address) -> bool:
@@ -31,7 +32,7 @@ class DiscardServer:
     """A TCP server that discards all input (RFC 863)."""
 
     def __init__(self) -> None:
-        self._listener = socket.create_server(("127.0.0.1", 0), backlog=BACKLOG)
+        self._listener = socket.create_server((LOCALHOST, 0), backlog=BACKLOG)
         self.address = Address(*self._listener.getsockname())
         threading.Thread(target=self._accept, name="discard", daemon=True).start()
 
@@ -48,5 +49,5 @@ class DiscardServer:
 
 def _discard(connection: socket.socket) -> None:
     with connection, contextlib.suppress(OSError):
-        while connection.recv(65536):
+        while connection.recv(RECV_BYTES):
             pass

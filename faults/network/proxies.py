@@ -20,7 +20,7 @@ from faults.network.borrowed import reset_on_exit
 from faults.network.firewall import Firewall, Rules
 from faults.network.listening import is_listening
 from faults.network.sockets import open_connections
-from faults.network.toxics import REFUSED, Streams, Toxics, adds_cut, duplex_streams, is_held
+from faults.network.toxics import REFUSED, Streams, Toxics, adds_cut, duplex_streams, is_held, is_refused
 from faults.network.toxiproxy import ToxiproxyError, ToxiproxyServer
 from faults.network.traffic import ByteCounter
 
@@ -42,7 +42,7 @@ class ToxiproxyNetwork:
         self,
         servers: Mapping[str, ToxiproxyServer],
         on_restart: Callable[[str], None],
-        down: Callable[[], Iterable[str]] = tuple,
+        down: Callable[[], Iterable[str]] = lambda: (),
         *,
         both_ways: bool = False,
         drops_packets: bool = True,
@@ -125,7 +125,7 @@ class ToxiproxyNetwork:
         with self.faults.lock:
             if self._drops_packets:
                 count = self._firewall.reset(routes)
-                routes = list(filter(self._toxics.may_buffer, routes))
+                routes = self._buffering(routes)
             else:
                 count = self._open_connections(routes).total()
             if routes:
@@ -146,14 +146,16 @@ class ToxiproxyNetwork:
         with self.faults.lock:
             if unit == "packet":
                 self._firewall.count(own + reverse)
-                for route in {*own, *reverse}:
-                    counts[route.link if route in own else route.link.reverse] += self._firewall.dropped[route]
+                for route in set(own + reverse):
+                    link = route.link if route in own else route.link.reverse
+                    counts[link] += self._firewall.dropped[route]
             elif unit == "byte":
                 self._bytes.count(own + reverse)
                 for route in own:
                     counts[route.link] += self._bytes.from_source[route]
-                for route in reverse if self._both_ways else ():
-                    counts[route.link.reverse] += self._bytes.from_target[route]
+                if self._both_ways:
+                    for route in reverse:
+                        counts[route.link.reverse] += self._bytes.from_target[route]
             else:
                 for route in own:
                     counts[route.link] += self._connections[route]
@@ -162,7 +164,7 @@ class ToxiproxyNetwork:
     def count_bytes(self) -> None:
         """Count the bytes that toxics have met so far. Call this before connections close, as before a kill."""
         with self.faults.lock:
-            if routes := list(filter(self._toxics.may_buffer, self.routes)):
+            if routes := self._buffering(self.routes):
                 self._bytes.count(routes)
 
     def leaks(self) -> set[Link]:
@@ -177,9 +179,15 @@ class ToxiproxyNetwork:
     def _routes_of(self, links: Collection[Link], port: str = "") -> list[Route]:
         return [route for route in self.routes if route.link in links and port in ("", route.port_name)]
 
+    def _buffering(self, routes: Iterable[Route]) -> list[Route]:
+        """Return those of the routes whose toxics may have undelivered bytes."""
+        return [route for route in routes if self._toxics.may_buffer(route)]
+
     def _open_connections(self, routes: Collection[Route]) -> Counter[Route]:
+        if not routes:
+            return Counter()
         by_port = {route.listen.port: route for route in routes}
-        ports = [connection.local_port for connection in open_connections()] if routes else []
+        ports = [connection.local_port for connection in open_connections()]
         return Counter(by_port[port] for port in ports if port in by_port)
 
     # Following the nodes
@@ -189,7 +197,7 @@ class ToxiproxyNetwork:
         with self.faults.lock:
             self.sync_with_nodes()
             self._firewall.maintain()
-            self._bytes.count_if_due(list(filter(self._toxics.may_buffer, self.routes)))
+            self._bytes.count_if_due(self._buffering(self.routes))
 
     def sync_with_nodes(self) -> None:
         """Close links to dead nodes, reopen links to nodes that listen again, and restart Toxiproxy if it died.
@@ -200,14 +208,18 @@ class ToxiproxyNetwork:
             for server in self._servers.values():
                 if server.has_crashed:
                     self._call_with_restart(server.proxies)
-            if not self._is_stopped() and (self._poll_nodes() or not self._is_applied):
+            if self._is_stopped():
+                return
+            has_changed = self._poll_nodes()
+            if has_changed or not self._is_applied:
                 self._call_with_restart(self._apply)
 
     def admits(self, port: int) -> bool:
         """Prepare the proxy on this port for a connection. Return False if it would accept one that its target refuses.
 
-        Running nodes open and close ports. Galera has a peer connect before the next poll. ZooKeeper listens for
-        followers only while it leads, and they retry a refused connection but not a closed one.
+        Running nodes open and close ports, and the next poll can come too late. In Galera, a peer connects as soon as
+        a port opens. ZooKeeper listens for followers only while it leads, and they retry a refused connection but not
+        a closed one.
         """
         route = self._by_port.get(port)
         if route is None or route.link.source == CLIENT:
@@ -234,9 +246,10 @@ class ToxiproxyNetwork:
 
     def _poll_nodes(self) -> bool:
         """Record which nodes are down or not yet listening. Return whether that changed."""
-        previous = self._down, self._closed
+        was_down = self._down
+        was_closed = self._closed
         self._down = frozenset(self._get_down_nodes())
-        self._ended |= self._down - previous[0]
+        self._ended |= self._down - was_down
         self._closed = frozenset(
             route
             for route in self.routes
@@ -245,7 +258,7 @@ class ToxiproxyNetwork:
         self._booting = frozenset(
             route for route in self._booting & self._closed if route.link.target not in self._down
         )
-        return previous != (self._down, self._closed)
+        return self._down != was_down or self._closed != was_closed
 
     # From faults to rules and toxics
 
@@ -263,7 +276,7 @@ class ToxiproxyNetwork:
         streams = duplex_streams(self._state_of(route), returning)
         if self._drops_packets:
             return streams
-        return Streams(*(replace(state, cut=Mode.HOLD) if state.cut is Mode.BLACKHOLE else state for state in streams))
+        return Streams(_hold_instead_of_blackhole(streams.up), _hold_instead_of_blackhole(streams.down))
 
     def _returning_state(self, route: Route) -> LinkState:
         """Return the state of the bytes that the route's target sends on its connections."""
@@ -279,8 +292,8 @@ class ToxiproxyNetwork:
         rules = {}
         for route, streams in wanted.items():
             senders = [node for node, state in zip(route.link, streams, strict=True) if state.cut is Mode.BLACKHOLE]
-            is_refused = Mode.REFUSE in (streams.up.cut, self._toxics.applied[route].up.cut)
-            if senders or (route in self._booting and not is_refused):
+            is_disabled = is_refused(streams) or is_refused(self._toxics.applied[route])
+            if senders or (route in self._booting and not is_disabled):
                 rules[route] = frozenset(senders)
         return rules
 
@@ -293,7 +306,7 @@ class ToxiproxyNetwork:
         """Apply the active faults, or as much of them as Toxiproxy can take now."""
         self._is_applied = False
         self._apply_once()
-        if self._backed_up:  # Its sockets hear again now, and most have nothing to wait for.
+        if self._backed_up:  # Their sockets are no longer deaf, and most have nothing to retransmit.
             self._apply_once()
         self._is_applied = not self._backed_up
 
@@ -306,8 +319,8 @@ class ToxiproxyNetwork:
         for route in self._backed_up:
             if not adds_cut(self._toxics.applied[route], wanted[route]):
                 wanted[route] = self._toxics.applied[route]
-        disabled = {route for route, streams in self._toxics.applied.items() if streams.up.cut is Mode.REFUSE}
-        refused = {route for route, streams in wanted.items() if streams.up.cut is Mode.REFUSE}
+        disabled = {route for route, streams in self._toxics.applied.items() if is_refused(streams)}
+        refused = {route for route, streams in wanted.items() if is_refused(streams)}
         self._connections.update(self._open_connections(refused - disabled))
         self._firewall.stand_in_for(disabled & rules.keys())
         for route in self._closed - rules.keys():
@@ -322,7 +335,7 @@ class ToxiproxyNetwork:
         """Return the routes with toxics whose drops these rules end, or that still wait for a retransmission."""
         healing = {route for route, senders in self._firewall.rules.items() if senders.difference(rules.get(route, ()))}
         waiting = self._firewall.retransmitting(self._backed_up)
-        return frozenset(filter(self._toxics.may_buffer, healing | waiting))
+        return frozenset(self._buffering(healing | waiting))
 
     def _call_with_restart(self, request: Callable[[], T]) -> T:
         """Make the request. On failure, restart Toxiproxy, restore the faults and retry once."""
@@ -334,5 +347,10 @@ class ToxiproxyNetwork:
                 server.restart()
             self._toxics = Toxics(self._servers, REFUSED)
             self._apply()
-            self._on_restart(str(error).partition(": ")[0])
+            summary, _, _details = str(error).partition(": ")
+            self._on_restart(summary)
             return request()
+
+
+def _hold_instead_of_blackhole(state: LinkState) -> LinkState:
+    return replace(state, cut=Mode.HOLD) if state.cut is Mode.BLACKHOLE else state

@@ -16,22 +16,45 @@ from typing import NamedTuple
 
 from faults.links import LOCALHOST, Address
 
-SOCK_DIAG, BY_FAMILY, DUMP, END_TYPES = 4, 20, 0x301, (2, 3)
+SOCK_DIAG = 4
+"""The netlink protocol NETLINK_SOCK_DIAG."""
+BY_FAMILY = 20
+"""The type of request SOCK_DIAG_BY_FAMILY."""
+DUMP = 0x301
+"""The flags NLM_F_REQUEST and NLM_F_DUMP."""
+END_TYPES = (2, 3)
+"""NLMSG_ERROR and NLMSG_DONE, which end a response."""
 HEADER = struct.Struct("=IHHII")
+"""A `struct nlmsghdr`: length, type, flags, sequence number and port."""
 WITH_TCP_INFO = 1 << 1
 """Request flag for each connection's `tcp_info`."""
-OPEN_STATES = 1 << 1 | 1 << 2 | 1 << 8
-"""ESTABLISHED, SYN_SENT and CLOSE_WAIT. A dead program has no connections in these states."""
-TIME_WAIT = 1 << 6
+
+# TCP states. A request selects them by a mask with one bit for each.
+ESTABLISHED = 1
+SYN_SENT = 2
+TIME_WAIT = 6
+CLOSE_WAIT = 8
+OPEN_STATES = 1 << ESTABLISHED | 1 << SYN_SENT | 1 << CLOSE_WAIT
+"""A dead program has no connections in these states."""
+ALL_BUT_TIME_WAIT = 0xFFF & ~(1 << TIME_WAIT)
+
 SOCKET = struct.Struct("=B3x2s2s16s16s28xI")
 """A socket's family, local and remote port, local and remote host, and inode."""
 TIMER = struct.Struct("=2xBxHH44xI")
 """A socket's running timer, its local and remote port, and the timer's remaining milliseconds."""
 KEEPALIVE_TIMER = 2
-CLOSE_WAIT = 8
-TCP_INFO, ATTRIBUTES_OFFSET = 2, 72
-SENT, RECEIVED = 200, 128
-"""The offsets of `tcpi_bytes_sent` (Linux 4.19 or newer) and `tcpi_bytes_received`."""
+"""The value that identifies this timer in `TIMER`."""
+ATTRIBUTES_OFFSET = 72
+"""The position of a message's first attribute, after its `struct inet_diag_msg`."""
+ATTRIBUTE_HEADER = struct.Struct("=HH")
+"""An attribute's length and type."""
+TCP_INFO = 2
+"""The type of the attribute that holds a `struct tcp_info`."""
+COUNTER = struct.Struct("=Q")
+SENT = 200
+"""The offset of the counter `tcpi_bytes_sent` (Linux 4.19 or newer)."""
+RECEIVED = 128
+"""The offset of the counter `tcpi_bytes_received`."""
 RECV_BYTES = 1 << 16
 HOST_SLICE: Mapping[int, slice] = {socket.AF_INET: slice(4, 8), socket.AF_INET6: slice(8, 24)}
 """The position of the host in a sockaddr. The port is always at offset 2."""
@@ -51,8 +74,19 @@ class Endpoint(NamedTuple):
         return self.port == address.port and address.host in (LOCALHOST, self.host)
 
     def __str__(self) -> str:
+        if self.protocol == "UNIX":
+            return f"the Unix socket {self.host}"
         host = f"[{self.host}]" if ":" in self.host else self.host
-        return f"the Unix socket {self.host}" if self.protocol == "UNIX" else f"{self.protocol} {host}:{self.port}"
+        return f"{self.protocol} {host}:{self.port}"
+
+
+class OpenSocket(NamedTuple):
+    """A bound socket of a process."""
+
+    pid: int
+    local: Endpoint
+    remote: Endpoint | None
+    """None unless the socket is a TCP connection."""
 
 
 def protocol_of(pid: int, descriptor: int) -> str:
@@ -63,9 +97,11 @@ def protocol_of(pid: int, descriptor: int) -> str:
 
 def parse_sockaddr(protocol: str, sockaddr: bytes, pid: int) -> Endpoint | None:
     """Return the endpoint in a sockaddr of the process `pid`, or None if it has none that reaches another process."""
-    family, path = int.from_bytes(sockaddr[:2], sys.byteorder), sockaddr[2:]
+    family = int.from_bytes(sockaddr[:2], sys.byteorder)
+    path = sockaddr[2:]
     if family == socket.AF_UNIX and path:
-        name = path.replace(b"\0", b"@") if path[0] == 0 else path.partition(b"\0")[0]
+        is_abstract = path[0] == 0
+        name = path.replace(b"\0", b"@") if is_abstract else path.partition(b"\0")[0]
         return _unix_endpoint(os.fsdecode(name), pid)
     if family in HOST_SLICE and len(sockaddr) >= HOST_SLICE[family].stop:
         return _ip_endpoint(protocol, sockaddr[HOST_SLICE[family]], int.from_bytes(sockaddr[2:4]))
@@ -73,7 +109,9 @@ def parse_sockaddr(protocol: str, sockaddr: bytes, pid: int) -> Endpoint | None:
 
 
 def _unix_endpoint(name: str, pid: int) -> Endpoint:
-    return Endpoint("UNIX", name if name.startswith("@") else os.path.realpath(Path(f"/proc/{pid}/cwd", name)))
+    if name.startswith("@"):
+        return Endpoint("UNIX", name)
+    return Endpoint("UNIX", os.path.realpath(Path(f"/proc/{pid}/cwd", name)))
 
 
 def _ip_endpoint(protocol: str, packed: bytes, port: int) -> Endpoint:
@@ -89,37 +127,70 @@ def _table_endpoint(protocol: str, field: str) -> Endpoint:
     return _ip_endpoint(protocol, struct.pack(f"={len(words)}I", *words), int(port, 16))
 
 
-def open_sockets(pids: Iterable[int], protocols: Collection[str]) -> Iterator[tuple[int, Endpoint, Endpoint | None]]:
-    """Yield (pid, local, remote) for each bound socket of these processes. Only a TCP connection has a remote end.
+def open_sockets(pids: Iterable[int], protocols: Collection[str]) -> Iterator[OpenSocket]:
+    """Yield the bound sockets of these processes, for those of the `protocols` that are TCP, UDP or UNIX.
 
     psutil parses the machine's whole table once per process, which delays each kill of a multi-process node.
     """
     owners = _open_files(pids)
-    for protocol in {"TCP", "UDP", "UNIX"}.intersection(protocols) if owners else ():
-        # /proc/net/tcp also lists all closed connections, which takes 0.1 s on a busy machine.
-        if protocol == "TCP" and (messages := list(_tcp_sockets(~TIME_WAIT & 0xFFF))):
-            for message in messages:
-                if owner := owners.get(f"socket:[{_inode(message)}]"):
-                    local, remote = _ends(message)
-                    yield owner, local, remote if remote.port else None
+    if not owners:
+        return
+    if "TCP" in protocols:
+        yield from _open_tcp_sockets(owners)
+    if "UDP" in protocols:
+        yield from _ip_sockets_in_table("UDP", owners)
+    if "UNIX" in protocols:
+        yield from _unix_sockets_in_table(owners)
+
+
+def _open_tcp_sockets(owners: Mapping[str, int]) -> Iterator[OpenSocket]:
+    # /proc/net/tcp is only the fallback. It also lists all closed connections, which takes 0.1 s on a busy machine.
+    messages = list(_tcp_sockets(ALL_BUT_TIME_WAIT))
+    if not messages:
+        yield from _ip_sockets_in_table("TCP", owners)
+    for message in messages:
+        if owner := owners.get(f"socket:[{_inode(message)}]"):
+            local, remote = _ends(message)
+            yield OpenSocket(owner, local, remote if remote.port else None)
+
+
+def _ip_sockets_in_table(protocol: str, owners: Mapping[str, int]) -> Iterator[OpenSocket]:
+    for line in _table_lines(protocol):
+        row = line.split()
+        if row and (owner := owners.get(f"socket:[{row[9]}]")):
+            local = _table_endpoint(protocol, row[1])
+            remote = _table_endpoint(protocol, row[2])
+            is_connection = protocol == "TCP" and remote.port != 0
+            yield OpenSocket(owner, local, remote if is_connection else None)
+
+
+def _unix_sockets_in_table(owners: Mapping[str, int]) -> Iterator[OpenSocket]:
+    for line in _table_lines("UNIX"):
+        row = line.split(maxsplit=7)
+        if len(row) <= 7:  # An unbound socket has no name.
             continue
-        for table in filter(Path.exists, (Path(f"/proc/net/{protocol.lower()}{version}") for version in ("", "6"))):
-            for line in os.fsdecode(table.read_bytes()).split("\n"):
-                if protocol == "UNIX":
-                    if (row := line.split(maxsplit=7))[7:] and (owner := owners.get(f"socket:[{row[6]}]")):
-                        yield owner, _unix_endpoint(row[7], owner), None
-                elif (row := line.split()) and (owner := owners.get(f"socket:[{row[9]}]")):
-                    local, remote = (_table_endpoint(protocol, field) for field in row[1:3])
-                    yield owner, local, remote if protocol == "TCP" and remote.port else None
+        *_, inode, name = row
+        if owner := owners.get(f"socket:[{inode}]"):
+            yield OpenSocket(owner, _unix_endpoint(name, owner), None)
+
+
+def _table_lines(protocol: str) -> Iterator[str]:
+    """Yield the lines of the protocol's tables in /proc/net, for IPv4 and IPv6."""
+    for version in ("", "6"):
+        table = Path(f"/proc/net/{protocol.lower()}{version}")
+        if table.exists():
+            yield from os.fsdecode(table.read_bytes()).split("\n")
 
 
 def connections(pid: int, to: Collection[Address]) -> Iterator[tuple[tuple[Address, int], int]]:
     """Yield ((address, inode), bytes) for each open connection of a process to one of the addresses."""
     files = _open_files([pid])
     for message in _tcp_sockets(OPEN_STATES, WITH_TCP_INFO):
-        if f"socket:[{_inode(message)}]" in files:
-            for address in filter(_ends(message)[1].reaches, to):
-                yield (address, _inode(message)), _read_counter(message, SENT)
+        inode = _inode(message)
+        if f"socket:[{inode}]" in files:
+            _, remote = _ends(message)
+            for address in filter(remote.reaches, to):
+                yield (address, inode), _read_counter(message, SENT)
 
 
 def _open_files(pids: Iterable[int]) -> dict[str, int]:
@@ -134,7 +205,8 @@ def _open_files(pids: Iterable[int]) -> dict[str, int]:
 
 
 def socket_inodes(pid: int) -> set[int]:
-    return {int(name[8:-1]) for name in _open_files([pid]) if name.startswith("socket:[")}
+    names = [name for name in _open_files([pid]) if name.startswith("socket:[")]
+    return {int(name.removeprefix("socket:[").removesuffix("]")) for name in names}
 
 
 class Connection(NamedTuple):
@@ -145,24 +217,28 @@ class Connection(NamedTuple):
     message: bytes
 
     def remote_address(self) -> Address:
-        remote = _ends(self.message)[1]
+        _, remote = _ends(self.message)
         return Address(remote.host, remote.port)
 
     def bytes_received(self) -> int:
-        has_fin = self.message[1] == CLOSE_WAIT  # The kernel counts it as a byte.
-        return max(0, _read_counter(self.message, RECEIVED) - has_fin)
+        received = _read_counter(self.message, RECEIVED)
+        state = self.message[1]
+        if state == CLOSE_WAIT:  # The kernel has counted the FIN as a byte.
+            return max(0, received - 1)
+        return received
 
 
 def open_connections() -> Iterator[Connection]:
     """Yield both ends of all open connections of this machine."""
     for message in _tcp_sockets(OPEN_STATES, WITH_TCP_INFO, [socket.AF_INET]):
-        yield Connection(_inode(message), int.from_bytes(message[4:6]), message)
+        local_port = int.from_bytes(message[4:6])
+        yield Connection(_inode(message), local_port, message)
 
 
 def keepalives_due_s() -> dict[tuple[int, int], float]:
     """Return the time until each TCP socket's next keepalive probe, or infinity, by its local and remote port."""
     due_s = {}
-    for message in _tcp_sockets(~TIME_WAIT & 0xFFF):
+    for message in _tcp_sockets(ALL_BUT_TIME_WAIT):
         timer, local_port, remote_port, expires_ms = TIMER.unpack_from(message)
         ports = socket.ntohs(local_port), socket.ntohs(remote_port)
         due_s[ports] = expires_ms / 1000 if timer == KEEPALIVE_TIMER else math.inf
@@ -181,7 +257,8 @@ def _tcp_sockets(states: int, extensions: int = 0, families: Iterable[int] = tup
 def _messages(kernel: socket.socket) -> Iterator[bytes]:
     """Yield the netlink messages of one response."""
     while True:
-        data, offset = kernel.recv(RECV_BYTES), 0
+        data = kernel.recv(RECV_BYTES)
+        offset = 0
         while offset < len(data):
             length, kind, *_ = HEADER.unpack_from(data, offset)
             if kind in END_TYPES:
@@ -194,22 +271,28 @@ def _inode(message: bytes) -> int:
     return int(SOCKET.unpack_from(message)[-1])
 
 
-def _ends(message: bytes) -> list[Endpoint]:
+def _ends(message: bytes) -> tuple[Endpoint, Endpoint]:
     """Return the local and the remote end of a TCP socket."""
-    family, *ends, _ = SOCKET.unpack_from(message)
-    size = 4 if family == socket.AF_INET else 16
-    return [_ip_endpoint("TCP", ends[2 + i][:size], int.from_bytes(ends[i])) for i in (0, 1)]
+    family, local_port, remote_port, local_host, remote_host, _ = SOCKET.unpack_from(message)
+    host_bytes = 4 if family == socket.AF_INET else 16
+    local = _ip_endpoint("TCP", local_host[:host_bytes], int.from_bytes(local_port))
+    remote = _ip_endpoint("TCP", remote_host[:host_bytes], int.from_bytes(remote_port))
+    return local, remote
 
 
 def _read_counter(message: bytes, counter: int) -> int:
+    """Return the counter at this offset in the message's `tcp_info`, or 0 if the kernel lacks it."""
+    position = ATTRIBUTE_HEADER.size + counter
     offset = ATTRIBUTES_OFFSET
     while offset < len(message):
-        length, kind = struct.unpack_from("=HH", message, offset)
-        if kind == TCP_INFO and length >= 4 + counter + 8:
-            return int(struct.unpack_from("=Q", message, offset + 4 + counter)[0])
+        length, kind = ATTRIBUTE_HEADER.unpack_from(message, offset)
+        if kind == TCP_INFO and length >= position + COUNTER.size:
+            (value,) = COUNTER.unpack_from(message, offset + position)
+            return int(value)
         offset += _aligned(length)
     return 0
 
 
 def _aligned(length: int) -> int:
+    """Round up to netlink's alignment of four bytes."""
     return (length + 3) & ~3

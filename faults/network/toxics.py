@@ -4,7 +4,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from collections.abc import Set as AbstractSet
 from dataclasses import replace
 from functools import partial
-from itertools import zip_longest
+from itertools import chain, zip_longest
 from typing import Any, NamedTuple
 
 from toxiproxy.proxy import Proxy
@@ -15,6 +15,11 @@ from faults.unpatched import time
 
 DELIVERY_S = 0.05
 """Time allowed for held bytes to drain. An idle machine needs under a millisecond."""
+YEAR_MS = 365 * 86_400_000
+HOLD_MS = {"hold": YEAR_MS, "hold_guard": 0}
+"""The latency toxics of a hold. Adding or removing a toxic flushes a chunk from the one before it, hence the guard."""
+STREAMS = ("upstream", "downstream")
+"""Toxiproxy's names for the fields of `Streams`."""
 
 
 class Streams(NamedTuple):
@@ -44,7 +49,14 @@ def duplex_streams(forward: LinkState, reverse: LinkState) -> Streams:
     """Return the streams of a proxy that carries a link and its reverse. A refused reverse becomes a blackhole."""
     if forward.cut is Mode.REFUSE:
         return Streams(forward, UP)
-    return Streams(forward, replace(reverse, cut=Mode.BLACKHOLE) if reverse.cut is Mode.REFUSE else reverse)
+    if reverse.cut is Mode.REFUSE:
+        return Streams(forward, replace(reverse, cut=Mode.BLACKHOLE))
+    return Streams(forward, reverse)
+
+
+def is_refused(streams: Streams) -> bool:
+    """Return whether the proxy is disabled."""
+    return streams.up.cut is Mode.REFUSE
 
 
 def is_held(streams: Streams) -> bool:
@@ -69,7 +81,7 @@ class Toxics:
     def may_buffer(self, route: Route) -> bool:
         """Return whether a toxic of the route may have bytes that it has not delivered yet."""
         streams = self.applied[route]
-        return streams != CLEAR and streams.up.cut is not Mode.REFUSE
+        return streams != CLEAR and not is_refused(streams)
 
     def deviations(self) -> dict[Link, LinkState]:
         """Read the proxies back, and return the state of those to which Toxiproxy has failed to apply a change."""
@@ -105,12 +117,14 @@ class Toxics:
         redirected = (discarded ^ self._discarded) - filtered
         self._discarded ^= redirected
         # Removing a toxic that buffers bytes of a dead connection can block Toxiproxy for five seconds.
-        dead = {*abandoned, *(route for route in wanted if wanted[route].up.cut is Mode.REFUSE)}
-        self.renew(redirected.union(filter(self.may_buffer, dead - filtered)))
+        dead = set(abandoned) | {route for route in wanted if is_refused(wanted[route])}
+        may_block = {route for route in dead - filtered if self.may_buffer(route)}
+        self.renew(redirected | may_block)
         changes = {}
         for route, previous in self.applied.items():
             streams = defer_while_cut(previous, wanted[route])
-            if streams != previous and not (route in filtered and previous.up.cut is Mode.REFUSE):
+            stays_disabled = route in filtered and is_refused(previous)
+            if streams != previous and not stays_disabled:
                 changes[route] = ProxyChange(_proxy(route), previous, streams)
         self._release_held(changes)
         self._add_cuts(changes)
@@ -153,7 +167,7 @@ def released_holds(previous: Streams, wanted: Streams) -> list[str]:
     A program may have closed the held connection. Toxiproxy can clean it up only between two calls, and
     deadlocks if it removes the next toxic in the chain before that.
     """
-    if wanted.up.cut is Mode.REFUSE:
+    if is_refused(wanted):
         return []
     states = zip(STREAMS, previous, wanted, strict=True)
     return [f"{Mode.HOLD}_{stream}" for stream, was, now in states if was.cut is Mode.HOLD and now.cut is None]
@@ -184,14 +198,18 @@ def new_cuts(changes: Iterable[ProxyChange]) -> list[Call]:
     They go first so that nothing leaks when one cut replaces another, and are interleaved so that all proxies are cut
     at nearly the same time.
     """
-    turns = zip_longest(*(_new_cuts(*change) for change in changes))
-    return [call for turn in turns for call in turn if call is not None]
+    calls_by_proxy = [_new_cuts(*change) for change in changes]
+    interleaved = chain.from_iterable(zip_longest(*calls_by_proxy))
+    return [call for call in interleaved if call is not None]
 
 
 def _new_cuts(proxy: Any, previous: Streams, wanted: Streams) -> list[Call]:
-    refuses = [proxy.disable] if wanted.up.cut is Mode.REFUSE is not previous.up.cut else []
-    new = _toxics(wanted)
-    return refuses + [_add_call(proxy, name, new[name]) for name in _cuts_of(wanted) if name not in _cuts_of(previous)]
+    calls: list[Call] = []
+    if is_refused(wanted) and not is_refused(previous):
+        calls.append(proxy.disable)
+    old = _cuts_of(previous)
+    calls += [_add_call(proxy, name, toxic) for name, toxic in _cuts_of(wanted).items() if name not in old]
+    return calls
 
 
 def remaining_calls(proxy: Any, previous: Streams, wanted: Streams) -> Iterator[Call]:
@@ -200,13 +218,18 @@ def remaining_calls(proxy: Any, previous: Streams, wanted: Streams) -> Iterator[
     A changed toxic is deleted and re-added, because an update in place corrupts the stream. Do not pipeline these
     calls: Toxiproxy hangs if a toxic is removed microseconds after the one in front of it.
     """
-    old, new, cuts = _toxics(previous), _toxics(wanted), _cuts_of(wanted)
+    old = _toxics(previous)
+    new = _toxics(wanted)
+    cuts = _cuts_of(wanted)
     for name in released_holds(previous, wanted):
         del old[name]
-    yield from (partial(proxy.destroy_toxic, name) for name, toxic in old.items() if new.get(name) != toxic)
-    others = {name: toxic for name, toxic in new.items() if name not in cuts and old.get(name) != toxic}
-    yield from (_add_call(proxy, name, toxic) for name, toxic in others.items())
-    if previous.up.cut is Mode.REFUSE is not wanted.up.cut:
+    for name, toxic in old.items():
+        if new.get(name) != toxic:
+            yield partial(proxy.destroy_toxic, name)
+    for name, toxic in new.items():
+        if name not in cuts and old.get(name) != toxic:
+            yield _add_call(proxy, name, toxic)
+    if is_refused(previous) and not is_refused(wanted):
         yield proxy.enable
 
 
@@ -214,20 +237,15 @@ def _add_call(proxy: Any, name: str, toxic: Mapping[str, Any]) -> Call:
     return partial(proxy.add_toxic, name=name, toxicity=1.0, **toxic)
 
 
-YEAR_MS = 365 * 86_400_000
-HOLD_MS = {"hold": YEAR_MS, "hold_guard": 0}
-"""The latency toxics of a hold. Adding or removing a toxic flushes a chunk from the one before it, hence the guard."""
-STREAMS = ("upstream", "downstream")
-
-
 def _cuts_of(streams: Streams) -> dict[str, dict[str, Any]]:
     """Return the toxics of holds by name, grouped by kind, upstream first."""
-    return {
-        f"{name}_{stream}": {"type": "latency", "stream": stream, "attributes": {"latency": latency_ms, "jitter": 0}}
-        for name, latency_ms in HOLD_MS.items()
-        for stream, state in zip(STREAMS, streams, strict=True)
-        if state.cut is Mode.HOLD
-    }
+    held = [stream for stream, state in zip(STREAMS, streams, strict=True) if state.cut is Mode.HOLD]
+    by_name = {}
+    for name, latency_ms in HOLD_MS.items():
+        for stream in held:
+            attributes = {"latency": latency_ms, "jitter": 0}
+            by_name[f"{name}_{stream}"] = {"type": "latency", "stream": stream, "attributes": attributes}
+    return by_name
 
 
 def _toxics(streams: Streams) -> dict[str, dict[str, Any]]:

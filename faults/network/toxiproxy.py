@@ -26,6 +26,7 @@ from faults.processes.private_api import replace
 from faults.unpatched import time
 
 START_DEADLINE_S = 15.0
+START_POLL_S = 0.002
 ENVIRONMENT = {"LOG_LEVEL": "warn", "GODEBUG": "multipathtcp=0"}
 """Go's listeners use Multipath TCP by default, whose sockets cannot be made deaf."""
 
@@ -87,7 +88,8 @@ class ToxiproxyServer:
     @property
     def discard_address(self) -> Address:
         """The address of a discard server that stands in for a dead node."""
-        self._discard = self._discard or DiscardServer()
+        if self._discard is None:
+            self._discard = DiscardServer()
         return self._discard.address
 
     def start(self, *, enabled: bool = True) -> None:
@@ -188,14 +190,18 @@ class ToxiproxyServer:
         while process.alive and time.monotonic() < deadline:
             if is_listening(self.api) and self._listens(process):  # The second test is slow.
                 return
-            time.sleep(0.002)
+            time.sleep(START_POLL_S)
         process.kill()
-        output = self.log.read_text(errors="replace").splitlines()[-1:] if self.log.exists() else []
-        reason = "".join(output) or "it printed nothing"
+        reason = self._last_log_line() or "it printed nothing"
         raise ToxiproxyError(f"{self.binary} did not start on {self.api}: {reason}; see {self.log}")
 
+    def _last_log_line(self) -> str:
+        lines = self.log.read_text(errors="replace").splitlines() if self.log.exists() else []
+        return lines[-1] if lines else ""
+
     def _listens(self, process: ManagedProcess) -> bool:
-        return any(local[1:] == self.api and not remote for _, local, remote in open_sockets([process.pid], ["TCP"]))
+        listeners = (local for _, local, remote in open_sockets([process.pid], ["TCP"]) if remote is None)
+        return any(Address(listener.host, listener.port) == self.api for listener in listeners)
 
 
 def servers_by_source(

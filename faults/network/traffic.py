@@ -9,6 +9,7 @@ from faults.network.toxiproxy import ToxiproxyServer
 from faults.unpatched import time
 
 MAX_PAUSE_S = 0.5
+"""The longest pause between two counts during a fault. Each count reads all connections of the machine."""
 
 
 class ByteCounter:
@@ -33,8 +34,11 @@ class ByteCounter:
         self._counted = {inode: counted for inode, counted in self._counted.items() if inode in connections}
         for source in {route.link.source for route in routes}:
             server = self._servers[source]
+            pid = server.pid
+            if pid is None:
+                continue
             by_port = {route.listen.port: route for route in server.routes}
-            for inode in connections.keys() & socket_inodes(server.pid) if server.pid else ():
+            for inode in connections.keys() & socket_inodes(pid):
                 connection = connections[inode]
                 received = connection.bytes_received()
                 growth = received - self._counted.get(inode, 0)
