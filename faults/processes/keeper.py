@@ -24,9 +24,13 @@ from faults.processes import lifeline, proc
 from faults.processes.shared_memory import SharedMemory
 
 PR_SET_CHILD_SUBREAPER = 36
-FIRST_POLL_S, MAX_POLL_S = 0.1, 1.0
-"""The pauses between looks at shared memory. They grow, because programs create most of it when they start."""
+FIRST_POLL_S = 0.1
+"""The first pause between looks at shared memory."""
+POLL_GROWTH = 1.1
+"""The pauses grow by this factor, because programs create most of their shared memory when they start."""
+MAX_POLL_S = 1.0
 KILL_POLL_S = 0.05
+"""The longest pause before SIGKILL is sent again, to processes that were forked meanwhile."""
 PID_BYTES = 4
 """The size of the keeper's first message, the program's pid."""
 EXITED = b"x"
@@ -41,7 +45,10 @@ LISTS_CHILDREN = Path("/proc/thread-self/children").exists()
 def children(pid: int) -> list[int]:
     """Return the children of all threads of a process, or nothing if it has exited."""
     if LISTS_CHILDREN:
-        return [int(child) for thread in proc.threads(pid) for child in proc.read(f"{thread}/children").split()]
+        found: list[int] = []
+        for thread in proc.threads(pid):
+            found += map(int, proc.read(f"{thread}/children").split())
+        return found
     with contextlib.suppress(FileNotFoundError, ProcessLookupError, psutil.NoSuchProcess):
         return [child.pid for child in psutil.Process(pid).children()]
     return []
@@ -63,14 +70,19 @@ def send_signal(pids: Iterable[int], number: signal.Signals) -> None:
 
 
 def fork_program(bench: socket.socket) -> None:
-    """Make this process a keeper. Returns only in its child, which has its own group and a new Python's signals."""
+    """Make this process a keeper, and return only in its child.
+
+    The child has its own process group, and default signal handlers except for the two signals that Python ignores.
+    """
     lifeline.release_forkserver()
     os.setpgid(0, 0)
     signal.pthread_sigmask(signal.SIG_SETMASK, CATCHABLE)
     lifeline.prctl(PR_SET_CHILD_SUBREAPER, 1)
     memory = SharedMemory()
-    if program := os.fork():
-        _exit_with(_Keeper(program, bench, memory).run())
+    program = os.fork()
+    if program:
+        exit_code = _Keeper(program, bench, memory).run()
+        _exit_with(exit_code)
     bench.close()
     lifeline.die_with_parent()
     for number in CATCHABLE - {signal.SIGPIPE, signal.SIGXFSZ}:
@@ -80,7 +92,9 @@ def fork_program(bench: socket.socket) -> None:
 
 class _Keeper:
     def __init__(self, program: int, bench: socket.socket, memory: SharedMemory) -> None:
-        self._program, self._bench, self._memory = program, bench, memory
+        self._program = program
+        self._bench = bench
+        self._memory = memory
         self._exit_code: int | None = None
 
     def run(self) -> int:
@@ -104,19 +118,21 @@ class _Keeper:
         signal.set_wakeup_fd(wakeup, warn_on_full_buffer=False)
         signal.signal(signal.SIGCHLD, lambda *_: None)
         signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGCHLD})
-        is_draining, pause_s = False, FIRST_POLL_S
+        is_draining = False
+        pause_s = FIRST_POLL_S
         while self._reap():
             must_end = self._exit_code is not None and not is_draining
             # The bench sends DRAIN before SIGTERM, so the socket is read once more after the program's exit.
-            ready, _, _ = select.select([self._bench.fileno(), child_exited], [], [], 0 if must_end else pause_s)
-            pause_s = min(1.1 * pause_s, MAX_POLL_S)
+            timeout_s = 0 if must_end else pause_s
+            ready, _, _ = select.select([self._bench.fileno(), child_exited], [], [], timeout_s)
+            pause_s = min(POLL_GROWTH * pause_s, MAX_POLL_S)
             if self._bench.fileno() in ready:
                 is_draining = self._receive() == DRAIN
                 must_end = not is_draining
             if must_end:
                 return
             if child_exited in ready:
-                os.read(child_exited, 4096)
+                os.read(child_exited, select.PIPE_BUF)
             self._memory.claim(_own_descendants)
 
     def _reap(self) -> bool:
@@ -149,9 +165,10 @@ def _own_descendants() -> list[int]:
 def _exit_with(code: int) -> NoReturn:
     """Exit with this status, or die of signal `-code` if it is negative."""
     if code < 0:
+        number = -code
         resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
-        if -code in CATCHABLE:
-            signal.signal(-code, signal.SIG_DFL)
-            signal.pthread_sigmask(signal.SIG_UNBLOCK, {-code})
-        os.kill(os.getpid(), -code)
+        if number in CATCHABLE:
+            signal.signal(number, signal.SIG_DFL)
+            signal.pthread_sigmask(signal.SIG_UNBLOCK, {number})
+        os.kill(os.getpid(), number)
     os._exit(code)

@@ -49,7 +49,10 @@ SPAWN_LOCK = threading.RLock()
 STOP_DEADLINE_S = 20.0
 """The time for a graceful stop or a pause. A leader of etcd can take 12 s to stop."""
 POLL_S = 0.001
+RESUME_EVERY_S = 1.0
+"""A breakpoint can stop a program on its way out, so a graceful stop resumes it repeatedly."""
 HELPER_AGE_S = 2.0
+"""A younger descendant counts as just forked. `kill -9 PID` would leave it running."""
 DEFAULT_OPEN_FILES = 1024
 """The usual soft limit on open files. Not higher, because some programs scan all possible descriptors at startup."""
 EXIT_CANNOT_EXECUTE = 126
@@ -80,7 +83,8 @@ def launch(
 
     A syscall interceptor cannot be shared between children.
     """
-    with SPAWN_LOCK, postponed(), interceptor.installer() if interceptor else contextlib.nullcontext() as installer:
+    intercepting = interceptor.installer() if interceptor else contextlib.nullcontext()
+    with SPAWN_LOCK, postponed(), intercepting as installer:
         _start_forkserver()
         ours, theirs = socket.socketpair()
         with theirs, _without_main_script():
@@ -109,7 +113,8 @@ def run_program(
 ) -> subprocess.CompletedProcess[bytes]:
     """Run a program to its end, capture its output, and leave none of its processes. Raises TimeoutError."""
     with tempfile.NamedTemporaryFile() as output, tempfile.NamedTemporaryFile() as errors:
-        process = launch(_execute, (list(argv), dict(env), folder, Path(output.name), Path(errors.name)), name=argv[0])
+        arguments = (list(argv), dict(env), folder, Path(output.name), Path(errors.name))
+        process = launch(_execute, arguments, name=argv[0])
         try:
             process.join(timeout_s)
             code = process.exit_code
@@ -125,7 +130,8 @@ class ManagedProcess:
 
     def __init__(self, process: Any, control: socket.socket, interceptor: SyscallInterceptor | None = None) -> None:
         self.interceptor = interceptor
-        self._keeper, self._control = process, control
+        self._keeper = process
+        self._control = control
         self._pid_lock = threading.Lock()
         self._pid: int | None = None
         self._is_paused = False
@@ -141,8 +147,9 @@ class ManagedProcess:
         """The pid of the program itself."""
         with self._pid_lock:
             if self._pid is None:
+                message = self._control.recv(keeper.PID_BYTES)
                 # EOF means that the keeper failed before it started the program.
-                self._pid = int.from_bytes(self._control.recv(keeper.PID_BYTES)) or int(self._keeper.pid)
+                self._pid = int.from_bytes(message) if message else int(self._keeper.pid)
             return self._pid
 
     @property
@@ -166,8 +173,8 @@ class ManagedProcess:
 
     def pids(self) -> list[int]:
         """Return the program and all its descendants, parents first."""
-        # Reading the pid waits until the keeper has forked.
-        return keeper.descendants(self._keeper.pid) if self.pid and self.alive else []
+        _ = self.pid  # This waits until the keeper has forked.
+        return keeper.descendants(self._keeper.pid) if self.alive else []
 
     def kill(self) -> None:
         """Send SIGKILL to all processes, wait until they are gone, and close the interceptor."""
@@ -179,8 +186,11 @@ class ManagedProcess:
         """Send SIGSTOP and wait until no process runs any more of its code. Raises ProcessLookupError."""
         deadline = time.monotonic() + STOP_DEADLINE_S
         halted: list[int] = []
-        # Until a process has stopped it can fork, so the list has to be the same twice.
-        while (pids := self.pids()) != halted or proc.state(self.pid) in proc.DEAD:
+        while True:
+            pids = self.pids()
+            # Until a process has stopped it can fork, so the list has to be the same twice.
+            if pids == halted and is_alive(self.pid):
+                break
             if not self.alive or time.monotonic() > deadline:
                 raise ProcessLookupError(f"{self._keeper.name} is not running, so it cannot be paused")
             keeper.send_signal(pids, signal.SIGSTOP)
@@ -200,13 +210,17 @@ class ManagedProcess:
         """
         with contextlib.suppress(OSError):  # The processes may be gone.
             self._control.sendall(keeper.DRAIN)
-        if request_exit() and self.pids():
+        exits_by_itself = request_exit()
+        if exits_by_itself and self.pids():
             wait([self._control], grace_s)
         keeper.send_signal(self.pids(), signal.SIGTERM)
         deadline = time.monotonic() + grace_s
-        while self.alive and (left_s := deadline - time.monotonic()) > 0:
-            self.resume()  # Repeatedly, because a breakpoint can stop the program on its way out.
-            self._wait(min(left_s, 1))
+        while self.alive:
+            left_s = deadline - time.monotonic()
+            if left_s <= 0:
+                break
+            self.resume()
+            self._wait(min(left_s, RESUME_EVERY_S))
         forced = self.alive
         self.kill()
         return forced
@@ -228,7 +242,8 @@ class ManagedProcess:
 
 def pause_all(programs: Sequence[ManagedProcess]) -> None:
     """Pause several programs as nearly at once as possible. Skips those that are dead or dying."""
-    keeper.send_signal([pid for program in programs for pid in program.pids()], signal.SIGSTOP)
+    pids = [pid for program in programs for pid in program.pids()]
+    keeper.send_signal(pids, signal.SIGSTOP)
     for program in programs:
         with contextlib.suppress(ProcessLookupError):
             program.pause()
@@ -257,11 +272,12 @@ def is_alive(pid: int) -> bool:
 
 def _is_halted(pid: int) -> bool:
     """Return whether a process that has got SIGSTOP runs no more of its code."""
-    if (state := proc.state(pid)) != proc.DISK_SLEEP:
+    state = proc.state(pid)
+    if state != proc.DISK_SLEEP:
         return state in proc.HALTED
     # The main thread waits for a slow fsync, or for its stopped child after vfork. It may hold the signal meanwhile.
     for thread in proc.threads(pid):
-        seccomp.stop_thread(int(thread.rpartition("/")[2]))
+        seccomp.stop_thread(int(Path(thread).name))
     return True
 
 
@@ -324,7 +340,8 @@ def _without_main_script() -> Iterator[None]:
     It skips a main module that is named ``__main__``.
     """
     main = sys.modules["__main__"]
-    spec, main.__spec__ = getattr(main, "__spec__", None), ModuleSpec("__main__", None)
+    spec = getattr(main, "__spec__", None)
+    main.__spec__ = ModuleSpec("__main__", None)
     try:
         yield
     finally:
@@ -344,7 +361,10 @@ def _start_forkserver() -> None:
 
 @cache
 def _start_forkserver_beside_packages() -> None:
-    """The forkserver imports from its working folder and PYTHONPATH first, where the user may have a node.py."""
+    """Start the forkserver so that it imports the bench's own packages.
+
+    It searches its working folder and PYTHONPATH first, where the user may have a node.py.
+    """
     packages = str(Path(__file__).parents[2])
     path = os.pathsep.join(filter(None, (packages, os.environ.get("PYTHONPATH"))))
     with contextlib.chdir(packages), environment(PYTHONPATH=path):

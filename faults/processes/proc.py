@@ -3,9 +3,15 @@
 import io
 import os
 
-STOPPED, DISK_SLEEP, RUNNABLE = "T", "D", "R"
-DEAD = ("Z", "X")
-HALTED = (STOPPED, "t", *DEAD)
+# The letters of `state`
+RUNNABLE = "R"
+DISK_SLEEP = "D"
+STOPPED = "T"
+STOPPED_BY_TRACER = "t"
+ZOMBIE = "Z"
+GONE = "X"
+DEAD = (ZOMBIE, GONE)
+HALTED = (STOPPED, STOPPED_BY_TRACER, *DEAD)
 
 
 def read(name: str) -> bytes:
@@ -27,4 +33,5 @@ def threads(pid: int) -> list[str]:
 
 def state(process: int | str) -> str:
     """Return the state of a process or of one of its `threads`, as the letter that `ps` shows."""
-    return read(f"{process}/stat").rpartition(b") ")[2][:1].decode() or "X"
+    _, _, after_name = read(f"{process}/stat").rpartition(b") ")
+    return after_name[:1].decode() or GONE

@@ -30,7 +30,8 @@ class SharedMemory:
     """The shared memory of one program. Create this before the program starts."""
 
     def __init__(self) -> None:
-        self._old_segments, self._old_files = set(_segments()), set(_files())
+        self._old_segments = set(_segments())
+        self._old_files = set(_files())
         self._own_segments: set[int] = set()
         self._own_files: set[int] = set()
         self._examined: tuple[set[int], set[int]] = (set(), set())
@@ -41,10 +42,14 @@ class SharedMemory:
         Reading a process's mappings is slow, so this happens only when the objects have changed, or with `again`.
         """
         segments = _segments()
-        new = new_segments, new_files = segments.keys() - self._old_segments, _files().keys() - self._old_files
-        if not any(new) or (new == self._examined and not again):
+        new_segments = segments.keys() - self._old_segments
+        new_files = _files().keys() - self._old_files
+        if not new_segments and not new_files:
             return
-        self._examined, pids = new, list_pids()
+        if (new_segments, new_files) == self._examined and not again:
+            return
+        pids = list_pids()
+        self._examined = (new_segments, new_files)
         self.claim_created_by(pids)
         for pid in pids:
             # A process may exit meanwhile, or forbid inspection.
@@ -52,7 +57,7 @@ class SharedMemory:
                 attached, written = _in_use_by(pid)
                 self._own_files |= written & new_files
                 # The creator may have been a short-lived helper, such as ipcmk.
-                orphans = (each for each in attached & new_segments if not _exists(segments[each].creator))
+                orphans = (number for number in attached & new_segments if not _exists(segments[number].creator))
                 self._own_segments.update(orphans)
 
     def claim_created_by(self, pids: Collection[int]) -> None:
@@ -79,8 +84,13 @@ def _exists(pid: int) -> bool:
 
 def _segments() -> dict[int, Segment]:
     """Return the machine's System V segments by ID."""
-    rows = map(str.split, SEGMENTS.read_text().splitlines()[1:]) if SEGMENTS.exists() else ()
-    return {int(number): Segment(int(creator), int(attached)) for _, number, _, _, creator, _, attached, *_ in rows}
+    if not SEGMENTS.exists():
+        return {}
+    segments = {}
+    for line in SEGMENTS.read_text().splitlines()[1:]:
+        _, number, _, _, creator, _, attachments, *_ = line.split()
+        segments[int(number)] = Segment(int(creator), int(attachments))
+    return segments
 
 
 def _files() -> dict[int, Path]:
@@ -93,7 +103,8 @@ def _files() -> dict[int, Path]:
 
 def _in_use_by(pid: int) -> tuple[set[int], set[int]]:
     """Return the IDs of the segments that a process has attached, and the inodes that it can write in /dev/shm."""
-    segments, files = set(), set()
+    segments = set()
+    files = set()
     folder = f"{FOLDER.resolve()}/"
     for line in Path(f"/proc/{pid}/maps").read_bytes().splitlines():
         _, permissions, _, _, inode, *path = os.fsdecode(line).split(maxsplit=5)

@@ -43,9 +43,8 @@ def interrupting() -> AbstractContextManager[None]:
             _raised.append(signum)
             raise KeyboardInterrupt(signum)
 
-    return handled(
-        [signum for signum in TERMINATION_SIGNALS if signal.getsignal(signum) is not signal.SIG_IGN], interrupt
-    )
+    not_ignored = [signum for signum in TERMINATION_SIGNALS if signal.getsignal(signum) is not signal.SIG_IGN]
+    return handled(not_ignored, interrupt)
 
 
 @contextlib.contextmanager

@@ -6,6 +6,9 @@ import signal
 import sys
 from collections.abc import Sequence
 
+SIGNAL_STATUS_BASE = 128
+"""A shell reports a death by signal N as the status 128 + N."""
+
 
 def command_for(commands: Sequence[Sequence[str]]) -> list[str]:
     """Return the command that runs these commands side by side."""
@@ -15,13 +18,17 @@ def command_for(commands: Sequence[Sequence[str]]) -> list[str]:
 def main() -> None:
     for number in signal.SIGPIPE, signal.SIGXFSZ:  # Python ignores them, and the programs would inherit that.
         signal.signal(number, signal.SIG_DFL)
-    running = {os.spawnv(os.P_NOWAIT, argv[0], argv): argv[0] for argv in map(shlex.split, sys.argv[1:])}
+    running = {}
+    for command in sys.argv[1:]:
+        argv = shlex.split(command)
+        pid = os.spawnv(os.P_NOWAIT, argv[0], argv)
+        running[pid] = argv[0]
     pid, status = os.wait()
     code = os.waitstatus_to_exitcode(status)
     print(f"{running[pid]} exited with status {code}", flush=True)
     if code == -signal.SIGKILL:  # The bench distinguishes a kill from a crash.
         os.kill(os.getpid(), signal.SIGKILL)
-    sys.exit(code if code >= 0 else 128 - code)
+    sys.exit(code if code >= 0 else SIGNAL_STATUS_BASE + abs(code))
 
 
 if __name__ == "__main__":

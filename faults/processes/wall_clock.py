@@ -14,7 +14,7 @@ import platform
 import struct
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from functools import cache
 from pathlib import Path
 
@@ -39,10 +39,30 @@ REPLACEMENTS = {
         "4885ff 7403 488907 c3"  # if rdi: mov [rdi], rax; ret
     ),
 }
-LOAD_R8, JUMP = bytes.fromhex("4c8b05"), bytes.fromhex("e9")
-JUMP_BYTES, OFFSET_BYTES, PADDING_BYTES = 5, 8, 112
+LOAD_R8 = bytes.fromhex("4c8b05")
+"""The opcode of ``mov r8, [rip + distance]``."""
+JUMP = bytes.fromhex("e9")
+"""The opcode of ``jmp distance``."""
+DISTANCE = struct.Struct("<i")
+"""The operand of both."""
+JUMP_BYTES = len(JUMP) + DISTANCE.size
+OFFSET = struct.Struct("<q")
+"""The clock's offset in seconds, which precedes the replacements."""
+PADDING_BYTES = 112
+"""The space at the end of the vDSO that must be unused, for the offset and the replacements."""
+
+SECTION_TABLE = struct.Struct("<40xQ12xH")
+"""In an ELF64 header: the position of the section table, and its number of entries."""
+SECTION = struct.Struct("<4xI16xQQI20x")
+"""A section's type, position and size, and the number of the section with its names."""
+SYMBOL = struct.Struct("<I4xQ8x")
+"""The position of a symbol's name among the names, and the symbol's own position."""
 DYNAMIC_SYMBOLS = 11
+"""The section type SHT_DYNSYM."""
+
 STOP_DEADLINE_S = 1.0
+STOP_POLL_S = 0.001
+PROBE_OFFSET_S = 3600
 
 
 def set_offset(process: psutil.Process, offset_s: int) -> bool:
@@ -51,19 +71,26 @@ def set_offset(process: psutil.Process, offset_s: int) -> bool:
     Return False if the process is at a point where it cannot be patched; try again later. Raises OSError and
     psutil.Error, for example if it has exited.
     """
-    entries, padding, code = _patch()
+    jumps, padding, code = _patch()
     with Path(f"/proc/{process.pid}/mem").open("r+b", buffering=0) as memory:
-        file, base = memory.fileno(), _find_vdso(process.pid).start
-        os.pwrite(file, struct.pack("<q", offset_s), base + padding)
-        if not offset_s or os.pread(file, len(code), base + padding + OFFSET_BYTES) == code:
+        file = memory.fileno()
+        base = _find_vdso(process.pid).start
+        code_address = base + padding + OFFSET.size
+        os.pwrite(file, OFFSET.pack(offset_s), base + padding)
+        if not offset_s or os.pread(file, len(code), code_address) == code:
             return True
         with _stopped(process) as positions:
-            if not positions or any(0 < at - base - entry < JUMP_BYTES for at in positions for entry in entries):
+            if not positions or any(_is_within_jump(position - base, jumps) for position in positions):
                 return False
-            os.pwrite(file, code, base + padding + OFFSET_BYTES)
-            for entry, jump in entries.items():
+            os.pwrite(file, code, code_address)
+            for entry, jump in jumps.items():
                 os.pwrite(file, jump, base + entry)
     return True
+
+
+def _is_within_jump(position: int, entries: Iterable[int]) -> bool:
+    """Return whether a thread at this position in the vDSO would resume in the middle of a new jump instruction."""
+    return any(entry < position < entry + JUMP_BYTES for entry in entries)
 
 
 @cache
@@ -76,11 +103,13 @@ def why_unavailable() -> str | None:
         assert child.stdout is not None
         child.stdout.readline()
         try:
-            set_offset(psutil.Process(child.pid), 3600)
+            set_offset(psutil.Process(child.pid), PROBE_OFFSET_S)
         except (OSError, psutil.Error) as error:
             child.kill()
             return f"cannot patch a child's clock ({error}); see kernel.yama.ptrace_scope and proc_mem.force_override"
-        return None if float(child.communicate()[0] or 0) > time.time() else "patching the vDSO has no effect here"
+        output, _ = child.communicate()
+        has_jumped = float(output or 0) > time.time()
+        return None if has_jumped else "patching the vDSO has no effect here"
 
 
 @cache
@@ -89,12 +118,14 @@ def _patch() -> tuple[dict[int, bytes], int, bytes]:
     vdso = _find_vdso(os.getpid())
     with Path("/proc/self/mem").open("rb", buffering=0) as memory:
         image = os.pread(memory.fileno(), len(vdso), vdso.start)
-    padding, symbols = len(image) - PADDING_BYTES, dict(_symbols(image))
+    padding = len(image) - PADDING_BYTES
+    symbols = dict(_symbols(image))
     if any(image[padding:]) or not REPLACEMENTS.keys() <= symbols.keys():
         raise OSError("this kernel's vDSO has an unknown layout")
-    jumps, code = {}, b""
+    jumps = {}
+    code = b""
     for name, replacement in REPLACEMENTS.items():
-        start = padding + OFFSET_BYTES + len(code)
+        start = padding + OFFSET.size + len(code)
         jumps[symbols[name]] = _relative(JUMP, symbols[name], start)
         code += _relative(LOAD_R8, start, padding) + replacement
     return jumps, padding, code
@@ -102,35 +133,41 @@ def _patch() -> tuple[dict[int, bytes], int, bytes]:
 
 def _relative(opcode: bytes, position: int, target: int) -> bytes:
     """Return an instruction whose operand is the distance from its own end to `target`."""
-    return opcode + struct.pack("<i", target - (position + len(opcode) + 4))
+    end = position + len(opcode) + DISTANCE.size
+    return opcode + DISTANCE.pack(target - end)
 
 
 def _find_vdso(pid: int) -> range:
     for line in Path(f"/proc/{pid}/maps").read_bytes().splitlines():
         if line.endswith(b"[vdso]"):
-            return range(*(int(address, 16) for address in line.split()[0].split(b"-")))
+            start, end = line.split()[0].split(b"-")
+            return range(int(start, 16), int(end, 16))
     raise ProcessLookupError(f"process {pid} has no vDSO")
 
 
 def _symbols(image: bytes) -> Iterator[tuple[str, int]]:
     """Yield the name and position of each dynamic symbol of an ELF64 image; see elf(5)."""
-    table, count = struct.unpack_from("<Q12xH", image, 0x28)
-    sections = list(struct.iter_unpack("<4xI16xQQI20x", image[table : table + 64 * count]))
+    table, count = SECTION_TABLE.unpack_from(image)
+    sections = list(SECTION.iter_unpack(image[table : table + SECTION.size * count]))
     for kind, start, size, names_section in sections:
         if kind == DYNAMIC_SYMBOLS:
-            names = image[sections[names_section][1] :]
-            for name, position in struct.iter_unpack("<I4xQ8x", image[start : start + size]):
-                yield names[name:].partition(b"\0")[0].decode(), position
+            _, names_start, _, _ = sections[names_section]
+            for name_offset, position in SYMBOL.iter_unpack(image[start : start + size]):
+                name, _, _ = image[names_start + name_offset :].partition(b"\0")
+                yield name.decode(), position
 
 
 @contextlib.contextmanager
 def _stopped(process: psutil.Process) -> Iterator[list[int]]:
     """Stop the process, and yield the instruction pointer of each thread, or nothing if one keeps running."""
-    was_paused, deadline_s = process.status() == psutil.STATUS_STOPPED, time.monotonic() + STOP_DEADLINE_S
+    was_paused = process.status() == psutil.STATUS_STOPPED
+    deadline_s = time.monotonic() + STOP_DEADLINE_S
     process.suspend()
     try:
-        while not (positions := _positions(process)) and time.monotonic() < deadline_s:
-            time.sleep(0.001)
+        positions = _positions(process)
+        while not positions and time.monotonic() < deadline_s:
+            time.sleep(STOP_POLL_S)
+            positions = _positions(process)
         yield positions
     finally:
         if not was_paused:

@@ -17,6 +17,9 @@ from faults.syscalls.syscall_files import kind_and_paths
 from faults.unpatched import time
 
 HOLD_S = 0.25
+"""The time for which the program's other threads run on before the process stops."""
+GIVE_UP_S = 4 * HOLD_S
+"""If the interceptor has not stopped the caller by then, the caller has died or given up the call."""
 STOP_DEADLINE_S = 10.0
 """The longest time that the call itself may take."""
 POLL_S = 0.002
@@ -27,13 +30,15 @@ class Breakpoint:
 
     def __init__(self, *, after: bool, holds: bool = True) -> None:
         self.after = after
-        self.due_s = time.monotonic() + HOLD_S * holds
+        self.due_s = time.monotonic()
+        if holds:
+            self.due_s += HOLD_S
         self._thread = 0
         self._is_decided = threading.Event()
         self._lock = threading.Lock()
 
     def stop(self, listener: int, call: Call) -> bool:
-        """Make the caller stop, unless nothing waits for that any more. Return whether the call should run now."""
+        """Make the caller stop, unless `wait` has given up. Return whether the call should run now."""
         with self._lock:
             if self._is_decided.is_set():
                 return True
@@ -46,12 +51,14 @@ class Breakpoint:
 
     def wait(self) -> bool:
         """Wait until the process has stopped. Return False if it has died, or has given up the call."""
-        self._is_decided.wait(4 * HOLD_S)
+        self._is_decided.wait(GIVE_UP_S)
         with self._lock:
             self._is_decided.set()
         deadline_s = time.monotonic() + STOP_DEADLINE_S
-        while (state := proc.state(self._thread)) not in proc.HALTED and time.monotonic() < deadline_s:
+        state = proc.state(self._thread)
+        while state not in proc.HALTED and time.monotonic() < deadline_s:
             time.sleep(POLL_S)
+            state = proc.state(self._thread)
         return state not in proc.DEAD
 
 
@@ -64,7 +71,8 @@ class FileWatcher:
         self._data = data.resolve()
 
     def breakpoint_at(self, call: Call) -> Breakpoint | None:
-        if (on_call := self.on_call) is None:
+        on_call = self.on_call  # Another thread may change it.
+        if on_call is None:
             return None
         try:
             kind, paths = kind_and_paths(call)
@@ -72,4 +80,5 @@ class FileWatcher:
             return None
         if not any(path.is_relative_to(self._data) for path in paths):
             return None
-        return on_call(FileCall(kind, tuple(os.path.relpath(path, self._data) for path in paths)))
+        relative = tuple(os.path.relpath(path, self._data) for path in paths)
+        return on_call(FileCall(kind, relative))

@@ -3,8 +3,8 @@
 Overwriting allocated space, which includes space from `fallocate`, still works. So do deleting and shrinking files, but
 that frees nothing for later calls.
 
-* A write that does not fit is short: it ends at its last allocated block. So that the fault hits at once, the rest of
-  a file's last block counts as free only for the first such write, and that one is cut in half if it would still fit.
+* A write that does not fit is short: it ends at its last allocated block. The fault should hit at once, so the rest of
+  a file's last block counts as free only for the first such write. If that write would still fit, it is cut in half.
 * Growing a file with `truncate` needs no space. Writes through mmap and asynchronous I/O are not intercepted.
 * An empty file can be created until the first call has failed. That is the usual state of a full ext4, and it exposes
   programs that rename such a file into place.
@@ -19,24 +19,41 @@ from collections.abc import Mapping, Sequence
 from fnmatch import fnmatchcase
 from pathlib import Path
 
-from faults.disk.tracked_file import BLOCK_BYTES
+from faults.disk.tracked_file import BLOCK_BYTES, STAT_BLOCK_BYTES, round_up
 from faults.syscalls.seccomp import Call
-from faults.syscalls.syscall_files import AT_FDCWD, descriptor_path, named_path, read_memory
+from faults.syscalls.syscall_files import (
+    AT_FDCWD,
+    descriptor_path,
+    named_path,
+    open_flags,
+    read_memory,
+    read_number,
+    read_vectors,
+)
 
 CREATING: Mapping[str, int] = {"mkdir": 0, "symlink": 1, "link": 1, "creat": 0, "open": 0}
 CREATING_AT: Mapping[str, int] = {"mkdirat": 1, "symlinkat": 2, "linkat": 3, "openat": 1, "openat2": 1}
 """The position of the new name among a call's arguments. In `CREATING_AT`, its folder's descriptor precedes it."""
+WRITING_FROM_MEMORY = ("write", "pwrite64", "writev", "pwritev", "pwritev2")
 WRITING: Mapping[str, int] = {
-    **dict.fromkeys(("write", "pwrite64", "writev", "pwritev", "pwritev2", "sendfile", "fallocate"), 0),
+    **dict.fromkeys((*WRITING_FROM_MEMORY, "sendfile", "fallocate"), 0),
     **dict.fromkeys(("copy_file_range", "splice"), 2),
 }
 """The position of the written file's descriptor among a call's arguments."""
 CURRENT_OFFSET = (1 << 64) - 1
+"""The offset -1 as an unsigned argument: the call writes at the descriptor's position."""
 RWF_APPEND = 0x10
+"""The flag by which `pwritev2` appends."""
 FREEING_MODES = 0x02 | 0x08
 """FALLOC_FL_PUNCH_HOLE and FALLOC_FL_COLLAPSE_RANGE."""
-IOV_MAX, PIDFD_GETFD = 1024, 438
-FIEMAP, FIEMAP_HEADER, FIEMAP_EXTENT = 0xC020660B, struct.Struct("=QQ4xII4x"), struct.Struct("=Q8xQ32x")
+PIDFD_GETFD = 438
+"""The number of this system call on all architectures."""
+FIEMAP = 0xC020660B
+"""The ioctl that lists a file's extents."""
+FIEMAP_HEADER = struct.Struct("=QQ4xII4x")
+"""The offset and length of the range to list, the number of extents found, and the number that the request can take."""
+FIEMAP_EXTENT = struct.Struct("=Q8xQ32x")
+"""An extent's offset in the file, and its length."""
 
 
 class DiskSpace:
@@ -46,12 +63,16 @@ class DiskSpace:
         self.is_full = False
         self._data = data.resolve()
         self._logs = [str(pattern.resolve()) for pattern in logs]
-        self._has_refused = self._has_cut = False
+        self._has_refused = False
+        """Whether a call has failed since the disk became full."""
+        self._has_cut = False
+        """Whether a write has been short since then."""
 
     def refuses(self, call: Call) -> bool:
         """Return whether the call needs more space than there is."""
         if not self.is_full:
-            self._has_refused = self._has_cut = False
+            self._has_refused = False
+            self._has_cut = False
             return False
         try:
             refuses = self._needs_space(call)
@@ -62,39 +83,62 @@ class DiskSpace:
 
     def write_what_fits(self, call: Call) -> int:
         """Write the start of a refused write on the caller's behalf. Return its length, or 0 for ENOSPC."""
-        if call.name not in ("write", "pwrite64", "writev", "pwritev", "pwritev2"):
+        if call.name not in WRITING_FROM_MEMORY:
             return 0
         try:
-            offset, length = _place(call, file := descriptor_path(call, call.arguments[0]))
-            end, size = offset, file.stat().st_size
-            while end < offset + length and _is_allocated(file, end, step := BLOCK_BYTES - end % BLOCK_BYTES):
-                end += step
-            if not self._has_cut and size - size % BLOCK_BYTES <= end <= size:
-                end = size + -size % BLOCK_BYTES
-            if end >= offset + length:  # Records of this length cross a block sooner or later, unless they divide it.
-                end = offset + length // 2 if BLOCK_BYTES % length or offset % length else offset
-            self._has_cut |= end > offset
-            return _write_part(call, end - offset) if end > offset else 0
+            fitting = self._fitting_bytes(call)
+            if fitting <= 0:
+                return 0
+            self._has_cut = True
+            return _write_part(call, fitting)
         except (OSError, OverflowError):  # Some containers forbid pidfd_getfd. A write may also fail as a whole.
             return 0
+
+    def _fitting_bytes(self, call: Call) -> int:
+        """Return the length to which a refused write is cut."""
+        file = descriptor_path(call, call.arguments[0])
+        offset, length = _place(call, file)
+        size = file.stat().st_size
+        end = offset
+        while end < offset + length:
+            rest_of_block = BLOCK_BYTES - end % BLOCK_BYTES
+            if not _is_allocated(file, end, rest_of_block):
+                break
+            end += rest_of_block
+        is_in_last_block = size - size % BLOCK_BYTES <= end <= size
+        if is_in_last_block and not self._has_cut:
+            end = round_up(size, BLOCK_BYTES)
+        if end < offset + length:
+            return end - offset
+        # Records of this length cross a block sooner or later, unless they divide it.
+        divides_block = BLOCK_BYTES % length == 0 and offset % length == 0
+        return 0 if divides_block else length // 2
 
     def _needs_space(self, call: Call) -> bool:
         if call.name in WRITING:
             file = descriptor_path(call, call.arguments[WRITING[call.name]])
             return self._holds(file.readlink()) and stat.S_ISREG(file.stat().st_mode) and _allocates(call, file)
-        if (position := CREATING_AT.get(call.name, CREATING.get(call.name))) is None:
+        position = CREATING_AT.get(call.name, CREATING.get(call.name))
+        if position is None:
             return False
-        if not self._holds(path := _path(call, position)):
+        path = _path(call, position)
+        if not self._holds(path):
             return False
-        if not call.name.startswith(("open", "creat")):
-            return not path.exists() and path.parent.exists()
-        flags = os.O_CREAT if call.name == "creat" else call.arguments[position + 1]
-        flags = _read_number(call, flags) if call.name == "openat2" else flags
-        creates = flags & os.O_TMPFILE == os.O_TMPFILE or (flags & os.O_CREAT and not path.exists())
-        return bool(creates) and self._has_refused
+        if call.name.startswith(("open", "creat")):
+            return _creates_file(call, path) and self._has_refused
+        return not path.exists() and path.parent.exists()
 
     def _holds(self, path: Path) -> bool:
+        """Return whether the path is on the full disk."""
         return path.is_relative_to(self._data) and not any(fnmatchcase(str(path), log) for log in self._logs)
+
+
+def _creates_file(call: Call, path: Path) -> bool:
+    """Return whether a call that opens `path` creates a file."""
+    flags = open_flags(call)
+    if flags & os.O_TMPFILE == os.O_TMPFILE:
+        return True
+    return bool(flags & os.O_CREAT) and not path.exists()
 
 
 def _allocates(call: Call, file: Path) -> bool:
@@ -107,10 +151,13 @@ def _allocates(call: Call, file: Path) -> bool:
 
 def _place(call: Call, file: Path) -> tuple[int, int]:
     """Return the offset at which the call writes, and the number of bytes."""
-    (offset, length), (position, flags) = _written_range(call), _position_and_flags(file)
+    offset, length = _written_range(call)
+    position, flags = _position_and_flags(file)
     if flags & os.O_APPEND or (call.name == "pwritev2" and call.arguments[5] & RWF_APPEND):
-        offset = file.stat().st_size
-    return position if offset == CURRENT_OFFSET else offset, length
+        return file.stat().st_size, length
+    if offset == CURRENT_OFFSET:
+        return position, length
+    return offset, length
 
 
 def _write_part(call: Call, length: int) -> int:
@@ -118,22 +165,29 @@ def _write_part(call: Call, length: int) -> int:
     descriptor, pointer, count, offset, _, flags = call.arguments
     buffers = _vectors(call) if "writev" in call.name else [(pointer, count)]
     data = b"".join(read_memory(call, start, min(size, length)) for start, size in buffers)[:length]
-    status = Path(f"/proc/{call.thread}/status").read_text()
-    process = os.pidfd_open(int(status.partition("Tgid:")[2].split()[0]))
+    has_offset = call.name.startswith("pwrite") and offset != CURRENT_OFFSET
+    shared = _duplicate(call, descriptor)
     try:
-        shared = ctypes.CDLL(None).syscall(PIDFD_GETFD, process, descriptor, 0)
-    finally:
-        os.close(process)
-    try:
-        at = offset if call.name.startswith("pwrite") and offset != CURRENT_OFFSET else -1
-        return os.pwritev(shared, [data], at, flags if call.name == "pwritev2" else 0)
+        return os.pwritev(shared, [data], offset if has_offset else -1, flags if call.name == "pwritev2" else 0)
     finally:
         os.close(shared)
 
 
+def _duplicate(call: Call, descriptor: int) -> int:
+    """Return a duplicate of the caller's descriptor, or -1 if the kernel refuses one."""
+    status = Path(f"/proc/{call.thread}/status").read_text()
+    pid = int(status.partition("Tgid:")[2].split()[0])
+    process = os.pidfd_open(pid)
+    try:
+        return int(ctypes.CDLL(None).syscall(PIDFD_GETFD, process, descriptor, 0))
+    finally:
+        os.close(process)
+
+
 def _vectors(call: Call) -> list[tuple[int, int]]:
     """Return the pointer and the length of each buffer of a `writev`."""
-    return list(struct.iter_unpack("=QQ", read_memory(call, call.arguments[1], 16 * min(call.arguments[2], IOV_MAX))))
+    _, pointer, count, *_ = call.arguments
+    return read_vectors(call, pointer, count)
 
 
 def _written_range(call: Call) -> tuple[int, int]:
@@ -143,7 +197,9 @@ def _written_range(call: Call) -> tuple[int, int]:
     if call.name == "sendfile":
         return offset, _readable_bytes(call, second, third, fourth)
     if call.name in ("copy_file_range", "splice"):
-        return _read_number(call, fourth) if fourth else offset, _readable_bytes(call, first, second, fifth)
+        if fourth:
+            offset = read_number(call, fourth)
+        return offset, _readable_bytes(call, first, second, fifth)
     if "writev" in call.name:
         return offset, sum(length for _, length in _vectors(call))
     return offset, third
@@ -152,17 +208,22 @@ def _written_range(call: Call) -> tuple[int, int]:
 def _readable_bytes(call: Call, descriptor: int, offset_pointer: int, length: int) -> int:
     """Return how many of `length` bytes the source of a copy has. Programs often ask for far more."""
     source = descriptor_path(call, descriptor)
-    if not stat.S_ISREG((status := source.stat()).st_mode):
+    status = source.stat()
+    if not stat.S_ISREG(status.st_mode):
         return length
-    offset = _read_number(call, offset_pointer) if offset_pointer else _position_and_flags(source)[0]
+    if offset_pointer:
+        offset = read_number(call, offset_pointer)
+    else:
+        offset, _ = _position_and_flags(source)
     return max(0, min(length, status.st_size - offset))
 
 
 def _is_allocated(file: Path, offset: int, length: int) -> bool:
     """Return whether the range has disk blocks. The rest of the last block counts only in a preallocated file."""
-    status, end = file.stat(), offset + length
+    status = file.stat()
+    end = offset + length
     if length and end > status.st_size:
-        end = max(end, status.st_size + -status.st_size % status.st_blksize + 1)
+        end = max(end, round_up(status.st_size, status.st_blksize) + 1)
     with file.open("rb", buffering=0) as opened:
         while offset < end:
             # SEEK_HOLE would take preallocated space for a hole.
@@ -170,7 +231,7 @@ def _is_allocated(file: Path, offset: int, length: int) -> bool:
             try:
                 fcntl.ioctl(opened, FIEMAP, request)
             except OSError:  # tmpfs lists no extents.
-                return end <= status.st_blocks * 512
+                return end <= status.st_blocks * STAT_BLOCK_BYTES
             start, extent_bytes = FIEMAP_EXTENT.unpack_from(request, FIEMAP_HEADER.size)
             if not start <= offset < start + extent_bytes:
                 return False
@@ -179,7 +240,8 @@ def _is_allocated(file: Path, offset: int, length: int) -> bool:
 
 
 def _position_and_flags(descriptor: Path) -> tuple[int, int]:
-    _, position, _, flags, *_ = (descriptor.parent.with_name("fdinfo") / descriptor.name).read_text().split()
+    fdinfo = descriptor.parent.with_name("fdinfo") / descriptor.name
+    _, position, _, flags, *_ = fdinfo.read_text().split()
     return int(position), int(flags, 8)
 
 
@@ -187,7 +249,3 @@ def _path(call: Call, position: int) -> Path:
     """Return the real path of the name that is the call's argument at `position`."""
     folder = call.arguments[position - 1] if call.name in CREATING_AT else AT_FDCWD
     return Path(os.path.realpath(named_path(call, folder, call.arguments[position])))
-
-
-def _read_number(call: Call, pointer: int) -> int:
-    return int.from_bytes(read_memory(call, pointer, 8), "little")

@@ -46,15 +46,20 @@ from faults.syscalls import seccomp
 from faults.syscalls.breakpoints import Breakpoint, FileWatcher
 from faults.syscalls.full_disk import DiskSpace
 from faults.syscalls.seccomp import Call
-from faults.syscalls.syscall_files import SyncRecorder, read_memory
+from faults.syscalls.syscall_files import FSYNC_CALLS, SyncRecorder, read_memory, read_vectors
 from faults.unpatched import time
 
-FSYNC_CALLS = ("fsync", "fdatasync", "msync")
 ADDRESSED_CALLS = ("connect", "sendto", "sendmsg", "sendmmsg")
 MAX_SOCKADDR_BYTES = 110
 """sizeof(struct sockaddr_un)."""
-MESSAGE_HEADER, MAX_MESSAGES = struct.Struct("=QI52x"), 1024
+MESSAGE_HEADER = struct.Struct("=QI52x")
 """A `struct mmsghdr`, which starts with the pointer to its address and that address's length."""
+MESSAGE_START = struct.Struct("=QI4xQQ")
+"""The start of a `struct msghdr`: the pointer and length of its address, and the pointer and number of its buffers."""
+MAX_MESSAGES = 1024
+"""The kernel sends no more in one `sendmmsg`."""
+MAX_ERROR_BYTES = 1024
+"""The limit on the child's report of a failed installation."""
 DatagramFilters = Mapping[Address, Callable[[], bool]]
 """For each UDP port of a peer, a function that returns whether to drop the next datagram."""
 
@@ -142,7 +147,7 @@ class SyscallInterceptor:
 
     def _serve(self) -> None:
         with self._bench_socket:
-            message, received, _, _ = socket.recv_fds(self._bench_socket, 1024, 1)
+            message, received, _, _ = socket.recv_fds(self._bench_socket, MAX_ERROR_BYTES, 1)
             if not received:
                 self.install_error = message.decode() or None
                 return
@@ -159,36 +164,54 @@ class SyscallInterceptor:
         poller.register(listener, select.POLLIN)
         poller.register(self._bench_socket, select.POLLIN)
         while True:
-            held_s = (point.due_s for point, _ in self._held.values())
-            due_s = min((*held_s, *(due_s for due_s, _ in self._delayed.values())), default=None)
-            ready = dict(poller.poll(None if due_s is None else max(0.0, due_s - time.monotonic()) * 1000))
-            if self._bench_socket.fileno() in ready or ready.get(listener, select.POLLIN) != select.POLLIN:
+            ready = dict(poller.poll(self._next_release_ms()))
+            is_closed = self._bench_socket.fileno() in ready
+            has_hung_up = ready.get(listener, select.POLLIN) != select.POLLIN
+            if is_closed or has_hung_up:
                 return
             call = seccomp.receive(listener) if ready else None
-            if call is not None and not self._holds(call):
-                self._handle(listener, call)
+            if call is not None:
+                point = self._breakpoint_of(call)
+                if point is not None:
+                    self._held[call.thread] = (point, call)
+                else:
+                    self._handle(listener, call)
             self._release_due(listener)
 
-    def _holds(self, call: Call) -> bool:
-        """Return whether the call has met a breakpoint. A call that a signal has restarted keeps its breakpoint."""
-        point, _ = self._held.get(call.thread) or (self._watcher and self._watcher.breakpoint_at(call), call)
-        if point:
-            self._held[call.thread] = (point, call)
-        return bool(point)
+    def _next_release_ms(self) -> float | None:
+        """Return the time until the next held or delayed call is due, or None if there is none."""
+        if not self._held and not self._delayed:
+            return None
+        deadlines_s = [point.due_s for point, _ in self._held.values()]
+        deadlines_s += [due_s for due_s, _ in self._delayed.values()]
+        return max(0.0, min(deadlines_s) - time.monotonic()) * 1000
+
+    def _breakpoint_of(self, call: Call) -> Breakpoint | None:
+        """Return the breakpoint that the call meets. A call that a signal has restarted keeps its breakpoint."""
+        if call.thread in self._held:
+            point, _ = self._held[call.thread]
+            return point
+        return self._watcher.breakpoint_at(call) if self._watcher else None
 
     def _handle(self, listener: int, call: Call) -> None:
         if self.space is not None and self.space.refuses(call):
             self.hits["full"] += 1
-            if written := self.space.write_what_fits(call):
+            written = self.space.write_what_fits(call)
+            if written:
                 seccomp.skip(listener, call, written)
             else:
                 seccomp.respond(listener, call, errno.ENOSPC)
         elif not seccomp.is_always_intercepted(call):
             seccomp.respond(listener, call)
-        elif call.name in ("sendto", "sendmsg") and self._datagram_filters and self._carries_datagram(listener, call):
-            pass
+        elif datagram := self._filtered_datagram(call):
+            drops, length = datagram
+            if drops():
+                seccomp.skip(listener, call, length)
+            else:
+                seccomp.respond(listener, call)
         elif call.name in ADDRESSED_CALLS:
-            seccomp.respond(listener, call, self._handle_addresses(listener, call))
+            error = self._handle_addresses(listener, call)
+            seccomp.respond(listener, call, error)
         elif call.name in FSYNC_CALLS:
             self._handle_fsync(listener, call)
         else:
@@ -200,23 +223,21 @@ class SyscallInterceptor:
             self._recorder.record(call)
         seccomp.respond(listener, call, errno.EPERM if call.name == "io_uring_setup" else 0)
 
-    def _carries_datagram(self, listener: int, call: Call) -> bool:
-        """Deliver or drop a datagram to one of `datagram_filters`. Return False for any other call."""
+    def _filtered_datagram(self, call: Call) -> tuple[Callable[[], bool], int] | None:
+        """Return the filter and the length of a datagram to one of `datagram_filters`, or None for any other call."""
+        if call.name not in ("sendto", "sendmsg") or not self._datagram_filters:
+            return None
         try:
             sockaddr, length = _datagram(call)
             destination = parse_sockaddr(protocol_of(call.thread, call.arguments[0]), sockaddr, call.thread)
         except (OSError, OverflowError, struct.error):
-            return False
+            return None
         if not destination or destination.protocol != "UDP":
-            return False
-        drops = next((it for address, it in self._datagram_filters.items() if destination.reaches(address)), None)
-        if drops is None:
-            return False
-        if drops():
-            seccomp.skip(listener, call, length)
-        else:
-            seccomp.respond(listener, call)
-        return True
+            return None
+        for address, drops in self._datagram_filters.items():
+            if destination.reaches(address):
+                return drops, length
+        return None
 
     def _handle_addresses(self, listener: int, call: Call) -> int:
         """Redirect or note the destinations of a call. Return the errno to fail it with, or 0."""
@@ -232,7 +253,8 @@ class SyscallInterceptor:
             # The caller may have exited before the open, and its thread ID been reused.
             if seccomp.is_pending(listener, call):
                 for pointer, length in _address_buffers(call, memory):
-                    self._route(call, memory, pointer, os.pread(memory, min(length, MAX_SOCKADDR_BYTES), pointer))
+                    sockaddr = os.pread(memory, min(length, MAX_SOCKADDR_BYTES), pointer)
+                    self._route(call, memory, pointer, sockaddr)
         except ConnectionRefusedError:
             return errno.ECONNREFUSED
         except (OSError, OverflowError):
@@ -245,26 +267,34 @@ class SyscallInterceptor:
     def _route(self, call: Call, memory: int, pointer: int, sockaddr: bytes) -> None:
         """Redirect a TCP connection to a peer to the link's proxy, and note the destination. Raises OSError."""
         protocol = protocol_of(call.thread, call.arguments[0])
-        is_tcp_connect = (call.name, protocol) == ("connect", "TCP")
-        if is_tcp_connect and (redirected := redirect_sockaddr(sockaddr, self._dial)) != sockaddr:
-            os.pwrite(memory, sockaddr := redirected, pointer)
-        if is_tcp_connect and not self.admits(int.from_bytes(sockaddr[2:4])):
-            raise ConnectionRefusedError
+        if call.name == "connect" and protocol == "TCP":
+            redirected = redirect_sockaddr(sockaddr, self._dial)
+            if redirected != sockaddr:
+                os.pwrite(memory, redirected, pointer)
+                sockaddr = redirected
+            port = int.from_bytes(sockaddr[2:4])
+            if not self.admits(port):
+                raise ConnectionRefusedError
         if destination := parse_sockaddr(protocol, sockaddr, call.thread):
             self.destinations.add(destination)
 
     # Fsync
 
     def _handle_fsync(self, listener: int, call: Call) -> None:
-        if self.fails_next and (not self._recorder or self._recorder.record_failure(call)):
+        fails = self.fails_next
+        if fails and self._recorder:
+            fails = self._recorder.record_failure(call)
+        if fails:
             # Count first: a client can see the failure, and end the fault, before this thread runs again.
             self.fails_next = False
             self.hits["failed"] += 1
-            if not seccomp.respond(listener, call, errno.EIO):  # An interrupted fsync is restarted.
+            was_delivered = seccomp.respond(listener, call, errno.EIO)
+            if not was_delivered:  # An interrupted fsync is restarted.
                 self.fails_next = True
                 self.hits["failed"] -= 1
         else:
-            self.hits["slow"] += self.extra_s > 0
+            if self.extra_s > 0:
+                self.hits["slow"] += 1
             self._delayed[call.thread] = (self._fsync_deadline_s(call), call)
 
     def _fsync_deadline_s(self, call: Call) -> float:
@@ -272,16 +302,21 @@ class SyscallInterceptor:
 
         A restarted call keeps its deadline, or frequent signals would starve it.
         """
-        until_s, previous = self._delayed.get(call.thread, (0.0, None))
-        restarted = previous is not None and (previous.name, previous.arguments) == (call.name, call.arguments)
-        return until_s if restarted else time.monotonic() + self.extra_s
+        if call.thread in self._delayed:
+            until_s, previous = self._delayed[call.thread]
+            if previous.name == call.name and previous.arguments == call.arguments:
+                return until_s
+        return time.monotonic() + self.extra_s
 
     def _release_due(self, listener: int) -> None:
         now_s = time.monotonic()
         for thread, (point, call) in list(self._held.items()):
             if point.due_s <= now_s:
                 del self._held[thread]
-                if seccomp.is_pending(listener, call) and point.stop(listener, call):
+                if not seccomp.is_pending(listener, call):
+                    continue
+                runs_now = point.stop(listener, call)
+                if runs_now:
                     self._handle(listener, call)
         for thread, (until_s, call) in list(self._delayed.items()):
             if until_s <= now_s:
@@ -292,18 +327,22 @@ class SyscallInterceptor:
 def _address_buffers(call: Call, memory: int) -> list[tuple[int, int]]:
     """Return the pointer and length of each address in one of the `ADDRESSED_CALLS`."""
     _, pointer, count, _, destination, length = call.arguments
-    if call.name in ("connect", "sendto"):
-        return [(pointer, count) if call.name == "connect" else (destination, length)]
-    size = MESSAGE_HEADER.size * (min(count, MAX_MESSAGES) if call.name == "sendmmsg" else 1)
-    return [it for it in MESSAGE_HEADER.iter_unpack(os.pread(memory, size, pointer).ljust(size, b"\0")) if all(it)]
+    if call.name == "connect":
+        return [(pointer, count)]
+    if call.name == "sendto":
+        return [(destination, length)]
+    messages = min(count, MAX_MESSAGES) if call.name == "sendmmsg" else 1
+    size = MESSAGE_HEADER.size * messages
+    headers = os.pread(memory, size, pointer).ljust(size, b"\0")
+    return [(name, name_bytes) for name, name_bytes in MESSAGE_HEADER.iter_unpack(headers) if name and name_bytes]
 
 
 def _datagram(call: Call) -> tuple[bytes, int]:
     """Return the destination's sockaddr and the number of bytes of a `sendto` or `sendmsg`. Raises OSError."""
     _, pointer, length, _, name, name_bytes = call.arguments
     if call.name == "sendmsg":
-        name, name_bytes, vectors, count = struct.unpack("=QI4xQQ", read_memory(call, pointer, 32))
-        length = sum(size for _, size in struct.iter_unpack("=QQ", read_memory(call, vectors, 16 * min(count, 1024))))
+        name, name_bytes, vectors, count = MESSAGE_START.unpack(read_memory(call, pointer, MESSAGE_START.size))
+        length = sum(size for _, size in read_vectors(call, vectors, count))
     return read_memory(call, name, min(name_bytes, MAX_SOCKADDR_BYTES)), length
 
 
@@ -320,7 +359,9 @@ def redirect_sockaddr(sockaddr: bytes, dial: Mapping[Address, Address]) -> bytes
     host = getattr(host, "ipv4_mapped", None) or host
     port = int.from_bytes(sockaddr[2:4])
     is_local = host.is_loopback or host.is_unspecified
-    proxy = dial.get(Address(str(host), port)) or (dial.get(Address(LOCALHOST, port)) if is_local else None)
+    proxy = dial.get(Address(str(host), port))
+    if proxy is None and is_local:
+        proxy = dial.get(Address(LOCALHOST, port))
     if proxy is None:
         return sockaddr
     target = ip_address(proxy.host if family == socket.AF_INET else f"::ffff:{proxy.host}")

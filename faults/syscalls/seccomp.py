@@ -65,15 +65,40 @@ ALLOCATING_CALLS: Mapping[str, tuple[int, int | None]] = {
     "openat": (257, 56),
 }
 """The further calls that a full disk can fail. Intercepting them is slow, because writes to sockets are among them."""
+
+
+class Architecture(NamedTuple):
+    """The numbers that differ between processors."""
+
+    audit_arch: int
+    """The AUDIT_ARCH value, by which a filter recognizes its calls."""
+    seccomp: int
+    """The number of this system call."""
+    tkill: int
+    """The number of this system call."""
+    names: Mapping[int, str]
+    """The intercepted calls by number."""
+
+
 _NUMBERS = {**CALLS, **ALLOCATING_CALLS}
-ARCHITECTURES: Mapping[str, tuple[int, int, Mapping[int, str]]] = {
-    "x86_64": (0xC000003E, 317, {number: name for name, (number, _) in _NUMBERS.items()}),
-    "aarch64": (0xC00000B7, 277, {number: name for name, (_, number) in _NUMBERS.items() if number is not None}),
+_X86_64_NAMES = {number: name for name, (number, _) in _NUMBERS.items()}
+_AARCH64_NAMES = {number: name for name, (_, number) in _NUMBERS.items() if number is not None}
+ARCHITECTURES: Mapping[str, Architecture] = {
+    "x86_64": Architecture(audit_arch=0xC000003E, seccomp=317, tkill=200, names=_X86_64_NAMES),
+    "aarch64": Architecture(audit_arch=0xC00000B7, seccomp=277, tkill=130, names=_AARCH64_NAMES),
 }
-"""Per architecture: its AUDIT_ARCH value, the number of `seccomp`, and the intercepted calls by number."""
-O_DSYNC, MS_SYNC, RWF_DSYNC, RWF_SYNC = 0o10000, 4, 2, 4
+
+# Flags and commands that make data durable
+O_DSYNC = 0o10000
 """O_SYNC includes O_DSYNC."""
-SYNC_FILE_RANGE_WAITS, FICLONE, FICLONERANGE = 1 | 4, 0x40049409, 0x4020940D
+MS_SYNC = 4
+RWF_DSYNC = 2
+RWF_SYNC = 4
+SYNC_FILE_RANGE_WAITS = 1 | 4
+"""SYNC_FILE_RANGE_WAIT_BEFORE and SYNC_FILE_RANGE_WAIT_AFTER."""
+FICLONE = 0x40049409
+FICLONERANGE = 0x4020940D
+
 FLAG_CONDITIONS: Mapping[str, tuple[int, int]] = {
     "open": (1, O_DSYNC | os.O_DIRECT | os.O_CREAT | os.O_TRUNC),
     "openat": (2, O_DSYNC | os.O_DIRECT | os.O_CREAT | os.O_TRUNC),
@@ -93,19 +118,43 @@ WAIT_KILLABLE = 1 << 5
 """With this flag (Linux 5.19), only SIGKILL interrupts a call that the bench has received."""
 RESTART = 513
 """ERESTARTNOINTR. A call that fails with it while a signal is pending is repeated after that signal."""
-TKILL = {"x86_64": 200, "aarch64": 130}
-LOAD, JUMP_IF_EQUAL, JUMP_IF_ANY, RETURN = 0x20, 0x15, 0x45, 0x06
-"""BPF opcodes."""
-NUMBER_OFFSET, ARCH_OFFSET, ARGUMENTS_OFFSET = 0, 4, 16
-"""Offsets in `struct seccomp_data`."""
-ALLOW, NOTIFY = 0x7FFF0000, 0x7FC00000
-INSTRUCTION = struct.Struct("=HBBI")
 
-RECEIVE, SEND, IS_VALID = 0xC0502100, 0xC0182101, 0x40082102
-SET_FLAGS, WAKE_SYNC = 0x40082104, 1
+# BPF opcodes
+LOAD = 0x20
+JUMP_IF_EQUAL = 0x15
+JUMP_IF_ANY = 0x45
+RETURN = 0x06
+
+# Offsets in `struct seccomp_data`
+NUMBER_OFFSET = 0
+ARCH_OFFSET = 4
+ARGUMENTS_OFFSET = 16
+ARGUMENT_BYTES = 8
+
+# Results of a filter
+ALLOW = 0x7FFF0000
+NOTIFY = 0x7FC00000
+
+Instruction = tuple[int, int, int, int]
+"""An opcode, the number of instructions to skip if its test holds, the number if it fails, and an operand."""
+INSTRUCTION = struct.Struct("=HBBI")
+RETURN_ALLOW: Instruction = (RETURN, 0, 0, ALLOW)
+RETURN_NOTIFY: Instruction = (RETURN, 0, 0, NOTIFY)
+
+# The ioctls of a listener; see seccomp_unotify(2)
+RECEIVE = 0xC0502100
+SEND = 0xC0182101
+IS_VALID = 0x40082102
+SET_FLAGS = 0x40082104
+
+WAKE_SYNC = 1
+"""The flag of `SET_FLAGS` for wakeups on the same CPU."""
 NOTIFICATION = struct.Struct("=QII iIQ 6Q")
+"""A call's ID, thread and flags, its number, architecture and instruction pointer, and its arguments."""
 RESPONSE = struct.Struct("=QqiI")
+"""A call's ID, its result, its negated errno, and flags."""
 FLAG_CONTINUE = 1
+"""The flag of a response that lets the call run."""
 
 
 class Call(NamedTuple):
@@ -123,35 +172,50 @@ class _Program(ctypes.Structure):
 
 def build_filter(*, allocations: bool = False, datagrams: bool = False) -> bytes:
     """Return the BPF filter. It allows all calls made for another architecture."""
-    audit_arch, _, names = ARCHITECTURES[platform.machine()]
-    steps = [(LOAD, 0, 0, NUMBER_OFFSET)]
-    for number, name in names.items():
-        decision = [(RETURN, 0, 0, NOTIFY)]
-        if name not in CALLS and not allocations:
-            continue
-        if name in FLAG_CONDITIONS and not (allocations and name in ALLOCATING_CALLS):
-            argument, flags = FLAG_CONDITIONS[name]
-            flag_test = [(LOAD, 0, 0, ARGUMENTS_OFFSET + 8 * argument), (JUMP_IF_ANY, 0, 1, flags)]
-            decision = [*flag_test, *decision, (RETURN, 0, 0, ALLOW)]
-        if name == "sendmsg":
-            # A filter cannot read the address. MSG_NOSIGNAL marks the writes to streams, which must stay fast.
-            exempt = socket.MSG_EOR if datagrams else socket.MSG_NOSIGNAL
-            stream_test = [(LOAD, 0, 0, ARGUMENTS_OFFSET + 16), (JUMP_IF_ANY, 1, 0, exempt)]
-            decision = [*stream_test, *decision, (RETURN, 0, 0, ALLOW)]
-        if name in COMMAND_CONDITIONS:
-            tests = [
-                step for command in COMMAND_CONDITIONS[name] for step in [(JUMP_IF_EQUAL, 0, 1, command), *decision]
-            ]
-            decision = [(LOAD, 0, 0, ARGUMENTS_OFFSET + 8), *tests, (RETURN, 0, 0, ALLOW)]
-        steps += [(JUMP_IF_EQUAL, 0, len(decision), number), *decision]
-    steps = [(LOAD, 0, 0, ARCH_OFFSET), (JUMP_IF_EQUAL, 0, len(steps), audit_arch), *steps]
-    return b"".join(INSTRUCTION.pack(*step) for step in [*steps, (RETURN, 0, 0, ALLOW)])
+    architecture = _architecture()
+    by_call = [(LOAD, 0, 0, NUMBER_OFFSET)]
+    for number, name in architecture.names.items():
+        if name in CALLS or allocations:
+            decision = _decision(name, allocations=allocations, datagrams=datagrams)
+            by_call += [(JUMP_IF_EQUAL, 0, len(decision), number), *decision]
+    architecture_test = [(LOAD, 0, 0, ARCH_OFFSET), (JUMP_IF_EQUAL, 0, len(by_call), architecture.audit_arch)]
+    program = [*architecture_test, *by_call, RETURN_ALLOW]
+    return b"".join(INSTRUCTION.pack(*instruction) for instruction in program)
+
+
+def _decision(name: str, *, allocations: bool, datagrams: bool) -> list[Instruction]:
+    """Return the instructions that decide by its arguments whether to intercept this call."""
+    if allocations and name in ALLOCATING_CALLS:
+        return [RETURN_NOTIFY]
+    if name in FLAG_CONDITIONS:
+        argument, flags = FLAG_CONDITIONS[name]
+        return [_load_argument(argument), (JUMP_IF_ANY, 0, 1, flags), RETURN_NOTIFY, RETURN_ALLOW]
+    if name == "sendmsg":
+        # A filter cannot read the address. MSG_NOSIGNAL marks the writes to streams, which must stay fast.
+        exempt = socket.MSG_EOR if datagrams else socket.MSG_NOSIGNAL
+        return [_load_argument(2), (JUMP_IF_ANY, 1, 0, exempt), RETURN_NOTIFY, RETURN_ALLOW]
+    if name in COMMAND_CONDITIONS:
+        decision = [_load_argument(1)]
+        for command in COMMAND_CONDITIONS[name]:
+            decision += [(JUMP_IF_EQUAL, 0, 1, command), RETURN_NOTIFY]
+        return [*decision, RETURN_ALLOW]
+    return [RETURN_NOTIFY]
+
+
+def _load_argument(index: int) -> Instruction:
+    return (LOAD, 0, 0, ARGUMENTS_OFFSET + ARGUMENT_BYTES * index)
+
+
+def _architecture() -> Architecture:
+    return ARCHITECTURES[platform.machine()]
 
 
 def is_always_intercepted(call: Call) -> bool:
     """Return whether a filter without `ALLOCATING_CALLS` would also have stopped this call."""
-    argument, flags = FLAG_CONDITIONS.get(call.name, (0, 0))
-    return call.name in CALLS and (not flags or bool(call.arguments[argument] & flags))
+    if call.name in FLAG_CONDITIONS:
+        argument, flags = FLAG_CONDITIONS[call.name]
+        return bool(call.arguments[argument] & flags)
+    return call.name in CALLS
 
 
 def install(*, allocations: bool = False, datagrams: bool = False) -> int:
@@ -164,9 +228,10 @@ def install(*, allocations: bool = False, datagrams: bool = False) -> int:
         raise OSError(ctypes.get_errno(), "prctl(PR_SET_NO_NEW_PRIVS) failed")
     code = build_filter(allocations=allocations, datagrams=datagrams)
     program = _Program(len(code) // INSTRUCTION.size, code)
-    _, seccomp, _ = ARCHITECTURES[platform.machine()]
-    flags = NEW_LISTENER | WAIT_KILLABLE * can_stop_after_call()
-    listener = int(libc.syscall(seccomp, SECCOMP_SET_MODE_FILTER, flags, ctypes.byref(program)))
+    flags = NEW_LISTENER
+    if can_stop_after_call():
+        flags |= WAIT_KILLABLE
+    listener = int(libc.syscall(_architecture().seccomp, SECCOMP_SET_MODE_FILTER, flags, ctypes.byref(program)))
     if listener < 0:
         raise OSError(ctypes.get_errno(), f"seccomp failed: {os.strerror(ctypes.get_errno())}")
     return listener
@@ -174,15 +239,15 @@ def install(*, allocations: bool = False, datagrams: bool = False) -> int:
 
 def can_stop_after_call() -> bool:
     """Return whether the kernel has `WAIT_KILLABLE`. Without it, a signal makes the caller give up its call."""
-    _, seccomp, _ = ARCHITECTURES[platform.machine()]
-    ctypes.CDLL(None, use_errno=True).syscall(seccomp, SECCOMP_SET_MODE_FILTER, NEW_LISTENER | WAIT_KILLABLE, None)
+    libc = ctypes.CDLL(None, use_errno=True)
+    libc.syscall(_architecture().seccomp, SECCOMP_SET_MODE_FILTER, NEW_LISTENER | WAIT_KILLABLE, None)
     return ctypes.get_errno() == errno.EFAULT  # The kernel checks the flags before it reads the filter.
 
 
 def stop_thread(thread: int) -> None:
     """Send SIGSTOP to one thread, if it exists. Its whole process stops when that thread leaves the kernel."""
-    if number := TKILL.get(platform.machine()):
-        ctypes.CDLL(None).syscall(number, thread, signal.SIGSTOP)
+    if architecture := ARCHITECTURES.get(platform.machine()):
+        ctypes.CDLL(None).syscall(architecture.tkill, thread, signal.SIGSTOP)
 
 
 def enable_sync_wakeups(listener: int) -> None:
@@ -199,7 +264,7 @@ def receive(listener: int) -> Call | None:
     except FileNotFoundError:
         return None
     call_id, thread, _, number, _, _, *arguments = NOTIFICATION.unpack(notification)
-    return Call(call_id, thread, ARCHITECTURES[platform.machine()][2][number], tuple(arguments))
+    return Call(call_id, thread, _architecture().names[number], tuple(arguments))
 
 
 def is_pending(listener: int, call: Call) -> bool:

@@ -10,14 +10,26 @@ from pathlib import Path
 from typing import NamedTuple
 
 from faults.disk.power_loss import SyncTracker
-from faults.disk.tracked_file import WHOLE_FILE
+from faults.disk.tracked_file import WHOLE_FILE, round_up
 from faults.syscalls.seccomp import O_DSYNC, RWF_DSYNC, RWF_SYNC, Call
 
-AT_FDCWD = -100 & 0xFFFFFFFF
+INT_MASK = 0xFFFFFFFF
+"""A descriptor is a C int, so the upper half of its argument is undefined."""
+AT_FDCWD = -100 & INT_MASK
+"""The descriptor that stands for the working folder."""
 PATH_MAX = 4096
+POINTER = struct.Struct("=Q")
+IOVEC = struct.Struct("=QQ")
+"""A buffer's pointer and length."""
+IOV_MAX = 1024
+"""The kernel rejects a call with more buffers."""
 IOCB = struct.Struct("=12xIH2xI")
 """The flags, operation and descriptor in a request of Linux AIO."""
 IOCB_SYNCS = (2, 3)
+"""The operations IOCB_CMD_FSYNC and IOCB_CMD_FDSYNC."""
+MAX_IOCBS = 1 << 16
+"""The kernel's default limit on requests (fs.aio-max-nr)."""
+FSYNC_CALLS = ("fsync", "fdatasync", "msync")
 BYPASSES = {"pwritev2": "RWF_DSYNC", "sync_file_range": "sync_file_range", "fcntl": "O_DIRECT", "ioctl": "a reflink"}
 """The calls on a descriptor after which data can be on the disk without a sync, each with its name for the user."""
 BY_NAME: Mapping[str, str] = {
@@ -30,18 +42,22 @@ BY_NAME: Mapping[str, str] = {
 }
 """The kind of each system call that takes paths."""
 BY_DESCRIPTOR: Mapping[str, str] = {
-    **dict.fromkeys(("fsync", "fdatasync", "msync"), "sync"),
+    **dict.fromkeys(FSYNC_CALLS, "sync"),
     "ftruncate": "truncate",
     "fallocate": "allocate",
 }
-RENAME_EXCHANGE, MAX_FILE_BYTES = 2, 1 << 44
+"""The kind of each system call that takes an open file."""
+RENAME_EXCHANGE = 2
+"""The flag by which `renameat2` swaps two names."""
+MAX_FILE_BYTES = 1 << 44
+"""ext4's limit of 16 TiB."""
 PARTLY_FOLLOWED = {
     "msync": ("mmap", "a full disk does not fail such writes, and they have no crash points"),
     "io_submit": ("asynchronous I/O", "such writes and syncs are never delayed or failed"),
     "io_uring_setup": ("io_uring", "the bench refuses it, so only the program's fallback runs"),
     **{name: (f"the call {name}", "it is never delayed or failed") for name in ("sync", "syncfs")},
 }
-"""The calls that show an entry of `SyncTracker.not_followed`."""
+"""The calls that add an entry to `SyncTracker.not_followed`, each with that entry's key and value."""
 
 
 class _Opening(NamedTuple):
@@ -53,7 +69,7 @@ class _Opening(NamedTuple):
 
 
 class SyncRecorder:
-    """Reports the calls of one incarnation to a tracker, each before it runs."""
+    """The reporter of one incarnation's calls to a tracker. It reports each call before it runs."""
 
     def __init__(self, tracker: SyncTracker) -> None:
         self._tracker = tracker
@@ -65,16 +81,18 @@ class SyncRecorder:
         """Record the exit of the incarnation."""
         self._resolve_opens()
         while self._opening:
-            os.close(self._opening.popitem()[1].folder)
+            _, opening = self._opening.popitem()
+            os.close(opening.folder)
         self._tracker.record_exit()
 
     def record(self, call: Call) -> None:
         """Record a call that is about to run."""
         self._resolve_opens()  # Before a rename, or this thread's next open.
-        if gap := PARTLY_FOLLOWED.get(call.name):
-            self._tracker.not_followed.update([gap])
+        if call.name in PARTLY_FOLLOWED:
+            interface, consequence = PARTLY_FOLLOWED[call.name]
+            self._tracker.not_followed[interface] = consequence
         with self._following():
-            if call.name in ("fsync", "fdatasync", "msync"):
+            if call.name in FSYNC_CALLS:
                 for path, span in synced_files(call):
                     self._sync(path, call, span)
             elif call.name in ("sync", "syncfs"):
@@ -93,7 +111,8 @@ class SyncRecorder:
         """Record a sync that is about to fail. Return False if it must succeed, and the next one fail instead."""
         self._resolve_opens()
         with self._following():
-            return all([self._tracker.record_failed_sync(*file) for file in synced_files(call)])  # noqa: C419
+            can_fail = [self._tracker.record_failed_sync(path, span) for path, span in synced_files(call)]
+            return all(can_fail)
         return True
 
     def _sync(self, path: Path, call: Call, span: range = WHOLE_FILE) -> None:
@@ -105,7 +124,8 @@ class SyncRecorder:
 
     def _record_aio(self, call: Call) -> None:
         _, count, pointers, *_ = call.arguments
-        for (pointer,) in struct.iter_unpack("=Q", read_memory(call, pointers, 8 * min(count, 1 << 16))):
+        packed = read_memory(call, pointers, POINTER.size * min(count, MAX_IOCBS))
+        for (pointer,) in POINTER.iter_unpack(packed):
             flags, operation, descriptor = IOCB.unpack(read_memory(call, pointer, IOCB.size))
             if operation in IOCB_SYNCS:
                 self._sync(descriptor_path(call, descriptor), call)
@@ -113,38 +133,54 @@ class SyncRecorder:
                 self._tracker.record_bypass(descriptor_path(call, descriptor), "RWF_DSYNC", is_durable=True)
 
     def _record_change(self, call: Call) -> None:
-        (kind, paths), (first, second, third, fourth, fifth, _) = kind_and_paths(call), call.arguments
-        if paths and kind in ("truncate", "allocate"):
-            path = descriptor_path(call, first) if call.name in BY_DESCRIPTOR else paths[0]
-            size = {"truncate": second, "ftruncate": second, "fallocate": third + fourth}.get(call.name, 0)
-            kind = "reserve" if call.name == "fallocate" and second else kind
-            may_write = path.lstat().st_mode & stat.S_IWUSR if call.name in BY_DESCRIPTOR else os.access(path, os.W_OK)
-            if may_write and 0 <= size < MAX_FILE_BYTES:  # Otherwise the call fails.
-                self._tracker.record_size(kind, path, size, descriptor_path(call, 0).parent)
-        elif paths:
-            self._tracker.record_name(
-                "exchange" if call.name == "renameat2" and fifth & RENAME_EXCHANGE else kind, paths
-            )
+        kind, paths = kind_and_paths(call)
+        if not paths:
+            return
+        if kind in ("truncate", "allocate"):
+            self._record_size(call, kind, paths[0])
+        elif call.name == "renameat2" and call.arguments[4] & RENAME_EXCHANGE:
+            self._tracker.record_name("exchange", paths)
+        else:
+            self._tracker.record_name(kind, paths)
+
+    def _record_size(self, call: Call, kind: str, path: Path) -> None:
+        if call.name == "fallocate":
+            _, mode, offset, length, *_ = call.arguments
+            size = offset + length
+            if mode:
+                kind = "reserve"
+        elif call.name in ("truncate", "ftruncate"):
+            size = call.arguments[1]
+        else:  # An open with O_TRUNC
+            size = 0
+        if call.name in BY_DESCRIPTOR:
+            path = descriptor_path(call, call.arguments[0])
+            may_write = bool(path.lstat().st_mode & stat.S_IWUSR)
+        else:
+            may_write = os.access(path, os.W_OK)
+        if may_write and 0 <= size < MAX_FILE_BYTES:  # Otherwise the call fails.
+            self._tracker.record_size(kind, path, size, _descriptors_folder(call))
 
     def _record_open(self, call: Call) -> None:
-        folder, pointer, flags, *_ = call.arguments if call.name != "open" else (AT_FDCWD, *call.arguments)
-        if call.name == "openat2":
-            flags = int.from_bytes(read_memory(call, flags, 8), "little")
+        flags = open_flags(call)
         if not flags & (O_DSYNC | os.O_DIRECT) or not flags & (os.O_WRONLY | os.O_RDWR):
             return
         if flags & os.O_TMPFILE == os.O_TMPFILE:
             raise OSError("an O_TMPFILE file has no name")
         if call.thread in self._opening:  # The previous file was deleted or never created.
             os.close(self._opening.pop(call.thread).folder)
+        folder, pointer, *_ = (AT_FDCWD, *call.arguments) if call.name == "open" else call.arguments
         path = named_path(call, folder, pointer)
-        self._opening[call.thread] = _Opening(os.open(path.parent, os.O_PATH), path.name, bool(flags & O_DSYNC))
+        parent = os.open(path.parent, os.O_PATH)
+        self._opening[call.thread] = _Opening(parent, path.name, is_durable=bool(flags & O_DSYNC))
         self._resolve_opens()
 
     def _resolve_opens(self) -> None:
         """Record the files that have come to exist since their open."""
         for thread, (folder, name, is_durable) in list(self._opening.items()):
             with self._following():
-                path, interface = Path(f"/proc/self/fd/{folder}/{name}"), "O_SYNC" if is_durable else "O_DIRECT"
+                path = Path(f"/proc/self/fd/{folder}/{name}")
+                interface = "O_SYNC" if is_durable else "O_DIRECT"
                 self._tracker.record_bypass(path, interface, is_durable=is_durable)
                 os.close(self._opening.pop(thread).folder)
 
@@ -161,35 +197,63 @@ class SyncRecorder:
 
 def kind_and_paths(call: Call) -> tuple[str, list[Path]]:
     """Return the kind of the call and the real paths of its files, or no paths if it changes nothing."""
+    if call.name == "msync":
+        files = synced_files(call)
+        if not files:
+            return "sync", []
+        first_path, _ = files[0]
+        return "sync", [first_path.resolve()]
     if call.name in BY_DESCRIPTOR:
-        files = (
-            [path for path, _ in synced_files(call)]
-            if call.name == "msync"
-            else [descriptor_path(call, call.arguments[0])]
-        )
-        return BY_DESCRIPTOR[call.name], [file.resolve() for file in files[:1]]
-    if (kind := BY_NAME.get(call.name)) is None:
-        return "", []
+        return BY_DESCRIPTOR[call.name], [descriptor_path(call, call.arguments[0]).resolve()]
+    if call.name in BY_NAME:
+        return _kind_and_named_paths(call)
+    return "", []
+
+
+def _kind_and_named_paths(call: Call) -> tuple[str, list[Path]]:
+    """Return `kind_and_paths` for one of the calls in `BY_NAME`."""
+    kind = BY_NAME[call.name]
+    is_symlink = call.name.startswith("symlink")
     has_folders = call.name.endswith(("at", "at2")) and call.name != "creat"
-    first, second, third, fourth, *_ = call.arguments[call.name.startswith("symlink") :]
+    # The first argument of a symlink is its content.
+    first, second, third, fourth, *_ = call.arguments[1:] if is_symlink else call.arguments
     names = [(first, second), (third, fourth)] if has_folders else [(AT_FDCWD, first), (AT_FDCWD, second)]
-    given = (named_path(call, *name) for name in names[: 2 if kind in ("rename", "link") else 1])
+    count = 2 if kind in ("rename", "link") else 1
+    given = (named_path(call, folder, pointer) for folder, pointer in names[:count])
     paths = [Path(os.path.realpath(path.parent), path.name) for path in given]  # The file itself may be a link.
     exists = os.path.lexists(paths[0])
-    if kind != "create":
-        return kind, paths if exists != (kind == "mkdir") else []
-    if call.name.startswith("symlink"):
-        return kind, [] if exists else paths
-    flags = os.O_CREAT | os.O_TRUNC if call.name == "creat" else third if has_folders else second
-    flags = int.from_bytes(read_memory(call, flags, 8), "little") if call.name == "openat2" else flags
-    if exists:
-        return "truncate", paths if flags & (os.O_TRUNC | os.O_EXCL) == os.O_TRUNC else []
-    return kind, paths if flags & os.O_CREAT else []
+    if kind == "mkdir" or is_symlink:
+        changes = not exists
+    elif kind != "create":
+        changes = exists
+    else:
+        flags = open_flags(call)
+        if exists:
+            kind = "truncate"
+            changes = flags & (os.O_TRUNC | os.O_EXCL) == os.O_TRUNC
+        else:
+            changes = bool(flags & os.O_CREAT)
+    return kind, paths if changes else []
+
+
+def open_flags(call: Call) -> int:
+    """Return the flags of `creat`, `open`, `openat` or `openat2`. Raises OSError."""
+    if call.name == "creat":
+        return os.O_CREAT | os.O_TRUNC
+    if call.name == "open":
+        return call.arguments[1]
+    if call.name == "openat":
+        return call.arguments[2]
+    return read_number(call, call.arguments[2])
 
 
 def descriptor_path(call: Call, descriptor: int) -> Path:
     """Return a path that leads to the caller's open file."""
-    return Path(f"/proc/{call.thread}/fd/{descriptor & 0xFFFFFFFF}")
+    return Path(f"/proc/{call.thread}/fd/{descriptor & INT_MASK}")
+
+
+def _descriptors_folder(call: Call) -> Path:
+    return Path(f"/proc/{call.thread}/fd")
 
 
 def named_path(call: Call, folder: int, pointer: int) -> Path:
@@ -197,8 +261,13 @@ def named_path(call: Call, folder: int, pointer: int) -> Path:
     name = os.fsdecode(read_memory(call, pointer, PATH_MAX).partition(b"\0")[0])
     if name.startswith("/proc/self/"):
         return Path(name.replace("self", str(call.thread), 1))
-    folder &= 0xFFFFFFFF
-    start = "root" if name.startswith("/") else "cwd" if folder == AT_FDCWD else f"fd/{folder}"
+    folder &= INT_MASK
+    if name.startswith("/"):
+        start = "root"
+    elif folder == AT_FDCWD:
+        start = "cwd"
+    else:
+        start = f"fd/{folder}"
     return Path(f"/proc/{call.thread}/{start}/{name}")
 
 
@@ -207,28 +276,43 @@ def synced_files(call: Call) -> list[tuple[Path, range]]:
     if call.name != "msync":
         return [(descriptor_path(call, call.arguments[0]), WHOLE_FILE)]
     begin, length, *_ = call.arguments
-    files, end = [], begin + length + -length % mmap.PAGESIZE
     if begin % mmap.PAGESIZE:  # The kernel rejects the call.
         return []
+    end = begin + round_up(length, mmap.PAGESIZE)
+    files = []
     for line in os.fsdecode(Path(f"/proc/{call.thread}/maps").read_bytes()).splitlines():
         addresses, access, offset, _, inode, *name = line.split(maxsplit=5)
         first, last = (int(address, 16) for address in addresses.split("-"))
-        if max(first, begin) < min(last, end) and name and "s" in access:
-            path, shift = _mapped_file(call, name[0], int(inode)), int(offset, 16) - first
-            span = range(max(first, begin) + shift, min(last, end) + shift)
-            files.append(
-                (path, WHOLE_FILE if 0 in span and path.exists() and path.stat().st_size <= span.stop else span)
-            )
+        start = max(first, begin)
+        stop = min(last, end)
+        if start < stop and name and "s" in access:
+            path = _mapped_file(call, name[0], int(inode))
+            shift = int(offset, 16) - first
+            span = range(start + shift, stop + shift)
+            covers_file = 0 in span and path.exists() and path.stat().st_size <= span.stop
+            files.append((path, WHOLE_FILE if covers_file else span))
     return files
 
 
 def _mapped_file(call: Call, name: str, inode: int) -> Path:
     """Return a path to a mapped file. A removed one can only be reached if the caller has kept it open."""
-    for descriptor in descriptor_path(call, 0).parent.iterdir() if name.endswith(" (deleted)") else ():
-        with contextlib.suppress(FileNotFoundError):
-            if descriptor.stat().st_ino == inode:
-                return descriptor
+    if name.endswith(" (deleted)"):
+        for descriptor in _descriptors_folder(call).iterdir():
+            with contextlib.suppress(FileNotFoundError):
+                if descriptor.stat().st_ino == inode:
+                    return descriptor
     return Path(f"/proc/{call.thread}/root{name}")
+
+
+def read_number(call: Call, pointer: int) -> int:
+    """Return the 64-bit number at `pointer` in the caller's memory. Raises OSError."""
+    return int.from_bytes(read_memory(call, pointer, 8), "little")
+
+
+def read_vectors(call: Call, pointer: int, count: int) -> list[tuple[int, int]]:
+    """Return the pointer and the length of each buffer in the caller's array of `struct iovec`. Raises OSError."""
+    packed = read_memory(call, pointer, IOVEC.size * min(count, IOV_MAX))
+    return list(IOVEC.iter_unpack(packed))
 
 
 def read_memory(call: Call, pointer: int, length: int) -> bytes:
