@@ -27,9 +27,9 @@ Adding a fault
    `FAULT_KINDS` in `bench.core.expected`.
 4. If no mechanism has its effect yet, add a field to `faults.nodes.NodeState` or `faults.links.LinkState`, including
    its `__add__`, or add a method in `mechanisms`. Implement that in `bench.live`, `bench.simulated` or both.
-5. Extend the unit tests that now fail. Add an instance to `EXAMPLES` in test_faults.py, and list the class in
-   test_schedule.py unless random schedules generate it. A fault of nodes also needs a test in test_controls.py, which
-   shows that it has its effect.
+5. Extend the tests in tests/unit that now fail. Add an instance to `EXAMPLES` in faults/kinds/test_kinds.py, and list
+   the class in bench/core/test_schedule.py unless random schedules generate it. A fault of nodes also needs a test that
+   shows its effect; see bench/simulated/test_controls.py.
 """
 
 from typing import get_args
