@@ -14,6 +14,7 @@ from faults.kinds import Cut, PowerLoss, Strand, Target
 from faults.links import CLIENT, Link, Mode
 
 MAX_BACKOFF_S = 120.0
+"""TCP's longest pause between retransmissions."""
 ABANDON_S = 70.0
 """The time within which a node must give up a connection that stays silent. Timeouts of 60 s are common."""
 
@@ -52,9 +53,9 @@ def _is_cut(period: Period, mode: Mode) -> bool:
 
 
 def _retransmissions(periods: Sequence[Period], round_ends_s: Sequence[float]) -> Iterator[Period]:
-    """Yield each fault's backoff. Faults add up if no retransmission need fall into the gap between them.
+    """Yield each fault's backoff. A fault that begins during the backoff of an earlier one extends that silence.
 
-    They do not add up across rounds, because a round ends only when every node is back.
+    Faults do not add up across rounds, because a round ends only when every node is back.
     """
     silences: dict[Target, Period] = {}
     for period in _with_dropped_packets(periods):
@@ -75,6 +76,7 @@ def _backoff(silence: Period) -> Period:
 
 
 def _lasting_strands(periods: Sequence[Period]) -> Iterator[Period]:
+    """Yield the time after the heal of a permanent strand, until its connections are reset or must be abandoned."""
     for period, effective in zip(periods, with_lasting_strands(periods), strict=True):
         until_s = min(effective.until_s, period.since_s + ABANDON_S)
         if period.until_s < until_s:

@@ -64,9 +64,15 @@ CAPABILITIES = {
 """`Cluster.why_unsupported` tests for one."""
 
 STOPS = ("crash", "shutdown")
+"""The capabilities of stopping a node."""
 NEEDS_INTERCEPTOR = (
-    *("slow_disk", "full_disk", "failed_fsync", "crash_during_fsync", "power_loss"),
-    *("file_calls", "after_file_calls"),
+    "slow_disk",
+    "full_disk",
+    "failed_fsync",
+    "crash_during_fsync",
+    "power_loss",
+    "file_calls",
+    "after_file_calls",
 )
 """Capabilities for which a live node needs the syscall interceptor (`faults.syscalls.interceptor`)."""
 

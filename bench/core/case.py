@@ -1,6 +1,6 @@
 """Cases: all the inputs of a run, in one editable JSON file.
 
-A case is one cluster's life: a `Plan`, a workload, and either rounds (`bench.rounds`), a fault schedule
+A case runs on one cluster. It has a `Plan`, a workload, and either rounds (`bench.rounds`), a fault schedule
 (`bench.cluster.nemesis`) or the steps of a run by hand (`bench.by_hand`). A simulated run is reproducible to the byte;
 a live run only as far as the machine allows.
 """
@@ -23,6 +23,7 @@ from faults.kinds.base import Name
 from faults.links import Mode
 
 VERSION = 1
+"""The version of the JSON format."""
 
 VALID_VALUES = {
     "fault": [kind.__name__ for kind in get_args(AnyAction)],
@@ -31,6 +32,7 @@ VALID_VALUES = {
     "mode": list(Mode),
     "damage": list(Damage),
 }
+"""The values that an error message lists, by the name of the field."""
 
 Seconds = Annotated[float, msgspec.Meta(gt=0, le=86_400)]
 Patience = Annotated[float, msgspec.Meta(ge=0.01, le=100)]
@@ -45,7 +47,11 @@ class Timings(NamedTuple):
     leader_lease_timeout_s: float
 
     def __str__(self) -> str:
-        return "/".join(f"{seconds:g}s" if seconds >= 1 else f"{seconds * 1000:g}ms" for seconds in self)
+        return "/".join(map(_duration, self))
+
+
+def _duration(seconds: float) -> str:
+    return f"{seconds:g}s" if seconds >= 1 else f"{seconds * 1000:g}ms"
 
 
 PROFILES = {
@@ -58,13 +64,28 @@ PROFILES = {
 
 
 class Settings(msgspec.Struct, omit_defaults=True, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Node and client configuration. Raises UserError for timeouts that rule out a stable leader."""
+    """The configuration of a cluster's nodes, clients and deadlines. Immutable; all arguments are keywords.
+
+    A name that ends in ``_s`` is in seconds. The fields up to `trailing_logs` configure the bundled node. They reach a
+    third-party system only where its description uses them, as in ``{settings.snapshot_threshold}``.
+
+    Raises UserError for a value of the wrong type or range, and for timeouts that rule out a stable leader. They must
+    satisfy ``election_timeout_s >= heartbeat_timeout_s >= leader_lease_timeout_s > heartbeat_timeout_s / 10``.
+    A scenario or a pytest test must leave these three at their defaults, because its profile sets them.
+
+    Example::
+
+        Settings(client_timeout_s=2, snapshot_threshold=100, trailing_logs=20)
+    """
 
     heartbeat_timeout_s: Seconds = 1.0
     """A follower suspects its leader after this long without contact."""
     election_timeout_s: Seconds = 1.0
+    """An election times out after a random time between this and twice this. The liveness deadline grows with it."""
     leader_lease_timeout_s: Seconds = 0.5
+    """A leader's lease lasts this long from the last request that a majority acknowledged."""
     commit_timeout_s: Seconds = 0.05
+    """A leader sends a new commit index within this time, even if it has nothing else to send."""
 
     # Batching and flow control
     entries_per_message: Count = 64
@@ -80,12 +101,14 @@ class Settings(msgspec.Struct, omit_defaults=True, frozen=True, kw_only=True, fo
     """Queue length per link above which messages are dropped."""
 
     snapshot_interval_s: Seconds = 120.0
+    """A node takes a snapshot after this time, even if it has fewer new entries than `snapshot_threshold`."""
     snapshot_threshold: Count = 8192
     """A snapshot is taken after this many entries."""
     trailing_logs: Annotated[int, msgspec.Meta(ge=0, le=2**31)] = 10240
     """Number of log entries kept behind a snapshot."""
 
     client_timeout_s: Seconds = 8.0
+    """A request without a response ends as UNKNOWN after this time. `patience` does not extend it."""
     patience: Patience = 1.0
     """The factor on every deadline for the cluster: to start, elect a leader, converge and serve again."""
     escalates: bool = True
@@ -111,15 +134,22 @@ class Settings(msgspec.Struct, omit_defaults=True, frozen=True, kw_only=True, fo
 
     @property
     def timings(self) -> Timings:
+        """The three timeouts that a profile sets."""
         return Timings(self.heartbeat_timeout_s, self.election_timeout_s, self.leader_lease_timeout_s)
 
     def with_patience(self, patience: float | None) -> Settings:
+        """Return a copy with this `patience`. None keeps the current one."""
         return msgspec.structs.replace(self, patience=patience or self.patience)
 
     def with_disk(self, disk: DiskModel | None) -> Settings:
+        """Return a copy with this `disk` model. None keeps the current one."""
         return msgspec.structs.replace(self, disk=disk or self.disk)
 
     def with_profile(self, name: str) -> Settings:
+        """Return a copy with the `timings` of a profile: "default", "low-latency", "high-latency" or "tight".
+
+        Raises KeyError for another `name`.
+        """
         return msgspec.structs.replace(self, **PROFILES[name]._asdict())
 
 
@@ -211,13 +241,14 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     left_out: tuple[str, ...] = ()
     """The kinds of faults that no round may inject."""
     repeat: Annotated[int, msgspec.Meta(ge=1, le=1000)] = 1
-    """The most times that the rounds are played. The first violation ends that."""
+    """The number of times that the rounds are played, unless a violation ends the run earlier."""
     version: int = VERSION
 
     def __post_init__(self) -> None:
         if self.version != VERSION:
             raise UserError(f"unsupported case version {self.version}; this program reads version {VERSION}")
-        if [bool(self.rounds), bool(self.steps), self.schedule != NO_SCHEDULE].count(True) != 1:
+        is_given = [bool(self.rounds), bool(self.steps), self.schedule != NO_SCHEDULE]
+        if is_given.count(True) != 1:
             raise UserError("a case has either `rounds` or a `schedule` or `steps`; give one of them")
 
     @property
@@ -235,10 +266,12 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     @property
     def needs(self) -> tuple[str, ...]:
         """The cluster capabilities that the faults require, without duplicates."""
-        faults = (*self.schedule.faults, *(step.fault for step in self.steps if isinstance(step, Inject)))
+        injected = [step.fault for step in self.steps if isinstance(step, Inject)]
+        faults = (*self.schedule.faults, *injected)
         return tuple(dict.fromkeys(need for fault in faults for need in fault.all_needs))
 
     def on(self, system: str | None) -> Case:
+        """Return a copy for another system. None keeps the current one."""
         return self if system is None else msgspec.structs.replace(self, system=system)
 
     def with_patience(self, patience: float | None) -> Case:
@@ -261,16 +294,24 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
     def to_json(self) -> bytes:
         """Return JSON with one round, step or fault per line, and only the settings that differ from their defaults."""
-        encode, name, body = msgspec.json.encode, b"schedule", self.schedule.to_json().rstrip()
-        fields = ["seed", "workload", "rate_per_s", "retries", "system", "flaw", "version"]
+        encode = msgspec.json.encode
         if self.rounds or self.steps:
             name = b"rounds" if self.rounds else b"steps"
-            body = b"[\n%s\n]" % b",\n".join(b"  " + encode(entry) for entry in self.rounds or self.steps)
-            own_fields = ["load", "left_out", "repeat"] if self.rounds else ["spare"]
-            fields = ["system", "flaw", "seed", "nodes", "workload", *own_fields, "version"]
-            fields = [field for field in fields if getattr(self, field)]
-        head = encode({field: getattr(self, field) for field in fields})[:-1]
+            lines = [b"  " + encode(entry) for entry in self.rounds or self.steps]
+            body = b"[\n%s\n]" % b",\n".join(lines)
+        else:
+            name = b"schedule"
+            body = self.schedule.to_json().rstrip()
+        head = encode({field: getattr(self, field) for field in self._head_fields()}).removesuffix(b"}")
         return b'%s,\n"settings": %s,\n"%s": %s}\n' % (head, encode(self.settings), name, body)
+
+    def _head_fields(self) -> list[str]:
+        """Return the names of the fields in the first line of the JSON."""
+        if not self.rounds and not self.steps:
+            return ["seed", "workload", "rate_per_s", "retries", "system", "flaw", "version"]
+        own_fields = ["load", "left_out", "repeat"] if self.rounds else ["spare"]
+        fields = ["system", "flaw", "seed", "nodes", "workload", *own_fields, "version"]
+        return [field for field in fields if getattr(self, field)]
 
     @classmethod
     def from_json(cls, data: bytes) -> Case:
@@ -278,12 +319,20 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
         try:
             return msgspec.json.decode(decode(data), type=cls)
         except msgspec.ValidationError as error:
-            problem, _, place = str(error).partition(" - at `$.")
-            place = place.rstrip("`")
-            known = VALID_VALUES.get(place.rpartition(".")[2], ()) if problem.startswith("Invalid ") else ()
-            hint = f"; there are {', '.join(known)}" if known else ""
-            raise UserError(f"at {place}: {problem}{hint}" if place else problem) from error
+            raise UserError(_explain(error)) from error
         except (msgspec.MsgspecError, UnicodeDecodeError) as error:
             raise UserError(f"invalid JSON: {error}") from error
         except RecursionError as error:
             raise UserError("the JSON is nested too deeply") from error
+
+
+def _explain(error: msgspec.ValidationError) -> str:
+    """Return msgspec's message with the place first, and with the valid values if `VALID_VALUES` has them."""
+    problem, _, place = str(error).partition(" - at `$.")
+    place = place.rstrip("`")
+    if not place:
+        return problem
+    _, _, field = place.rpartition(".")
+    if problem.startswith("Invalid ") and field in VALID_VALUES:
+        return f"at {place}: {problem}; there are {', '.join(VALID_VALUES[field])}"
+    return f"at {place}: {problem}"

@@ -22,8 +22,10 @@ class RoundResult:
     @property
     def why_not_reached(self) -> str:
         """Empty if the round completed, its own faults hit, and all of its state was observed."""
-        if reason := self.ended.missed or self.fault_missed:
-            return reason
+        if self.ended.missed:
+            return self.ended.missed
+        if self.fault_missed:
+            return self.fault_missed
         if not self.ended.observations:
             return "completed, but the round states no observation; call context.observe"
         if unobserved := [what for what, is_seen in self.ended.observations if not is_seen]:
@@ -41,7 +43,7 @@ class Coverage:
     """The reason for one miss of each kind."""
     rounds: tuple[RoundEnded, ...] = ()
     longest_outage: tuple[float, str] = (0.0, "")
-    """The seconds in which a healthy majority acknowledged no write, and their round."""
+    """The longest time in seconds in which a healthy majority acknowledged no write, and the name of its round."""
     milliseconds: Counter[str] = field(default_factory=Counter)
     """The time for each part of the runs."""
     acknowledged: int = 0

@@ -7,7 +7,11 @@ from faults.errors import UserError
 
 
 class WaitTimeoutError(UserError):
-    """A named condition did not come true before its deadline."""
+    """A wait on the cluster reached its deadline before its condition came true.
+
+    The message names the condition, and ends with the nodes' last statuses if there are any. A scenario or test that
+    does not catch this error is FAILED.
+    """
 
     def __init__(self, problem: str, last_status: str = "") -> None:
         super().__init__(f"{problem}. Last status:{last_status}" if last_status else problem)

@@ -4,6 +4,7 @@ import itertools
 import math
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
+from typing import NamedTuple
 
 from bench.core import phrases
 from bench.core.events import Event, event_of, of_timeline
@@ -15,20 +16,38 @@ from bench.core.timeline import ScenarioEnded, Started
 MAX_LISTED = 4
 """Limit on consecutive operations listed singly. A client with at most this many in total is never summarized."""
 LOG_LINES = 2000
+"""The most lines that `log` returns. It keeps the last ones, since a violation ends a simulated run."""
+
+
+class _Row(NamedTuple):
+    event: Event
+    operation: Operation | None = None
+    """The event's operation, if a summary may replace it."""
 
 
 def lines(evidence: Evidence) -> list[str]:
     """Return faults, role changes and operations until the scenario ends. Long runs of operations are summarized."""
-    end_s = next((end.at_s for end in evidence.records(ScenarioEnded)), math.inf)
-    rows: list[tuple[Event, Operation | None]] = [(event, None) for event in _events(evidence, "start", "stop", "role")]
-    counts = Counter(operation.client for operation in evidence.history)
-    rows += [(_request(op), op if counts[op.client] > MAX_LISTED else None) for op in evidence.history]
-    rows = sorted((row for row in rows if row[0].at_s <= end_s), key=lambda row: row[0].at_s)
     shown: list[Event] = []
-    for _, group in itertools.groupby(rows, key=lambda row: row[1] is None):
-        events, busy = zip(*group, strict=True)
-        shown += [_summarize(busy)] if busy[0] is not None and len(busy) > MAX_LISTED else events
+    for _, group in itertools.groupby(_rows(evidence), key=lambda row: row.operation is None):
+        rows = list(group)
+        operations = [row.operation for row in rows if row.operation is not None]
+        if len(operations) > MAX_LISTED:
+            shown.append(_summarize(operations))
+        else:
+            shown.extend(row.event for row in rows)
     return [_line(event) for event in shown]
+
+
+def _rows(evidence: Evidence) -> list[_Row]:
+    """Return the events and operations until the scenario ends, in time order."""
+    rows = [_Row(event) for event in _events(evidence, "start", "stop", "role")]
+    counts = Counter(operation.client for operation in evidence.history)
+    for operation in evidence.history:
+        is_busy_client = counts[operation.client] > MAX_LISTED
+        rows.append(_Row(_request(operation), operation if is_busy_client else None))
+    end_s = next((end.at_s for end in evidence.records(ScenarioEnded)), math.inf)
+    rows = [row for row in rows if row.event.at_s <= end_s]
+    return sorted(rows, key=lambda row: row.event.at_s)
 
 
 def log(evidence: Evidence, logged: Iterable[Event]) -> list[str]:

@@ -69,7 +69,9 @@ class Event(NamedTuple):
     def __str__(self) -> str:
         if self.kind is Kind.VIOLATION:
             return f"VIOLATION: {self.text}"
-        predicate = f"were {self.text[4:]}" if self.who[1:] and self.text.startswith("was ") else self.text
+        predicate = self.text
+        if len(self.who) > 1 and predicate.startswith("was "):
+            predicate = f"were {predicate.removeprefix('was ')}"
         return f"{listed(sorted(self.who))} {predicate}"
 
 
@@ -119,6 +121,8 @@ KINDS: Mapping[type[Record], Kind] = {
     timeline.Logged: Kind.SUMMARY,
 }
 """The timeline's records that explanations show."""
+DIRECTIONS = ("with", "to", "from")
+"""The words for links in both directions, outgoing links and incoming links, in order of preference."""
 
 
 def phrase(record: TraceRecord) -> str:
@@ -134,8 +138,8 @@ def phrase(record: TraceRecord) -> str:
 def raw(record: TraceRecord) -> str:
     """Return a record as ``event field=value ...``."""
     hidden = ("at_s", "event", "monotonic_s", "digest", "pid", "node")
-    fields = {name: _display(value) for name, value in record.items() if name not in hidden}
-    return " ".join([record["event"], *(f"{name}={value}" for name, value in fields.items())])
+    fields = [f"{name}={_display(value)}" for name, value in record.items() if name not in hidden]
+    return " ".join([record["event"], *fields])
 
 
 def _display(value: object) -> object:
@@ -161,24 +165,31 @@ def of_timeline(records: Iterable[Record], faults: Mapping[int, FaultBegan] | No
             for role, node in record.roles.items():
                 yield Event(record.at_s, (node,), f"was {describe_target(role)}")
         if isinstance(record, FaultBegan | FaultEnded):
-            yield from _of_fault(record, began[record.number]) if record.number in began and record.targets else ()
+            if record.number in began and record.targets:
+                yield from _of_fault(record, began[record.number])
         elif record.phrase:
+            subject = record.node if isinstance(record, NodeRecord) else "bench"
             kind = next((kind for parent, kind in KINDS.items() if isinstance(record, parent)), Kind.OTHER)
-            yield Event(record.at_s, (record.node if isinstance(record, NodeRecord) else "bench",), record.phrase, kind)
+            yield Event(record.at_s, (subject,), record.phrase, kind)
 
 
 def _of_fault(record: FaultBegan | FaultEnded, began: FaultBegan) -> Iterator[Event]:
     """Yield the start or end of a fault, unless the stops and starts of its nodes show it."""
-    fault, hits = began.fault, record.hits if isinstance(record, FaultEnded) else None
-    if fault.IS_INSTANT and record is began:
+    fault = began.fault
+    is_start = record is began
+    if fault.IS_INSTANT and is_start:
         return  # One event shows it, and only the record of its end has the hits.
-    text = f"was {'' if record is began or _is_irreversible(fault) else 'no longer '}{fault.state}"
-    text += f"; that had affected {phrases.counted(hits.amount, hits.unit)}" if hits and hits.unit != NODE else ""
+    state = fault.state if is_start or _is_irreversible(fault) else f"no longer {fault.state}"
+    hits = record.hits if isinstance(record, FaultEnded) else None
+    if hits and hits.unit != NODE:
+        state += f"; that had affected {phrases.counted(hits.amount, hits.unit)}"
     if isinstance(fault, LinkFault):
         links = describe_links(link for link in record.targets if isinstance(link, Link))
-        yield Event(record.at_s, ("links",), f"{links} {'were' if record.targets[1:] else 'was'}{text[3:]}")
-    elif not isinstance(fault, Stop) or (record is began and isinstance(fault, PowerLoss | DiskLoss)):
-        yield Event(record.at_s, tuple(map(str, record.targets)), text, Kind.FAULT if record is began else Kind.HEALED)
+        verb = "were" if len(record.targets) > 1 else "was"
+        yield Event(record.at_s, ("links",), f"{links} {verb} {state}")
+    elif not isinstance(fault, Stop) or (is_start and isinstance(fault, PowerLoss | DiskLoss)):
+        nodes = tuple(map(str, record.targets))
+        yield Event(record.at_s, nodes, f"was {state}", Kind.FAULT if is_start else Kind.HEALED)
 
 
 def _is_irreversible(fault: Fault) -> bool:
@@ -204,15 +215,19 @@ def of_traces(traces: Mapping[str, Sequence[TraceRecord]]) -> Iterator[Event]:
 def _of_trace(
     trace: Iterable[TraceRecord], votes: Mapping[int, Sequence[TraceRecord]], winners: Collection[tuple[str, int]]
 ) -> Iterator[Event]:
+    """Yield the events of one node. `votes` has all nodes' votes by term, and `winners` each leader with its term."""
     voted: dict[int, str] = {}
     voters: Sequence[str] = ()
-    last_term = led_term = committed = 0
+    last_term = 0
+    led_term = 0  # 0 unless the node is the leader.
+    committed = 0
     for record in trace:
         match record:
             case {"event": "start", "term": term}:
                 if last_term:
                     yield _restart(record, last_term, voted.get(term), committed)
-                led_term = committed = 0
+                led_term = 0
+                committed = 0
             case {"event": "term"}:
                 last_term = record["term"]
             case {"event": "membership"}:
@@ -227,7 +242,9 @@ def _of_trace(
             case {"event": "role", "role": "Leader", "term": term, "node": node, "at_s": at_s}:
                 led_term = term
                 electors = {vote["node"] for vote in votes[term] if vote["candidate"] == node and vote["at_s"] <= at_s}
-                yield event_of(record, votes=sorted(electors.intersection(voters or electors)), electorate=voters)
+                if voters:
+                    electors &= set(voters)
+                yield event_of(record, votes=sorted(electors), electorate=voters)
             case {"event": "role"} if led_term:
                 yield event_of(record)._replace(kind=Kind.STEPPED_DOWN, terms=(led_term,))
                 led_term = 0
@@ -249,7 +266,9 @@ def _restart(record: TraceRecord, term: int, vote: str | None, committed: int) -
 
 def of_states(traces: Mapping[str, Iterable[TraceRecord]], records: Iterable[Record] = ()) -> Iterator[Event]:
     """Yield the first divergence between the nodes' digests, if there is one."""
-    applied = [{**step, "node": node} for node, trace in traces.items() for step in trace if step["event"] == "applied"]
+    applied = []
+    for node, trace in traces.items():
+        applied += [{**record, "node": node} for record in trace if record["event"] == "applied"]
     reported = [msgspec.structs.asdict(record) for record in select(records, timeline.StateDigest)]
     digests: dict[int, dict[str, str]] = defaultdict(dict)
     for record in sorted([*applied, *reported], key=lambda record: (record["at_s"], record["node"])):
@@ -269,7 +288,8 @@ def of_faults(records: Iterable[Record]) -> Iterator[Event]:
     changes = (record for record in records if isinstance(record, FaultBegan | FaultEnded))
     for at_s, group in itertools.groupby(changes, key=lambda record: record.at_s):
         for (words, kind), links in _update_links(active, group).items():
-            yield from (Event(at_s, nodes, f"{words} {peers}", kind) for nodes, peers in _by_node(links))
+            for nodes, peers in _by_node(links):
+                yield Event(at_s, nodes, f"{words} {peers}", kind)
 
 
 def of_operators(history: Iterable[Operation], since_s: float = 0.0) -> Iterator[Event]:
@@ -287,14 +307,17 @@ def of_black_box(evidence: Evidence) -> Iterator[Event]:
     """Yield the events of nodes that write no trace: faults, restarts, reported leaders and diverged states."""
     yield from of_faults(evidence.timeline)
     yield from of_states({}, evidence.timeline)
-    started, terms = set(), set[int | None]([None])
+    started: set[str] = set()
+    shown_terms: set[int] = set()
     for record in evidence.timeline:
         if isinstance(record, timeline.Started):
-            yield from of_timeline([record] if record.node in started else [])
+            if record.node in started:
+                yield from of_timeline([record])
             started.add(record.node)
-        elif isinstance(record, timeline.Status) and record.role == "Leader" and record.term not in terms:
-            terms.add(record.term)
-            yield Event(record.at_s, (record.node,), f"reported the role Leader in term {record.term}")
+        elif isinstance(record, timeline.Status) and record.role == "Leader":
+            if record.term is not None and record.term not in shown_terms:
+                shown_terms.add(record.term)
+                yield Event(record.at_s, (record.node,), f"reported the role Leader in term {record.term}")
         elif isinstance(record, timeline.Remark):
             yield Event(record.at_s, ("bench",), f"noted: {record.words}")
 
@@ -307,21 +330,25 @@ def _update_links(
     was_cut = set()
     changed: dict[tuple[str, Kind], set[Link]] = defaultdict(set)
     for record in records:
-        for link in (target for target in record.targets if isinstance(target, Link) and CLIENT not in target):
+        peer_links = [target for target in record.targets if isinstance(target, Link) and CLIENT not in target]
+        for link in peer_links:
             before.setdefault(link, set(active[link].values()))
             if isinstance(record, FaultBegan) and isinstance(record.fault, LinkFault):
                 if _is_irreversible(record.fault):
                     changed[record.fault.BEGAN, Kind.FAULT].add(link)
                 else:
                     active[link][record.number] = type(record.fault)
-            elif active[link].pop(record.number, None) is Cut:
-                was_cut.add(link)
+            else:
+                ended = active[link].pop(record.number, None)
+                if ended is Cut:
+                    was_cut.add(link)
     for link, earlier in before.items():
         now = set(active[link].values())
         for kind in now - earlier:
             changed[kind.BEGAN, Kind.FAULT].add(link)
         if link in was_cut and Cut not in now:
-            changed["regained the links" if Cut in earlier else "lost the messages in flight", Kind.HEALED].add(link)
+            words = "regained the links" if Cut in earlier else "lost the messages in flight"
+            changed[words, Kind.HEALED].add(link)
         elif earlier and not now:
             changed["regained healthy links", Kind.HEALED].add(link)
     return dict(sorted(changed.items()))
@@ -330,16 +357,27 @@ def _update_links(
 def _by_node(links: set[Link]) -> Iterator[tuple[tuple[str, ...], str]]:
     """Group links by the node that most of them touch, as in ``("n1",), "to n2 and n3"``."""
     nodes = sorted({node for link in links for node in link})
-    if len(nodes) > 2 and len(links) == len(nodes) * (len(nodes) - 1):
+    is_full_mesh = len(links) == len(nodes) * (len(nodes) - 1)
+    if is_full_mesh and len(nodes) > 2:
         yield tuple(nodes), "with one another"
         return
-    both, outgoing, incoming = range(3)
     while links:
-        peers: dict[tuple[str, int], set[str]] = defaultdict(set)
-        for source, target in links:
-            mutual = (target, source) in links
-            peers[source, both if mutual else outgoing].add(target)
-            peers[target, both if mutual else incoming].add(source)
-        (node, direction), others = min(peers.items(), key=lambda item: (-len(item[1]), item[0]))
-        links = links - {link for other in others for link in (Link(node, other), Link(other, node))}
-        yield (node,), f"{('with', 'to', 'from')[direction]} {listed(sorted(others))}"
+        node, direction, others = _largest_group(links)
+        yield (node,), f"{direction} {listed(sorted(others))}"
+        links = links - {Link(node, other) for other in others} - {Link(other, node) for other in others}
+
+
+def _largest_group(links: set[Link]) -> tuple[str, str, set[str]]:
+    """Return the node with the most links in one of the `DIRECTIONS`, that direction, and the links' other ends."""
+    peers: dict[tuple[str, str], set[str]] = defaultdict(set)
+    for source, target in links:
+        is_mutual = (target, source) in links
+        peers[source, "with" if is_mutual else "to"].add(target)
+        peers[target, "with" if is_mutual else "from"].add(source)
+
+    def preference(group: tuple[str, str]) -> tuple[int, str, int]:
+        node, direction = group
+        return -len(peers[group]), node, DIRECTIONS.index(direction)
+
+    node, direction = min(peers, key=preference)
+    return node, direction, peers[node, direction]

@@ -22,10 +22,21 @@ BUNDLED_GUARANTEES: Mapping[str, str] = {"deletes": "strict", "monotonic_reads":
 
 @dataclass(frozen=True)
 class Evidence:
-    """The history, traces and timeline of a run. All times are seconds on one monotonic clock."""
+    """Everything that a run has recorded: its history, its timeline and the nodes' traces.
+
+    A check is a pure function from the evidence to a `Finding`, so it can run again on a stored run. All times are
+    seconds since the start of the run, on one monotonic clock.
+
+    Example::
+
+        def some_write_succeeds(evidence: Evidence) -> Finding:
+            writes = [op for op in evidence.history if op.ok and op.request.access is Access.WRITE]
+            verdict = Verdict.VALID if writes else Verdict.UNKNOWN
+            return Finding("some_write_succeeds", verdict, f"{len(writes)} writes were acknowledged")
+    """
 
     history: tuple[Operation, ...]
-    """Client operations, with the retries of each write merged."""
+    """Client operations in order of completion, then those still in flight. The retries of each write are merged."""
     traces: Mapping[str, tuple[TraceRecord, ...]]
     """Each node's own trace, over all its incarnations, in the order written. Third-party nodes have none."""
     timeline: tuple[Record, ...]
@@ -38,14 +49,17 @@ class Evidence:
     expected: tuple[Expected, ...] | None = None
     """The events that are by design. None for the bundled node, which has no description."""
     spares: tuple[str, ...] = ()
-    """The nodes that were no members at the start."""
+    """The nodes that were not members at the start."""
 
     def records(self, kind: type[R]) -> Iterator[R]:
-        """Yield the timeline's records of one class of `bench.core.timeline`."""
+        """Yield the timeline's records that are instances of `kind`, a class of `bench.core.timeline`, in order."""
         return select(self.timeline, kind)
 
     def until(self, at_s: float) -> Self:
-        """Return the evidence as it was at this time, with the requests that were then in flight as such."""
+        """Return the evidence of a run that ends at `at_s`.
+
+        Later records are left out. A request that was in flight at `at_s` has the outcome UNKNOWN.
+        """
         history = []
         for op in self.history:
             if op.completed_s <= at_s:
@@ -67,8 +81,10 @@ class Evidence:
     @cached_property
     def end_s(self) -> float:
         """The time at which the scenario ended, or else the time of the last evidence."""
-        for end in self.records(ScenarioEnded):
+        end = next(self.records(ScenarioEnded), None)
+        if end is not None:
             return end.at_s
+        recorded = (record.at_s for record in self.timeline)
         traced = (trace[-1]["at_s"] for trace in self.traces.values() if trace)
         completed = (operation.completed_s for operation in self.history if math.isfinite(operation.completed_s))
-        return max(itertools.chain((record.at_s for record in self.timeline), traced, completed), default=0.0)
+        return max(itertools.chain(recorded, traced, completed), default=0.0)

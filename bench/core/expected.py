@@ -9,9 +9,26 @@ import msgspec
 from faults.errors import UserError, require_known
 
 FAULT_KINDS = (
-    *("crash", "crash_during_fsync", "shutdown", "pause", "cut", "delay", "bandwidth", "packet_loss", "power_loss"),
-    *("failed_fsync", "full_disk", "slow_disk", "damaged_files", "disk_loss", "older_disk", "lost_files"),
-    *("memory_limit", "clock_jump", "strand", "reset"),
+    "crash",
+    "crash_during_fsync",
+    "shutdown",
+    "pause",
+    "cut",
+    "delay",
+    "bandwidth",
+    "packet_loss",
+    "power_loss",
+    "failed_fsync",
+    "full_disk",
+    "slow_disk",
+    "damaged_files",
+    "disk_loss",
+    "older_disk",
+    "lost_files",
+    "memory_limit",
+    "clock_jump",
+    "strand",
+    "reset",
 )
 """The values of `Fault.kind` on real processes."""
 
@@ -42,7 +59,8 @@ class Expected(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
     def __str__(self) -> str:
         """Return the entry as TOML."""
         fields = msgspec.to_builtins(self).items()
-        return f"{{ {', '.join(f'{key} = {json.dumps(value, ensure_ascii=False)}' for key, value in fields)} }}"
+        assignments = [f"{key} = {json.dumps(value, ensure_ascii=False)}" for key, value in fields]
+        return "{ " + ", ".join(assignments) + " }"
 
 
 def require_pattern(pattern: str) -> None:

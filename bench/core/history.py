@@ -101,7 +101,9 @@ class History:
 
     def replay(self, record: HistoryRecord, types: Sequence[type[Request]]) -> None:
         """Add a stored record. Raises ValueError if it contradicts the earlier ones."""
-        number, at_s, pending = record.number, record.at_s, self._pending.get(record.number)
+        number = record.number
+        at_s = record.at_s
+        pending = self._pending.get(number)
         if isinstance(record, Invoked):
             if pending is not None:
                 raise ValueError(f"request {number} is invoked twice")
@@ -112,7 +114,8 @@ class History:
         elif at_s < pending.invoked_s:
             raise ValueError(f"request {number} completes at {at_s:g} but is invoked at {pending.invoked_s:g}")
         else:
-            self.completed(number, Response(*msgspec.structs.astuple(record)[2:]), at_s)
+            _at_s, _number, *response_fields = msgspec.structs.astuple(record)
+            self.completed(number, Response(*response_fields), at_s)
 
 
 def parse_lines(lines: Iterable[bytes], types: Sequence[type[Request]] = ()) -> tuple[Operation, ...]:
@@ -132,11 +135,13 @@ def parse_lines(lines: Iterable[bytes], types: Sequence[type[Request]] = ()) -> 
 def as_declared(stored: Invoke, types: Sequence[type[Request]]) -> Request:
     """Return the request as the first of these classes that declares its function, arguments and access."""
     for kind in types:
-        if vars(kind).get("function") == stored.function:
-            with contextlib.suppress(ValueError, msgspec.ValidationError):  # Workloads may share a function's name.
-                fields = dict(zip(kind.__match_args__, stored.arguments, strict=True))
-                if (request := msgspec.convert(fields | _request_id(stored), kind)).access is stored.access:
-                    return request
+        if vars(kind).get("function") != stored.function:
+            continue
+        with contextlib.suppress(ValueError, msgspec.ValidationError):  # Workloads may share a function's name.
+            fields = dict(zip(kind.__match_args__, stored.arguments, strict=True))
+            request = msgspec.convert(fields | _request_id(stored), kind)
+            if request.access is stored.access:
+                return request
     return stored
 
 

@@ -26,19 +26,30 @@ MAX_REQUEST_BYTES = 512 * 1024
 
 
 class Outcome(StrEnum):
+    """Whether a request took effect, as far as its client can tell. Jepsen calls these ok, fail and info."""
+
     OK = "ok"
+    """The system acknowledged the request."""
     FAILED = "failed"
+    """The request did not take effect, and never will."""
     UNKNOWN = "unknown"
+    """The request may have taken effect, or still may. Every timeout has this outcome."""
 
 
 class Access(StrEnum):
-    """The effect of a request on the system's state. The checks of liveness read nothing else of a request."""
+    """The effect of a request on the system's state. The checks of liveness read nothing else of a request.
+
+    An argument of this type also accepts the value as a string, such as ``"fresh read"``.
+    """
 
     WRITE = "write"
+    """A request that may change the state."""
     FRESH_READ = "fresh read"
     """A read that must reflect every write acknowledged before its invocation."""
     STALE_READ = "stale read"
+    """A read that may return an older state."""
     ADMIN = "admin"
+    """An operator's request, such as a `Join`."""
 
 
 class Request(
@@ -62,15 +73,18 @@ class Request(
 
     @property
     def function(self) -> str:
+        """The name of the client function that serves the request."""
         raise NotImplementedError
 
     @property
     def access(self) -> Access:
+        """Whether the request writes, reads or administers."""
         return Access.WRITE
 
     @property
     def arguments(self) -> tuple[Any, ...]:
-        return msgspec.structs.astuple(self)[:-2]
+        """The values of the request's own fields, in order."""
+        return msgspec.structs.astuple(self)[:-2]  # The keyword-only `client_id` and `sequence` come last.
 
     @property
     def objects(self) -> tuple[str, ...]:
@@ -107,7 +121,10 @@ class Request(
         return arguments
 
     def response_to(self, result: Any, functions: Collection[str]) -> Response:
-        """Convert the result of the client function, one of `functions`. Raises ValueError, with what to return."""
+        """Convert the `result` of the client function to a response. `functions` names all of the client's functions.
+
+        Raises ValueError for a result of the wrong type. Its message describes what the function must return.
+        """
         try:
             text = json.dumps(result, default=lambda value: bytes.decode(value, errors="replace"))
             return Response(Outcome.OK, result=json.loads(text))
@@ -116,7 +133,17 @@ class Request(
 
 
 class Invoke(Request, frozen=True, gc=False):
-    """A request for any function, such as ``Invoke("add", (1,))``. A history stores every request in this form."""
+    """A request for any function of a system's client. A history stores every request in this form.
+
+    `function` is the function's name. It is called with the connection and then `arguments`, which must be JSON
+    values. Set `access` for a read: by default the request counts as a write. Raises UserError for a field of the wrong
+    type.
+
+    Example::
+
+        client.call(Invoke("add", (1,)))
+        total = client.call(Invoke("read", access=Access.FRESH_READ)).value
+    """
 
     function: str
     arguments: tuple[Any, ...] = ()
@@ -138,14 +165,15 @@ class _Admin(Request, frozen=True, tag_field="ask", tag=str.lower, gc=False):
         convert_fields(self)
 
     def describe(self) -> str:
-        return f"{self.function} {' at '.join(filter(None, self.arguments))}".rstrip()
+        given = [argument for argument in self.arguments if argument]
+        return f"{self.function} {' at '.join(given)}".rstrip()
 
     def response_to(self, result: Any, functions: Collection[str]) -> Response:
         return Response(Outcome.OK)
 
 
 class Join(_Admin, frozen=True, gc=False):
-    """A request to add a member. Succeeds once the node is a voter."""
+    """A request to add `node` to the cluster. Succeeds once the node is a voter. Needs the capability "join"."""
 
     node: str
     address: str = ""
@@ -155,7 +183,7 @@ class Join(_Admin, frozen=True, gc=False):
 
 
 class Leave(_Admin, frozen=True, gc=False):
-    """A request to remove a member."""
+    """A request to remove `node` from the cluster. Succeeds once it is not a member. Needs the capability "leave"."""
 
     node: str
 
@@ -163,7 +191,7 @@ class Leave(_Admin, frozen=True, gc=False):
 
 
 class Transfer(_Admin, frozen=True, gc=False):
-    """A leadership transfer. Succeeds once there is a new leader."""
+    """A request to transfer leadership. Succeeds once there is a new leader. Needs the capability "transfer"."""
 
     to: str = ""
     """The target node; empty for any."""
@@ -172,7 +200,7 @@ class Transfer(_Admin, frozen=True, gc=False):
 
 
 class TakeSnapshot(_Admin, frozen=True, gc=False):
-    """A request for the receiving node to take a snapshot."""
+    """A request for the receiving node to take a snapshot. Needs the capability "snapshot"."""
 
     function: ClassVar[str] = "snapshot"
 
@@ -209,14 +237,27 @@ NO_RESPONSE = Response(Outcome.UNKNOWN, "no response yet")
 
 
 class Try(NamedTuple):
+    """One attempt of a retried write."""
+
     node: str
     invoked_s: float
 
 
 class Operation(msgspec.Struct, frozen=True, gc=False):
-    """A request and its response, covering all attempts of a retried write. Times are on the run's clock."""
+    """A request and its response. A retried write is one operation, from its first attempt to its final response.
+
+    Clients return an operation for every request, and raise nothing if it fails or times out. ``not ok`` does not
+    mean that the request had no effect: only the `outcome` FAILED does. Times are seconds since the start of the run.
+
+    Example::
+
+        write = client.put("greeting", "hello")
+        assert write.ok, write.reason
+        assert client.get("greeting", consistent=True).value == "hello"
+    """
 
     client: int
+    """The client's number, which is unique in the run."""
     node: str
     """The node of the last attempt."""
     request: Request
@@ -233,6 +274,7 @@ class Operation(msgspec.Struct, frozen=True, gc=False):
 
     @property
     def outcome(self) -> Outcome:
+        """Whether the request took effect: OK, FAILED or UNKNOWN."""
         return self.response.outcome
 
     @property
@@ -242,20 +284,22 @@ class Operation(msgspec.Struct, frozen=True, gc=False):
 
     @property
     def reason(self) -> str:
+        """A short error code from the node or the client, such as "cas mismatch". Empty if the outcome is OK."""
         return self.response.reason
 
     @property
     def value(self) -> Any:
-        """The result, such as the value that a read returned."""
+        """The result as JSON, such as the value that a read returned. None if there is none, so test `ok` first."""
         return self.response.result
 
     @property
     def values(self) -> Mapping[str, Any]:
-        """The result if it is a mapping; otherwise empty."""
+        """The result if it is a mapping, as that of a batch read is; otherwise empty."""
         return self.response.result if isinstance(self.response.result, Mapping) else {}
 
     @property
     def modify_index(self) -> int | None:
+        """The log index of the write, of the value read, or of the value that caused a refusal. None if unreported."""
         return self.response.modify_index
 
     @property
@@ -271,9 +315,11 @@ class Operation(msgspec.Struct, frozen=True, gc=False):
 
 def removals(history: Iterable[Operation]) -> Iterator[tuple[str, float, float]]:
     """Yield each node that may have been removed, with the times of that request and of its next certain join."""
-    changes = [(op, op.request) for op in history if isinstance(op.request, Join | Leave)]
-    for leave, request in changes:
-        if isinstance(request, Leave) and leave.outcome is not Outcome.FAILED:
-            joins = (op for op, other in changes if isinstance(other, Join) and other.node == request.node and op.ok)
-            joined_s = (join.completed_s for join in joins if join.invoked_s >= leave.completed_s)
-            yield request.node, leave.invoked_s, min(joined_s, default=math.inf)
+    changes = [op for op in history if isinstance(op.request, Join | Leave)]
+    for leave in changes:
+        if not isinstance(leave.request, Leave) or leave.outcome is Outcome.FAILED:
+            continue
+        node = leave.request.node
+        joins = [op for op in changes if isinstance(op.request, Join) and op.request.node == node and op.ok]
+        joined_s = [join.completed_s for join in joins if join.invoked_s >= leave.completed_s]
+        yield node, leave.invoked_s, min(joined_s, default=math.inf)

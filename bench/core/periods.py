@@ -15,6 +15,8 @@ from faults.phrases import describe_links, listed
 
 LATE_PROOF_S = 1.0
 """Statuses are polled, so they can show a violation this long after it."""
+EARLY_IN_ROUND = 0.5
+"""A violation within this share of a round may come from the previous round, whose lost writes the first reads show."""
 DECIMALS = 6
 """Times that are equal to this many decimals count as simultaneous, because node clocks have rounding errors."""
 
@@ -56,13 +58,15 @@ def fault_periods(timeline: Iterable[Record]) -> list[Period]:
             for target in record.targets:
                 periods[record.number, target] = Period(record.at_s, math.inf, target, record.fault)
         elif isinstance(record, FaultEnded):
-            for key in periods.keys() & {(record.number, target) for target in record.targets}:
-                periods[key] = periods[key]._replace(until_s=record.at_s, hits=record.hits)
+            for target in record.targets:
+                key = record.number, target
+                if key in periods:
+                    periods[key] = periods[key]._replace(until_s=record.at_s, hits=record.hits)
     return list(periods.values())
 
 
 def with_lasting_strands(periods: Sequence[Period]) -> Iterator[Period]:
-    """Yield the periods, but let that of a strand for ever last until its link is reset. A heal does not end it."""
+    """Yield the periods. That of a permanent strand lasts until its link is reset, because a heal does not end it."""
     resets = [period for period in periods if isinstance(period.fault, Reset)]
     for period in periods:
         if isinstance(period.fault, Strand) and period.fault.forever:
@@ -74,21 +78,24 @@ def with_lasting_strands(periods: Sequence[Period]) -> Iterator[Period]:
 
 def down_periods(evidence: Evidence) -> Iterator[Period]:
     """Yield the periods from each end of a node's process to its next start."""
-    # A simulated node that exits by itself leaves only a trace record.
-    traced = [
-        Stopped(record["at_s"], node)
-        for node, trace in evidence.traces.items()
-        for record in trace
-        if record["event"] == "stop"
-    ]
     recorded = [record for record in evidence.timeline if isinstance(record, Started | Stopped)]
-    down_s: dict[str, float] = {}
-    for record in sorted([*traced, *recorded], key=lambda record: round(record.at_s, DECIMALS)):
+    records = sorted([*_traced_stops(evidence), *recorded], key=lambda record: round(record.at_s, DECIMALS))
+    down_since_s: dict[str, float] = {}
+    for record in records:
         if isinstance(record, Stopped):
-            down_s.setdefault(record.node, record.at_s)
-        elif record.node in down_s:
-            yield Period(down_s.pop(record.node), record.at_s, record.node)
-    yield from (Period(since_s, math.inf, node) for node, since_s in down_s.items())
+            down_since_s.setdefault(record.node, record.at_s)
+        elif record.node in down_since_s:
+            yield Period(down_since_s.pop(record.node), record.at_s, record.node)
+    for node, since_s in down_since_s.items():
+        yield Period(since_s, math.inf, node)
+
+
+def _traced_stops(evidence: Evidence) -> Iterator[Stopped]:
+    """Yield the stops in the nodes' traces. A simulated node that exits by itself leaves no other record."""
+    for node, trace in evidence.traces.items():
+        for record in trace:
+            if record["event"] == "stop":
+                yield Stopped(record["at_s"], node)
 
 
 def disturbances(evidence: Evidence) -> list[Period]:
@@ -108,20 +115,29 @@ def active_faults(evidence: Evidence, at_s: float) -> list[str]:
         has_ended = period.until_s < at_s or (period.until_s == at_s and not has_failed)
         if period.since_s <= at_s and not has_ended:
             groups[period.since_s, period.state].append(period.target)
-    return [f"since {began_s:.4f} {describe_state(hit, state)}" for (began_s, state), hit in sorted(groups.items())]
+    return [
+        f"since {since_s:.4f} {describe_state(targets, state)}" for (since_s, state), targets in sorted(groups.items())
+    ]
 
 
 def describe_state(targets: Sequence[Target], state: str) -> str:
     """Return a clause such as "n1 and n2 are paused"."""
     links = describe_links(target for target in targets if isinstance(target, Link))
-    return f"{links or listed(sorted(map(str, targets)))} {'are' if targets[1:] else 'is'} {state}"
+    subject = links or listed(sorted(map(str, targets)))
+    verb = "are" if len(targets) > 1 else "is"
+    return f"{subject} {verb} {state}"
+
+
+def _shown_s(finding: Finding) -> float:
+    """Return when the violation first showed, which for an outage is its start. Infinity if it has no time."""
+    return finding.since_s or finding.at_s or math.inf
 
 
 def shows_in_ending(finding: Finding, rounds: Sequence[RoundEnded]) -> bool:
     """Return whether the violation first showed after the last round. Any round, or none, may have caused it."""
     if not rounds or finding.detected_by is Visibility.WHITE_BOX:  # An invariant ends a run in the middle of a round.
         return False
-    return (finding.since_s or finding.at_s or math.inf) >= rounds[-1].at_s
+    return _shown_s(finding) >= rounds[-1].at_s
 
 
 def round_of(finding: Finding, rounds: Iterable[RoundEnded]) -> RoundEnded | None:
@@ -131,16 +147,44 @@ def round_of(finding: Finding, rounds: Iterable[RoundEnded]) -> RoundEnded | Non
 
 
 def likely_round(finding: Finding, rounds: Iterable[RoundEnded]) -> RoundEnded | None:
-    """Guess the round of a violation's cause. Reads early in the next round, or in the ending, show lost writes."""
-    shown_s = finding.since_s or finding.at_s or math.inf
-    shown_s -= LATE_PROOF_S if (finding.indexes or finding.terms) and not finding.operations else 0
-    earlier = [it for it in rounds if it.since_s <= shown_s]
-    share = (shown_s - earlier[-1].since_s) / (earlier[-1].at_s - earlier[-1].since_s or 1) if earlier else 0
-    suspects = earlier if share > 1 else earlier[-2:] if share < 0.5 else ()
-    sent_s = last_right_s(finding, shown_s) if finding.since_s is None else shown_s
-    return next((it for it in suspects if it.since_s <= sent_s <= it.at_s), earlier[-1] if earlier else None)
+    """Guess the round that caused a violation. Returns None if the violation showed before the first round.
+
+    This is usually the round in which it showed. But a lost write shows only when it is read, which can be early in
+    the next round, or in the ending. The guess is then the round of the last operation that was still right.
+    """
+    shown_s = _shown_s(finding)
+    is_from_statuses = bool(finding.indexes or finding.terms) and not finding.operations
+    if is_from_statuses:
+        shown_s -= LATE_PROOF_S
+    begun = [played for played in rounds if played.since_s <= shown_s]
+    if not begun:
+        return None
+    is_outage = finding.since_s is not None
+    caused_s = shown_s if is_outage else last_right_s(finding, shown_s)
+    for suspect in _suspects(begun, shown_s):
+        if suspect.since_s <= caused_s <= suspect.at_s:
+            return suspect
+    return begun[-1]
+
+
+def _suspects(begun: Sequence[RoundEnded], shown_s: float) -> Sequence[RoundEnded]:
+    """Return the rounds that may have caused a violation at `shown_s`, out of those that had begun by then."""
+    latest = begun[-1]
+    duration_s = (latest.at_s - latest.since_s) or 1
+    elapsed_share = (shown_s - latest.since_s) / duration_s
+    if elapsed_share > 1:  # The violation showed after the round.
+        return begun
+    if elapsed_share < EARLY_IN_ROUND:
+        return begun[-2:]
+    return [latest]
 
 
 def last_right_s(finding: Finding, default_s: float) -> float:
-    """Return the time of the last cited operation before the wrong one. The cause lies between the two."""
-    return min(sorted(it.invoked_s for it in finding.operations)[-2:], default=default_s)
+    """Return the time of the last cited operation before the wrong one. The cause lies between the two.
+
+    If the finding cites only one operation, return the time of that. If it cites none, return `default_s`.
+    """
+    invoked_s = sorted(cited.invoked_s for cited in finding.operations)
+    if len(invoked_s) > 1:
+        return invoked_s[-2]
+    return invoked_s[0] if invoked_s else default_s

@@ -2,7 +2,8 @@
 
 import math
 import re
-from collections.abc import Sequence
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from bench.core.operations import Access, Operation, Outcome, Request, Response
@@ -12,13 +13,18 @@ from faults.phrases import listed
 SLOW_S = 0.05
 """Operations that take at least this long are shown with their latency."""
 MAX_VALUE_CHARS = 20
+"""Longer values are cut, so that an operation fits on a line."""
+MAX_NAMES = 3
+"""The number of names that `some_of` lists."""
 NOT_IN_XML = re.compile("[^\t\n\r\u0020-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
 """Characters that XML 1.0 does not allow (production 2)."""
 
 
 def counted(number: int, singular: str, plural: str = "") -> str:
     """Return a count with its noun, such as ``3 nodes``. Pass `plural` for an irregular noun."""
-    return f"{number} {singular if number == 1 else plural or f'{singular}s'}"
+    if number == 1:
+        return f"{number} {singular}"
+    return f"{number} {plural or singular + 's'}"
 
 
 def times(number: int) -> str:
@@ -31,7 +37,9 @@ def in_term(term: int | None) -> str:
 
 def describe_request(request: Request) -> str:
     """Describe a request, including a write's sequence number."""
-    return f"{request.describe()}{f' (write {request.sequence})' if request.sequence else ''}"
+    if request.sequence:
+        return f"{request.describe()} (write {request.sequence})"
+    return request.describe()
 
 
 def operation(op: Operation) -> str:
@@ -39,21 +47,31 @@ def operation(op: Operation) -> str:
     tries = f", in {len(op.tries)} tries" if op.tries else ""
     took_s = op.completed_s - op.invoked_s
     took = f" after {took_s:.4f} s" if math.isfinite(took_s) and took_s >= SLOW_S else ""
-    missing = op.request.access in (Access.FRESH_READ, Access.STALE_READ) and op.ok and op.value is None
-    result = "ok, no value" if missing else outcome(op.response, with_result=True)
+    is_read = op.request.access in (Access.FRESH_READ, Access.STALE_READ)
+    found_nothing = is_read and op.ok and op.value is None
+    result = "ok, no value" if found_nothing else outcome(op.response, with_result=True)
     return f"to {op.node}: {describe_request(op.request)}: {result}{took}{tries}"
 
 
 def outcome(response: Response, *, with_result: bool = False) -> str:
     """Describe an outcome and its reason. `with_result` adds the value read and the log index."""
     if response.outcome is not Outcome.OK:
-        return f"{response.outcome.value}{f' ({response.reason})' if response.reason else ''}"
+        reason = f" ({response.reason})" if response.reason else ""
+        return f"{response.outcome.value}{reason}"
     if not with_result:
         return "ok"
-    result = "" if response.result is None else response.result
-    text = ", ".join(f"{name} = {item}" for name, item in result.items()) if isinstance(result, dict) else str(result)
-    at_index = f", at index {response.modify_index}" if response.modify_index is not None else ""
-    return f"ok{f', {short(text)}' if text else ''}{at_index}"
+    parts = ["ok"]
+    if result := _result_text(response.result):
+        parts.append(short(result))
+    if response.modify_index is not None:
+        parts.append(f"at index {response.modify_index}")
+    return ", ".join(parts)
+
+
+def _result_text(result: object) -> str:
+    if isinstance(result, dict):
+        return ", ".join(f"{name} = {value}" for name, value in result.items())
+    return "" if result is None else str(result)
 
 
 def short(value: str) -> str:
@@ -77,32 +95,47 @@ HEAL_COMMANDS = {"paused": "resume", "down": "restart", "cut": "heal"}
 
 
 def no_node_has_role(role: str, nodes: Sequence[str], blockers: Blockers) -> str:
-    """Return the error message for a role that no node has, with likely causes and remedies."""
-    because = describe_blockers(blockers)
+    """Return the error message for a role that no node has, with likely causes and the commands that end them."""
+    problem = f"there is no {role} right now"
+    if causes := describe_blockers(blockers):
+        problem += f": {causes}"
     commands = [command for field, command in HEAL_COMMANDS.items() if getattr(blockers, field)] or ["try again"]
-    hint = f"{listed(commands, 'or')}, or name one of {', '.join(nodes)}"
-    return f"there is no {role} right now{because and f': {because}'}; {hint}"
+    return f"{problem}; {listed(commands, 'or')}, or name one of {', '.join(nodes)}"
 
 
 def describe_blockers(blockers: Blockers) -> str:
     """Describe the paused, down and partitioned nodes, grouped by state. Each cut pair appears once."""
-    states: dict[str, list[str]] = {}
-    for state, nodes in (("paused", blockers.paused), ("down", blockers.down)):
-        for node in nodes:
-            states.setdefault(node, []).append(state)
-    pairs = {frozenset((link.source, link.target)) for link in blockers.cut}
+    states: dict[str, list[str]] = defaultdict(list)
+    for node in blockers.paused:
+        states[node].append("paused")
+    for node in blockers.down:
+        states[node].append("down")
+    for node, others in _cuts_by_node(blockers.cut):
+        states[node].append(f"cut off from {listed(others)}")
+    groups: dict[str, list[str]] = defaultdict(list)
+    for node, labels in sorted(states.items()):
+        groups[listed(labels)].append(node)
+    clauses = []
+    for state, nodes in groups.items():
+        verb = "are" if len(nodes) > 1 else "is"
+        clauses.append(f"{listed(nodes)} {verb} {state}")
+    return ", ".join(clauses)
+
+
+def _cuts_by_node(cut: Sequence[Link]) -> Iterator[tuple[str, list[str]]]:
+    """Yield the node with the most cuts and the nodes at their other ends, then the same for the remaining cuts."""
+    pairs = {frozenset((link.source, link.target)) for link in cut}
     while pairs:
         ends = [node for pair in pairs for node in pair]
         hub = min(set(ends), key=lambda node: (-ends.count(node), node))
-        others = sorted(other for pair in pairs if hub in pair for other in pair - {hub})
-        states.setdefault(hub, []).append(f"cut off from {listed(others)}")
-        pairs = {pair for pair in pairs if hub not in pair}
-    groups: dict[str, list[str]] = {}
-    for node, labels in sorted(states.items()):
-        groups.setdefault(listed(labels), []).append(node)
-    return ", ".join(f"{listed(nodes)} {'are' if nodes[1:] else 'is'} {labels}" for labels, nodes in groups.items())
+        of_hub = {pair for pair in pairs if hub in pair}
+        yield hub, sorted(other for pair in of_hub for other in pair - {hub})
+        pairs -= of_hub
 
 
 def some_of(names: Sequence[str]) -> str:
     """Return the first three names, and the number of the others."""
-    return ", ".join(names[:3]) + (f" and {len(names) - 3} more" if names[3:] else "")
+    shown = ", ".join(names[:MAX_NAMES])
+    if len(names) > MAX_NAMES:
+        return f"{shown} and {len(names) - MAX_NAMES} more"
+    return shown

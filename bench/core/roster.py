@@ -55,7 +55,7 @@ class Roster(dict[str, Standing]):
         return any(other == node and since_s <= at_s < until_s for other, since_s, until_s in periods)
 
     def was_removed(self, node: str, at_s: float) -> bool:
-        """Return whether the node was no member at this time, as far as the whole run has confirmed that."""
+        """Return whether the evidence of the whole run confirms that the node was not a member at this time."""
         if self.get(node) is Standing.SPARE:
             return True
         joins = self._changes(node, Join)
@@ -100,18 +100,21 @@ class Roster(dict[str, Standing]):
 
 
 def _last_leader(timeline: Sequence[Record]) -> Status | None:
+    """Return the status of the leader with the highest term. A node that still leads takes precedence."""
     statuses = list(select(timeline, Status))
-    current = {status.node: status for status in statuses}.values()
-    for candidates in (current, statuses):
+    newest_of_each_node = {status.node: status for status in statuses}.values()
+    for candidates in (newest_of_each_node, statuses):
         if leaders := [status for status in candidates if status.role == "Leader"]:
             return max(reversed(leaders), key=lambda status: (status.term or 0, status.at_s))
     return None
 
 
 def _damaged(timeline: Sequence[Record]) -> set[str]:
-    """Return the nodes with a damaged file, or without some of their files. A whole other disk repairs the latter."""
+    """Return the nodes that have a damaged file, or whose last change of disk left out some of their files."""
     lacks_files: dict[str, bool] = {}
     for began in select(timeline, FaultBegan):
         if isinstance(began.fault, DiskLoss):
             lacks_files[str(began.targets[0])] = bool(began.fault.without)
-    return {damage.node for damage in select(timeline, FileDamaged)} | set(filter(lacks_files.get, lacks_files))
+    with_lost_files = {node for node, lacks in lacks_files.items() if lacks}
+    with_damaged_file = {damage.node for damage in select(timeline, FileDamaged)}
+    return with_damaged_file | with_lost_files

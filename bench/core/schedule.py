@@ -23,8 +23,11 @@ from faults.links import CLIENT
 from faults.phrases import describe_target
 
 VERSION = 1
+"""The version of the JSON format."""
 MAX_FAULTS = 10_000
 MAX_NODES = 9
+ROUNDING_S = 1e-6
+"""The time by which a fault may outlast its schedule, because sums of floats are inexact."""
 
 
 class Clients(Action, frozen=True, kw_only=True):
@@ -34,7 +37,9 @@ class Clients(Action, frozen=True, kw_only=True):
 
     @property
     def phrase(self) -> str:
-        return f"{self.number} client{'s write and read' if self.number > 1 else ' writes and reads'}"
+        if self.number > 1:
+            return f"{self.number} clients write and read"
+        return f"{self.number} client writes and reads"
 
 
 class Admin(Action, frozen=True, kw_only=True):
@@ -82,9 +87,11 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     def __post_init__(self) -> None:
         if self.version != VERSION:
             raise UserError(f"unsupported schedule version {self.version}; this program reads version {VERSION}")
-        if len(set(self.nodes)) != len(self.nodes) or set(self.nodes) & {*ROLES, CLIENT}:
+        nodes = set(self.nodes)
+        members = set(self.members)
+        if len(nodes) < len(self.nodes) or nodes & {*ROLES, CLIENT}:
             raise UserError(f"nodes {', '.join(self.nodes)}: names must be unique and not {', '.join(ROLES)}, {CLIENT}")
-        if not self.members or not set(self.members) <= set(self.nodes) or len(set(self.members)) < len(self.members):
+        if not members or not members <= nodes or len(members) < len(self.members):
             raise UserError("members must be a non-empty subset of nodes, without duplicates")
         for number, fault in enumerate(self.faults):
             self._check(f"fault {number} ({type(fault).__name__})", fault)
@@ -96,11 +103,9 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
         unknown = sorted(named - set(self.nodes) - set(ROLES))
         if unknown:
             raise UserError(f"{where} names {', '.join(unknown)}; there are {', '.join((*self.nodes, *ROLES))}")
-        # Allow a microsecond for floating-point error.
-        if fault.at_s + fault.for_s > self.length_s + 1e-6:
-            raise UserError(
-                f"{where} lasts until {fault.at_s + fault.for_s:g} s, but the schedule ends at {self.length_s:g} s"
-            )
+        until_s = fault.at_s + fault.for_s
+        if until_s > self.length_s + ROUNDING_S:
+            raise UserError(f"{where} lasts until {until_s:g} s, but the schedule ends at {self.length_s:g} s")
 
     def stretched(self, factor: float) -> Schedule:
         """Return the schedule with all start times and durations multiplied by `factor`."""
@@ -123,4 +128,4 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
         """Return JSON with one fault per line, for readable diffs."""
         lines = b",\n".join(b"  " + msgspec.json.encode(fault) for fault in self.faults)
         head = {key: value for key, value in msgspec.to_builtins(self).items() if key != "faults"}
-        return msgspec.json.encode(head)[:-1] + b', "faults": [\n' + lines + b"\n]}\n"
+        return msgspec.json.encode(head).removesuffix(b"}") + b', "faults": [\n' + lines + b"\n]}\n"

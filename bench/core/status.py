@@ -1,6 +1,6 @@
 """The status that a node reports, and what the statuses of all nodes say about the cluster."""
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
@@ -14,7 +14,12 @@ UNKNOWN_ROLE = "Unknown"
 
 @dataclass(frozen=True, repr=False)
 class NodeStatus:
-    """A node's self-reported state, fetched on a path that bypasses faults. Unreported fields keep their defaults."""
+    """The state that a node reports about itself. Immutable.
+
+    The bench fetches it on a path that bypasses the faults on links, so a partitioned node still has a status. That
+    status is the node's own view: a deposed leader may still report the role ``Leader``. Fields that a system does not
+    report keep their defaults.
+    """
 
     name: str
     role: str = UNKNOWN_ROLE
@@ -22,13 +27,17 @@ class NodeStatus:
     term: int = 0
     """0 if unknown; term 0 never has a leader."""
     leader: str | None = None
+    """The name of the leader according to this node, or None."""
     last_index: int = 0
+    """The index of the last entry in the node's log."""
     commit_index: int = 0
     applied_index: int = 0
     log_digest: str = ""
     """Hash chain over the applied entries. Correct nodes have the same digest at the same ``applied_index``."""
     addresses: Mapping[str, str] = field(default_factory=dict)
+    """The address of each member in the node's configuration, by name."""
     learners: tuple[str, ...] = ()
+    """The members that do not vote."""
     snapshot_index: int = 0
     """The last index in the newest snapshot, taken or installed; 0 if there is none."""
     inferred: tuple[str, ...] = ()
@@ -41,15 +50,17 @@ class NodeStatus:
 
     @property
     def has_log(self) -> bool:
-        """False for a node of a role that is never queried, such as a Sentinel."""
+        """Whether the node has an applied index. False for a role that is never queried, such as a Redis Sentinel."""
         return "applied_index" not in self.inferred
 
     @property
     def members(self) -> tuple[str, ...]:
+        """The names of the voters and learners in the node's configuration. Empty if it has none yet."""
         return tuple(self.addresses)
 
     @property
     def voters(self) -> tuple[str, ...]:
+        """The names of the members that vote."""
         return tuple(node for node in self.addresses if node not in self.learners)
 
     def __repr__(self) -> str:
@@ -58,9 +69,12 @@ class NodeStatus:
     def __str__(self) -> str:
         if self.role == UNKNOWN_ROLE:
             return "responding, role unknown"
-        led_by = "" if self.role == "Leader" or "leader" in self.inferred else f", led by {self.leader or 'nobody'}"
-        indices = f"committed {self.commit_index} and applied {self.applied_index} of {self.last_index}"
-        return f"{self.role}{in_term(self.term)}{led_by}{f', has {indices}' if self.last_index else ''}"
+        text = f"{self.role}{in_term(self.term)}"
+        if self.role != "Leader" and "leader" not in self.inferred:
+            text += f", led by {self.leader or 'nobody'}"
+        if self.last_index:
+            text += f", has committed {self.commit_index} and applied {self.applied_index} of {self.last_index}"
+        return text
 
 
 def leader_among(statuses: Iterable[NodeStatus | None]) -> NodeStatus | None:
@@ -73,7 +87,8 @@ def leader_among(statuses: Iterable[NodeStatus | None]) -> NodeStatus | None:
     leaders = [status for status in responding if status.role == "Leader"]
     if len(leaders) < 2:
         return leaders[0] if leaders else None
-    return max(leaders, key=lambda leader: (leader.term, sum(status.leader == leader.name for status in responding)))
+    followers = Counter(status.leader for status in responding)
+    return max(leaders, key=lambda leader: (leader.term, followers[leader.name]))
 
 
 def elected_leader(statuses: Iterable[NodeStatus | None]) -> str | None:
@@ -100,15 +115,25 @@ def have_converged(statuses: Mapping[str, NodeStatus | None]) -> bool:
 
 def lagging(statuses: Mapping[str, NodeStatus | None]) -> tuple[str, ...]:
     """Return the leader and the members whose view differs from its own. Without a leader, return all nodes."""
-    if (leader := leader_among(statuses.values())) is None:
+    leader = leader_among(statuses.values())
+    if leader is None:
         return tuple(statuses)
     views = {
-        name: s and (s.leader, s.last_index, s.commit_index, s.applied_index, s.log_digest)
-        for name, s in statuses.items()
+        name: _view(status)
+        for name, status in statuses.items()
+        if name in leader.members and (status is None or status.has_log)
     }
-    members = [name for name, it in statuses.items() if name in leader.members and (it is None or it.has_log)]
-    reference = views[leader.name if leader.name in members or not members else members[0]]
-    return (leader.name, *(name for name in members if reference is None or views[name] != reference))
+    # If the leader has no log or is not a member, the first member stands in for it.
+    reference = views[leader.name] if leader.name in views else next(iter(views.values()), None)
+    behind = [name for name, view in views.items() if reference is None or view != reference]
+    return (leader.name, *behind)
+
+
+def _view(status: NodeStatus | None) -> tuple[object, ...] | None:
+    """Return the fields that are equal on all nodes of a converged cluster."""
+    if status is None:
+        return None
+    return status.leader, status.last_index, status.commit_index, status.applied_index, status.log_digest
 
 
 def divergence(statuses: Iterable[NodeStatus | None]) -> str:
@@ -120,13 +145,16 @@ def divergence(statuses: Iterable[NodeStatus | None]) -> str:
     diverged_at = min((index for index, distinct in digests.items() if len(distinct) > 1), default=None)
     if diverged_at is not None:
         return f"different logs are applied up to index {diverged_at}"
-    *others, last = sorted(status.name for status in responding if status.role == "Leader") or [""]
-    if others:
-        return f"{', '.join(others)} and {last} {'both' if len(others) == 1 else 'all'} claim to lead"
+    claimants = sorted(status.name for status in responding if status.role == "Leader")
+    if len(claimants) > 1:
+        *others, last = claimants
+        quantifier = "both" if len(claimants) == 2 else "all"
+        return f"{', '.join(others)} and {last} {quantifier} claim to lead"
     leader = leader_among(responding)
     if leader is None:
         return "there is no leader after all faults were healed"
-    if behind := lagging({status.name: status for status in responding})[1:]:
+    _, *behind = lagging({status.name: status for status in responding})
+    if behind:
         return f"{listed(behind)} did not catch up with leader {leader.name}"
     return f"a member does not respond at its configured address, or leader {leader.name} has not applied its whole log"
 
@@ -146,5 +174,6 @@ def members_of(statuses: Iterable[NodeStatus | None]) -> dict[str, str]:
 def to_record(node: str, status: NodeStatus, since_s: float, at_s: float, *, always_has_term: bool) -> Status:
     """Return the timeline's record of a polled status. Term 0 counts as unknown, unless `always_has_term`."""
     term = status.term if status.term or always_has_term else None
-    progress = status.applied_index, status.log_digest
-    return Status(at_s, node, since_s, status.role, term, *progress, status.voters, status.learners)
+    return Status(
+        at_s, node, since_s, status.role, term, status.applied_index, status.log_digest, status.voters, status.learners
+    )

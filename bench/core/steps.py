@@ -95,12 +95,12 @@ Command = Inject | Heal | Restart | SetVersion | CopyDisk | Send | Administer | 
 
 
 class AwaitLeader(_Step, frozen=True):
-    """A wait for a leader, who gets this part."""
+    """A wait for a leader, which gets this part."""
 
     part: Part
     other_than: Name | None = None
     for_s: Seconds | None = None
-    """If set, `other_than` may also keep its office, and gets the part after this time."""
+    """If set, `other_than` may remain the leader. It then gets the part after this time."""
 
 
 class PickFollower(_Step, frozen=True):

@@ -71,7 +71,8 @@ class Triggered(NodeRecord, frozen=True):
     def phrase(self) -> str:
         if self.trigger.log:
             return f"logged {self.what!r}"
-        return f"{'had just made' if self.trigger.after else 'was about to make'} the call `{self.what}`"
+        verb = "had just made" if self.trigger.after else "was about to make"
+        return f"{verb} the call `{self.what}`"
 
 
 class RoundsPlanned(Record, frozen=True):
@@ -106,7 +107,9 @@ class RoundEnded(Record, frozen=True):
 
     @property
     def phrase(self) -> str:
-        return f"ended the round {self.round}{self.missed and f' before its state: {self.missed}'}"
+        if self.missed:
+            return f"ended the round {self.round} before its state: {self.missed}"
+        return f"ended the round {self.round}"
 
 
 class FaultEnded(Record, frozen=True):
@@ -129,17 +132,23 @@ class UnsyncedDataLost(NodeRecord, frozen=True):
 
     @property
     def phrase(self) -> str:
-        loss, files = self.loss, phrases.some_of
-        lost = phrases.counted(sum(loss.lost_bytes.values()), "unsynced byte")
-        effects = {
-            f"lost {lost} of {files(sorted(loss.lost_bytes, key=loss.lost_bytes.__getitem__)[::-1])}": loss.lost_bytes,
-            f"lost the unsynced creation, renaming or removal of {files(loss.undone)}": loss.undone,
-            f"kept its changes to {files(list(loss.skipped))}, which the bench could not undo": loss.skipped,
-            "had no file": not loss.files,
-        }
-        said = [text for text, applies in effects.items() if applies] or ["had synced all its data"]
-        said += [f"has files that are too large to track: {files(loss.too_large)}"] if loss.too_large else []
-        return f"{', and '.join(said)} [{self.model} model]"
+        loss = self.loss
+        effects = []
+        if loss.lost_bytes:
+            amount = phrases.counted(sum(loss.lost_bytes.values()), "unsynced byte")
+            by_loss = sorted(loss.lost_bytes, key=lambda file: loss.lost_bytes[file])
+            effects.append(f"lost {amount} of {phrases.some_of(by_loss[::-1])}")
+        if loss.undone:
+            effects.append(f"lost the unsynced creation, renaming or removal of {phrases.some_of(loss.undone)}")
+        if loss.skipped:
+            effects.append(f"kept its changes to {phrases.some_of(list(loss.skipped))}, which the bench could not undo")
+        if not loss.files:
+            effects.append("had no file")
+        if not effects:
+            effects.append("had synced all its data")
+        if loss.too_large:
+            effects.append(f"has files that are too large to track: {phrases.some_of(loss.too_large)}")
+        return f"{', and '.join(effects)} [{self.model} model]"
 
 
 class NotFollowed(NodeRecord, frozen=True):
@@ -182,8 +191,9 @@ class VersionRan(NodeRecord, frozen=True):
 
     @property
     def phrase(self) -> str:
-        changes = f"a change in {listed(self.changes)}" if self.changes else ""
-        return f"ran {self.system} with {changes or 'the same program, environment and files as before'}"
+        if self.changes:
+            return f"ran {self.system} with a change in {listed(self.changes)}"
+        return f"ran {self.system} with the same program, environment and files as before"
 
 
 # Processes
@@ -368,7 +378,10 @@ class EndingBegan(Record, frozen=True):
 
 
 class BareMajority(Record, frozen=True):
-    """The end of a pause, from `since_s` on, of all voters but these. A write meanwhile has needed each of them."""
+    """The end of a pause of all voters except `nodes`, which began at `since_s`.
+
+    A write that was acknowledged during the pause needed every one of `nodes`.
+    """
 
     since_s: float
     nodes: tuple[str, ...]
@@ -485,7 +498,9 @@ class ScenarioEnded(Record, frozen=True):
 def _concrete(kind: type[Record]) -> Any:
     """Return the union of the classes from `kind` down that have no subclasses."""
     subclasses = kind.__subclasses__()
-    return functools.reduce(operator.or_, map(_concrete, subclasses)) if subclasses else kind
+    if not subclasses:
+        return kind
+    return functools.reduce(operator.or_, map(_concrete, subclasses))
 
 
 AnyRecord = _concrete(Record)

@@ -14,7 +14,10 @@ from faults.arguments import convert_fields
 
 
 class Verdict(StrEnum):
-    """The result of a check or run, ordered from worst to best."""
+    """The result of a check or a run. A run has the worst verdict of its findings (docs/results.md).
+
+    The members are listed from worst to best. Compare them by `rank`: ``<`` compares their names as strings.
+    """
 
     INVALID = "INVALID"
     """A proof: the history breaks its model, or a digest, term or trace breaks a rule of Raft."""
@@ -27,6 +30,7 @@ class Verdict(StrEnum):
     UNKNOWN = "UNKNOWN"
     """Too little was checked, or the bench itself failed."""
     VALID = "VALID"
+    """The check examined the run and found no violation."""
     SKIPPED = "SKIPPED"
     """Not tested: the cluster lacks a capability, or a check had nothing to examine."""
 
@@ -37,11 +41,12 @@ class Verdict(StrEnum):
 
     @property
     def rank(self) -> int:
-        """The position from worst to best."""
+        """The position from worst to best, where INVALID is 0."""
         return list(Verdict).index(self)
 
     @property
     def exit_status(self) -> int:
+        """A command's exit status: 1 for INVALID or FAILED, 2 for UNKNOWN, 3 for CRASH or OUTAGE, otherwise 0."""
         return {"INVALID": 1, "FAILED": 1, "UNKNOWN": 2, "CRASH": 3, "OUTAGE": 3}.get(self, 0)
 
 
@@ -121,9 +126,20 @@ def cite(operations: Iterable[Operation]) -> tuple[Cited, ...]:
 
 @dataclass(frozen=True)
 class Finding:
-    """The result of one check, with its supporting evidence."""
+    """The result of one check, with its supporting evidence. Immutable.
+
+    Only `check`, `verdict` and `reason` are required. For a violation, also set `at_s` and call `citing`, so that the
+    report can show the events that led to it. Times are seconds since the start of the run. Raises UserError for a
+    field of the wrong type.
+
+    Example::
+
+        reason = f"{read.node} returned {read.value!r}, which no client wrote"
+        Finding("values_were_written", Verdict.INVALID, reason, at_s=read.completed_s).citing(read)
+    """
 
     check: str
+    """The name of the check, by convention that of its function."""
     verdict: Verdict
     reason: str
     """A one-line summary."""
@@ -140,7 +156,7 @@ class Finding:
     expected: tuple[str, ...] = ()
     """For each exit, log line or outage that was by design, the rule that it matched."""
     is_secondary: bool = field(default=False, compare=False)
-    """Whether another violation of the run, if there is one, is the headline for the same event."""
+    """Whether reports prefer any other violation of the run, because that describes the same event better."""
     anomaly: Anomaly | None = field(default=None, compare=False)
     """None if `check` and `rule` are the violation's only name."""
     advice: tuple[str, ...] = ()
@@ -165,11 +181,14 @@ class Finding:
         convert_fields(self)
 
     def named(self, anomaly: Anomaly) -> Finding:
-        """Return a copy that has this anomaly, and whose reason begins with its name."""
+        """Return a copy that has this `anomaly`, and whose reason begins with its name, as in "lost write: ..."."""
         return replace(self, anomaly=anomaly, reason=f"{anomaly}: {self.reason}")
 
     def citing(self, *operations: Operation) -> Finding:
-        """Return a copy that cites these operations. Pass the wrong response last: `objects` comes from it."""
+        """Return a copy that cites these `operations`, and has their nodes and log indexes.
+
+        Pass the operation with the wrong response last: `objects` and the first of `nodes` come from it.
+        """
         return replace(
             self,
             operations=cite(operations),
@@ -180,6 +199,7 @@ class Finding:
 
     @property
     def fingerprint(self) -> Fingerprint:
+        """The kind of the violation: its check, and its rule or anomaly. Searches group violations by it."""
         return Fingerprint(self.check, self.rule or str(self.anomaly or ""))
 
 
@@ -190,7 +210,12 @@ def passed(check: str, examined: int, reason: str, why_not_tested: str) -> Findi
 
 def by_precedence(findings: Iterable[Finding]) -> list[Finding]:
     """Sort the findings from the worst verdict to the best, and then by time."""
-    return sorted(findings, key=lambda it: (it.verdict.rank, it.is_secondary, math.inf if it.at_s is None else it.at_s))
+
+    def precedence(finding: Finding) -> tuple[int, bool, float]:
+        at_s = math.inf if finding.at_s is None else finding.at_s
+        return finding.verdict.rank, finding.is_secondary, at_s
+
+    return sorted(findings, key=precedence)
 
 
 def first_violation(findings: Iterable[Finding]) -> Finding | None:
@@ -200,11 +225,14 @@ def first_violation(findings: Iterable[Finding]) -> Finding | None:
 
 def distinct_violations(findings: Iterable[Finding]) -> list[Finding]:
     """Return the first violation of each kind. All proofs count as one, because one bug often fails several checks."""
-    kinds: dict[Fingerprint | None, Finding] = {}
-    for finding in (finding for finding in by_precedence(findings) if finding.verdict.is_violation):
-        if not (kinds and finding.is_secondary):
-            kinds.setdefault(None if finding.verdict is Verdict.INVALID else finding.fingerprint, finding)
-    return list(kinds.values())
+    violations = [finding for finding in by_precedence(findings) if finding.verdict.is_violation]
+    first_of_kind: dict[Fingerprint | None, Finding] = {}
+    for violation in violations:
+        if violation.is_secondary and first_of_kind:
+            continue
+        kind = None if violation.verdict is Verdict.INVALID else violation.fingerprint
+        first_of_kind.setdefault(kind, violation)
+    return list(first_of_kind.values())
 
 
 def worst(verdicts: Iterable[Verdict]) -> Verdict:

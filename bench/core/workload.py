@@ -20,6 +20,17 @@ from bench.core.verdict import Check, Finding
 from faults.arguments import convert_fields, converts_arguments
 
 OpGenerator = Generator[Request, Operation, None]
+"""The requests of one client: a generator that yields a request, and is sent its completed `Operation`.
+
+The client has one request in flight at a time, and ends when the generator returns. It can also be stopped after any
+request, so other clients must not wait for it. Example::
+
+    def increments() -> OpGenerator:
+        while True:
+            read = yield Get("counter", Freshness.LINEARIZABLE)
+            if read.ok:
+                yield Cas("counter", str(int(read.value or 0) + 1), read.modify_index or 0)
+"""
 NextRead = Callable[[Operation], Request | None]
 Unread = Callable[[Evidence, Collection[str], float], Sequence[Request]]
 """A pure function of the evidence, some nodes and a time: see `Workload.unread`."""
@@ -27,17 +38,43 @@ Unread = Callable[[Evidence, Collection[str], float], Sequence[Request]]
 
 @dataclass(frozen=True, kw_only=True)
 class Workload:
-    """The requests that clients send to a system, and the checks of its responses."""
+    """The requests that clients send to a system, and the checks of its responses (docs/workloads.md).
+
+    Clients run `generator` while faults are injected. After the last fault, the ending sends a `write` and the reads
+    of `unread`. The checks then examine the evidence. All arguments are keywords; the first five are required. Raises
+    UserError for a field of the wrong type.
+
+    Example, for a client with the functions ``add`` and ``read``, and a model `Counter`::
+
+        READ = Invoke("read", access=Access.FRESH_READ)
+
+        def generator(client: int, rng: random.Random) -> OpGenerator:
+            while True:
+                yield rng.choice([Invoke("add", (1,)), READ])
+
+        Workload(
+            name="tally",
+            generator=generator,
+            needs=("add", "read"),
+            unread=each_served(lambda history: [READ]),  # From bench.core.workload.
+            checks=(linearizable_as(Counter),),
+        )
+    """
 
     name: str
+    """The name by which a case or ``--workload`` selects it."""
     generator: Callable[[int, random.Random], OpGenerator]
     """Returns the requests of one client, given its unique number and its own random generator."""
     needs: tuple[str, ...]
     """The client functions that the requests call."""
     unread: Unread
-    """Returns the reads that the nodes must still serve, so that between them they have shown every acknowledged
-    object since that time. The ending sends these until there are none, and the table of obligations lists the rest."""
+    """Returns the reads that some nodes must still serve, given the evidence, those nodes and a time in seconds.
+
+    The result is empty once the nodes together have returned every acknowledged object since that time. The ending
+    sends these reads until there are none, and the table of obligations lists any that remain.
+    """
     checks: tuple[Check, ...]
+    """Functions from the `Evidence` to a `Finding`."""
     final_checks: tuple[Check, ...] = ()
     """Further checks, which cannot decide without the final reads."""
     next_read: NextRead | None = None
@@ -45,11 +82,11 @@ class Workload:
     reads_consume: bool = False
     """Whether a read removes what it returns, as from a queue."""
     write: Callable[[str, str], Request] | None = None
-    """Returns a write of a text under a name that no client uses. Without it, the load of rounds runs the generator."""
+    """Returns a write, given an unused name and a text. Without it, the load of rounds runs `generator`."""
     rewrites: Callable[[Operation, str], Sequence[Request]] = lambda *_: ()
-    """Returns the other requests that can replace such an acknowledged write, given a new text."""
+    """Returns other kinds of requests that overwrite an acknowledged `write`, given its operation and a new text."""
     read: Callable[[str], Request] | None = None
-    """Returns the fresh read of such a name, whose result is the text."""
+    """Returns a fresh read, given the name of a `write`. Its result is the text."""
     despite_other_clients: Callable[[Check, Evidence], Finding | None] = lambda *_: None
     """Runs one of the checks so that it reports only a violation that no unrecorded write can explain."""
     request_types: tuple[type[Request], ...] = ()
@@ -60,6 +97,7 @@ class Workload:
 
     @property
     def all_checks(self) -> tuple[Check, ...]:
+        """The `final_checks`, then the `checks`."""
         return (*self.final_checks, *self.checks)
 
 
@@ -81,7 +119,8 @@ def retrying(generator: OpGenerator, client_id: str) -> OpGenerator:
     Writes get sequence numbers, which make retries idempotent (thesis 6.3). The generator receives all attempts of a
     write as one operation, and only the last attempt of a read. `client_id` must be unique in the cluster.
     """
-    sequence, request = 0, next(generator)
+    sequence = 0
+    request = next(generator)
     while True:
         is_write = request.access is Access.WRITE
         if is_write:
@@ -95,23 +134,28 @@ def retrying(generator: OpGenerator, client_id: str) -> OpGenerator:
 
 
 def until_done(request: Request, may_retry: Callable[[], bool]) -> OpGenerator:
+    """Yield the request until it succeeds, or `may_retry` returns false."""
     operation = yield request
     while operation.outcome is not Outcome.OK and may_retry():
         operation = yield request
 
 
 class Rate(NamedTuple):
-    """A client's request rate. A client has at most one request in flight."""
+    """The pace of each background client. A client has at most one request in flight, and pauses after the response.
+
+    Pauses are random, between zero and twice their mean. ``Rate(0.2)`` pauses for 0.2 s on average, and ``Rate(0)`` not
+    at all. ``Rate(rate_per_s=10)`` sends about ten requests a second.
+    """
 
     pause_s: Annotated[float, msgspec.Meta(ge=0)] = 0.005
-    """Mean pause after a response."""
+    """Mean pause after a response, in seconds."""
     rate_per_s: Annotated[float, msgspec.Meta(gt=0)] | None = None
     """Mean requests per second, if responses are fast enough. Overrides `pause_s`."""
     retry_s: float = 0.0
-    """The least pause of a live client after a failure, which often costs a new connection."""
+    """The least pause of a live client after a failure, in seconds. A failure often costs a new connection."""
 
     def wait_s(self, latency_s: float, chance: float) -> float:
-        """Return the pause after a response that took `latency_s`. `chance` is uniformly random in [0, 1)."""
+        """Return the seconds to pause after a response that took `latency_s`. `chance` is uniform in [0, 1)."""
         if self.rate_per_s is None:
             return 2 * self.pause_s * chance
         return max(0.0, 2 * chance / self.rate_per_s - latency_s)
@@ -137,7 +181,8 @@ class ClientState:
     def on_response(self, operation: Operation) -> None:
         """Process the completed operation, and choose the next request and node."""
         if operation.outcome is Outcome.OK:
-            self.acknowledged += operation.request.access in (Access.WRITE, Access.ADMIN)
+            if operation.request.access in (Access.WRITE, Access.ADMIN):
+                self.acknowledged += 1
         elif not operation.is_final:
             self.switch_node()
         try:

@@ -1,1 +1,1 @@
-"""Python files of the user's, such as scenarios, clients and models: their loading, time limits and errors."""
+"""The loading, time limits and errors of a user's Python files, such as scenarios, clients and models."""

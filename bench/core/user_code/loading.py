@@ -12,12 +12,14 @@ from bench.core.user_code.tracebacks import user_traceback
 from faults.errors import UserCodeError, UserError
 
 LOAD_TIMEOUT_S = 60.0
+"""The limit for a file's top-level code, which could otherwise block the bench for ever."""
 
 
 def execute_file(path: Path) -> ModuleType:
     """Execute the file and return it as a module. Raises UserError and UserCodeError."""
     if not path.is_file():
-        raise UserError(f"{path} {'is not a file' if path.exists() else 'does not exist'}")
+        problem = "is not a file" if path.exists() else "does not exist"
+        raise UserError(f"{path} {problem}")
     try:
         source = path.read_bytes()
     except OSError as error:

@@ -53,20 +53,10 @@ def time_limit(seconds: float) -> Iterator[None]:
     if threading.current_thread() is not threading.main_thread():
         yield
         return
-    main = threading.main_thread().ident or 0
-    reached, ended = threading.Event(), threading.Event()
+    reached = threading.Event()
+    ended = threading.Event()
     grace_ends_s = time.monotonic() + seconds + GRACE_S
-
-    def send_signals() -> None:
-        if ended.wait(min(seconds, threading.TIMEOUT_MAX)):
-            return
-        reached.set()
-        began_s = time.monotonic()
-        while not ended.is_set():
-            signal.pthread_kill(main, SIGNAL)
-            unhandled_s = time.monotonic() - max(began_s, _last_handled_s[0])
-            if not ended.wait(SIGNAL_INTERVAL_S) and _last_resort and unhandled_s > GRACE_S:
-                _last_resort[-1]()
+    message = f"still running after {seconds:g} s"
 
     def on_signal(*_: object) -> None:
         _last_handled_s[0] = time.monotonic()
@@ -75,8 +65,7 @@ def time_limit(seconds: float) -> Iterator[None]:
         if reached.is_set() and not ended.is_set() and may_interrupt:
             raise TimeLimitError(message)
 
-    message = f"still running after {seconds:g} s"
-    watchdog = threading.Thread(target=send_signals, name="time limit", daemon=True)
+    watchdog = threading.Thread(target=_watch, args=(seconds, reached, ended), name="time limit", daemon=True)
     previous_handler = signal.signal(SIGNAL, on_signal)
     try:
         try:
@@ -96,3 +85,19 @@ def time_limit(seconds: float) -> Iterator[None]:
         signal.signal(SIGNAL, previous_handler)
     if reached.is_set():
         raise TimeLimitError(message)
+
+
+def _watch(seconds: float, reached: threading.Event, ended: threading.Event) -> None:
+    """Set `reached` after `seconds`, and signal the main thread from then on. Returns once `ended` is set."""
+    if ended.wait(min(seconds, threading.TIMEOUT_MAX)):
+        return
+    reached.set()
+    main_thread_id = threading.main_thread().ident or 0
+    began_s = time.monotonic()
+    while not ended.is_set():
+        signal.pthread_kill(main_thread_id, SIGNAL)
+        unhandled_s = time.monotonic() - max(began_s, _last_handled_s[0])
+        if ended.wait(SIGNAL_INTERVAL_S):
+            return
+        if _last_resort and unhandled_s > GRACE_S:
+            _last_resort[-1]()

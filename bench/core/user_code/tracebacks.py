@@ -37,7 +37,9 @@ def headline(error: BaseException) -> str:
 
 def error_details(error: BaseException) -> tuple[str, ...]:
     """Return the failing source and the rest of the message, such as both values of a failed assertion."""
-    return (*(f">   {line}" for line in _source_lines(error)), *(f"    {line}" for line in _message_lines(error)[1:]))
+    source = [f">   {line}" for line in _source_lines(error)]
+    rest_of_message = [f"    {line}" for line in _message_lines(error)[1:]]
+    return (*source, *rest_of_message)
 
 
 def _message_lines(error: BaseException) -> list[str]:
@@ -53,7 +55,8 @@ def _source_lines(error: BaseException) -> list[str]:
     frames = _user_frames(error)
     if not frames or frames[-1].lineno is None:
         return []
-    first, last = frames[-1].lineno, frames[-1].end_lineno or frames[-1].lineno
+    first = frames[-1].lineno
+    last = frames[-1].end_lineno or first
     lines = linecache.getlines(frames[-1].filename)[first - 1 : last]
     return textwrap.dedent("".join(lines)).splitlines()
 
@@ -66,11 +69,12 @@ def _user_frames(error: BaseException) -> list[traceback.FrameSummary]:
 def user_traceback(error: BaseException) -> str:
     """Format the traceback, including chained errors, without the bench's frames."""
     summary = traceback.TracebackException.from_exception(error)
-    chain: list[traceback.TracebackException | None] = [summary]
-    for link in chain:
+    pending: list[traceback.TracebackException | None] = [summary]
+    while pending:
+        link = pending.pop()
         if link is not None:
             link.stack = traceback.StackSummary.from_list([frame for frame in link.stack if _is_user_frame(frame)])
-            chain += [link.__cause__, link.__context__, *(link.exceptions or ())]
+            pending += [link.__cause__, link.__context__, *(link.exceptions or ())]
     return _escape_surrogates("".join(summary.format()).rstrip())
 
 
