@@ -15,11 +15,14 @@ from bench.workloads.queue import QUEUE, TWO_STEP_QUEUE
 from bench.workloads.transactions import TRANSACTIONS
 from faults.errors import require_known
 
-WORKLOADS: dict[str, Workload] = {it.name: it for it in (*KEY_VALUE, EVENTUAL, LOG, QUEUE, TRANSACTIONS)}
+WORKLOADS: dict[str, Workload] = {
+    workload.name: workload for workload in (*KEY_VALUE, EVENTUAL, LOG, QUEUE, TRANSACTIONS)
+}
 """The workloads by name, simplest first."""
 VARIANTS = (EVENTUAL_WITH_DELETES, TWO_STEP_QUEUE)
 """Each replaces the workload of its name in a system that has its functions."""
-FUNCTIONS = tuple({need: 0 for it in (*WORKLOADS.values(), *VARIANTS) for need in it.needs if need not in CAPABILITIES})
+_NEEDS = dict.fromkeys(need for workload in (*WORKLOADS.values(), *VARIANTS) for need in workload.needs)
+FUNCTIONS = tuple(need for need in _NEEDS if need not in CAPABILITIES)
 """The client functions of all workloads. Each is a capability of the same name."""
 
 
@@ -45,13 +48,18 @@ class Provider(Protocol):
 
 def served_workloads(why_unsupported: Callable[[str], str | None]) -> dict[str, Workload]:
     """Return the built-in workloads whose needs are met, by name."""
-    served = {it.name: it for it in (*WORKLOADS.values(), *VARIANTS) if not any(map(why_unsupported, it.needs))}
+    served = {}
+    for workload in (*WORKLOADS.values(), *VARIANTS):
+        if not any(why_unsupported(need) for need in workload.needs):
+            served[workload.name] = workload
     return {name: served[name] for name in WORKLOADS if name in served}
 
 
 def supported_workloads(system: Provider) -> list[Workload]:
     """Return the system's chosen workload, or else all that it supports."""
-    return [system.chosen_workload] if system.chosen_workload else [*served_workloads(system.why_unsupported).values()]
+    if system.chosen_workload:
+        return [system.chosen_workload]
+    return list(served_workloads(system.why_unsupported).values())
 
 
 def default_workload(system: Provider) -> Workload:
@@ -61,18 +69,20 @@ def default_workload(system: Provider) -> Workload:
 
 def find_workload(name: str, system: Provider) -> Workload:
     """Return a built-in workload, or the system's own. Raises UserError for an unknown name."""
-    known = (
-        WORKLOADS | served_workloads(system.why_unsupported) | {it.name: it for it in [system.chosen_workload] if it}
-    )
+    known = WORKLOADS | served_workloads(system.why_unsupported)
+    if chosen := system.chosen_workload:
+        known[chosen.name] = chosen
     return known[require_known("workload", name, known)]
 
 
 def needs_of(workload: str | Workload, *, retries: bool = True) -> tuple[str, ...]:
     """Return the capabilities that a workload requires in every variant. Raises UserError for an unknown name."""
     found = WORKLOADS[require_known("workload", workload, WORKLOADS)] if isinstance(workload, str) else workload
-    variants = [it for it in VARIANTS if it.name == workload]
-    needs = (need for need in found.needs if all(need in it.needs for it in variants))
-    return (*needs, *(("deduplication",) if retries else ()))
+    variants = [variant for variant in VARIANTS if variant.name == workload]
+    needs = [need for need in found.needs if all(need in variant.needs for variant in variants)]
+    if retries:
+        needs.append("deduplication")
+    return tuple(needs)
 
 
 def make_generator(workload: Workload, client: int, rng: random.Random, *, retries: bool = True) -> OpGenerator:

@@ -21,6 +21,7 @@ from bench.core.phrases import counted, short
 from bench.core.roster import Roster, Standing
 from bench.core.verdict import Anomaly, Finding, Verdict, passed
 from bench.core.workload import OpGenerator, Workload
+from bench.workloads.key_value.anomalies import shown_value
 from bench.workloads.key_value.histories import KeyHistory, key_histories
 from bench.workloads.key_value.requests import NO_KEY, Delete, Get, Put
 from bench.workloads.key_value.sessions import stale_reads_were_written
@@ -28,23 +29,34 @@ from faults.kinds import ClockJump
 from faults.phrases import listed
 
 SHARED_KEYS = ("e0", "e1", "e2", "e3")
+"""The keys that all clients write. There are few, so that writes conflict."""
 REPLACED_SHARE = 0.5
-TIE_S = 1.0  # Writes that are this close may have the same timestamp.
+"""The share of its new keys that a client later overwrites or deletes. The others remain, to show lost writes."""
+TIE_S = 1.0
+"""Writes that are this close may have the same timestamp, so either may win."""
 NOT_READ = "because the final reads stalled at another key or node"
 Spans = Sequence[tuple[float, float]]
 
 
 def _generator(client: int, rng: Random, deletes: float = 0) -> OpGenerator:
-    """Write new keys, which shows losses, and replace some later. Write and read shared keys, for conflicts."""
-    own, now_s = list[Operation](), 0.0
+    """Write new keys, which shows losses, and replace some later. Write and read shared keys, for conflicts.
+
+    `deletes` is the share of the replacements that are deletions.
+    """
+    to_replace: list[Operation] = []
+    now_s = 0.0
     for count in itertools.count(1):
-        value, key = f"{client}.{count}", rng.choice(SHARED_KEYS)
+        value = f"{client}.{count}"
+        key = rng.choice(SHARED_KEYS)
         request: Request = rng.choice((Put(f"e-{value}", value), Put(key, value), Put(key, value), Get(key), Get(key)))
-        if own and now_s - own[0].completed_s > TIE_S:
-            (old,) = own.pop(0).request.objects
-            request = Delete(old) if rng.random() < deletes else Put(old, value)
-        now_s = (op := (yield request)).completed_s
-        own += [op] if op.ok and key not in request.objects and rng.random() < REPLACED_SHARE else []
+        if to_replace and now_s - to_replace[0].completed_s > TIE_S:
+            (own_key,) = to_replace.pop(0).request.objects
+            request = Delete(own_key) if rng.random() < deletes else Put(own_key, value)
+        op = yield request
+        now_s = op.completed_s
+        wrote_own_key = op.ok and key not in request.objects
+        if wrote_own_key and rng.random() < REPLACED_SHARE:
+            to_replace.append(op)
 
 
 def _unread(evidence: Evidence, nodes: Collection[str], since_s: float) -> list[Get]:
@@ -59,8 +71,10 @@ def _unread(evidence: Evidence, nodes: Collection[str], since_s: float) -> list[
     def have_agreed(history: KeyHistory, reads: Sequence[Operation]) -> bool:
         if any(read.value != reads[0].value for read in reads) or _is_lost(history, reads):
             return False
-        found = _overwrite(history, reads[0].value, skews)
-        return not found or (found[0] <= TIE_S and reads[0].invoked_s > ties_until_s)
+        overwrite = _overwrite(history, reads[0].value, skews)
+        if overwrite is None:
+            return True
+        return overwrite.gap_s <= TIE_S and reads[0].invoked_s > ties_until_s
 
     def is_read(history: KeyHistory) -> bool:
         quiet_s = max([since_s, *(effect.write.completed_s for effect in history.acknowledged)])
@@ -74,43 +88,70 @@ def _unread(evidence: Evidence, nodes: Collection[str], since_s: float) -> list[
         return False
 
     written = [history for history in key_histories(evidence).values() if history.effects]
-    return [Get(history.key) for history in written if not is_read(history)] if written else [Get(SHARED_KEYS[0])]
+    if not written:
+        return [Get(SHARED_KEYS[0])]
+    return [Get(history.key) for history in written if not is_read(history)]
 
 
 def _writes_of(history: KeyHistory, value: str | None) -> list[Operation]:
     """Return the writes that may have left this value. A node that lacks a key may still store its deletion."""
-    refused = [op for op, _ in history.writes if op.reason == NO_KEY] if value is None else []
-    return [effect.write for effect in history.effects.get(value, ())] + refused
+    writes = [effect.write for effect in history.effects.get(value, ())]
+    if value is None:
+        writes += [op for op, _ in history.writes if op.reason == NO_KEY]
+    return writes
 
 
 def _is_lost(history: KeyHistory, reads: Sequence[Operation]) -> bool:
+    """Return whether none of the reads found a key that was written and never deleted."""
     return bool(history.acknowledged) and not _writes_of(history, None) and all(read.value is None for read in reads)
 
 
 def _skews(evidence: Evidence) -> Spans:
-    """Return the times of untrue clocks. A hybrid clock stays ahead after a jump, until the true time reaches it."""
-    jumps = ((it, it.fault.offset_s) for it in fault_periods(evidence.timeline) if isinstance(it.fault, ClockJump))
-    return [(period.since_s, period.until_s + max(0, offset_s)) for period, offset_s in jumps]
+    """Return the times at which a clock was wrong. A hybrid clock stays ahead until the true time catches up."""
+    return [
+        (period.since_s, period.until_s + max(0, period.fault.offset_s))
+        for period in fault_periods(evidence.timeline)
+        if isinstance(period.fault, ClockJump)
+    ]
 
 
-def _overwrite(history: KeyHistory, value: str | None, skews: Spans) -> tuple[float, Operation, Operation] | None:
-    """If every write of the value was replaced, return the seconds between the closest such pair, and both writes."""
+class _Overwrite(NamedTuple):
+    """A write, and a later one on the same key that must win over it."""
 
-    def is_ordered(op: Operation) -> bool:
-        return op.ok and not any(since_s <= op.completed_s and op.invoked_s <= until_s for since_s, until_s in skews)
+    old: Operation
+    new: Operation
+
+    @property
+    def gap_s(self) -> float:
+        return self.new.invoked_s - self.old.completed_s
+
+
+def _overwrite(history: KeyHistory, value: str | None, skews: Spans) -> _Overwrite | None:
+    """If every write of the value was replaced, return the overwrite with the shortest gap. Otherwise return None."""
+    old_writes = _writes_of(history, value)
+
+    def is_ordered(write: Operation) -> bool:
+        """Return whether the write was acknowledged while all clocks were right."""
+        is_skewed = any(since_s <= write.completed_s and write.invoked_s <= until_s for since_s, until_s in skews)
+        return write.ok and not is_skewed
 
     def replaces(new: Operation, old: Operation) -> bool:
-        reads = (op for op, read, _ in history.reads if read == value and op.completed_s > old.completed_s)
-        sightings = [old, *reads] if isinstance(new.request, Delete) and len(olds) == 1 else [old]
+        """Return whether the node of `new` had `old` already. For a deletion, a read on that node also shows that."""
+        sightings = [old]
+        if isinstance(new.request, Delete) and len(old_writes) == 1:
+            sightings += [op for op, read, _ in history.reads if read == value and op.completed_s > old.completed_s]
         return is_ordered(new) and any(op.node == new.node and op.completed_s < new.invoked_s for op in sightings)
 
-    pairs, olds = [], _writes_of(history, value)
-    for old in olds:
-        later = (it.write for it in reversed(history.acknowledged) if it.value != value and replaces(it.write, old))
-        if not is_ordered(old) or not (new := next(later, None)):
+    overwrites = []
+    for old in old_writes:
+        if not is_ordered(old):
             return None
-        pairs.append((new.invoked_s - old.completed_s, old, new))
-    return min(pairs, key=lambda pair: pair[0], default=None)
+        newest_first = (effect.write for effect in reversed(history.acknowledged) if effect.value != value)
+        new = next((write for write in newest_first if replaces(write, old)), None)
+        if new is None:
+            return None
+        overwrites.append(_Overwrite(old, new))
+    return min(overwrites, key=lambda overwrite: overwrite.gap_s, default=None)
 
 
 class _Ending(NamedTuple):
@@ -126,33 +167,46 @@ class _Ending(NamedTuple):
 
 
 def _endings(evidence: Evidence) -> Iterator[_Ending]:
-    faults_s, wait_s = healed_s(evidence), settling_s(evidence.settings)
+    """Yield the ending of each key that may have been written."""
+    faults_ended_s = healed_s(evidence)
+    wait_s = settling_s(evidence.settings)
     backoff_s = backoff_end_s(evidence.timeline)
     removed = {node for node, standing in Roster.of(evidence).items() if standing is Standing.REMOVED}
     for history in key_histories(evidence).values():
-        if effects := [effect for effects in history.effects.values() for effect in effects]:
-            quiet_s = max(
-                faults_s, *(it.write.completed_s if it.acknowledged else it.write.invoked_s for it in effects)
-            )
-            last = {op.node: op for op, _, _ in history.reads if op.invoked_s >= quiet_s and op.node not in removed}
-            is_overdue = bool(last) and all(op.invoked_s >= max(quiet_s, backoff_s) + wait_s for op in last.values())
-            yield _Ending(history, [last[node] for node in sorted(last)], quiet_s, is_overdue)
+        if not history.effects:
+            continue
+        quiet_s = max(faults_ended_s, _last_write_s(history))
+        last = {op.node: op for op, _, _ in history.reads if op.invoked_s >= quiet_s and op.node not in removed}
+        reads = [last[node] for node in sorted(last)]
+        due_s = max(quiet_s, backoff_s) + wait_s
+        is_overdue = bool(reads) and all(read.invoked_s >= due_s for read in reads)
+        yield _Ending(history, reads, quiet_s, is_overdue)
+
+
+def _last_write_s(history: KeyHistory) -> float:
+    """Return the time of the key's last write. One of unknown outcome counts from its invocation."""
+    effects = itertools.chain.from_iterable(history.effects.values())
+    return max(effect.write.completed_s if effect.acknowledged else effect.write.invoked_s for effect in effects)
 
 
 def replicas_agree(evidence: Evidence) -> Finding:
     """Check that all nodes come to return the same value for each key, once writes and faults have ended."""
-    check, endings, undecided = "replicas_agree", list(_endings(evidence)), 0
+    check = "replicas_agree"
+    endings = list(_endings(evidence))
     nodes = {read.node for ending in endings for read in ending.reads}
+    undecided = 0
     for history, reads, quiet_s, is_overdue in endings:
         differ = len({read.value for read in reads}) > 1
         if differ and is_overdue:
-            values = [f"{op.node} read {'no value' if op.value is None else repr(short(op.value))}" for op in reads]
-            reason = f"the replicas of {history.key} still differ {min(op.invoked_s for op in reads) - quiet_s:.0f} s "
+            waited_s = min(read.invoked_s for read in reads) - quiet_s
+            values = [f"{read.node} read {shown_value(read.value)}" for read in reads]
+            reason = f"the replicas of {history.key} still differ {waited_s:.0f} s "
             reason += f"after its last write and the last fault: {listed(values)}"
             # No wait is long enough to prove that they will never agree.
             finding = replace(violation(check, reason, *reads), verdict=Verdict.OUTAGE, since_s=quiet_s)
             return first_unexpected([Outage(finding, math.inf)], evidence, Finding(check, Verdict.UNKNOWN, reason))
-        undecided += differ or len(reads) < max(1, len(nodes))
+        if differ or not reads or len(reads) < len(nodes):
+            undecided += 1
     keys = counted(len(endings), "written key")
     if undecided or not endings:
         return Finding(check, Verdict.UNKNOWN, f"{undecided} of {keys} not read until all nodes agreed, {NOT_READ}")
@@ -165,12 +219,14 @@ def writes_survive_eventually(evidence: Evidence) -> Finding:
     endings = [ending for ending in _endings(evidence) if ending.history.acknowledged]
     if not endings:
         return Finding(check, Verdict.UNKNOWN, "no write was acknowledged, so nothing was checked")
-    absent, keys = [it for it in endings if _is_lost(it.history, it.reads)], counted(len(endings), "acknowledged key")
-    for history, reads, _, _ in (ending for ending in absent if ending.is_overdue):
+    absent = [ending for ending in endings if _is_lost(ending.history, ending.reads)]
+    if lost := [ending for ending in absent if ending.is_overdue]:
+        history, reads, _, _ = lost[0]
         write, value, _, _ = history.acknowledged[0]
         reason = f"{history.key} = {short(value or '')!r} was acknowledged by {write.node} at {write.completed_s:.4f}, "
         reason += f"but {listed([read.node for read in reads])} still read no value at {reads[0].invoked_s:.4f}"
         return violation(check, reason, write, *reads).named(Anomaly.LOST_WRITE)
+    keys = counted(len(endings), "acknowledged key")
     if absent:
         return Finding(check, Verdict.UNKNOWN, f"{len(absent)} of {keys} not read back, {NOT_READ}")
     return Finding(check, Verdict.VALID, f"{keys}, each read back")
@@ -178,21 +234,32 @@ def writes_survive_eventually(evidence: Evidence) -> Finding:
 
 def newer_writes_win(evidence: Evidence) -> Finding:
     """Check that no key ends in a state that a later write on the same node had replaced, while clocks were true."""
-    check, skews, findings, count = "newer_writes_win", _skews(evidence), [], 0
+    check = "newer_writes_win"
+    skews = _skews(evidence)
+    doubts = []
+    count = 0
     for history, reads, _, is_overdue in _endings(evidence):
-        count += bool(reads) and any(_overwrite(history, value, skews) for value in history.effects)
-        if len({read.value for read in reads}) == 1 and (found := _overwrite(history, reads[0].value, skews)):
-            gap_s, old, new = found
-            reason = f"{new.node} acknowledged {new.request.describe()}, sent {gap_s:.4f} s after "
-            reason += f"{old.request.describe()}, but the older write won on {listed([read.node for read in reads])}"
-            if is_overdue and gap_s > TIE_S:
-                return violation(check, reason, old, new, *reads).named(Anomaly.LOST_WRITE)
+        if reads and any(_overwrite(history, value, skews) for value in history.effects):
+            count += 1
+        if len({read.value for read in reads}) != 1:
+            continue
+        overwrite = _overwrite(history, reads[0].value, skews)
+        if overwrite is None:
+            continue
+        old, new = overwrite
+        reason = f"{new.node} acknowledged {new.request.describe()}, sent {overwrite.gap_s:.4f} s after "
+        reason += f"{old.request.describe()}, but the older write won on {listed([read.node for read in reads])}"
+        if overwrite.gap_s <= TIE_S:
             tie = f"their timestamps may be equal, so make those finer or write over {TIE_S:g} s apart"
-            findings.append(
-                Finding(check, Verdict.UNKNOWN, f"{reason}; {tie if gap_s <= TIE_S else 'the reads ended too soon'}")
-            )
+            doubts.append(f"{reason}; {tie}")
+        elif not is_overdue:
+            doubts.append(f"{reason}; the reads ended too soon")
+        else:
+            return violation(check, reason, old, new, *reads).named(Anomaly.LOST_WRITE)
+    if doubts:
+        return Finding(check, Verdict.UNKNOWN, doubts[0])
     reason = f"{counted(count, 'overwritten or deleted key')}, none back in an older state"
-    return findings[0] if findings else passed(check, count, reason, "no node overwrote a key while clocks were true")
+    return passed(check, count, reason, "no node overwrote a key while clocks were true")
 
 
 EVENTUAL = Workload(

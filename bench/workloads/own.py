@@ -22,7 +22,30 @@ PROBE_KEY = re.compile(r"end(-\d+)?|probe-\d+-\d+")
 
 @converts_arguments
 def linearizable_as(model: Model | type) -> Check:
-    """Return the check that the whole history is linearizable under a model, or a class with `init` and `step`."""
+    """Return a check that the whole history is linearizable under `model` (docs/workloads.md).
+
+    `model` is a `Model`, or a class with two methods. ``init()`` returns the initial state, which must be hashable.
+    ``step(state, call)`` returns the state after the call, or `ILLEGAL` if the call's response is impossible in that
+    state. A call has a `function`, a `value` (its argument, or a tuple of several) and a `response`. If ``call.known``
+    is false, ignore the response, and return the effect that the call would have.
+
+    The check is named ``follows_model``. It reports INVALID if no order of the calls is legal, and UNKNOWN if the
+    search for an order exceeds its budget.
+
+    Example::
+
+        class Counter:
+            def init(self):
+                return 0
+
+            def step(self, total, call):
+                if call.function == "add":
+                    return total + call.value
+                return total if not call.known or call.response == total else ILLEGAL
+
+        @pytest.mark.cluster(system="mydb.toml", checks=[linearizable_as(Counter)])
+        def test_counter(cluster): ...
+    """
 
     def follows_model(evidence: Evidence) -> Finding:
         history = (op for op in evidence.history if not PROBE_KEY.fullmatch(getattr(op.request, "key", "")))
@@ -35,12 +58,7 @@ def own_workload(names: Mapping[str, Any], where: str) -> Workload | None:
     """Return the workload that a file with these global names defines, if any. Raises UserError at `where`."""
     if "generator" not in names:
         return None
-    model, check = names.get("model") or names.get("Model"), names.get("check")
-    model = None if model is Model else model  # The file has only imported that class.
-    if model is None and check is None:
-        raise UserError(f"{where}: a generator needs a check; add a class Model, or a function check(history)")
-    if not (model is None or isinstance(model, Model) or (hasattr(model, "init") and hasattr(model, "step"))):
-        raise UserError(f"{where}: the model lacks a method; define init(self) and step(self, state, call)")
+    checks = _own_checks(names, where)
     final_reads = names.get("final_reads", lambda _: ())
     reads: dict[float, list[Request]] = {}
 
@@ -56,14 +74,34 @@ def own_workload(names: Mapping[str, Any], where: str) -> Workload | None:
         generator=lambda client, rng: _requests(names["generator"], client, rng, where),
         needs=(),
         unread=each_served(reads_after),
-        checks=(*([linearizable_as(model)] if model else ()), *([_as_check(check)] if check else ())),
+        checks=checks,
     )
 
 
+def _own_checks(names: Mapping[str, Any], where: str) -> tuple[Check, ...]:
+    """Return the checks for the file's model and its function `check`. Raises UserError if it has neither."""
+    model = names.get("model") or names.get("Model")
+    if model is Model:  # The file has only imported that class.
+        model = None
+    check = names.get("check")
+    if model is None and check is None:
+        raise UserError(f"{where}: a generator needs a check; add a class Model, or a function check(history)")
+    has_methods = isinstance(model, Model) or (hasattr(model, "init") and hasattr(model, "step"))
+    if model is not None and not has_methods:
+        raise UserError(f"{where}: the model lacks a method; define init(self) and step(self, state, call)")
+    checks = []
+    if model:
+        checks.append(linearizable_as(model))
+    if check:
+        checks.append(_as_check(check))
+    return tuple(checks)
+
+
 def _requests(generator: Callable[..., Any], client: int, rng: random.Random, where: str) -> OpGenerator:
-    steps, operation = generator(client, rng), None
+    steps = generator(client, rng)
     if not hasattr(steps, "send"):
         raise UserError(f"{where}: generator returned {steps!r:.40}; let it yield its requests")
+    operation = None
     while True:
         try:
             step = steps.send(operation)
@@ -95,9 +133,10 @@ def _as_check(function: Callable[..., object]) -> Check:
         if isinstance(result, Finding):
             return result
         if result is not None and not isinstance(result, str):
-            return Finding(
-                OWN_CHECK, Verdict.UNKNOWN, f"check returned {result!r:.40}; return a violation as text, or None"
-            )
-        return Finding(OWN_CHECK, Verdict.INVALID if result else Verdict.VALID, result or "the history passed")
+            reason = f"check returned {result!r:.40}; return a violation as text, or None"
+            return Finding(OWN_CHECK, Verdict.UNKNOWN, reason)
+        if result:
+            return Finding(OWN_CHECK, Verdict.INVALID, result)
+        return Finding(OWN_CHECK, Verdict.VALID, "the history passed")
 
     return check

@@ -7,7 +7,7 @@ A dequeue in one step may have consumed any one message if its outcome is unknow
 import itertools
 import math
 from collections import defaultdict
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Sequence
 from functools import partial
 from random import Random
 from typing import Any, ClassVar, Literal
@@ -24,6 +24,12 @@ from bench.core.workload import OpGenerator, Workload
 DEQUEUES_PER_ENQUEUE = 0.8
 """Less than one, so that faults find messages in the queue."""
 ABANDONED_SHARE = 0.15
+"""The share of takes after which the client disconnects, to test redelivery."""
+WAIT_SHARE = 0.8
+"""The share of the settling time for which the ending waits for a message that an unknown dequeue may have consumed.
+
+It is less than one, so that this wait does not become an outage.
+"""
 ONE_STEP = 'split dequeue into take and confirm, or declare delivery = "at-most-once" if it is atomic'
 MISTIMED = "some came too early or too late for that; raise the client timeout, or extend DEFINITELY_FAILED"
 
@@ -73,48 +79,84 @@ class _Messages:
     """The operations of a history by message, in order of completion."""
 
     def __init__(self, history: Iterable[Operation]) -> None:
-        self.enqueues, self.deliveries, self.removals = (defaultdict[str, list[Operation]](list) for _ in range(3))
+        self.enqueues: dict[str, list[Operation]] = defaultdict(list)
+        self.deliveries: dict[str, list[Operation]] = defaultdict(list)
+        """The dequeues and takes that returned the message."""
+        self.removals: dict[str, list[Operation]] = defaultdict(list)
+        """The dequeues that returned the message, and its confirmations that did not fail."""
         self.empty: list[Operation] = []
+        """The dequeues and takes that found the queue empty."""
         self.unknown: dict[str, list[Operation]] = {"dequeue": [], "take": []}
-        self.returned: list[Operation] = []  # The takes whose message was not confirmed and came again.
+        """The dequeues and takes of unknown outcome, by function."""
+        self.returned: list[Operation] = []
+        """The takes whose message was not confirmed and came again."""
         for op in sorted(history, key=lambda op: op.completed_s):
-            self.add(op)
+            self._add(op)
 
-    def add(self, op: Operation) -> None:
-        if (function := op.request.function) == "enqueue":
+    def _add(self, op: Operation) -> None:
+        function = op.request.function
+        if function == "enqueue":
             self.enqueues[_message(op)].append(op)
         elif function == "confirm" and op.outcome is not Outcome.FAILED:
             self.removals[_message(op)].append(op)
-        elif function in self.unknown and op.outcome is Outcome.UNKNOWN:
-            self.unknown[function].append(op)
-        elif function in self.unknown and op.ok and op.value is None:
-            self.empty.append(op)
-        elif function in self.unknown and op.ok:
-            self.returned += [] if self.removals[value := str(op.value)] else self.deliveries[value][-1:]
-            self.deliveries[value].append(op)
-            self.removals[value] += [op] if function == "dequeue" else []
+        elif function in ("dequeue", "take"):
+            if op.outcome is Outcome.UNKNOWN:
+                self.unknown[function].append(op)
+            elif op.ok and op.value is None:
+                self.empty.append(op)
+            elif op.ok:
+                self._add_delivery(op)
+
+    def _add_delivery(self, op: Operation) -> None:
+        message = str(op.value)
+        deliveries = self.deliveries[message]
+        if deliveries and not self.removals[message]:
+            self.returned.append(deliveries[-1])
+        deliveries.append(op)
+        if op.request.function == "dequeue":
+            self.removals[message].append(op)
 
     def missing(self) -> list[Operation]:
         """Return an enqueue of each message that was acknowledged or taken, but neither dequeued nor confirmed."""
-        remaining = ((value, ops) for value, ops in self.enqueues.items() if not self.removals[value])
-        return [op for value, ops in remaining for op in [op for op in ops if op.ok or value in self.deliveries][:1]]
+        missing = []
+        for message, enqueues in self.enqueues.items():
+            if self.removals[message]:
+                continue
+            if effective := [op for op in enqueues if op.ok or message in self.deliveries]:
+                missing.append(effective[0])
+        return missing
 
     def unexplained(self, until_s: float = math.inf) -> list[Operation]:
         """Return the missing messages that remain if each unknown dequeue before `until_s` took an earlier one."""
-        ends_s, remaining = sorted(op.completed_s for op in self.unknown["dequeue"] if op.invoked_s < until_s), []
-        for op in sorted(self.missing(), key=lambda op: -op.invoked_s):
-            if ends_s and op.invoked_s <= ends_s[-1]:
-                ends_s.pop()
+        dequeue_ends_s = sorted(op.completed_s for op in self.unknown["dequeue"] if op.invoked_s < until_s)
+        remaining = []
+        for enqueue in sorted(self.missing(), key=lambda op: -op.invoked_s):
+            if dequeue_ends_s and enqueue.invoked_s <= dequeue_ends_s[-1]:
+                dequeue_ends_s.pop()
             else:
-                remaining.append(op)
+                remaining.append(enqueue)
         return remaining[::-1]
 
     def overdue(self) -> list[Operation]:
         """Return the lost messages. A delay of redelivery is over once a message that was taken later has returned."""
         due_s = max((op.invoked_s for op in self.returned), default=-math.inf)
-        held = {value for value, ops in self.deliveries.items() if ops[-1].completed_s > due_s}
+        held = {message for message, deliveries in self.deliveries.items() if deliveries[-1].completed_s > due_s}
         lost = [op for op in self.unexplained() if _message(op) not in held]
-        return lost if len(lost) > sum(op.completed_s > due_s for op in self.unknown["take"]) else []
+        # Each later take of unknown outcome may hold one more message.
+        unknown_takes = [op for op in self.unknown["take"] if op.completed_s > due_s]
+        return lost if len(lost) > len(unknown_takes) else []
+
+    def is_duplicated(self, message: str) -> bool:
+        """Return whether the message was delivered again after it had been removed once for each of its enqueues."""
+        copies = max(1, len(self.enqueues[message]))
+        removals = [op for op in self.removals[message] if op.ok]
+        if len(removals) < copies:
+            return False
+        last_removal = removals[copies - 1]
+        deliveries = self.deliveries[message]
+        if last_removal in deliveries:  # A dequeue in one step.
+            return len(removals) > copies
+        return any(delivery.invoked_s > last_removal.completed_s for delivery in deliveries)
 
 
 def _message(op: Operation) -> str:
@@ -123,10 +165,13 @@ def _message(op: Operation) -> str:
 
 def _generator(dequeue: Dequeue, client: int, rng: Random) -> OpGenerator:
     for count in itertools.count(1):
-        if (yield Enqueue(f"{client}.{count}")).ok and rng.random() < DEQUEUES_PER_ENQUEUE:
-            op = yield Take("disconnect") if dequeue == Take() and rng.random() < ABANDONED_SHARE else dequeue
-            if op.request == Take() and op.value is not None:
-                yield Confirm(op.value)
+        enqueued = yield Enqueue(f"{client}.{count}")
+        if not enqueued.ok or rng.random() >= DEQUEUES_PER_ENQUEUE:
+            continue
+        abandons = dequeue == Take() and rng.random() < ABANDONED_SHARE
+        delivery = yield Take("disconnect") if abandons else dequeue
+        if delivery.request == Take() and delivery.value is not None:
+            yield Confirm(delivery.value)
 
 
 def _unread(dequeue: Dequeue, evidence: Evidence, nodes: Collection[str], since_s: float) -> list[Dequeue]:
@@ -135,17 +180,21 @@ def _unread(dequeue: Dequeue, evidence: Evidence, nodes: Collection[str], since_
     A message may return after its consumer is gone.
     """
     messages = _Messages(evidence.history)
-    arrivals = [op for ops in messages.deliveries.values() for op in ops if op.invoked_s >= since_s]
+    deliveries = itertools.chain.from_iterable(messages.deliveries.values())
+    arrivals = [op for op in deliveries if op.invoked_s >= since_s]
     if dequeue == Take() and not arrivals:
         return [Take("disconnect")]  # See `overdue`.
     delivered_s = max((op.completed_s for op in arrivals if op.node in nodes), default=math.inf)
     if not any(op.node in nodes and op.invoked_s >= delivered_s for op in messages.empty):
         return [dequeue]
-    # An unknown dequeue may have consumed a missing message, so the wait for that must not become an outage.
-    wait_s = 0 if evidence.guarantees.get("delivery") == "at-most-once" else 0.8 * settling_s(evidence.settings)
-    enqueued_s = max((op.completed_s for op in messages.missing() if op.ok), default=since_s)
-    has_waited = messages.empty[-1].invoked_s >= max(enqueued_s, since_s, backoff_end_s(evidence.timeline)) + wait_s
-    return [dequeue] if (messages.unexplained() if has_waited else messages.missing()) else []
+    missing = messages.missing()
+    enqueued_s = max((op.completed_s for op in missing if op.ok), default=since_s)
+    wait_until_s = max(enqueued_s, since_s, backoff_end_s(evidence.timeline))
+    if evidence.guarantees.get("delivery") != "at-most-once":
+        wait_until_s += WAIT_SHARE * settling_s(evidence.settings)
+    has_waited = messages.empty[-1].invoked_s >= wait_until_s
+    awaited = messages.unexplained() if has_waited else missing
+    return [dequeue] if awaited else []
 
 
 def _next_read(dequeue: Dequeue, served: Operation) -> Request | None:
@@ -163,41 +212,59 @@ def _settled_s(empty_since_s: float, evidence: Evidence) -> float:
 
 def no_message_is_lost(evidence: Evidence) -> Finding:
     """Check that each acknowledged message was dequeued, or was delivered until a client confirmed it."""
-    check, messages = "no_message_is_lost", _Messages(evidence.history)
-    acknowledged = [op for ops in messages.enqueues.values() for op in ops if op.ok]
+    check = "no_message_is_lost"
+    messages = _Messages(evidence.history)
+    acknowledged = [op for op in itertools.chain.from_iterable(messages.enqueues.values()) if op.ok]
     if not acknowledged:
         return Finding(check, Verdict.UNKNOWN, "no enqueue was acknowledged, so nothing was checked")
-    total, unknown = counted(len(acknowledged), "acknowledged message"), messages.unknown["dequeue"]
-    if not (missing := messages.missing()):
+    total = counted(len(acknowledged), "acknowledged message")
+    missing = messages.missing()
+    if not missing:
         return Finding(check, Verdict.VALID, f"{total}, all dequeued; {len(messages.returned)} abandoned and returned")
-    arrivals = (*acknowledged, *(ops[-1] for ops in messages.deliveries.values()))
-    since_s = max(healed_s(evidence), *(op.completed_s for op in arrivals))
-    empty = [op for op in messages.empty if op.invoked_s >= since_s]
-    count, delivery = f"{len(missing)} of {total} never dequeued", evidence.guarantees.get("delivery")
-    excuse = f"{counted(len(unknown), 'dequeue')} of unknown outcome may have taken one each: "
-    excuse += some_of([f"{op.node} from {op.invoked_s:.4f} to {op.completed_s:.4f}" for op in unknown])
-    if empty and delivery == "at-most-once" and not messages.unexplained(empty[0].invoked_s):
-        return Finding(check, Verdict.VALID, f"{count}, but {excuse}")
+
+    last_deliveries = [deliveries[-1] for deliveries in messages.deliveries.values()]
+    quiet_s = max(healed_s(evidence), *(op.completed_s for op in acknowledged + last_deliveries))
+    empty = [op for op in messages.empty if op.invoked_s >= quiet_s]
+    unknown = messages.unknown["dequeue"]
+    is_at_most_once = evidence.guarantees.get("delivery") == "at-most-once"
+    summary = f"{len(missing)} of {total} never dequeued"
+    if empty and is_at_most_once and not messages.unexplained(empty[0].invoked_s):
+        return Finding(check, Verdict.VALID, f"{summary}, but {_may_have_taken(unknown)}")
     if empty and len(missing) <= len(unknown):
-        doubt = f"{excuse}; {MISTIMED if delivery == 'at-most-once' else ONE_STEP}"
+        doubt = f"{_may_have_taken(unknown)}; {MISTIMED if is_at_most_once else ONE_STEP}"
     elif not empty or empty[-1].invoked_s < _settled_s(empty[0].invoked_s, evidence):
         doubt = "the queue was not drained by the final reads"
-    elif not (overdue := messages.overdue()):
-        doubt = "each may still await its redelivery; shorten the system's timeout for that, or raise --patience"
+    elif overdue := messages.overdue():
+        return _loss(check, messages, overdue[0], empty, summary)
     else:
-        taken = messages.deliveries.get(_message(lost := overdue[0]), [])[-1:]
-        what, last = ("delivered and not confirmed on", taken[0]) if taken else ("acknowledged by", lost)
-        reason = f"{short(_message(lost))!r} was {what} {last.node} at {last.completed_s:.4f}, but the "
-        reason += f"queue was empty from {empty[0].invoked_s:.4f} to {empty[-1].invoked_s:.4f} without it ({count})"
-        if unknown:
-            reason += f"; only {excuse}"
-        return violation(check, reason, lost, *taken, empty[-1]).named(Anomaly.LOST_MESSAGE)
-    return Finding(check, Verdict.UNKNOWN, f"{count}; {doubt}")
+        doubt = "each may still await its redelivery; shorten the system's timeout for that, or raise --patience"
+    return Finding(check, Verdict.UNKNOWN, f"{summary}; {doubt}")
+
+
+def _may_have_taken(unknown: Sequence[Operation]) -> str:
+    spans = some_of([f"{op.node} from {op.invoked_s:.4f} to {op.completed_s:.4f}" for op in unknown])
+    return f"{counted(len(unknown), 'dequeue')} of unknown outcome may have taken one each: {spans}"
+
+
+def _loss(check: str, messages: _Messages, enqueue: Operation, empty: Sequence[Operation], summary: str) -> Finding:
+    """Return the violation for the message of `enqueue`. `empty` has the final reads that found the queue empty."""
+    message = _message(enqueue)
+    cited = [enqueue]
+    last_event = "acknowledged by"
+    if deliveries := messages.deliveries.get(message):
+        cited.append(deliveries[-1])
+        last_event = "delivered and not confirmed on"
+    reason = f"{short(message)!r} was {last_event} {cited[-1].node} at {cited[-1].completed_s:.4f}, but the "
+    reason += f"queue was empty from {empty[0].invoked_s:.4f} to {empty[-1].invoked_s:.4f} without it ({summary})"
+    if unknown := messages.unknown["dequeue"]:
+        reason += f"; only {_may_have_taken(unknown)}"
+    return violation(check, reason, *cited, empty[-1]).named(Anomaly.LOST_MESSAGE)
 
 
 def no_message_is_unexpected(evidence: Evidence) -> Finding:
     """Check that each dequeued message comes from an earlier enqueue that did not definitely fail."""
-    check, messages = "no_message_is_unexpected", _Messages(evidence.history)
+    check = "no_message_is_unexpected"
+    messages = _Messages(evidence.history)
     for value, (delivery, *_) in messages.deliveries.items():
         sent = [op for op in messages.enqueues[value] if op.invoked_s <= delivery.completed_s]
         if all(op.outcome is Outcome.FAILED for op in sent):
@@ -210,20 +277,21 @@ def no_message_is_unexpected(evidence: Evidence) -> Finding:
 
 def no_message_is_duplicated(evidence: Evidence) -> Finding:
     """Check that no message is delivered after its dequeue or confirmation, unless delivery is at-least-once."""
-    check, messages, repeated = "no_message_is_duplicated", _Messages(evidence.history), {}
-    for value, ops in messages.deliveries.items():
-        last = [op for op in messages.removals[value] if op.ok][max(1, len(messages.enqueues[value])) - 1 :]
-        if last and (last[1:] if last[0] in ops else any(op.invoked_s > last[0].completed_s for op in ops)):
-            repeated[value] = ops
-    if (promise := evidence.guarantees.get("delivery") or "at-least-once") == "at-least-once":
-        reason = f"{counted(len(repeated), 'message')} delivered again, which at-least-once delivery allows"
+    check = "no_message_is_duplicated"
+    messages = _Messages(evidence.history)
+    duplicated = [message for message in messages.deliveries if messages.is_duplicated(message)]
+    guarantee = evidence.guarantees.get("delivery") or "at-least-once"
+    if guarantee == "at-least-once":
+        reason = f"{counted(len(duplicated), 'message')} delivered again, which at-least-once delivery allows"
         return Finding(check, Verdict.SKIPPED, reason)
-    for value, ops in repeated.items():
-        where = some_of([f"by {op.node} at {op.completed_s:.4f}" for op in ops])
-        reason = f"{short(value)!r} was delivered {times(len(ops))} ({where}), but the description promises {promise}"
-        return violation(check, reason, *messages.enqueues[value][:1], ops[0], ops[-1]).named(
-            Anomaly.DUPLICATE_DELIVERY
-        )
+    if duplicated:
+        message = duplicated[0]
+        deliveries = messages.deliveries[message]
+        where = some_of([f"by {op.node} at {op.completed_s:.4f}" for op in deliveries])
+        reason = f"{short(message)!r} was delivered {times(len(deliveries))} ({where}), "
+        reason += f"but the description promises {guarantee}"
+        cited = [*messages.enqueues[message][:1], deliveries[0], deliveries[-1]]
+        return violation(check, reason, *cited).named(Anomaly.DUPLICATE_DELIVERY)
     count = len(messages.deliveries)
     return passed(check, count, f"{counted(count, 'dequeued message')}, none twice", "nothing was dequeued")
 
@@ -243,4 +311,5 @@ def _workload(dequeue: Dequeue, *more_needs: str) -> Workload:
     )
 
 
-QUEUE, TWO_STEP_QUEUE = _workload(Dequeue()), _workload(Take(), "confirm")
+QUEUE = _workload(Dequeue())
+TWO_STEP_QUEUE = _workload(Take(), "confirm")

@@ -38,7 +38,9 @@ CLIENTS = (acknowledged_writes_survive, *CONSISTENCY)
 
 def _rewrites(write: Operation, text: str) -> list[Cas | Delete]:
     (key,) = write.request.objects
-    return [Delete(key), Cas(key, text, write.modify_index)] if write.modify_index else [Delete(key)]
+    if write.modify_index:
+        return [Delete(key), Cas(key, text, write.modify_index)]
+    return [Delete(key)]
 
 
 _workload = partial(
@@ -53,7 +55,11 @@ _workload = partial(
     request_types=REQUEST_TYPES,
 )
 PLAIN = ("put", "get", "strong_consistency")
-CAS, BATCHES = (*PLAIN, "cas"), ("set_all", "delete_all", "get_all")
+"""The capabilities that every key-value workload needs."""
+CAS = (*PLAIN, "cas")
+"""The capabilities of a workload with compare-and-set."""
+BATCHES = ("set_all", "delete_all", "get_all")
+"""The further capabilities for atomic requests on several keys."""
 KEY_VALUE = (
     _workload(name="keys", generator=lambda client, _: generators.distinct_writes(client, 0), needs=PLAIN),
     _workload(name="plain", generator=generators.plain, needs=PLAIN),

@@ -1,8 +1,12 @@
 """The name of a read that a check has proved wrong. The key's other reads distinguish the anomalies.
 
-An old value is a *stale read* if a newer one is read later, and a *lost write* if the key ends with it. *Replicas
-differ* if a node keeps returning it while others have a newer value. If no later read shows which, it is a stale
-read if a fault kept its node behind, and the node that acknowledged the write had no cause to lose it.
+Most wrong reads return an old value, and the later reads of the key decide the name:
+
+* *lost write*: the key ends with the old value, in the ending or on the node that acknowledged the write.
+* *replicas differ*: the read's node ends with the old value, while others have a newer one.
+* *stale read*: the old value does not stay.
+* *lost write or stale read*: the key ends with the old value, but only on other nodes and before the ending. This
+  counts as a stale read if a fault kept the read's node behind, and the acknowledging node had no cause to lose data.
 """
 
 import math
@@ -19,6 +23,7 @@ from bench.workloads.key_value.histories import Effect, KeyHistory, Read
 from faults.phrases import listed
 
 LAG_S = 1.0
+"""A node that still returns an old value this long after a newer one was read has diverged, and is not merely late."""
 
 
 def name_wrong_read(
@@ -31,87 +36,226 @@ def name_wrong_read(
 ) -> Finding | None:
     """Return the finding for the read, or None if its anomaly has no name.
 
-    `missed` is a write that it must reflect. From `ending_s` on, all faults were healed.
+    `missed` is a write that the read must reflect. From `ending_s` on, all faults were healed.
     """
-    op, sources = read.operation, history.effects.get(read.value, [])
-    returned = f"{op.node} returned {_shown(read.value)} for {history.key} at {op.completed_s:.4f}"
-    if read.value is not None and not sources:
-        for write in (write for write, value in history.writes if value == read.value):
-            reason = f"{returned}, which {write.node} had refused ({write.reason})"
-            return violation(check, reason, write, op).named(Anomaly.FAILED_WRITE_APPLIED)
-        if not (missed and any(request.at_s < op.completed_s for request in evidence.records(UnrecordedRequest))):
-            return violation(check, f"{returned}, which no client wrote", op).named(Anomaly.CORRUPT_READ)
-    earlier = [it for it in history.reads if it.operation.completed_s < op.invoked_s]
-    seen = next((it.operation for it in earlier if it.value == read.value), None)
-    newer = missed or _overwrite(history, seen.completed_s if seen else math.inf, read)
-    if newer and seen and len(sources) == 1 and read.value and _is_repeated(sources[0], seen, newer, history, read):
-        reason = f"{returned} again, after {newer.write.node} had acknowledged its overwrite"
-        return violation(check, reason, sources[0].write, seen, newer.write, op).named(Anomaly.DUPLICATE_WRITE)
-    if newer:
-        return _missed_write(check, evidence, history, newer, read, ending_s)
-    for last in (it for it in earlier[-1:] if it.value != read.value and (seen or read.value is None)):
-        reason = f"{returned}, after {last.operation.node} had returned {_shown(last.value)}"
-        return violation(check, reason, last.operation, op).named(Anomaly.NON_MONOTONIC_READ)
-    if len(sources) == 1 and read.value and op.modify_index and sources[0].log_index not in (None, op.modify_index):
-        reason = f"{returned} with index {op.modify_index}, not {sources[0].log_index}"
-        return violation(check, reason, sources[0].write, op).named(Anomaly.CHANGED_INDEX)
-    return None
+    wrong = _WrongRead(check, history, read)
+    if read.value is not None and not wrong.sources:
+        if finding := wrong.as_failed_write():
+            return finding
+        # Another client may have written the value. The read has then still missed the acknowledged write.
+        unrecorded = evidence.records(UnrecordedRequest)
+        has_other_writer = any(request.at_s < read.operation.completed_s for request in unrecorded)
+        if missed is None or not has_other_writer:
+            return wrong.as_corrupt_read()
+    overwrite = missed or wrong.overwrite()
+    if overwrite is None:
+        return wrong.as_non_monotonic_read() or wrong.as_changed_index()
+    if finding := wrong.as_duplicate_write(overwrite):
+        return finding
+    miss = _MissedWrite(check, history, read, overwrite, ending_s)
+    return miss.as_lost_write(evidence) or miss.as_diverged_replicas() or miss.as_stale_read()
 
 
-def _overwrite(history: KeyHistory, since_s: float, read: Read) -> Effect | None:
-    """Return the last write of another value that was sent after `since_s` and acknowledged before the read."""
-    before = [it for it in history.acknowledged if it.write.completed_s < read.operation.invoked_s]
-    return next((it for it in before[-1:] if it.write.invoked_s > since_s and it.value != read.value), None)
+class _WrongRead:
+    """A wrong read, and what preceded it on its key. An `as_` method returns None unless its anomaly fits."""
+
+    def __init__(self, check: str, history: KeyHistory, read: Read) -> None:
+        self._check = check
+        self._history = history
+        self._read = read
+        self._op = read.operation
+        self.sources = history.effects.get(read.value, [])
+        """The writes that may have left the value."""
+        self._earlier = [other for other in history.reads if other.operation.completed_s < self._op.invoked_s]
+        self._first_seen = next((other.operation for other in self._earlier if other.value == read.value), None)
+        """The first earlier read of the same value."""
+
+    def overwrite(self) -> Effect | None:
+        """Return the last write acknowledged before the read, if it replaced the value after that had been seen."""
+        before = [effect for effect in self._history.acknowledged if effect.write.completed_s < self._op.invoked_s]
+        if self._first_seen is None or not before:
+            return None
+        last = before[-1]
+        if last.write.invoked_s > self._first_seen.completed_s and last.value != self._read.value:
+            return last
+        return None
+
+    def as_failed_write(self) -> Finding | None:
+        """The value has no source, but a write of it was refused."""
+        refused = next((write for write, value in self._history.writes if value == self._read.value), None)
+        if refused is None:
+            return None
+        clause = f", which {refused.node} had refused ({refused.reason})"
+        return self._finding(Anomaly.FAILED_WRITE_APPLIED, clause, refused)
+
+    def as_corrupt_read(self) -> Finding:
+        """No client has tried to write the value."""
+        return self._finding(Anomaly.CORRUPT_READ, ", which no client wrote")
+
+    def as_duplicate_write(self, overwrite: Effect) -> Finding | None:
+        """The value came back after `overwrite`: at a later index, or for good while its write was still pending."""
+        source = self._only_source()
+        seen = self._first_seen
+        if source is None or seen is None:
+            return None
+        if self._op.modify_index and seen.modify_index:
+            is_repeated = self._op.modify_index > seen.modify_index
+        else:
+            was_pending = not source.acknowledged or source.write.completed_s > overwrite.write.invoked_s
+            later = _later_reads(self._history, self._read)
+            is_repeated = was_pending and not any(other.value == overwrite.value for other in later)
+        if not is_repeated:
+            return None
+        clause = f" again, after {overwrite.write.node} had acknowledged its overwrite"
+        return self._finding(Anomaly.DUPLICATE_WRITE, clause, source.write, seen, overwrite.write)
+
+    def as_non_monotonic_read(self) -> Finding | None:
+        """The key went back to a value that was read before, or to being absent."""
+        is_older_state = self._first_seen is not None or self._read.value is None
+        if not is_older_state or not self._earlier:
+            return None
+        previous = self._earlier[-1]
+        if previous.value == self._read.value:
+            return None
+        clause = f", after {previous.operation.node} had returned {shown_value(previous.value)}"
+        return self._finding(Anomaly.NON_MONOTONIC_READ, clause, previous.operation)
+
+    def as_changed_index(self) -> Finding | None:
+        """The value has another index than the one at which its write was acknowledged."""
+        source = self._only_source()
+        index = self._op.modify_index
+        if source is None or not index or source.log_index in (None, index):
+            return None
+        return self._finding(Anomaly.CHANGED_INDEX, f" with index {index}, not {source.log_index}", source.write)
+
+    def _only_source(self) -> Effect | None:
+        """Return the write of the value, if the read returned one and no other write may have left it."""
+        return self.sources[0] if self._read.value and len(self.sources) == 1 else None
+
+    def _finding(self, anomaly: Anomaly, clause: str, *earlier: Operation) -> Finding:
+        """Return a violation that describes the read, continues with `clause`, and also cites `earlier`."""
+        op = self._op
+        returned = f"{op.node} returned {shown_value(self._read.value)} for {self._history.key} at {op.completed_s:.4f}"
+        return violation(self._check, returned + clause, *earlier, op).named(anomaly)
 
 
-def _is_repeated(source: Effect, seen: Operation, newer: Effect, history: KeyHistory, read: Read) -> bool:
-    """Return whether the value came back at a later index, or for good while its client still had no response."""
-    if read.operation.modify_index and seen.modify_index:
-        return read.operation.modify_index > seen.modify_index
-    was_pending = not source.acknowledged or source.write.completed_s > newer.write.invoked_s
-    return was_pending and not any(it.value == newer.value for it in _later_reads(history, read))
+class _MissedWrite:
+    """A read that missed a write, and the key's later reads. An `as_` method returns None unless its anomaly fits."""
+
+    def __init__(self, check: str, history: KeyHistory, read: Read, missed: Effect, ending_s: float) -> None:
+        self._check = check
+        self._history = history
+        self._read = read
+        self._missed = missed
+        self._ending_s = ending_s
+        self._later = _later_reads(history, read)
+        self._final = [later for later in self._later if later.operation.invoked_s >= ending_s]
+        """The later reads that came after all faults were healed."""
+        self._last = {later.operation.node: later for later in self._final or self._later}
+        """Each node's last read. If there are final reads, only those count."""
+        self._newer_values = self._find_newer_values()
+        self._lacking = self._find_lacking()
+        self._having = sorted(node for node, last in self._last.items() if last.value in self._newer_values)
+        """The nodes that end with the missed value or a later one."""
+
+    def _find_newer_values(self) -> set[str | None]:
+        """Return the values of the missed write and of later writes, except the one that the read returned."""
+        acknowledged_s = self._missed.write.completed_s
+        values = {value for write, value in self._history.writes if write.invoked_s > acknowledged_s}
+        values.add(self._missed.value)
+        values.discard(self._read.value)
+        return values
+
+    def _find_lacking(self) -> list[str]:
+        """Return the nodes that end with the old value. There are none if a client has written that value again."""
+        sources = self._history.effects.get(self._read.value, ())
+        if any(source.write.invoked_s > self._read.operation.completed_s for source in sources):
+            return []
+        return sorted(node for node, last in self._last.items() if last.value == self._read.value)
+
+    def as_lost_write(self, evidence: Evidence) -> Finding | None:
+        """The key ends with the old value, and no node has a newer one."""
+        write = self._missed.write
+        op = self._read.operation
+        if self._having or self._later[-1].operation.node not in self._lacking:
+            return None
+        if self._final or write.node in self._lacking:
+            anomaly = Anomaly.LOST_WRITE
+        elif _was_kept_behind(op, write, evidence) and not _may_have_lost(write, op.completed_s, evidence):
+            return None  # The fault explains a stale read, and nothing suggests a loss.
+        else:
+            anomaly = Anomaly.LOST_OR_STALE
+        reason = f"{self._contradiction()} at {op.invoked_s:.4f}"
+        if len(self._later) > 1:
+            reason += " and later"
+        confirmation = self._last_confirmation()
+        cited = [write, confirmation, op] if confirmation else [write, op]
+        return violation(self._check, reason, *cited).named(anomaly)
+
+    def as_diverged_replicas(self) -> Finding | None:
+        """The read's node ends with the old value, while other nodes have a newer one."""
+        write = self._missed.write
+        op = self._read.operation
+        if not self._having or op.node not in self._lacking or self._may_be_late():
+            return None
+        reason = f"{self._contradiction()} to the end, unlike {listed(self._having)}"
+        confirmation = self._last_confirmation()
+        cited = [write, confirmation, op] if confirmation and confirmation.node == op.node else [write, op]
+        return violation(self._check, reason, *cited).named(Anomaly.DIVERGED_REPLICAS)
+
+    def as_stale_read(self) -> Finding:
+        """No later read shows that the old value stays."""
+        write = self._missed.write
+        op = self._read.operation
+        returned = "no value" if self._read.value is None else "an old value"
+        if self._missed.value is None:
+            acknowledged = "its deletion"
+        elif self._read.value is None:
+            acknowledged = "one"
+        else:
+            acknowledged = "a newer one"
+        gap = _duration(op.invoked_s - write.completed_s)
+        reason = f"{op.node} returned {returned} of {self._history.key}, "
+        reason += f"{gap} after {write.node} had acknowledged {acknowledged}"
+        if readers := {later.operation.node for later in self._later if later.value == self._missed.value}:
+            note = f"the write is not lost: {listed(sorted(readers))} returned it later"
+        else:
+            note = "no later read shows whether the write is lost"
+        return replace(violation(self._check, reason, write, op).named(Anomaly.STALE_READ), notes=(note,))
+
+    def _may_be_late(self) -> bool:
+        """Return whether the read's node was last read before it had to have the newer value."""
+        if not self._read.is_fresh:
+            return False  # A stale read is wrong only on a node that had converged.
+        newer_reads = (later.operation for later in self._later if later.value in self._newer_values)
+        contradicted_s = min((read.completed_s for read in newer_reads), default=math.inf)
+        due_s = min(self._ending_s, contradicted_s + LAG_S)
+        return self._last[self._read.operation.node].operation.invoked_s <= due_s
+
+    def _last_confirmation(self) -> Operation | None:
+        """Return the last read of the missed value between its acknowledgement and the wrong read."""
+        since_s = self._missed.write.completed_s
+        until_s = self._read.operation.invoked_s
+        for op, value, _ in reversed(self._history.reads):
+            if value == self._missed.value and since_s < op.completed_s < until_s:
+                return op
+        return None
+
+    def _contradiction(self) -> str:
+        """Return a sentence such as "k = 'b' was acknowledged by n1 at 1.0000, but n2 and n3 read 'a'"."""
+        write, value, _, _ = self._missed
+        key = self._history.key
+        change = f"the deletion of {key}" if value is None else f"{key} = {shown_value(value)}"
+        acknowledged = f"{change} was acknowledged by {write.node} at {write.completed_s:.4f}"
+        return f"{acknowledged}, but {listed(self._lacking)} read {shown_value(self._read.value)}"
 
 
 def _later_reads(history: KeyHistory, read: Read) -> list[Read]:
-    later = (it for it in history.reads if it.operation.invoked_s >= read.operation.invoked_s)
-    return [it for it in later if it.is_fresh or not read.is_fresh]
-
-
-def _missed_write(
-    check: str, evidence: Evidence, history: KeyHistory, missed: Effect, read: Read, ending_s: float
-) -> Finding:
-    write, op, later = missed.write, read.operation, _later_reads(history, read)
-    final = [it for it in later if it.operation.invoked_s >= ending_s]
-    last = {it.operation.node: it for it in final or later}
-    is_written_again = any(it.write.invoked_s > op.completed_s for it in history.effects.get(read.value, ()))
-    lacking = sorted(node for node, it in last.items() if it.value == read.value and not is_written_again)
-    newer = {missed.value, *(value for it, value in history.writes if it.invoked_s > write.completed_s)} - {read.value}
-    having = [it.operation for it in last.values() if it.value in newer]
-    what = f"{history.key} = {_shown(missed.value)}" if missed.value is not None else f"the deletion of {history.key}"
-    loss = f"{what} was acknowledged by {write.node} at {write.completed_s:.4f}, but "
-    earlier = (it for it in history.reads if write.completed_s < it.operation.completed_s < op.invoked_s)
-    still_there = [it.operation for it in earlier if it.value == missed.value][-1:]
-    found = f"read {_shown(read.value)} at {op.invoked_s:.4f}{' and later' * (len(later) > 1)}"
-    if later[-1].operation.node in lacking and not having:
-        is_lost = bool(final) or write.node in lacking
-        if is_lost or not _was_kept_behind(op, write, evidence) or _may_have_lost(write, op.completed_s, evidence):
-            anomaly = Anomaly.LOST_WRITE if is_lost else Anomaly.LOST_OR_STALE
-            return violation(check, f"{loss}{listed(lacking)} {found}", write, *still_there, op).named(anomaly)
-    # A converged node, or one that others have contradicted meanwhile, is not merely late.
-    due_s = min([ending_s, *(it.operation.completed_s + LAG_S for it in later if it.value in newer)])
-    if having and op.node in lacking and (not read.is_fresh or last[op.node].operation.invoked_s > due_s):
-        others = listed(sorted(it.node for it in having))
-        reason = f"{loss}{listed(lacking)} read {_shown(read.value)} to the end, unlike {others}"
-        on_same_node = [earlier_read for earlier_read in still_there if earlier_read.node == op.node]
-        return violation(check, reason, write, *on_same_node, op).named(Anomaly.DIVERGED_REPLICAS)
-    gap_s = round(op.invoked_s - write.completed_s, 4)
-    reason = f"{op.node} returned {'no' if read.value is None else 'an old'} value of {history.key}, "
-    reason += f"{f'{gap_s:.1f} s' if gap_s > 0.9 else f'{1000 * gap_s:.3g} ms'} after {write.node} had acknowledged "
-    reason += "its deletion" if missed.value is None else "one" if read.value is None else "a newer one"
-    witnesses = sorted({it.operation.node for it in later if it.value == missed.value})
-    kept = f"the write is not lost: {listed(witnesses)} returned it later" if witnesses else ""
-    note = kept or "no later read shows whether the write is lost"
-    return replace(violation(check, reason, write, op).named(Anomaly.STALE_READ), notes=(note,))
+    """Return the read itself and those invoked after it. For a fresh read, only other fresh reads count."""
+    later = [other for other in history.reads if other.operation.invoked_s >= read.operation.invoked_s]
+    if read.is_fresh:
+        return [other for other in later if other.is_fresh]
+    return later
 
 
 def _was_kept_behind(read: Operation, write: Operation, evidence: Evidence) -> bool:
@@ -129,7 +273,8 @@ def _may_have_lost(write: Operation, until_s: float, evidence: Evidence) -> bool
     newest_leader = write.node
     has_led = False
     for status in evidence.records(Status):
-        if status.at_s < until_s and status.role == "Leader" != roles.get(status.node):
+        became_leader = status.role == "Leader" and roles.get(status.node) != "Leader"
+        if became_leader and status.at_s < until_s:
             newest_leader = status.node
         roles[status.node] = status.role
         if status.at_s < write.completed_s:
@@ -137,5 +282,11 @@ def _may_have_lost(write: Operation, until_s: float, evidence: Evidence) -> bool
     return has_led and newest_leader != write.node
 
 
-def _shown(value: str | None) -> str:
+def _duration(seconds: float) -> str:
+    seconds = round(seconds, 4)
+    return f"{seconds:.1f} s" if seconds > 0.9 else f"{1000 * seconds:.3g} ms"
+
+
+def shown_value(value: str | None) -> str:
+    """Return the result of a read as a message shows it."""
     return "no value" if value is None else repr(short(value))

@@ -5,7 +5,7 @@ return that write's value, or the value of a write that was acknowledged later o
 
 A read is fresh as of some instant if it must reflect all writes acknowledged before then. A linearizable read is
 fresh as of its invocation, and so is a lease read while clock drift is bounded. A stale read is fresh as of the last
-time the cluster converged (`agreed` in the timeline), unless its node has restarted since. Other reads are ignored.
+time the cluster converged (`Converged` in the timeline), unless its node has restarted since. Other reads are ignored.
 """
 
 import bisect
@@ -28,6 +28,7 @@ from faults.phrases import listed
 
 CHECK = "acknowledged_writes_survive"
 KEYS_PER_READ = 500
+"""The most keys that one final read requests."""
 
 
 def acknowledged_writes_survive(evidence: Evidence) -> Finding:
@@ -43,19 +44,23 @@ def acknowledged_writes_survive(evidence: Evidence) -> Finding:
         return lost
     if wrong:  # `linearizable` reports a stale read.
         return replace(wrong[0], is_secondary=True)
-    replicas, each_readers = Replicas(evidence), list[set[str]]()
-    for history in written:
-        fresh_s = _fresh_s(history, replicas)
-        last_s = max(effect.write.completed_s for effect in history.acknowledged)
-        readers = {read.operation.node for read, at_s in zip(history.reads, fresh_s, strict=True) if at_s >= last_s}
-        each_readers.append(readers)
-    if unread := each_readers.count(set()):
+    replicas = Replicas(evidence)
+    readers_of_keys = [_readers(history, replicas) for history in written]
+    if unread := readers_of_keys.count(set()):
         reason = f"{unread} of {counted(len(written), 'written key')} not read back after the last acknowledged write"
         return Finding(CHECK, Verdict.UNKNOWN, f"{reason}, because the final reads did not complete")
     count = sum(len(history.acknowledged) for history in written)
     each = "each" if count == len(written) else f"of {counted(len(written), 'key')}, the last of each"
-    nodes = listed(sorted(set.intersection(*each_readers)) or ["some node"])
+    readers_of_all = set.intersection(*readers_of_keys)
+    nodes = listed(sorted(readers_of_all)) if readers_of_all else "some node"
     return Finding(CHECK, Verdict.VALID, f"{counted(count, 'acknowledged write')}, {each} read back from {nodes}")
+
+
+def _readers(history: KeyHistory, replicas: Replicas) -> set[str]:
+    """Return the nodes that served a read which was fresh as of the key's last acknowledged write."""
+    last_s = max(effect.write.completed_s for effect in history.acknowledged)
+    fresh_s = _fresh_s(history, replicas)
+    return {read.operation.node for read, at_s in zip(history.reads, fresh_s, strict=True) if at_s >= last_s}
 
 
 def unread_keys(evidence: Evidence, nodes: Collection[str], since_s: float) -> Sequence[Request]:
@@ -84,15 +89,26 @@ def unread_keys(evidence: Evidence, nodes: Collection[str], since_s: float) -> S
 
 def wrong_reads(check: str, evidence: Evidence) -> list[Finding]:
     """Return the anomaly of each key's first read that misses an acknowledged write, in the order of time."""
-    replicas, found = Replicas(evidence), []
-    fault_s = max((it.at_s for it in evidence.records(FaultBegan)), default=0.0)
-    healed_s = max((it.at_s for it in evidence.records(RoundEnded) if it.at_s > fault_s), default=math.inf)
-    healed_s = min(healed_s, _healed_by_hand_s(evidence))
-    ending_s = max((it.since_s for it in evidence.records(RecoveryEnded)), default=healed_s)
+    replicas = Replicas(evidence)
+    ending_s = _ending_s(evidence)
+    findings = []
     for history in key_histories(evidence).values():
-        for missed, read in itertools.islice(_losses(history, _fresh_s(history, replicas)), 1):
-            found.append(name_wrong_read(check, evidence, history, read, missed, ending_s))
-    return by_precedence(filter(None, found))
+        first_loss = next(_losses(history, _fresh_s(history, replicas)), None)
+        if first_loss is None:
+            continue
+        missed, read = first_loss
+        if finding := name_wrong_read(check, evidence, history, read, missed, ending_s):
+            findings.append(finding)
+    return by_precedence(findings)
+
+
+def _ending_s(evidence: Evidence) -> float:
+    """Return the time from which all faults were healed, or infinity. A run may have stopped before its recovery."""
+    if recoveries := list(evidence.records(RecoveryEnded)):
+        return max(recovery.since_s for recovery in recoveries)
+    last_fault_s = max((began.at_s for began in evidence.records(FaultBegan)), default=0.0)
+    round_ends_s = [ended.at_s for ended in evidence.records(RoundEnded) if ended.at_s > last_fault_s]
+    return min(max(round_ends_s, default=math.inf), _healed_by_hand_s(evidence))
 
 
 def _healed_by_hand_s(evidence: Evidence) -> float:
@@ -103,6 +119,7 @@ def _healed_by_hand_s(evidence: Evidence) -> float:
 
 
 def _fresh_s(history: KeyHistory, replicas: Replicas) -> list[float]:
+    """Return the time as of which each of the key's reads is fresh."""
     return [op.invoked_s if fresh else replicas.converged_since(op) for op, _, fresh in history.reads]
 
 
@@ -116,10 +133,14 @@ def _losses(history: KeyHistory, fresh_s: Sequence[float]) -> Iterator[tuple[Eff
         index = effect.log_index or 0  # Writes with one index overlap; `linearizable` reports them.
         return (index, index + 1) if by_log else (effect.write.invoked_s, effect.write.completed_s)
 
+    # `latest[n]` is the write that starts last among the first n + 1 to be acknowledged.
     latest: list[Effect] = list(itertools.accumulate(done, partial(max, key=lambda effect: span(effect)[0])))
     for read, since_s in zip(history.reads, fresh_s, strict=True):
         count = bisect.bisect_right(done, since_s, key=lambda effect: effect.write.completed_s)
-        if not count or read.value == (last := latest[count - 1]).value:
+        if not count:
+            continue
+        last = latest[count - 1]
+        if read.value == last.value:
             continue
         sources = history.effects.get(read.value, ())
         later = (effect for effect in sources if not effect.acknowledged or span(effect)[1] > span(last)[0])

@@ -24,25 +24,36 @@ PADDING_BYTES = (0,) * 17 + (300, 1500, 6000)
 """Most values are far smaller than the message and link limits; a few exceed them."""
 PER_KEY = 40
 """The number of steps after which a client moves to a new list, counter or set, to bound their size."""
-GROUPS, KEYS_PER_GROUP = 8, 16
-"""Each `bulk` client cycles through its groups of keys, writing one group per batch."""
-LIST, COUNTER, SET = "work_list", "work_counter", "work_set"
-"""Key prefixes."""
+GROUPS = 8
+"""Each `bulk` client cycles through this many groups of keys."""
+KEYS_PER_GROUP = 16
+"""The size of a `bulk` batch, which writes one group."""
+BULK_VALUE_BYTES = 200
+"""The size to which `bulk` pads its values, to load the disks."""
+
+# Key prefixes
+LIST = "work_list"
+COUNTER = "work_counter"
+SET = "work_set"
 
 
 def _unique_value(client: int, count: int, rng: Random) -> str:
-    return f"{client}.{count}{'.' * rng.choice(PADDING_BYTES)}"
+    padding = "." * rng.choice(PADDING_BYTES)
+    return f"{client}.{count}{padding}"
 
 
 def register(client: int, rng: Random) -> OpGenerator:
     """Read, write and compare-and-set two keys. Using so few keeps contention high."""
     seen: dict[str, int] = {}
     for count in itertools.count(1):
-        chance, key = rng.random(), f"r{rng.randrange(2)}"
+        chance = rng.random()
+        key = f"r{rng.randrange(2)}"
         if chance < 0.3:
-            seen[key] = (yield Put(key, _unique_value(client, count, rng))).modify_index or 0
+            written = yield Put(key, _unique_value(client, count, rng))
+            seen[key] = written.modify_index or 0
         elif chance < 0.5:
-            seen[key] = (yield Cas(key, _unique_value(client, count, rng), seen.get(key, 0))).modify_index or 0
+            written = yield Cas(key, _unique_value(client, count, rng), seen.get(key, 0))
+            seen[key] = written.modify_index or 0
         else:
             yield Get(key, _strong_freshness(rng))
 
@@ -51,7 +62,10 @@ def plain(client: int, rng: Random) -> OpGenerator:
     """Read and write four keys unconditionally, which any store supports."""
     for count in itertools.count(1):
         key = f"p{rng.randrange(4)}"
-        yield Put(key, _unique_value(client, count, rng)) if rng.random() < 0.5 else Get(key, _strong_freshness(rng))
+        if rng.random() < 0.5:
+            yield Put(key, _unique_value(client, count, rng))
+        else:
+            yield Get(key, _strong_freshness(rng))
 
 
 @converts_arguments
@@ -67,6 +81,7 @@ def lists(client: int, rng: Random) -> OpGenerator:
 
 
 def counters(client: int, rng: Random) -> OpGenerator:
+    """Increment counters."""
     return _read_modify_write(client, rng, COUNTER, lambda old, _: str(int(old or "0") + 1))
 
 
@@ -103,7 +118,8 @@ def batches(client: int, rng: Random) -> OpGenerator:
     """Write two of three keys atomically, and read all three atomically."""
     seen: dict[str, int] = {}
     for count in itertools.count(1):
-        chance, pair = rng.random(), rng.sample(("b0", "b1", "b2"), 2)
+        chance = rng.random()
+        pair = rng.sample(("b0", "b1", "b2"), 2)
         if chance < 0.5:
             yield from _set_batch(pair, _unique_value(client, count, rng), seen, conditional=rng.random() < 0.5)
         elif chance < 0.6:
@@ -123,7 +139,8 @@ def bulk(client: int, rng: Random) -> OpGenerator:
         group = count % GROUPS
         keys = [f"bulk-{client}-{group}-{number}" for number in range(KEYS_PER_GROUP)]
         expected = indexes.pop(group, None)
-        written = yield SetAll(tuple(Item(key, f"{count}".ljust(200, "."), expected) for key in keys))
+        value = str(count).ljust(BULK_VALUE_BYTES, ".")
+        written = yield SetAll(tuple(Item(key, value, expected) for key in keys))
         if written.outcome is Outcome.OK and written.modify_index is not None:
             indexes[group] = written.modify_index
         if rng.random() < 0.05:
@@ -135,12 +152,15 @@ def mixed(client: int, rng: Random) -> OpGenerator:
     seen: dict[str, int] = {}
     """The last modify_index seen for each key; 0 if absent."""
     for count in itertools.count(1):
-        chance, key = rng.random(), f"k{rng.randrange(4)}"
+        chance = rng.random()
+        key = f"k{rng.randrange(4)}"
         value = _unique_value(client, count, rng)
         if chance < 0.25:
-            seen[key] = (yield Put(key, value)).modify_index or 0
+            written = yield Put(key, value)
+            seen[key] = written.modify_index or 0
         elif chance < 0.45:
-            seen[key] = (yield Cas(key, value, seen.get(key, 0))).modify_index or 0
+            written = yield Cas(key, value, seen.get(key, 0))
+            seen[key] = written.modify_index or 0
         elif chance < 0.5:
             yield Delete(key)
             seen[key] = 0

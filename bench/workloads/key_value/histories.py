@@ -49,30 +49,41 @@ class KeyHistory:
     def add_write(self, write: Operation, value: str | None, *, duplicated: bool) -> None:
         self.writes.append((write, value))
         if write.ok:
-            self.acknowledged.append(Effect(write, value, True, write.modify_index))
-            self.effects.setdefault(value, []).append(self.acknowledged[-1])
+            effect = Effect(write, value, acknowledged=True, log_index=write.modify_index)
+            self.acknowledged.append(effect)
+            self.effects.setdefault(value, []).append(effect)
         if write.outcome is Outcome.UNKNOWN or duplicated:
-            self.effects.setdefault(value, []).append(Effect(write, value, False))
+            self.effects.setdefault(value, []).append(Effect(write, value, acknowledged=False))
 
     def has_growing_indexes(self) -> bool:
         """Return whether the indexes order the writes. A node that has lost data may assign old indexes again."""
-        writes = [it.write for it in self.acknowledged if it.log_index is not None]
-        return not any(inversions(sorted(writes, key=lambda write: (write.modify_index, -write.invoked_s))))
+        writes = [effect.write for effect in self.acknowledged if effect.log_index is not None]
+        writes.sort(key=lambda write: (write.modify_index, -write.invoked_s))
+        return not any(inversions(writes))
 
 
 def key_histories(evidence: Evidence) -> Mapping[str, KeyHistory]:
     """Return each key's history. Cached on the evidence, because splitting costs as much as most checks."""
-    histories: dict[str, KeyHistory] | None = vars(evidence).get(__name__)
-    if histories is None:
-        histories, is_fresh, duplicated = {}, fresh_reads(evidence), duplicated_writes(evidence)
-        for part in (part for operation in evidence.history for part in split_by_key(operation)):
+    cache = vars(evidence)  # The evidence is frozen, so this writes to it as `cached_property` does.
+    if __name__ not in cache:
+        cache[__name__] = _split_history(evidence)
+    histories: Mapping[str, KeyHistory] = cache[__name__]
+    return histories
+
+
+def _split_history(evidence: Evidence) -> dict[str, KeyHistory]:
+    is_fresh = fresh_reads(evidence)
+    duplicated = duplicated_writes(evidence)
+    histories: dict[str, KeyHistory] = {}
+    for operation in evidence.history:
+        for part in split_by_key(operation):
             (key,) = part.request.objects
-            history = histories.get(key) or histories.setdefault(key, KeyHistory(key))
+            if key not in histories:
+                histories[key] = KeyHistory(key)
             if isinstance(part.request, WriteRequest):
-                history.add_write(part, part.request.items[0].value, duplicated=duplicated(part))
+                histories[key].add_write(part, part.request.items[0].value, duplicated=duplicated(part))
             elif part.ok:
-                history.reads.append(Read(part, part.value, is_fresh(part)))
-        vars(evidence)[__name__] = histories
+                histories[key].reads.append(Read(part, part.value, is_fresh(part)))
     return histories
 
 
@@ -90,13 +101,13 @@ class Replicas:
 
     def __init__(self, evidence: Evidence) -> None:
         self._restarts_s: dict[str, list[float]] = defaultdict(list)
-        self._converged: dict[str, list[tuple[float, float]]] = defaultdict(list)
+        self._converged: dict[str, list[Converged]] = defaultdict(list)
         for record in evidence.timeline:
             if isinstance(record, Started | Stopped):
                 self._restarts_s[record.node].append(record.at_s)
             elif isinstance(record, Converged):
                 for node in record.nodes:
-                    self._converged[node].append((record.at_s, record.since_s))
+                    self._converged[node].append(record)
         for times in self._restarts_s.values():
             times.sort()
 
@@ -104,11 +115,14 @@ class Replicas:
         """Return the incarnation that served the operation, or None if the node may have restarted during it."""
         restarts_s = self._restarts_s[operation.node]
         before = bisect.bisect_right(restarts_s, operation.invoked_s)
-        return (operation.node, before) if before == bisect.bisect_right(restarts_s, operation.completed_s) else None
+        after = bisect.bisect_right(restarts_s, operation.completed_s)
+        return (operation.node, before) if before == after else None
 
     def converged_since(self, read: Operation) -> float:
         """Return the time by which the read's node had all acknowledged writes, or -infinity if it restarted since."""
-        earlier = [times for times in self._converged[read.node] if times[0] <= read.invoked_s]
-        if not earlier or any(earlier[-1][0] <= at_s <= read.completed_s for at_s in self._restarts_s[read.node]):
+        earlier = [converged for converged in self._converged[read.node] if converged.at_s <= read.invoked_s]
+        if not earlier:
             return -math.inf
-        return earlier[-1][1]
+        last = earlier[-1]
+        has_restarted = any(last.at_s <= at_s <= read.completed_s for at_s in self._restarts_s[read.node])
+        return -math.inf if has_restarted else last.since_s

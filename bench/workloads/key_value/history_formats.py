@@ -39,6 +39,10 @@ WRITES = frozenset().union(*(model.operations for model in MODELS.values())) - s
 Pairs = list[tuple[Event[Any], Event[Any]]]
 _DECODER = msgspec.json.Decoder(list[Event[int | str | tuple[int | tuple[int | None, ...] | None, ...]]])
 """The usual events. A string inside a vector might have been a keyword, so that needs the exact parser."""
+_STORED_RUN = re.compile(r'\s*\{.*"event": ?"(invoked|completed)"')
+"""The start of a run's history.jsonl."""
+_EDN_OR_JSON = re.compile(r"\s*[\[({#;^]")
+"""The start of a collection, a tag, a comment or metadata."""
 
 
 def read(lines: Iterable[str], own_functions: bool = False) -> list[Call]:
@@ -47,13 +51,16 @@ def read(lines: Iterable[str], own_functions: bool = False) -> list[Call]:
     With `own_functions`, the `:value` of an `:ok` is the call's response even if the function is among `WRITES`.
     """
     lines = [line.removeprefix("\ufeff").rstrip("\r\n") for line in lines]
-    if not (source := "\n".join(lines)).strip():
+    source = "\n".join(lines)
+    if not source.strip():
         raise UserError("the history is empty")
-    if re.match(r'\s*\{.*"event": ?"(invoked|completed)"', source):
-        calls = calls_of(history.parse_lines(source.strip().encode(errors="replace").splitlines(), REQUEST_TYPES))
+    if _STORED_RUN.match(source):
+        stored_lines = source.strip().encode(errors="replace").splitlines()
+        calls = calls_of(history.parse_lines(stored_lines, REQUEST_TYPES))
     else:
-        maps = parse(source, _DECODER) if re.match(r"\s*[\[({#;^]", source) else _log_events(enumerate(lines, 1))
-        paired = list(pairs(_with_times(client_events(maps, from_json))))
+        maps = parse(source, _DECODER) if _EDN_OR_JSON.match(source) else _log_events(enumerate(lines, 1))
+        events = _with_times(client_events(maps, from_json))
+        paired = list(pairs(events))
         _split_keys(paired)
         _drop_versions(paired)
         calls = (_call(start, end, own_functions) for start, end in paired if end.type != "fail" or end.refused)
@@ -67,7 +74,10 @@ _LOG_EVENT = re.compile(r"(\d+)\s+:(invoke|ok|fail|info)\s+:([\w./*+!?-]+)\s+(.+
 
 
 def _log_events(lines: Numbered) -> Numbered:
-    logged = [(number, match[1]) for number, line in lines if (match := _LOGGED.search(line))]
+    logged = []
+    for number, line in lines:
+        if match := _LOGGED.search(line):
+            logged.append((number, match[1]))
     if not logged:
         raise error_at_line(1, "this is neither EDN nor a line of Jepsen's log")
     for number, line in logged:
@@ -76,28 +86,32 @@ def _log_events(lines: Numbered) -> Numbered:
             raise error_at_line(number, f"not an event: {line}")
         process, kind, function, rest = match.groups()
         # An error message can follow the value, or replace it if the call did not succeed.
-        value = next(parse_edn([(number, rest)]), (number, None))[1] if kind in ("invoke", "ok") else None
+        value = None
+        if kind in ("invoke", "ok"):
+            _, value = next(parse_edn([(number, rest)]), (number, None))
         yield number, {"type": kind, "process": int(process), "f": function, "value": value}
 
 
 def _with_times(events: Iterable[Event[Any]]) -> Iterator[Event[Any]]:
     """Set each event's `at` to its `:time` in seconds, as far as the order of the file allows."""
-    now_s, last_ns = -1.0, -math.inf
+    now_s = -1.0
+    latest_ns = -math.inf
     for event in events:
         if event.time is None or event.time == -1:
-            event.at = now_s = now_s + 1
-        elif event.index in (None, -1) and (lag_ns := last_ns - event.time) > MAX_CLOCK_LAG_NS:
-            raise error_at_line(event.line, f"events are out of order: time goes back by {lag_ns / 1e9:.1f} s")
+            now_s += 1
         else:
-            event.at = now_s = max(math.nextafter(now_s, math.inf), event.time / 1e9)
-            last_ns = max(last_ns, event.time)
+            lag_ns = latest_ns - event.time
+            if event.index in (None, -1) and lag_ns > MAX_CLOCK_LAG_NS:
+                raise error_at_line(event.line, f"events are out of order: time goes back by {lag_ns / 1e9:.1f} s")
+            now_s = max(math.nextafter(now_s, math.inf), event.time / 1e9)
+            latest_ns = max(latest_ns, event.time)
+        event.at = now_s
         yield event
 
 
 def _split_keys(paired: Pairs) -> None:
-    """Split the `[key value]` pairs of jepsen.independent, if the first read, or else every call, has `[key nil]`."""
-    samples = next(([start] for start, _ in paired if start.f in READS), (start for start, _ in paired))
-    independent = all(it.key is None and _is_pair(it.value) and it.value[1] is None for it in samples)
+    """Split the `[key value]` pairs of jepsen.independent, and replace Porcupine's missing value by None."""
+    independent = _has_independent_keys(paired)
     for event in itertools.chain.from_iterable(paired):
         if event.key is not None and event.index is None and event.value == "":  # Porcupine's missing value.
             event.value = None
@@ -107,27 +121,51 @@ def _split_keys(paired: Pairs) -> None:
             raise error_at_line(event.line, f"expected [key value] as in the first read, got {text(event.value)}")
 
 
+def _has_independent_keys(paired: Pairs) -> bool:
+    """Return whether the first read is invoked with `[key nil]`. Without a read, every call must be."""
+    starts = [start for start, _ in paired]
+    first_read = next((start for start in starts if start.f in READS), None)
+    samples = starts if first_read is None else [first_read]
+    return all(start.key is None and _is_pair(start.value) and start.value[1] is None for start in samples)
+
+
 def _is_pair(value: Any) -> TypeGuard[tuple[Any, Any]]:
     return isinstance(value, tuple) and len(value) == 2
 
 
 def _drop_versions(paired: Pairs) -> None:
     """Unwrap the results, if writes complete with their value inside a map or a vector, at one key or position."""
-    places = [
-        [place for place, part in _parts(end.value).items() if part == start.value]
-        for start, end in paired
-        if end.type == "ok" and start.f in ("write", "put") and end.value != start.value and _parts(end.value)
-    ]
-    common = [place for place in (places[0] if places else ()) if all(place in others for others in places)]
+    places = _places_of_written_values(paired)
+    if not places:
+        return
     # A value can equal its version by chance. Jepsen's tests write `:value`, or `[version value]`.
-    place = max(reversed(common), key=lambda place: str(place) in (":value", "value"), default=None)
+    named = [place for place in places if str(place) in (":value", "value")]
+    place = named[-1] if named else places[-1]
     for start, end in paired:
-        if common and end.type == "ok" and place in (parts := _parts(end.value)):
+        if end.type != "ok":
+            continue
+        parts = _parts(end.value)
+        if place in parts:
             end.value = parts[place] if start.f in READS else None
 
 
+def _places_of_written_values(paired: Pairs) -> list[Any]:
+    """Return the keys or positions at which every wrapped result of a write has the value that was written."""
+    common: list[Any] | None = None
+    for start, end in paired:
+        if end.type != "ok" or start.f not in ("write", "put") or end.value == start.value:
+            continue
+        if parts := _parts(end.value):
+            places = [place for place, part in parts.items() if part == start.value]
+            common = places if common is None else [place for place in common if place in places]
+    return common or []
+
+
 def _parts(value: Any) -> Mapping[Any, Any]:
-    return value if isinstance(value, Map) else dict(enumerate(value)) if isinstance(value, tuple) else {}
+    """Return the parts of a map by key, or those of a vector by position. Any other value has none."""
+    if isinstance(value, Map):
+        return value
+    return dict(enumerate(value)) if isinstance(value, tuple) else {}
 
 
 # From events to calls
@@ -136,10 +174,15 @@ def _parts(value: Any) -> Mapping[Any, Any]:
 def _call(start: Event[Any], end: Event[Any], is_own: bool) -> Call:
     if start.f is None:
         raise error_at_line(start.line, "the operation has no :f; for transactions, use the model list-append")
-    is_read, is_write, known = start.f in ("read", "get"), start.f in WRITES and not is_own, end.type != "info"
-    if end.type == "ok" and (end.key not in (None, start.key) or (is_write and end.value not in (None, start.value))):
+    is_read = start.f in ("read", "get")
+    is_write = start.f in WRITES and not is_own
+    known = end.type != "info"
+    has_other_key = end.key not in (None, start.key)
+    has_other_value = is_write and end.value not in (None, start.value)
+    if end.type == "ok" and (has_other_key or has_other_value):
         raise error_at_line(end.line, f"process {text(end.process)} must complete its call of line {start.line}")
-    argument, response = None if is_read else _argument(start), end.value if known and not is_write else None
+    argument = None if is_read else _argument(start)
+    response = end.value if known and not is_write else None
     if is_own and isinstance(response, Boolean):
         response = bool(response)  # As in a run.
     elif known and (start.f == "cas" or end.type == "fail"):
@@ -153,8 +196,10 @@ def _call(start: Event[Any], end: Event[Any], is_own: bool) -> Call:
 
 
 def _argument(start: Event[Any]) -> Any:
+    if start.f not in BATCHES:
+        return start.value
     try:
-        return tuple(Item(*item) for item in start.value or ()) if start.f in BATCHES else start.value
+        return tuple(Item(*item) for item in start.value or ())
     except TypeError:
         raise error_at_line(start.line, "a batch must be a vector of [key value expected-index]") from None
 
@@ -175,7 +220,8 @@ def jepsen(calls: Iterable[Call]) -> Iterator[str]:
     for index, (time_s, kind, process, call) in enumerate(_events_in_order(calls)):
         fields: dict[str, Any] = {"index": index, "time": round(time_s * 1e9), "process": process}
         fields |= {"type": Symbol(f":{kind}"), "f": Symbol(f":{call.function}")}
-        fields |= {} if call.key is None else {"key": call.key}
+        if call.key is not None:
+            fields["key"] = call.key
         fields["value"] = call.response if kind == "ok" and call.function not in WRITES else call.value
         if kind == "fail":
             fields[REFUSED] = True

@@ -30,16 +30,27 @@ MODELS: Mapping[str, Model] = {
 
 def linearizable(evidence: Evidence) -> Finding:
     """Check that writes and fresh reads are linearizable, with the writes in log order."""
-    if (finding := _check_order(evidence)).verdict is not Verdict.INVALID:
+    finding = _check_order(evidence)
+    if finding.verdict is not Verdict.INVALID:
         return finding
     missed = wrong_reads(CHECK, evidence)
-    if missed and all(wrong.anomaly is Anomaly.STALE_READ for wrong in missed):
+    if not missed:
+        return _with_anomaly(finding, evidence) or replace(finding, is_secondary=True)
+    if all(wrong.anomaly is Anomaly.STALE_READ for wrong in missed):
         return missed[0]
-    for history in map(key_histories(evidence).__getitem__, () if missed else finding.objects):
-        for read in (it for it in history.reads if it.operation.completed_s == finding.at_s):
-            if named := name_wrong_read(CHECK, evidence, history, read):
+    return replace(finding, is_secondary=True)  # `acknowledged_writes_survive` reports the other anomalies.
+
+
+def _with_anomaly(finding: Finding, evidence: Evidence) -> Finding | None:
+    """Return the violation under the name of its anomaly, if it showed at a read whose anomaly has one."""
+    histories = key_histories(evidence)
+    for key in finding.objects:
+        for read in histories[key].reads:
+            if read.operation.completed_s != finding.at_s:
+                continue
+            if named := name_wrong_read(CHECK, evidence, histories[key], read):
                 return replace(finding, reason=named.reason, anomaly=named.anomaly)
-    return replace(finding, is_secondary=True)
+    return None
 
 
 def _check_order(evidence: Evidence) -> Finding:
@@ -49,7 +60,9 @@ def _check_order(evidence: Evidence) -> Finding:
     calls = list(calls_of(operations, duplicated_writes(evidence), strict_deletes=strict_deletes))
     writes = [call for call in kv.resolve_unknown(calls) if write_index(call) is not None]
     # Two writes at one index are an inversion too, so the later one comes first.
-    for higher, lower in inversions(sorted(writes, key=lambda write: (write.version, -write.invoked_s))):
+    writes.sort(key=lambda write: (write.version, -write.invoked_s))
+    if inversion := next(inversions(writes), None):
+        higher, lower = inversion
         reason = f"{higher.source.node} acknowledged index {higher.version} at "
         reason += f"{higher.completed_s:.4f}, and {lower.source.node} gave index {lower.version} to a write"
         reason += f" invoked at {lower.invoked_s:.4f}"

@@ -27,7 +27,8 @@ from bench.workloads.key_value.model import enabling_kinds, kinds_of, observed_i
 def linearizes_in_log_order(part: Part) -> bool:
     """Return whether the heuristic finds a legal order that respects the log indexes. Raises ModelFailedError."""
     writes = _writes(part)
-    if not any(write.acknowledged for write in writes.values()) or any(inversions(tuple(writes.values()))):
+    in_log_order = tuple(writes.values())
+    if not any(write.acknowledged for write in in_log_order) or any(inversions(in_log_order)):
         return False
     return _OrderBuilder(part, writes).succeeds()
 
@@ -46,11 +47,11 @@ class _Write(NamedTuple):
 def _writes(part: Part) -> Mapping[int, _Write]:
     """Return the writes by log index, in ascending order."""
     known = part.calls[: part.end]
-    writes = {
-        index: _Write(number, True, call.invoked_s, call.completed_s)
-        for number, call in enumerate(known)
-        if (index := write_index(call)) is not None
-    }
+    writes: dict[int, _Write] = {}
+    for number, call in enumerate(known):
+        index = write_index(call)
+        if index is not None:
+            writes[index] = _Write(number, True, call.invoked_s, call.completed_s)
     for number, call in enumerate(known):
         for index in observed_indexes(call):
             write = writes.setdefault(index, _Write(number, False, -math.inf, call.completed_s))
@@ -82,6 +83,7 @@ class _Window(NamedTuple):
 
 
 MAX_BACKTRACK_WRITES = 30
+"""Bounds the work at each dead end. A dead end that needs more is left to the full search."""
 
 
 class _Progress(NamedTuple):
@@ -132,7 +134,8 @@ class _OrderBuilder:
     def _retry_lazily(self, done: int, checkpoints: list[_Progress]) -> bool:
         """Backtrack, and try to get past the write at position `done` with lazy placement."""
         start = max(done - MAX_BACKTRACK_WRITES, 0)
-        self._progress, self._eager = checkpoints[start], False
+        self._progress = checkpoints[start]
+        self._eager = False
         del checkpoints[start + 1 :]
         while len(checkpoints) <= done and self._advance(len(checkpoints) - 1):
             checkpoints.append(self._progress)
@@ -142,7 +145,8 @@ class _OrderBuilder:
 
     def _advance(self, done: int) -> bool:
         """Place the write at position `done` and the calls that belong before it. Return whether that succeeded."""
-        begun, waiting = self._progress.begun, list(self._progress.waiting)
+        begun = self._progress.begun
+        waiting = list(self._progress.waiting)
         while begun < len(self._read_windows) and self._read_windows[begun].after <= done:
             waiting.append(self._read_windows[begun])
             begun += 1
@@ -154,7 +158,9 @@ class _OrderBuilder:
         if done == len(self._writes):
             return True
         write = self._writes[done]
-        return (self._place if write.acknowledged else self._place_enabling_write)(write.number, done)
+        if write.acknowledged:
+            return self._place(write.number, done)
+        return self._place_enabling_write(write.number, done)
 
     def _place_reads(self, done: int) -> bool:
         """Place the waiting read-only calls that are legal here. Return whether there were any."""
@@ -175,14 +181,17 @@ class _OrderBuilder:
     def _place(self, number: int, done: int, *, force: bool = True) -> bool:
         """Place the call if it is legal. With `force`, first place a write of unknown outcome if that helps."""
         new = self._part.step(number, self._progress.state)
-        if new is ILLEGAL:
-            return force and self._place_enabling_write(number, done) and self._place(number, done, force=False)
-        self._progress = self._progress._replace(state=new)
-        return True
+        if new is not ILLEGAL:
+            self._progress = self._progress._replace(state=new)
+            return True
+        if force and self._place_enabling_write(number, done):
+            return self._place(number, done, force=False)
+        return False
 
     def _place_enabling_write(self, number: int, done: int) -> bool:
         """Place a write of unknown outcome that makes the call legal, if there is one."""
-        step, progress = self._part.step, self._progress
+        step = self._part.step
+        progress = self._progress
         for candidate in self._candidate_writes(number, done):
             state = step(candidate, progress.state)
             if state is not ILLEGAL and step(number, state) is not ILLEGAL:
@@ -192,7 +201,9 @@ class _OrderBuilder:
 
     def _candidate_writes(self, before: int, done: int) -> Iterator[int]:
         """Yield writes of unknown outcome that may precede call `before`. The earliest per kind is enough."""
-        progress, calls, bits = self._progress, self._part.calls, self._part.bits
+        progress = self._progress
+        calls = self._part.calls
+        bits = self._part.bits
         others = (read.number for read in progress.waiting if read.number != before)
         until_s = min(calls[number].completed_s for number in (before, *others))
         for kind in enabling_kinds(progress.state, calls[before]):
@@ -214,7 +225,8 @@ def _read_windows(part: Part, indexes: Sequence[int], numbers: Iterable[int], pl
     for number in by_start:
         call = part.calls[number]
         while ended and ended[0][0] < call.invoked_s:
-            min_after = max(min_after, heapq.heappop(ended)[1])
+            _, ended_after = heapq.heappop(ended)
+            min_after = max(min_after, ended_after)
         after, until = place.of(call)
         seen = [bisect.bisect(indexes, index) for index in observed_indexes(call)]
         windows.append(_Window(number, max(after, min_after, *seen), until))
@@ -230,10 +242,14 @@ class _Positions:
         invoked = sorted((write.invoked_s, place) for place, write in enumerate(writes))
         self._completed_s = [at_s for at_s, _ in completed]
         self._last = list(itertools.accumulate((place + 1 for _, place in completed), max, initial=0))
+        """At `n`, the highest position just after one of the first `n` writes to complete."""
         self._invoked_s = [at_s for at_s, _ in invoked]
-        self._first = list(itertools.accumulate((place for _, place in invoked[::-1]), min, initial=len(writes)))[::-1]
+        latest_first = (place for _, place in reversed(invoked))
+        self._first = list(itertools.accumulate(latest_first, min, initial=len(writes)))[::-1]
+        """At `n`, the lowest position of a write that is not among the first `n` to be invoked."""
 
     def of(self, call: Call) -> tuple[int, int]:
         """Return how many writes must precede the call, and how many may."""
         after = self._last[bisect.bisect_left(self._completed_s, call.invoked_s)]
-        return after, self._first[bisect.bisect_right(self._invoked_s, call.completed_s)]
+        until = self._first[bisect.bisect_right(self._invoked_s, call.completed_s)]
+        return after, until

@@ -18,6 +18,8 @@ from bench.core.phrases import short
 from bench.workloads.key_value.requests import Item
 
 READS = (*models.READS, "get_all")
+Exclusion = frozenset[tuple[str, int]]
+"""Claims that keys have certain indexes, of which at least one is false."""
 
 
 class VisibleWrite(NamedTuple):
@@ -30,7 +32,14 @@ class VisibleWrite(NamedTuple):
     """`low` and `high` both equal the write's index if it is known, and are exclusive bounds otherwise."""
 
     def __str__(self) -> str:
-        return f"at index {self.low}" if self.low == self.high else f"after index {self.low}" if self.low else ""
+        if self.low == self.high:
+            return f"at index {self.low}"
+        return f"after index {self.low}" if self.low else ""
+
+    @property
+    def first_key(self) -> str:
+        key, _ = self.kept[0]
+        return key
 
     def may_be_at(self, index: int) -> bool:
         return self.low == index == self.high or self.low < index < self.high
@@ -43,31 +52,46 @@ class StoreState(NamedTuple):
     """The highest known index."""
     writes: tuple[VisibleWrite, ...] = ()
     """In log order. The model allows any number of writes of unknown index between two known indexes."""
-    exclusions: frozenset[frozenset[tuple[str, int]]] = frozenset()
-    """Constraints from refused conditional writes: in each set of (key, modify_index) claims, at least one is false.
+    exclusions: frozenset[Exclusion] = frozenset()
+    """Constraints from refused conditional writes.
 
-    The keys of a batch share one index, so a claim about any of them names the first key in `VisibleWrite.kept`.
+    The keys of a batch share one index, so a claim about any of them names `VisibleWrite.first_key`.
     """
 
     def __repr__(self) -> str:
         rows = sorted((key, short(text(value)), str(write)) for write in self.writes for key, value in write.kept)
-        return ", ".join(f"{key and f'{key} = '}{value} {index}".rstrip() for key, value, index in rows) or "empty"
+        entries = []
+        for key, value, index in rows:
+            entry = f"{value} {index}" if key == "" else f"{key} = {value} {index}"
+            entries.append(entry.rstrip())
+        return ", ".join(entries) or "empty"
 
     def last_write_to(self, key: str) -> VisibleWrite | None:
-        return next((write for write in self.writes if any(name == key for name, _ in write.kept)), None)
+        for write in self.writes:
+            for name, _ in write.kept:
+                if name == key:
+                    return write
+        return None
 
     def value(self, key: str) -> Any:
-        return next((value for write in self.writes for name, value in write.kept if name == key), None)
+        for write in self.writes:
+            for name, value in write.kept:
+                if name == key:
+                    return value
+        return None
 
     def assuming_index(self, key: str, index: int | None) -> StoreState | None:
         """Return the state narrowed so that the key has this modify_index (0: absent), or None if impossible."""
         write = self.last_write_to(key)
-        if index is None or write is None:
-            return None if index else self
+        if index is None:
+            return self
+        if write is None:
+            return self if index == 0 else None
         if not write.may_be_at(index):
             return None
         number = self.writes.index(write)
-        before, after = self.writes[:number], self.writes[number + 1 :]
+        before = self.writes[:number]
+        after = self.writes[number + 1 :]
         writes = (
             *(other._replace(high=min(other.high, index)) for other in before),
             write._replace(low=index, high=index),
@@ -77,16 +101,20 @@ class StoreState(NamedTuple):
 
     def assume_match(self, items: Iterable[Item]) -> StoreState | None:
         """Return the state narrowed so that each key has its expected index, or None if impossible."""
-        narrowed: StoreState | None = self
+        state = self
         for item in items:
-            narrowed = narrowed and narrowed.assuming_index(item.key, item.expected_index)
-        return narrowed
+            narrowed = state.assuming_index(item.key, item.expected_index)
+            if narrowed is None:
+                return None
+            state = narrowed
+        return state
 
-    def with_exclusions(self, exclusions: Iterable[frozenset[tuple[str, int]]]) -> StoreState | None:
+    def with_exclusions(self, exclusions: Iterable[Exclusion]) -> StoreState | None:
         """Return the state with only the still undecided `exclusions`, or None if one of them is violated."""
         undecided = set()
         for exclusion in exclusions:
-            if (narrowed := self.assume_match(Item(key, None, index) for key, index in exclusion)) == self:
+            narrowed = self.assume_match(Item(key, None, index) for key, index in exclusion)
+            if narrowed == self:  # All claims are true already.
                 return None
             if narrowed is not None:
                 undecided.add(frozenset(claim for claim in exclusion if self.assuming_index(*claim) != self))
@@ -97,7 +125,7 @@ class StoreState(NamedTuple):
         if self.assume_match(items) is None:
             return self
         claims = ((self.last_write_to(item.key), item.expected_index) for item in items)
-        exclusion = frozenset((write.kept[0][0], index) for write, index in claims if write and index is not None)
+        exclusion = frozenset((write.first_key, index) for write, index in claims if write and index is not None)
         return self.with_exclusions({*self.exclusions, exclusion})
 
     def after_write(self, items: Iterable[Item], reported_index: int | None) -> StoreState | None:
@@ -108,19 +136,26 @@ class StoreState(NamedTuple):
         remaining = [
             write._replace(kept=tuple(pair for pair in write.kept if pair[0] not in new)) for write in self.writes
         ]
-        new_first_keys = {
-            write.kept[0][0]: rest.kept[0][0] for write, rest in zip(self.writes, remaining, strict=True) if rest.kept
-        }
-        # The index of a fully overwritten write can no longer be observed.
-        exclusions = frozenset(
-            frozenset((new_first_keys[key], index) for key, index in exclusion)
-            for exclusion in self.exclusions
-            if all(key in new_first_keys for key, _ in exclusion)
-        )
-        kept = tuple(sorted((key, value) for key, value in new.items() if value is not None))
         low, high = (self.last, math.inf) if reported_index is None else (reported_index, reported_index)
-        earlier = tuple(write._replace(high=min(write.high, high)) for write in remaining if write.kept)
-        return StoreState(low, (*earlier, VisibleWrite(kept, low, high)) if kept else earlier, exclusions)
+        writes = [write._replace(high=min(write.high, high)) for write in remaining if write.kept]
+        kept = tuple(sorted((key, value) for key, value in new.items() if value is not None))
+        if kept:
+            writes.append(VisibleWrite(kept, low, high))
+        return StoreState(low, tuple(writes), self._exclusions_for(remaining))
+
+    def _exclusions_for(self, remaining: Sequence[VisibleWrite]) -> frozenset[Exclusion]:
+        """Return the exclusions that still apply, given what remains of each of the `writes` after an overwrite."""
+        if not self.exclusions:
+            return self.exclusions
+        new_first_keys = {
+            write.first_key: rest.first_key for write, rest in zip(self.writes, remaining, strict=True) if rest.kept
+        }
+        exclusions = set()
+        for exclusion in self.exclusions:
+            # The index of a fully overwritten write can no longer be observed.
+            if all(key in new_first_keys for key, _ in exclusion):
+                exclusions.add(frozenset((new_first_keys[key], index) for key, index in exclusion))
+        return frozenset(exclusions)
 
 
 def _key_of(call: Call) -> str:
@@ -143,73 +178,92 @@ BATCHES = ("set_all", "delete_all")
 DELETES = ("delete", "delete_all")
 
 
-def _write(log: StoreState, call: Call) -> Any:
+def _write(state: StoreState, call: Call) -> Any:
     """Apply all items of a write, or none if a condition fails."""
     items = ITEMS[call.function](call)
-    if _is_refused(call):
-        return _refused(log, call, items) or ILLEGAL
-    before = log.assume_match(items)
-    if before is None:
-        return ILLEGAL
-    narrowed = before.with_exclusions(log.exclusions)
-    return (narrowed and narrowed.after_write(items, call.version if call.known else None)) or ILLEGAL
+    after = _refused(state, call, items) if _is_refused(call) else _applied(state, call, items)
+    return ILLEGAL if after is None else after
 
 
-def _refused(log: StoreState, call: Call, items: Sequence[Item]) -> StoreState | None:
-    key, expected = (items[0].key, items[0].expected_index) if items else ("", None)
-    # Deleting an absent key may be refused regardless of the expected index.
-    absent = call.function == "delete" and log.last_write_to(key) is None
-    if call.version is None or call.function in BATCHES:
-        return log if absent else log.assume_mismatch(items)
-    if expected in (None, call.version) and not (absent and call.version == 0):
+def _applied(state: StoreState, call: Call, items: Sequence[Item]) -> StoreState | None:
+    """Return the state after a write that took effect, or None if it cannot have."""
+    matching = state.assume_match(items)
+    if matching is None:
         return None
-    narrowed = log.assuming_index(key, call.version)
-    return narrowed and narrowed.with_exclusions(log.exclusions)
+    narrowed = matching.with_exclusions(state.exclusions)
+    if narrowed is None:
+        return None
+    return narrowed.after_write(items, call.version if call.known else None)
 
 
-def _get(log: StoreState, call: Call) -> Any:
+def _refused(state: StoreState, call: Call, items: Sequence[Item]) -> StoreState | None:
+    """Return the state narrowed by the refusal of a write, or None if the store had to accept it."""
+    if call.function in BATCHES:
+        return state.assume_mismatch(items)
+    (item,) = items
+    # Deleting an absent key may be refused regardless of the expected index.
+    deletes_absent_key = call.function == "delete" and state.last_write_to(item.key) is None
+    if call.version is None:
+        return state if deletes_absent_key else state.assume_mismatch(items)
+    condition_held = item.expected_index in (None, call.version)
+    if condition_held and not (deletes_absent_key and call.version == 0):
+        return None
+    narrowed = state.assuming_index(item.key, call.version)
+    return None if narrowed is None else narrowed.with_exclusions(state.exclusions)
+
+
+def _get(state: StoreState, call: Call) -> Any:
     if not call.known:
-        return log
-    narrowed = log.assuming_index(_key_of(call), call.version) if call.response == log.value(_key_of(call)) else None
-    return (narrowed if narrowed is None or narrowed == log else narrowed.with_exclusions(log.exclusions)) or ILLEGAL
+        return state
+    key = _key_of(call)
+    if call.response != state.value(key):
+        return ILLEGAL
+    narrowed = state.assuming_index(key, call.version)
+    if narrowed is not None and narrowed != state:
+        narrowed = narrowed.with_exclusions(state.exclusions)
+    return ILLEGAL if narrowed is None else narrowed
 
 
-def _get_all(log: StoreState, call: Call) -> Any:
+def _get_all(state: StoreState, call: Call) -> Any:
     """Check a batch read. Its argument lists the keys, and its response maps the existing ones to their values."""
-    values = {key: value for write in log.writes for key, value in write.kept if key in call.value}
-    return log if not call.known or dict(call.response) == values else ILLEGAL
+    values = {key: value for write in state.writes for key, value in write.kept if key in call.value}
+    return state if not call.known or dict(call.response) == values else ILLEGAL
 
 
-def _append(log: StoreState, call: Call) -> Any:
+def _append(state: StoreState, call: Call) -> Any:
     """Append text to the key's value, which may be absent."""
-    current = log.value(_key_of(call))
+    current = state.value(_key_of(call))
     if type(call.value) is not str or type(current) not in (str, type(None)):
         raise ValueError(f"it appends text to text, not {text(call.value)} to {text(current)}; see the model append")
-    return _write(log, call._replace(function="put", value=(current or "") + call.value))
+    return _write(state, call._replace(function="put", value=(current or "") + call.value))
 
 
-def _cas(log: StoreState, call: Call) -> Any:
+def _cas(state: StoreState, call: Call) -> Any:
     """Compare and set by value, like a register."""
-    new = models.compare_and_set(log.value(_key_of(call)), call)
-    if new is ILLEGAL or _is_refused(call):
-        return ILLEGAL if new is ILLEGAL else log
-    return _write(log, call._replace(function="put", value=new, response=None, version=None))
+    new = models.compare_and_set(state.value(_key_of(call)), call)
+    if new is ILLEGAL:
+        return ILLEGAL
+    if _is_refused(call):
+        return state
+    return _write(state, call._replace(function="put", value=new, response=None, version=None))
 
 
 def _is_refused(call: Call) -> bool:
     return call.known and call.response is False
 
 
-def _legal_response(log: StoreState, call: Call) -> Any:
+def _legal_response(state: StoreState, call: Call) -> Any:
+    """Return what a read must return in this state. For a write, describe the indexes of its keys."""
     keys = keys_of(call)
-    if call.function not in ITEMS:
-        values = {key: log.value(key) for key in keys}
-        return values[keys[0]] if call.function in ("get", "read") else values
-    return Symbol(", ".join(_describe_key(log, key) for key in keys))
+    if call.function in ITEMS:
+        return Symbol(", ".join(_describe_key(state, key) for key in keys))
+    if call.function in ("get", "read"):
+        return state.value(keys[0])
+    return {key: state.value(key) for key in keys}
 
 
-def _describe_key(log: StoreState, key: str) -> str:
-    write = log.last_write_to(key)
+def _describe_key(state: StoreState, key: str) -> str:
+    write = state.last_write_to(key)
     return f"no {key}" if write is None else f"{key} {write}".rstrip()
 
 
@@ -226,23 +280,30 @@ def observed_indexes(call: Call) -> Iterator[int]:
         yield call.version
 
 
-ANY = type("Any", (), {"__repr__": lambda _: "ANY"})()
+class _Wildcard:
+    def __repr__(self) -> str:
+        return "ANY"
+
+
+ANY = _Wildcard()
 """A wildcard for a value."""
 
 
 def kinds_of(call: Call) -> Iterator[Hashable]:
     """Classify a write by function, key, expected index and value."""
-    for item in ITEMS[call.function](call) if call.function in ITEMS else ():
+    if call.function not in ITEMS:
+        return
+    for item in ITEMS[call.function](call):
         yield call.function, item.key, item.expected_index, item.value
         if item.value is not None:
             yield call.function, item.key, item.expected_index, ANY
 
 
-def enabling_kinds(log: StoreState, call: Call) -> Iterator[Hashable]:
+def enabling_kinds(state: StoreState, call: Call) -> Iterator[Hashable]:
     """Yield the kinds of write that could make the call legal. Single-key writes come before batches."""
     values = (call.response,) if call.function in ("get", "read") else (ANY, None)
     for key, value, function in itertools.product(keys_of(call), values, ITEMS):
-        write = log.last_write_to(key)
+        write = state.last_write_to(key)
         yield function, key, None, value
         yield function, key, write.low if write else 0, value
 
@@ -267,28 +328,39 @@ def _resolve_from_reads(calls: Sequence[Call]) -> Sequence[Call]:
     """
     if all(call.known for call in calls) or any(call.function in ("append", "cas") for call in calls):
         return calls
-    observed: dict[tuple[str, Any, int], float] = {}
+    writers = _writers(calls)
+    resolved = list(calls)
+    for (key, value, index), read_completed_s in _first_reads_s(calls).items():
+        candidates = [
+            number
+            for number in writers.get((key, value), ())
+            if resolved[number].version in (None, index) and resolved[number].invoked_s <= read_completed_s
+        ]
+        if len({_anonymize(resolved[number]) for number in candidates}) == 1:
+            write = resolved[candidates[0]]
+            ended_s = min(read_completed_s, write.completed_s) if write.known else read_completed_s
+            resolved[candidates[0]] = write._replace(version=index, completed_s=ended_s, known=True)
+    return resolved
+
+
+def _first_reads_s(calls: Sequence[Call]) -> dict[tuple[str, Any, int], float]:
+    """Return the earliest completion of a read, for each key, value and index that was read."""
+    first_s: dict[tuple[str, Any, int], float] = {}
     for call in calls:
         if call.known and call.function in models.READS and call.version is not None:
             version = _key_of(call), call.response, call.version
-            observed[version] = min(call.completed_s, observed.get(version, math.inf))
+            first_s[version] = min(call.completed_s, first_s.get(version, math.inf))
+    return first_s
+
+
+def _writers(calls: Sequence[Call]) -> dict[tuple[str, Any], list[int]]:
+    """Return the numbers of the calls that may have written each key and value."""
     writers: dict[tuple[str, Any], list[int]] = defaultdict(list)
     for number, call in enumerate(calls):
         if call.function in ITEMS and not _is_refused(call):
             for item in ITEMS[call.function](call):
                 writers[item.key, item.value].append(number)
-    resolved = list(calls)
-    for (key, value, index), read_completed_s in observed.items():
-        candidates = [
-            (number, call)
-            for number in writers.get((key, value), ())
-            if (call := resolved[number]).version in (None, index) and call.invoked_s <= read_completed_s
-        ]
-        if len({_anonymize(call) for _, call in candidates}) == 1:
-            number, call = candidates[0]
-            ended_s = min(read_completed_s, call.completed_s) if call.known else read_completed_s
-            resolved[number] = call._replace(version=index, completed_s=ended_s, known=True)
-    return resolved
+    return writers
 
 
 def _anonymize(call: Call) -> Call:
@@ -312,20 +384,20 @@ RULES: Mapping[str, Rule] = {
     "cas": _cas,
 }
 store = Model(
-    "kv",
-    StoreState(),
-    lambda state, call: RULES[call.function](state, call),
-    lambda calls: models.by_key(calls, keys_of),
-    lambda call: call.function in READS or _is_refused(call),
-    frozenset(RULES),
-    _legal_response,
-    lambda calls: _resolve_from_reads(_without_unread_puts(calls)),
+    name="kv",
+    initial=StoreState(),
+    step=lambda state, call: RULES[call.function](state, call),
+    partition=lambda calls: models.by_key(calls, keys_of),
+    read_only=lambda call: call.function in READS or _is_refused(call),
+    operations=frozenset(RULES),
+    expected_response=_legal_response,
+    resolve_unknown=lambda calls: _resolve_from_reads(_without_unread_puts(calls)),
 )
 """An initially empty key-value store, which may acknowledge or refuse the deletion of an absent key."""
 
 
-def step_with_strict_deletes(log: StoreState, call: Call) -> Any:
+def step_with_strict_deletes(state: StoreState, call: Call) -> Any:
     """Return the next state of a store that must refuse the deletion of an absent key."""
-    if call.function == "delete" and not _is_refused(call) and log.last_write_to(_key_of(call)) is None:
+    if call.function == "delete" and not _is_refused(call) and state.last_write_to(_key_of(call)) is None:
         return ILLEGAL
-    return store.step(log, call)
+    return store.step(state, call)

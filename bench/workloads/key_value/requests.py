@@ -12,9 +12,12 @@ from bench.core.phrases import short
 from faults.arguments import convert_fields
 from faults.errors import UserError
 
-MISMATCH, NO_KEY = "cas mismatch", "key not found"
-"""The reasons for which the store refuses a write."""
+MISMATCH = "cas mismatch"
+"""The reason for refusing a write whose expected index does not match."""
+NO_KEY = "key not found"
+"""The reason for refusing the deletion of an absent key."""
 MAX_KEYS_SHOWN = 4
+"""The number of keys that the description of a batch lists."""
 RESERVED_KEYS = (".", "..")
 """Path segments that URL normalization removes."""
 NON_TEXT_CATEGORIES = ("Cc", "Cs", "Zl", "Zp")
@@ -24,7 +27,10 @@ MAX_KEY_BYTES = 4096
 
 
 class Freshness(StrEnum):
-    """The consistency level of a read."""
+    """The consistency level of a `Get`, which decides what the checks require of its result.
+
+    An argument of this type also accepts the value as a string, such as ``"linearizable"``.
+    """
 
     STALE = "stale"
     """A value that the key had at some time: any node answers from its own state."""
@@ -45,7 +51,8 @@ class Item(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     def describe(self) -> str:
         condition = "" if self.expected_index is None else f" if its index is {self.expected_index}"
-        return f"{self.key if self.value is None else f'put {self.key} = {short(self.value)}'}{condition}"
+        change = self.key if self.value is None else f"put {self.key} = {short(self.value)}"
+        return f"{change}{condition}"
 
 
 class _OnKeys(Request, frozen=True, tag_field="ask", tag=str.lower, gc=False):
@@ -68,6 +75,7 @@ class WriteRequest(_OnKeys, frozen=True, gc=False):
 
     @property
     def items(self) -> tuple[Item, ...]:
+        """The change of each key."""
         return (Item(*self.arguments),)
 
     @property
@@ -80,13 +88,23 @@ class WriteRequest(_OnKeys, frozen=True, gc=False):
 
     def response_to(self, result: Any, functions: Collection[str]) -> Response:
         if result:
-            has_index = result is not True and "cas" in functions  # Many a deletion returns the number of its keys.
+            has_index = result is not True and "cas" in functions  # A deletion often returns its number of keys.
             return Response(Outcome.OK, modify_index=_require(result, int) if has_index else None)
         is_conditional = any(item.expected_index is not None for item in self.items)
         return Response(Outcome.FAILED, MISMATCH if is_conditional else NO_KEY)
 
 
 class Put(WriteRequest, frozen=True, gc=False):
+    """A request to set `key` to `value`, both strings. Needs the capability "put".
+
+    The operation's `modify_index` is the log index of the write, if the system supports compare-and-set. Sending any
+    request raises UserError if its key is empty, "." or "..", has control characters, or exceeds 4096 bytes.
+
+    Example::
+
+        operation = client.call(Put("greeting", "hello"))
+    """
+
     function: ClassVar[str] = "put"
     key: str
     value: str
@@ -96,7 +114,16 @@ class Put(WriteRequest, frozen=True, gc=False):
 
 
 class Cas(WriteRequest, frozen=True, gc=False):
-    """A compare-and-set: a put that requires the key's index to be `expected_index`."""
+    """A compare-and-set: a `Put` that requires the key's index to be `expected_index`. Needs the capability "cas".
+
+    A key's index is the `modify_index` of its last write, or 0 if the key is absent. If it differs, nothing changes,
+    and the outcome is FAILED with the reason "cas mismatch".
+
+    Example::
+
+        read = client.call(Get("counter", Freshness.LINEARIZABLE))
+        client.call(Cas("counter", str(int(read.value) + 1), read.modify_index))
+    """
 
     function: ClassVar[str] = "cas"
     key: str
@@ -105,7 +132,11 @@ class Cas(WriteRequest, frozen=True, gc=False):
 
 
 class Delete(WriteRequest, frozen=True, gc=False):
-    """A delete, conditional on the key's index if `expected_index` is set. A store may refuse it for an absent key."""
+    """A request to delete `key`. Needs the capability "delete".
+
+    If `expected_index` is set, the key must have that index, as for a `Cas`. If the key is absent, a store may
+    acknowledge the request, or refuse it with the reason "key not found".
+    """
 
     function: ClassVar[str] = "delete"
     key: str
@@ -134,7 +165,15 @@ class DeleteAll(_Batch, frozen=True, gc=False):
 
 
 class Get(_OnKeys, frozen=True, gc=False):
-    """A read of one key. Its result is the value, or None if the key is absent."""
+    """A request to read `key`. By default the result may be stale: see `Freshness`. Needs the capability "get".
+
+    The operation's `value` is the key's value, or None if the key is absent. Its `modify_index` is the log index of
+    that value's write, if the system supports compare-and-set.
+
+    Example::
+
+        greeting = client.call(Get("greeting", Freshness.LINEARIZABLE)).value
+    """
 
     function: ClassVar[str] = "get"
     key: str
@@ -155,7 +194,8 @@ class Get(_OnKeys, frozen=True, gc=False):
         return self.key, self.access is Access.FRESH_READ
 
     def response_to(self, result: Any, functions: Collection[str]) -> Response:
-        value, index = result if "cas" in functions and isinstance(result, tuple) else (result, None)
+        has_index = "cas" in functions and isinstance(result, tuple)
+        value, index = result if has_index else (result, None)
         return Response(Outcome.OK, result=_require(value, str), modify_index=_require(index, int))
 
 
@@ -187,7 +227,9 @@ def _listed(parts: Sequence[str], separator: str = ", ") -> str:
 
 
 def _require(result: Any, kind: type) -> Any:
-    result = result.decode(errors="replace") if isinstance(result, bytes) else result
+    """Return the result, with bytes as text. Raises ValueError unless it is None or of this `kind`."""
+    if isinstance(result, bytes):
+        result = result.decode(errors="replace")
     if result is not None and (not isinstance(result, kind) or isinstance(result, bool)):
         raise ValueError(f"{kind.__name__} or None")
     return result
@@ -199,7 +241,8 @@ def check_key(key: str) -> str:
     is_text = key.isprintable() or all(unicodedata.category(char) not in NON_TEXT_CATEGORIES for char in key)
     if not key or key in RESERVED_KEYS or not is_text:
         raise UserError(f"invalid key {key!r}: must not be empty, . or .., or contain control characters")
-    if len(key) * 4 > MAX_KEY_BYTES and (size := len(key.encode())) > MAX_KEY_BYTES:
+    size = len(key.encode())
+    if size > MAX_KEY_BYTES:
         raise UserError(f"invalid key {key[:20]!r}...: it has {size} bytes; use at most {MAX_KEY_BYTES}")
     return key
 
@@ -229,13 +272,17 @@ def _single_key_write(item: Item) -> WriteRequest:
 
 def not_served(op: Operation, blockers: str) -> str:
     """Return the error message for a get, put or delete that failed or found no key. `blockers` names the faults."""
-    (key,), is_read = op.request.objects, isinstance(op.request, Get)
-    detail = f"{(op.response.message or op.reason).rstrip('.')}{blockers and f' ({blockers})'}"
+    (key,) = op.request.objects
     if op.ok or op.reason == NO_KEY:
         return f"there is no key {key}"
+    detail = (op.response.message or op.reason).rstrip(".")
+    if blockers:
+        detail += f" ({blockers})"
+    is_read = isinstance(op.request, Get)
     if op.outcome is Outcome.FAILED:
-        hint = "--consistency default needs no leader" if is_read else "retry once there is a leader"
-        return f"{op.node} refused: {detail}; nothing was {'read' if is_read else 'changed'}, {hint}"
+        if is_read:
+            return f"{op.node} refused: {detail}; nothing was read, --consistency default needs no leader"
+        return f"{op.node} refused: {detail}; nothing was changed, retry once there is a leader"
     if is_read:
         return f"{op.node} did not respond: {detail}; nothing was read, try another node with --node"
     hint = f"check with: python -m bench get {key} --consistency consistent"

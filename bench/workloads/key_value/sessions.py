@@ -10,7 +10,7 @@ have been deleted.
 
 import bisect
 import math
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
@@ -49,24 +49,44 @@ class BoundedRead(NamedTuple):
 def stale_reads_were_written(evidence: Evidence) -> Finding:
     """Check that each stale read returns the value of a write that may have taken effect by then."""
     check = "stale_reads_were_written"
-    every = ((history, read) for history in key_histories(evidence).values() for read in history.reads)
-    reads = [(history, read) for history, read in every if read.operation.request.access is Access.STALE_READ]
-    done = (op for op in evidence.history if op.ok)
-    winners = {(op.request.key, op.request.expected_index): op for op in done if isinstance(op.request, Cas)}
-    for history, (read, value, _) in sorted(reads, key=lambda pair: pair[1].operation.completed_s):
-        invoked_s = [effect.write.invoked_s for effect in history.effects.get(value, ())]
-        if value is not None and not any(at_s <= read.completed_s for at_s in invoked_s):
-            why = f"was not written until {min(invoked_s):.4f}" if invoked_s else "no client wrote"
-            observation = f"{read.node} read {history.key} = {short(value)!r} at {read.completed_s:.4f}"
-            return violation(check, f"{observation}, which {why}", read).named(Anomaly.UNWRITTEN_VALUE)
-        if len(invoked_s) == 1 and isinstance(cas := (write := history.effects[value][0].write).request, Cas):
-            winner = winners.setdefault((cas.key, cas.expected_index), write)
-            if winner.request != cas and (cas.expected_index or None not in history.effects):  # A deletion restores 0.
-                reason = f"{read.node} returned {cas.key} from a compare-and-set that lost to another"
-                return replace(
-                    violation(check, reason, write, winner, read).named(Anomaly.DIRTY_READ), is_secondary=True
-                )
+    reads = _stale_reads(evidence)
+    # At most one compare-and-set can succeed for each key and expected index.
+    winners = {
+        (op.request.key, op.request.expected_index): op
+        for op in evidence.history
+        if op.ok and isinstance(op.request, Cas)
+    }
+    for history, read in reads:
+        sources = [effect.write for effect in history.effects.get(read.value, ())]
+        if read.value is not None and not any(write.invoked_s <= read.completed_s for write in sources):
+            return _unwritten_value(check, history.key, read, sources)
+        if len(sources) != 1 or not isinstance(sources[0].request, Cas):
+            continue
+        write = sources[0]
+        cas = sources[0].request
+        winner = winners.setdefault((cas.key, cas.expected_index), write)
+        may_recur = not cas.expected_index and None in history.effects  # A deletion restores the index 0.
+        if winner.request != cas and not may_recur:
+            reason = f"{read.node} returned {cas.key} from a compare-and-set that lost to another"
+            finding = violation(check, reason, write, winner, read).named(Anomaly.DIRTY_READ)
+            return replace(finding, is_secondary=True)
     return passed(check, len(reads), f"{counted(len(reads), 'stale read')}, all of written values", "no stale read")
+
+
+def _stale_reads(evidence: Evidence) -> list[tuple[KeyHistory, Operation]]:
+    """Return each successful stale read of one key with that key's history, in order of completion."""
+    reads = []
+    for history in key_histories(evidence).values():
+        reads += [(history, op) for op, _, _ in history.reads if op.request.access is Access.STALE_READ]
+    return sorted(reads, key=lambda pair: pair[1].completed_s)
+
+
+def _unwritten_value(check: str, key: str, read: Operation, later_writes: Sequence[Operation]) -> Finding:
+    why = "no client wrote"
+    if later_writes:
+        why = f"was not written until {min(write.invoked_s for write in later_writes):.4f}"
+    reason = f"{read.node} read {key} = {short(read.value)!r} at {read.completed_s:.4f}, which {why}"
+    return violation(check, reason, read).named(Anomaly.UNWRITTEN_VALUE)
 
 
 def reads_never_go_back(evidence: Evidence) -> Finding:
@@ -85,7 +105,7 @@ def reads_never_go_back(evidence: Evidence) -> Finding:
     for read in sorted(reads, key=lambda read: read.operation.invoked_s):
         while earlier is not None and earlier.operation.completed_s < read.operation.invoked_s:
             incarnation = replicas.incarnation(earlier.operation)
-            if incarnation is not None and newest.setdefault(incarnation, earlier).first < earlier.first:
+            if incarnation is not None and (incarnation not in newest or newest[incarnation].first < earlier.first):
                 newest[incarnation] = earlier
             earlier = next(by_completion, None)
         former = newest.get(replicas.incarnation(read.operation))
@@ -119,21 +139,32 @@ def _bounded_reads(evidence: Evidence, *kinds: type[Get | GetAll]) -> Iterator[B
         if read.ok and isinstance(read.request, kinds):
             values = {read.request.key: read.value} if isinstance(read.request, Get) else read.values
             bounds = {key: spans[key].get(values.get(key), UNBOUNDED) for key in read.request.objects}
-            last = min((it.last for it in bounds.values() if it.overwritten_s <= read.completed_s), default=math.inf)
-            yield BoundedRead(read, bounds, max((it.first for it in bounds.values()), default=0), last)
+            first = max((span.first for span in bounds.values()), default=0)
+            overwritten = (span for span in bounds.values() if span.overwritten_s <= read.completed_s)
+            last = min((span.last for span in overwritten), default=math.inf)
+            yield BoundedRead(read, bounds, first, last)
 
 
 def _spans(history: KeyHistory) -> dict[str | None, Span]:
     """Return the span of each value that has bounds. None stands for the missing key."""
-    written = sorted((it.log_index, it.write.invoked_s) for it in history.acknowledged if it.log_index is not None)
+    if not history.has_growing_indexes():
+        return {}
+    written = sorted(
+        (effect.log_index, effect.write.invoked_s) for effect in history.acknowledged if effect.log_index is not None
+    )
 
     def span_from(index: int) -> Span:
         place = bisect.bisect_right(written, (index, math.inf))
-        return Span(index, written[place][0] - 1, written[place][1]) if place < len(written) else Span(index, math.inf)
+        if place == len(written):
+            return Span(index, math.inf)
+        next_index, overwritten_s = written[place]
+        return Span(index, next_index - 1, overwritten_s)
 
-    spans: dict[str | None, Span] = {} if None in history.effects else {None: span_from(0)}
+    spans: dict[str | None, Span] = {}
+    if None not in history.effects:  # The key was never deleted.
+        spans[None] = span_from(0)
     for value, effects in history.effects.items():
         index, *others = {effect.log_index for effect in effects}
         if value is not None and index is not None and not others:
             spans[value] = span_from(index)
-    return spans if history.has_growing_indexes() else {}
+    return spans

@@ -22,8 +22,9 @@ from bench.workloads.key_value.requests import Delete, DeleteAll, Get, GetAll, I
 def check_certain_part(check: Check, evidence: Evidence) -> Finding:
     """Run the check without the observations that an unrecorded write can explain."""
     observations = _Observations(evidence)
-    parts = map(observations.certain_part, evidence.history)
-    return check(dataclasses.replace(evidence, history=tuple(filter(None, parts))))
+    parts = [observations.certain_part(op) for op in evidence.history]
+    history = tuple(part for part in parts if part is not None)
+    return check(dataclasses.replace(evidence, history=history))
 
 
 class _Observations:
@@ -47,12 +48,15 @@ class _Observations:
             case WriteRequest() as write if _is_conditional(write):
                 if all(self._is_certain(op, key) for key in write.objects):
                     return op
+                if op.outcome is Outcome.FAILED:
+                    return None
                 items = tuple(Item(item.key, item.value) for item in write.items)
                 unconditional = DeleteAll(items) if isinstance(write, Delete | DeleteAll) else SetAll(items)
-                return None if op.outcome is Outcome.FAILED else replace(op, request=unconditional)
+                return replace(op, request=unconditional)
         return op
 
     def _is_certain(self, op: Operation, key: str) -> bool:
+        """Return whether no unrecorded write can explain what the operation has observed of the key."""
         last = self._last_due_write(op, key)
         if isinstance(op.request, Get) and op.value is not None and op.modify_index:
             is_older = last is not None and op.modify_index < (last.modify_index or 0)

@@ -18,13 +18,15 @@ from bench.workloads.log.positions import entries_keep_their_positions, entries_
 from bench.workloads.log.requests import Append, Read, next_start
 
 READ_SHARE = 0.3
+"""The share of requests that are reads. One read can return many entries."""
 
 
 def _generator(client: int, rng: Random) -> OpGenerator:
     start = 0
     for count in itertools.count():
         if count and rng.random() < READ_SHARE:
-            start = next_start((yield Read(start)))
+            read = yield Read(start)
+            start = next_start(read)
         else:
             yield Append(f"{client}.{count}")
 

@@ -1,13 +1,14 @@
 """The checks that all responses describe one log.
 
-An acknowledgement or a read says which entry is at a position. A read also says that the positions which it passed over
-are empty. These statements must agree whenever they were made, so a gap or a lagging replica is no violation.
+An acknowledgement or a read claims that an entry is at a position. A read also claims that the positions which it
+passed over are empty. All claims must agree, whatever their times. A gap or a lagging replica is not a violation.
 """
 
 import bisect
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
+from typing import NamedTuple
 
 from bench.checkers.calls import violation
 from bench.checkers.fault_coverage import duplicated_writes
@@ -15,7 +16,7 @@ from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome
 from bench.core.phrases import counted, short
 from bench.core.verdict import Anomaly, Finding, passed
-from bench.workloads.log.requests import appends_by_value, entries_of, next_start, position_of, start_of
+from bench.workloads.log.requests import appends_by_value, entries_of, next_start, position_of, start_of, value_of
 
 CHECK = "entries_keep_their_positions"
 ANOMALIES = {
@@ -25,37 +26,66 @@ ANOMALIES = {
     "diverged": Anomaly.DIVERGED_REPLICAS,
     "went back": Anomaly.NON_MONOTONIC_READ,
 }
+"""The anomaly of each rule that has one."""
 
-Claim = tuple[Operation, int, str | None]
-"""An operation, a position, and the value that the operation reported there. None if a read passed over it."""
+
+class Claim(NamedTuple):
+    """The value that an acknowledgement or a read has reported at a position."""
+
+    op: Operation
+    position: int
+    value: str | None
+    """None if a read passed over the position."""
+
+    @property
+    def is_read(self) -> bool:
+        return bool(entries_of(self.op))
+
+    def __str__(self) -> str:
+        if self.value is None:
+            return f"a read through {self.op.node} went past position {self.position} without an entry there"
+        verb = "read" if self.is_read else "acknowledged"
+        return f"{self.op.node} {verb} {short(self.value)!r} at position {self.position}"
+
+
+def _claims_of(op: Operation) -> list[Claim]:
+    """Return the entries that an operation has reported with their positions."""
+    position = position_of(op)
+    if position is not None:
+        return [Claim(op, position, value_of(op))]
+    return [Claim(op, position, value) for position, value in entries_of(op)]
 
 
 def entries_were_appended(evidence: Evidence) -> Finding:
     """Check that every entry read comes from an append that had been sent, and had not definitely failed."""
-    check, count = entries_were_appended.__name__, 0
-    appends, duplicated = appends_by_value(evidence.history), duplicated_writes(evidence)
+    check = "entries_were_appended"
+    appends = appends_by_value(evidence.history)
+    duplicated = duplicated_writes(evidence)
+    count = 0
     for read in evidence.history:
         for position, value in entries_of(read):
-            count, sent = count + 1, [op for op in appends.get(value, ()) if op.invoked_s <= read.completed_s]
+            count += 1
+            sent = [op for op in appends.get(value, ()) if op.invoked_s <= read.completed_s]
+            if not sent:
+                reason = f"{Claim(read, position, value)}, but no client had sent it"
+                return _anomaly("unsent", reason, read, check=check)
             if all(op.outcome is Outcome.FAILED and not duplicated(op) for op in sent):
-                why = f"its append to {sent[0].node} failed ({sent[0].reason})" if sent else "no client had sent it"
-                reason = f"{_describe((read, position, value))}, but {why}"
-                return _anomaly("failed" if sent else "unsent", reason, *sent[:1], read, check=check)
-    return passed(
-        check, count, f"{counted(count, 'entry', 'entries')} read, each sent by a client", "no entry was read"
-    )
+                reason = f"{Claim(read, position, value)}, but its append to {sent[0].node} failed ({sent[0].reason})"
+                return _anomaly("failed", reason, sent[0], read, check=check)
+    reason = f"{counted(count, 'entry', 'entries')} read, each sent by a client"
+    return passed(check, count, reason, "no entry was read")
 
 
 def entries_keep_their_positions(evidence: Evidence) -> Finding:
     """Check that each position has one entry, each entry has one position, and clients keep their order."""
     log = _Log(evidence)
-    found = (next(anomalies, None) for anomalies in (log.reversals(), log.conflicts(), log.copies()))
-    first = min(filter(None, found), key=lambda finding: finding.at_s or 0.0, default=None)
-    if finding := first or next(log.reorderings(), None):  # A lost tail also makes positions go back.
-        return finding
-    return passed(
-        CHECK, len(log.at), f"all responses agree on {counted(len(log.at), 'position')}", "no response has a position"
-    )
+    first_of_each = [next(anomalies, None) for anomalies in (log.reversals(), log.conflicts(), log.copies())]
+    if found := [finding for finding in first_of_each if finding is not None]:
+        return min(found, key=lambda finding: finding.at_s or 0.0)
+    if reordering := next(log.reorderings(), None):  # Last, because a lost tail also makes positions go back.
+        return reordering
+    count = len(log.at)
+    return passed(CHECK, count, f"all responses agree on {counted(count, 'position')}", "no response has a position")
 
 
 class _Log:
@@ -63,96 +93,128 @@ class _Log:
 
     def __init__(self, evidence: Evidence) -> None:
         history = sorted(evidence.history, key=lambda op: op.completed_s)
-        self._appends, self._duplicated = appends_by_value(history), duplicated_writes(evidence)
+        self._appends = appends_by_value(history)
+        self._duplicated = duplicated_writes(evidence)
         self._reads = [op for op in history if entries_of(op)]
-        self.at = defaultdict[int, list[Claim]](list)
+        self.at: dict[int, list[Claim]] = defaultdict(list)
         """The claims about each position that has an entry, oldest first."""
-        self._places = defaultdict[str, dict[int, Claim]](dict)
+        self._places: dict[str | None, dict[int, Claim]] = defaultdict(dict)
         """The first claim of each value at each of its positions."""
         for op in history:
-            position = position_of(op)
-            for at, value in entries_of(op) if position is None else [(position, str(op.request.arguments[0]))]:
-                self.at[at].append(claim := (op, at, value))
-                self._places[value].setdefault(at, claim)
+            for claim in _claims_of(op):
+                self.at[claim.position].append(claim)
+                self._places[claim.value].setdefault(claim.position, claim)
 
     def reversals(self) -> Iterator[Finding]:
+        """Yield each entry that a read returned before its start, or not after its previous entry."""
         for read in self._reads:
             least = start_of(read)
             for position, value in entries_of(read):
                 if position < least:
-                    reason = f"{_describe((read, position, value))}, when position {least} or later was due"
+                    reason = f"{Claim(read, position, value)}, when position {least} or later was due"
                     yield _anomaly("went back", reason, read)
                 least = position + 1
 
     def conflicts(self) -> Iterator[Finding]:
-        positions, passed = sorted(self.at), defaultdict[int, list[Claim]](list)
+        """Yield each position whose claims disagree."""
+        positions = sorted(self.at)
+        passed_over: dict[int, list[Claim]] = defaultdict(list)
         for read in self._reads:
-            first, end = (bisect.bisect_left(positions, bound) for bound in (start_of(read), next_start(read)))
-            for position in set(positions[first:end]).difference(at for at, _ in entries_of(read)):
-                passed[position].append((read, position, None))
+            first = bisect.bisect_left(positions, start_of(read))
+            end = bisect.bisect_left(positions, next_start(read))
+            returned = {position for position, _ in entries_of(read)}
+            for position in set(positions[first:end]) - returned:
+                passed_over[position].append(Claim(read, position, None))
         for position in positions:
-            claims = self.at[position] + passed.get(position, [])
-            if len({value for _, _, value in claims}) > 1:
-                yield self._conflict(sorted(claims, key=lambda claim: claim[0].completed_s))
+            claims = self.at[position] + passed_over.get(position, [])
+            if len({claim.value for claim in claims}) > 1:
+                yield self._conflict(sorted(claims, key=lambda claim: claim.op.completed_s))
 
     def _conflict(self, claims: Sequence[Claim]) -> Finding:
         """Name the anomaly. An acknowledged entry has left the position if no node's last read has it there."""
-        remaining = {op.node: value for op, _, value in claims if entries_of(op)}.values()
-        gone = [it for it in claims if it[2] is not None and it[2] not in remaining and self._acknowledgements(it[2])]
-        oldest = next(it for it in claims if it[2] is not None)
-        first = min(gone, key=lambda it: bool(entries_of(it[0])), default=oldest)
-        other = next(claim for claim in claims if claim[2] != first[2])
-        elsewhere = [it for at, it in self._places[first[2] or ""].items() if at != first[1]]
-        if gone and elsewhere:
+        last_read = {claim.op.node: claim.value for claim in claims if claim.is_read}
+        entries = [claim for claim in claims if claim.value is not None]
+        gone = [claim for claim in entries if claim.value not in last_read.values() and self._acknowledgement(claim)]
+        # An acknowledgement shows a loss better than a read does.
+        first = min(gone, key=lambda claim: claim.is_read, default=entries[0])
+        other = next(claim for claim in claims if claim.value != first.value)
+        if not gone:
+            return self._finding("skipped" if other.value is None else "diverged", first, other, claims)
+        if elsewhere := [claim for claim in self._places[first.value].values() if claim.position != first.position]:
             return self._finding("moved", first, elsewhere[0], claims)
-        return self._finding("lost" if gone else "skipped" if other[2] is None else "diverged", first, other, claims)
+        return self._finding("lost", first, other, claims)
 
     def copies(self) -> Iterator[Finding]:
         """Yield each entry that has more positions than appends. An unknown outcome means once or never."""
         for value, places in self._places.items():
-            sent = [op for op in self._appends.get(value, ()) if op.outcome is not Outcome.FAILED]
-            if len(places) > len(sent) > 0 and not any(map(self._duplicated, self._appends[value])):
-                (first, *_, last), claims = places.values(), [it for at in places for it in self.at[at]]
-                read_at = {at for op, at, read in claims if read == value and entries_of(op)}
-                stays = len(read_at) > len(sent) and all(read == value for _, _, read in claims)
-                yield self._finding("duplicated" if stays else "moved", first, last, claims)
+            appends = self._appends.get(value or "", [])
+            sent = [op for op in appends if op.outcome is not Outcome.FAILED]
+            if not sent or len(places) <= len(sent) or any(self._duplicated(op) for op in appends):
+                continue
+            first, *_, last = places.values()
+            claims = [claim for position in places for claim in self.at[position]]
+            read_at = {claim.position for claim in claims if claim.value == value and claim.is_read}
+            is_duplicated = len(read_at) > len(sent) and all(claim.value == value for claim in claims)
+            yield self._finding("duplicated" if is_duplicated else "moved", first, last, claims)
 
     def reorderings(self) -> Iterator[Finding]:
         """Yield each entry that precedes one which was acknowledged to its client before it was sent."""
         latest: dict[tuple[int, str], tuple[Operation, Claim]] = {}
         for value, (append, *repeats) in self._appends.items():
-            if append.ok and not repeats and len(places := self._places.get(value, {})) == 1:
-                # Without a position, an acknowledgement may only mean that this node has buffered the entry.
-                sender, (claim,) = (append.client, append.node if position_of(append) is None else ""), places.values()
-                earlier, before = latest.get(sender, (append, claim))
-                if earlier.completed_s < append.invoked_s and claim[1] < before[1]:
-                    reason = f"{_describe(before)}, but {_describe(claim)}, which client {append.client} sent later"
-                    yield _anomaly("reordered", reason, earlier, append)
-                latest[sender] = append, claim
+            places = self._places.get(value, {})
+            if not append.ok or repeats or len(places) != 1:
+                continue
+            (claim,) = places.values()
+            # Without a position, an acknowledgement may only mean that this node has buffered the entry.
+            buffering_node = append.node if position_of(append) is None else ""
+            sender = append.client, buffering_node
+            if sender in latest:
+                earlier_append, earlier_claim = latest[sender]
+                if earlier_append.completed_s < append.invoked_s and claim.position < earlier_claim.position:
+                    reason = f"{earlier_claim}, but {claim}, which client {append.client} sent later"
+                    yield _anomaly("reordered", reason, earlier_append, append)
+            latest[sender] = append, claim
 
-    def _acknowledgements(self, value: str | None) -> list[Operation]:
-        return [op for op in self._appends.get(value or "", ()) if op.ok]
+    def _acknowledgement(self, claim: Claim) -> Operation | None:
+        """Return the first acknowledged append of the claim's value, if any."""
+        return next((op for op in self._appends.get(claim.value or "", ()) if op.ok), None)
 
     def _finding(self, rule: str, first: Claim, second: Claim, claims: Sequence[Claim]) -> Finding:
-        """Return a violation whose details have each node's first claim of each kind."""
-        acknowledged = self._acknowledgements(first[2])[:1] if entries_of(first[0]) else []
-        before = [op for op, *entry in claims if entry == [*first[1:]] and op.completed_s < second[0].invoked_s]
-        still_there = [op for op in before[1:] if op.node == second[0].node][-1:]
-        operations = sorted([*acknowledged, first[0], *still_there, second[0]], key=lambda op: op.completed_s)
-        by = "".join(f", an entry that {op.node} acknowledged" for op in acknowledged)
-        reason = f"{_describe(first)}{by}, {'and' if rule == 'duplicated' else 'but'} {_describe(second)}"
-        shown: dict[str, Operation] = {}
-        for claim in sorted([*claims, second], key=lambda claim: claim[0].completed_s):
-            shown.setdefault(_describe(claim), claim[0])
-        details = tuple(f"{op.completed_s:9.4f}  {f'client {op.client}':9} {text}" for text, op in shown.items())
-        return replace(_anomaly(rule, reason, *operations), details=details)
+        """Return the violation that two claims show. `claims` has all those about their positions."""
+        cited = []
+        reason = str(first)
+        acknowledgement = self._acknowledgement(first)
+        if first.is_read and acknowledgement:
+            cited.append(acknowledgement)
+            reason += f", an entry that {acknowledgement.node} acknowledged"
+        conjunction = "and" if rule == "duplicated" else "but"
+        reason += f", {conjunction} {second}"
+        cited.append(first.op)
+        if confirmation := _last_confirmation(first, second, claims):
+            cited.append(confirmation)
+        cited.append(second.op)
+        cited.sort(key=lambda op: op.completed_s)
+        return replace(_anomaly(rule, reason, *cited), details=_details([*claims, second]))
 
 
-def _describe(claim: Claim) -> str:
-    op, position, value = claim
-    if value is None:
-        return f"a read through {op.node} went past position {position} without an entry there"
-    return f"{op.node} {'read' if entries_of(op) else 'acknowledged'} {short(value)!r} at position {position}"
+def _last_confirmation(first: Claim, second: Claim, claims: Sequence[Claim]) -> Operation | None:
+    """Return the last operation that repeated the `first` claim on the node of the `second`, and before it."""
+    agreeing = [claim.op for claim in claims if (claim.position, claim.value) == (first.position, first.value)]
+    earlier = [op for op in agreeing if op.completed_s < second.op.invoked_s]
+    repeats = [op for op in earlier[1:] if op.node == second.op.node]
+    return repeats[-1] if repeats else None
+
+
+def _details(claims: Sequence[Claim]) -> tuple[str, ...]:
+    """Return a line for each node's first claim of each kind."""
+    first_by_text: dict[str, Operation] = {}
+    for claim in sorted(claims, key=lambda claim: claim.op.completed_s):
+        first_by_text.setdefault(str(claim), claim.op)
+    lines = []
+    for text, op in first_by_text.items():
+        client = f"client {op.client}"
+        lines.append(f"{op.completed_s:9.4f}  {client:9} {text}")
+    return tuple(lines)
 
 
 def _anomaly(rule: str, reason: str, *operations: Operation, check: str = CHECK) -> Finding:

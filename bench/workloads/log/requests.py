@@ -1,5 +1,6 @@
 """The requests of the log workload. A position is an integer that grows along the log, possibly with gaps."""
 
+import itertools
 from collections import defaultdict
 from collections.abc import Collection, Iterable
 from typing import Any, ClassVar
@@ -49,12 +50,18 @@ def start_of(read: Operation) -> int:
 
 
 def next_start(read: Operation) -> int:
+    """Return the position after the last entry that the read returned, or its start if it returned none."""
     return max([start_of(read), *(position + 1 for position, _ in entries_of(read))])
 
 
 def position_of(op: Operation) -> int | None:
     """Return the position at which an append was acknowledged, if the system reported one."""
-    return op.value if op.ok and op.request.function == Append.function and type(op.value) is int else None
+    is_acknowledged = op.ok and op.request.function == Append.function
+    return op.value if is_acknowledged and type(op.value) is int else None
+
+
+def value_of(append: Operation) -> str:
+    return str(append.request.arguments[0])
 
 
 def appends_by_value(history: Iterable[Operation]) -> dict[str, list[Operation]]:
@@ -62,5 +69,11 @@ def appends_by_value(history: Iterable[Operation]) -> dict[str, list[Operation]]
     appends = defaultdict(list)
     for op in history:
         if op.request.function == Append.function:
-            appends[str(op.request.arguments[0])].append(op)
+            appends[value_of(op)].append(op)
     return dict(appends)
+
+
+def acknowledged_appends(history: Iterable[Operation]) -> list[Operation]:
+    """Return the acknowledged appends, with those of the same value next to each other."""
+    appends = itertools.chain.from_iterable(appends_by_value(history).values())
+    return [append for append in appends if append.ok]

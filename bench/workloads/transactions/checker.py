@@ -28,6 +28,7 @@ import msgspec
 from bench.core.operations import Outcome
 from bench.core.phrases import counted
 from bench.core.verdict import Edge, Verdict
+from bench.workloads.transactions.cycles import AFTER_RW, JUNCTION, MAIN, WIDTH, Edges, on_cycles, smallest_cycle
 from faults.errors import UserError, require_known
 
 BASE_LEVELS = ("read-uncommitted", "read-committed", "snapshot-isolation", "serializable")
@@ -39,7 +40,12 @@ LEVELS = {
 } | {"strict-serializable": (SERIALIZABLE, "realtime")}
 """Elle's names, each with its base level and the kind of edge that it adds."""
 MAX_ELEMENTS_SHOWN = 6
+"""A longer list is shown by its end, where the appends are."""
 Atom = int | str
+Version = tuple[Atom, ...]
+"""The elements of a key's list at some moment."""
+Reads = list[tuple[int, Version]]
+"""The reads of one key: each transaction with the version that it read."""
 
 
 class Append(msgspec.Struct, frozen=True, array_like=True, tag="append", forbid_unknown_fields=True, gc=False):
@@ -56,7 +62,9 @@ class Read(msgspec.Struct, frozen=True, array_like=True, tag="r", forbid_unknown
     """None before the transaction has committed, or for a key without a list."""
 
     def __str__(self) -> str:
-        return f"read {self.key}" + ("" if self.elements is None else f" = {_listed(self.elements)}")
+        if self.elements is None:
+            return f"read {self.key}"
+        return f"read {self.key} = {_listed(self.elements)}"
 
 
 Steps = tuple[Append | Read, ...]
@@ -83,10 +91,12 @@ class TransactionAnomaly(NamedTuple):
     def lines(self) -> Iterator[str]:
         """Yield the explanation: the summary, the transactions, and a sentence per edge."""
         yield f"{self.name}: {self.summary}"
-        for name, it in self.transactions.items():
-            where = f"line {it.source}" if isinstance(it.source, int) else f"{it.source.node} at {it.invoked:.4f}"
-            yield f"  {name} ({where}, {it.outcome}): {', '.join(map(str, it.steps))}"
-        yield from (f"  {edge.source} -{edge.kind}-> {edge.target}: {edge.sentence}" for edge in self.cycle)
+        for name, transaction in self.transactions.items():
+            source = transaction.source
+            where = f"line {source}" if isinstance(source, int) else f"{source.node} at {transaction.invoked:.4f}"
+            yield f"  {name} ({where}, {transaction.outcome}): {', '.join(map(str, transaction.steps))}"
+        for edge in self.cycle:
+            yield f"  {edge.source} -{edge.kind}-> {edge.target}: {edge.sentence}"
 
 
 class Result(NamedTuple):
@@ -99,103 +109,125 @@ class Result(NamedTuple):
 def check_transactions(transactions: Iterable[Transaction], isolation: str) -> Result:
     """Check the transactions at one of `LEVELS`. Raises UserError for another level or a repeated append."""
     level, ordering = LEVELS[require_known("isolation level", isolation, LEVELS)]
-    history = sorted(transactions, key=lambda it: it.invoked)
+    history = sorted(transactions, key=lambda transaction: transaction.invoked)
     if anomalies := _Analysis(history, level).anomalies(ordering):
         reason = f"{isolation} is violated by {anomalies[0].name}: {anomalies[0].summary}"
         return Result(Verdict.INVALID, reason, anomalies)
-    committed = [it for it in history if it.outcome is Outcome.OK]
+    committed = [transaction for transaction in history if transaction.outcome is Outcome.OK]
     if not committed:
         return Result(Verdict.UNKNOWN, "no transaction committed, so nothing was checked")
-    if not any(isinstance(step, Read) for it in committed for step in it.steps):
+    if not any(isinstance(step, Read) for transaction in committed for step in transaction.steps):
         return Result(Verdict.UNKNOWN, "no committed transaction has a read, so nothing was checked")
     if ordering == "realtime" and committed[0].invoked == -math.inf:
         return Result(Verdict.UNKNOWN, f"the history has no invocations, so no real time; check {BASE_LEVELS[level]}")
-    if ordering == "process" and any(it.process is None for it in committed):
+    if ordering == "process" and any(transaction.process is None for transaction in committed):
         return Result(Verdict.UNKNOWN, f"the history does not record every process; check {BASE_LEVELS[level]}")
     return Result(Verdict.VALID, f"no anomaly that {isolation} forbids in {counted(len(committed), 'commit')}")
 
 
+class _Found(NamedTuple):
+    level: int
+    """The weakest level that forbids the anomaly."""
+    anomaly: TransactionAnomaly
+
+
 class _Analysis:
-    """The versions of all keys, and the anomalies that follow from them. A transaction is its index in `history`."""
+    """The versions of all keys, and the anomalies that follow from them.
+
+    A transaction, called `t`, is its index in `history`.
+    """
 
     def __init__(self, history: Sequence[Transaction], level: int) -> None:
-        self.history, self.level = history, level
-        self.found: dict[str, tuple[int, TransactionAnomaly]] = {}
-        """The first anomaly of each name, with the weakest level that forbids it."""
+        self.history = history
+        self.level = level
+        self.found: dict[str, _Found] = {}
+        """The first anomaly of each name."""
         self.writers: dict[Atom, dict[Atom, int]] = defaultdict(dict)
+        """For each key, the transaction that appended each element."""
         self.intermediate: dict[Atom, dict[Atom, Atom]] = defaultdict(dict)
         """For each key, a map from an element to a later append of the same transaction. Reveals G1b."""
-        self.reads: dict[Atom, list[tuple[int, tuple[Atom, ...]]]] = defaultdict(list)
-        self.updaters: dict[tuple[Atom, tuple[Atom, ...]], tuple[int, Append]] = {}
+        self.reads: dict[Atom, Reads] = defaultdict(list)
+        self.updaters: dict[tuple[Atom, Version], tuple[int, Append]] = {}
         """The first transaction that read a version and then appended to it."""
-        self.orders: dict[Atom, tuple[Atom, ...]] = {}
+        self.orders: dict[Atom, Version] = {}
         """The longest read of each key, unless the reads of the key have no order."""
-        self.dependencies: list[tuple[int, int]] = []
-        self.anti_dependencies: list[tuple[int, int]] = []
-        """Like `dependencies`, edges between the nodes of `cycles`."""
+        self.dependencies: Edges = []
+        """The ww and wr edges, between the nodes that `cycles` describes."""
+        self.anti_dependencies: Edges = []
+        """The rw edges."""
 
     def anomalies(self, ordering: str) -> tuple[TransactionAnomaly, ...]:
+        """Return an example of each anomaly that the level forbids. `ordering` is "process", "realtime" or empty."""
         for t, transaction in enumerate(self.history):
             self._index_appends(t, transaction.steps)
             if transaction.outcome is Outcome.OK:
                 self._index_reads(t, transaction.steps)
         for key, reads in self.reads.items():
-            if self.level == UNCOMMITTED:  # A dirty read proves no commit, and its elements may vanish again.
-                dirty = {it for it, t in self.writers[key].items() if self.history[t].outcome is not Outcome.OK}
-                reads = [(t, tuple(it for it in elements if it not in dirty)) for t, elements in reads]
+            if self.level == UNCOMMITTED:
+                reads = self._without_dirty_elements(key, reads)
             if self._find_order(key, reads):
                 self._add_edges(key, reads)
         self._find_cycles(ordering)
-        forbidden = [it for it in self.found.values() if it[0] <= self.level]
-        forbidden.sort(key=lambda it: (it[1].name.endswith(f"-{ordering}"), it[0], it[1].name == "internal"))
-        return tuple(anomaly for _, anomaly in forbidden)
+
+        def precedence(found: _Found) -> tuple[bool, int, bool]:
+            name = found.anomaly.name
+            return name.endswith(f"-{ordering}"), found.level, name == "internal"
+
+        forbidden = [found for found in self.found.values() if found.level <= self.level]
+        return tuple(found.anomaly for found in sorted(forbidden, key=precedence))
 
     def _report(self, level: int, name: str, summary: str, *involved: int, cycle: tuple[Edge, ...] = ()) -> None:
-        if name not in self.found or level < self.found[name][0]:
-            self.found[name] = (
-                level,
-                TransactionAnomaly(name, summary, {_name(t): self.history[t] for t in involved}, cycle),
-            )
+        if name not in self.found or level < self.found[name].level:
+            transactions = {_name(t): self.history[t] for t in involved}
+            self.found[name] = _Found(level, TransactionAnomaly(name, summary, transactions, cycle))
+
+    # Single transactions
 
     def _index_appends(self, t: int, steps: Steps) -> None:
         last: dict[Atom, Atom] = {}
         for step in steps:
             if type(step) is Append:
-                key, writers = step.key, self.writers[step.key]
+                key = step.key
+                writers = self.writers[key]
                 if step.element in writers:
                     raise UserError(f"line {self.history[t].source}: a second {step}; append each element once")
                 if key in last:
                     self.intermediate[key][last[key]] = step.element
-                writers[step.element], last[key] = t, step.element
+                writers[step.element] = t
+                last[key] = step.element
 
     def _index_reads(self, t: int, steps: Steps) -> None:
         """Record the reads of a committed transaction, and compare each with the transaction's other steps."""
-        earlier: dict[Atom, list[tuple[Atom, ...]]] = {}  # The reads so far.
+        earlier: dict[Atom, list[Version]] = {}  # The reads so far.
         appended: dict[Atom, tuple[Atom, ...]] = {}  # Since the last read of the key.
         updated: set[Atom] = set()
         for step in steps:
             key = step.key
             if isinstance(step, Append):
-                for read in earlier.get(key, ()):
-                    if step.element in read:
-                        summary = f"{_name(t)} {Read(key, read)} before its own append of {step.element}"
+                for version in earlier.get(key, ()):
+                    if step.element in version:
+                        summary = f"{_name(t)} {Read(key, version)} before its own append of {step.element}"
                         self._report(COMMITTED, "future read", summary, t)
                 if key in earlier and key not in updated:
                     self._note_update(t, step, earlier[key][0])
                 appended[key] = (*appended.get(key, ()), step.element)
                 updated.add(key)
-                continue
-            elements, own = step.elements or (), appended.pop(key, ())
-            seen = earlier.setdefault(key, [])
-            expected = seen[-1] + own if seen else own
-            if expected != (elements if seen else elements[len(elements) - len(own) :]):
-                implied = _listed(expected if seen else ("...", *own))
-                summary = f"{_name(t)} {Read(key, elements)}, but its earlier steps imply {implied}"
-                self._report(SNAPSHOT, "internal", summary, t)
-            seen.append(elements)
-            self.reads[key].append((t, elements))
+            else:
+                version = step.elements or ()
+                own = appended.pop(key, ())
+                seen = earlier.setdefault(key, [])
+                if seen and version != seen[-1] + own:
+                    self._report_internal(t, Read(key, version), seen[-1] + own)
+                elif not seen and version[len(version) - len(own) :] != own:
+                    self._report_internal(t, Read(key, version), ("...", *own))
+                seen.append(version)
+                self.reads[key].append((t, version))
 
-    def _note_update(self, t: int, append: Append, version: tuple[Atom, ...]) -> None:
+    def _report_internal(self, t: int, read: Read, implied: Version) -> None:
+        self._report(SNAPSHOT, "internal", f"{_name(t)} {read}, but its earlier steps imply {_listed(implied)}", t)
+
+    def _note_update(self, t: int, append: Append, version: Version) -> None:
+        """Record that the transaction appended to a version that it had read. A second one is a lost update."""
         other, other_append = self.updaters.setdefault((append.key, version), (t, append))
         if other != t and "lost update" not in self.found:
             read = Read(append.key, version)
@@ -203,133 +235,232 @@ class _Analysis:
             summary = f"{_name(other)} and {_name(t)} both {read} and then appended to it"
             self._report(SNAPSHOT, "lost update", summary, other, t, cycle=cycle)
 
-    def _find_order(self, key: Atom, reads: list[tuple[int, tuple[Atom, ...]]]) -> bool:
-        """Return whether all reads of the key are prefixes of one list of distinct appends that may have committed."""
+    # The versions of one key
+
+    def _without_dirty_elements(self, key: Atom, reads: Reads) -> Reads:
+        """Keep only committed elements. A dirty read proves no commit, and its elements may vanish again."""
+        dirty = {element for element, t in self.writers[key].items() if self.history[t].outcome is not Outcome.OK}
+        return [(t, tuple(element for element in version if element not in dirty)) for t, version in reads]
+
+    def _find_order(self, key: Atom, reads: Reads) -> bool:
+        """Return whether all reads of the key are prefixes of one list of distinct appends that may have committed.
+
+        If so, store that list in `orders`. Otherwise report why not.
+        """
         reader, order = max(reads, key=lambda read: len(read[1]))
-        writers, faults = self.writers[key], list[tuple[str, str, int]]()
-        for t, elements in reads:
-            if order[: len(elements)] != elements:
-                at = next(at for at, element in enumerate(elements) if element != order[at])
-                faults = [("incompatible order", f"with {order[at]} where {_name(t)} read {elements[at]}", t)]
+        problems = list(self._order_problems(key, reads, reader, order))
+        for level, name, why, t in problems:
+            self._report(level, name, f"{_name(reader)} {Read(key, order)}, {why}", t, reader)
+        if not problems:
+            self.orders[key] = order
+        return not problems
+
+    def _order_problems(
+        self, key: Atom, reads: Reads, reader: int, order: Version
+    ) -> Iterator[tuple[int, str, str, int]]:
+        """Yield the level, name, explanation and other transaction of each anomaly in the longest read, `order`."""
+        writers = self.writers[key]
+        for t, version in reads:
+            if order[: len(version)] != version:
+                at = next(at for at, element in enumerate(version) if element != order[at])
+                yield COMMITTED, "incompatible order", f"with {order[at]} where {_name(t)} read {version[at]}", t
                 break
         if len(set(order)) < len(order):
-            faults.append(("duplicate elements", f"with {Counter(order).most_common(1)[0][0]} more than once", reader))
+            repeated, _ = Counter(order).most_common(1)[0]
+            yield UNCOMMITTED, "duplicate elements", f"with {repeated} more than once", reader
         for earlier, later in self.intermediate[key].items():
             if later in order and earlier not in order[: order.index(later)]:
                 t = writers[later]
-                faults.append(("incompatible order", f"but {_name(t)} appended {earlier} before {later}", t))
+                yield COMMITTED, "incompatible order", f"but {_name(t)} appended {earlier} before {later}", t
         for element in order:
-            if (t := writers.get(element, -1)) < 0:
-                faults.append(("garbage read", f"but no transaction appended {element}", reader))
-            elif self.history[t].outcome is Outcome.FAILED:
-                faults.append(("G1a", f"but {_name(t)}, which appended {element}, failed", t))
-        for name, why, t in faults:
-            level = UNCOMMITTED if name in ("garbage read", "duplicate elements") else COMMITTED
-            self._report(level, name, f"{_name(reader)} {Read(key, order)}, {why}", t, reader)
-        if not faults:
-            self.orders[key] = order
-        return not faults
+            writer = writers.get(element)
+            if writer is None:
+                yield UNCOMMITTED, "garbage read", f"but no transaction appended {element}", reader
+            elif self.history[writer].outcome is Outcome.FAILED:
+                yield COMMITTED, "G1a", f"but {_name(writer)}, which appended {element}, failed", writer
 
-    def _add_edges(self, key: Atom, reads: list[tuple[int, tuple[Atom, ...]]]) -> None:
-        order, writers, history = self.orders[key], self.writers[key], self.history
-        chain, shown = [writers[element] for element in order], set(order)
+    # The graph
+
+    def _add_edges(self, key: Atom, reads: Reads) -> None:
+        """Add the ww, wr and rw edges of a key that has an order."""
+        order = self.orders[key]
+        writers = self.writers[key]
+        chain = [writers[element] for element in order]
+        shown = set(order)
         # An append that no read shows comes after all those that one does.
-        unread = {t for it, t in writers.items() if it not in shown and history[t].outcome is not Outcome.FAILED}
-        pairs = [*itertools.pairwise(chain), *itertools.product(chain[-1:], unread)]
-        missed, up_to_date = [], set()
-        for t, elements in reads if self.level > UNCOMMITTED else ():
-            if elements and (writer := chain[len(elements) - 1]) != t:
-                pairs.append((writer, t))
-                if elements[-1] in self.intermediate[key]:
-                    summary = f"{_name(t)} {Read(key, elements)}, before {_name(writer)}'s last append to it"
-                    self._report(COMMITTED, "G1b", summary, writer, t)
-            if len(elements) < len(chain):
-                missed.append((t, chain[len(elements)]))
+        unread = {
+            t
+            for element, t in writers.items()
+            if element not in shown and self.history[t].outcome is not Outcome.FAILED
+        }
+        self.dependencies += _edges(itertools.pairwise(chain))
+        if chain:
+            self.dependencies += _edges((chain[-1], t) for t in unread)
+        if self.level == UNCOMMITTED:
+            reads = []  # This level has only ww edges.
+        self._add_wr_edges(key, reads, chain)
+        self._add_rw_edges(reads, chain, unread)
+
+    def _add_wr_edges(self, key: Atom, reads: Reads, chain: Sequence[int]) -> None:
+        """Add an edge to each reader from the writer of its version. `chain` has the writer of each element."""
+        for t, version in reads:
+            if not version:
+                continue
+            writer = chain[len(version) - 1]
+            if writer == t:
+                continue
+            self.dependencies.append((WIDTH * writer, WIDTH * t))
+            if version[-1] in self.intermediate[key]:
+                summary = f"{_name(t)} {Read(key, version)}, before {_name(writer)}'s last append to it"
+                self._report(COMMITTED, "G1b", summary, writer, t)
+
+    def _add_rw_edges(self, reads: Reads, chain: Sequence[int], unread: set[int]) -> None:
+        """Add an edge from each reader to the writer of the next version. `unread` has the writers after `chain`."""
+        missed = []
+        up_to_date = set()
+        for t, version in reads:
+            if len(version) < len(chain):
+                missed.append((t, chain[len(version)]))
             elif unread:
                 up_to_date.add(t)
         # Through the junction, a reader would depend on itself. Two such readers are an anomaly already.
-        missed += itertools.product(sorted(up_to_date & unread)[:1], unread)
-        junction = 3 * (len(history) + len(self.orders)) + 2
-        self.dependencies += [(3 * a, 3 * b) for a, b in pairs if a != b]
-        self.anti_dependencies += [(3 * a, 3 * b) for a, b in missed if a != b]
-        self.anti_dependencies += [(3 * t, junction) for t in up_to_date - unread] + [(junction, 3 * t) for t in unread]
+        if readers_that_wrote := up_to_date & unread:
+            first = min(readers_that_wrote)
+            missed += [(first, t) for t in unread]
+        self.anti_dependencies += _edges(missed)
+        # Each key has its own junction, beyond those of `_real_time`.
+        junction = WIDTH * (len(self.history) + len(self.orders)) + JUNCTION
+        self.anti_dependencies += [(WIDTH * t, junction) for t in up_to_date - unread]
+        self.anti_dependencies += [(junction, WIDTH * t) for t in unread]
 
-    def _real_time(self) -> list[tuple[int, int]]:
-        """Return a chain of junctions, one before each invocation. A commit leads to the next of them."""
-        starts = [it.invoked for it in self.history]
-        edges = [(3 * t + 2, target) for t in range(len(starts)) for target in (3 * t, 3 * t + 5)][:-1]
-        for t, it in enumerate(self.history):
-            if it.outcome is Outcome.OK and (following := bisect.bisect_right(starts, it.completed)) < len(starts):
-                edges.append((3 * t, 3 * following + 2))
-        return edges
+    def _real_time(self) -> Iterator[tuple[int, int]]:
+        """Yield a chain of junctions, one before each invocation. A commit leads to the next of them."""
+        starts = [transaction.invoked for transaction in self.history]
+        for t in range(len(starts)):
+            junction = WIDTH * t + JUNCTION
+            yield junction, WIDTH * t
+            if t + 1 < len(starts):
+                yield junction, junction + WIDTH
+        for t, transaction in enumerate(self.history):
+            if transaction.outcome is Outcome.OK:
+                following = bisect.bisect_right(starts, transaction.completed)
+                if following < len(starts):
+                    yield WIDTH * t, WIDTH * following + JUNCTION
 
     def _process_order(self) -> Iterator[tuple[int, int]]:
         """Yield an edge to each transaction from the last commit of its process."""
         last: dict[Hashable, int] = {}
-        for t, it in enumerate(self.history):
-            if it.process in last:
-                yield 3 * last[it.process], 3 * t
-            if it.outcome is Outcome.OK and it.process is not None:
-                last[it.process] = t
+        for t, transaction in enumerate(self.history):
+            if transaction.process in last:
+                yield WIDTH * last[transaction.process], WIDTH * t
+            if transaction.outcome is Outcome.OK and transaction.process is not None:
+                last[transaction.process] = t
+
+    # Cycles
 
     def _find_cycles(self, strongest_ordering: str) -> None:
         """Report a smallest cycle for each level. A level's cycles are among those of the next stronger level."""
-        from bench.workloads.transactions import cycles  # Slow to import.
-
-        depends, anti = self.dependencies, self.anti_dependencies
+        dependencies = self.dependencies
+        anti_dependencies = self.anti_dependencies
         weaker = [(level, "") for level in range(self.level, UNCOMMITTED, -1)]
-        for level, ordering in dict.fromkeys([(self.level, strongest_ordering), (self.level, ""), *weaker]):
-            added = self._real_time() if ordering == "realtime" else self._process_order() if ordering else ()
-            edges = [*depends, *added, *(anti if level == SERIALIZABLE else ())]
-            if level == SNAPSHOT:  # An rw edge ends at a transaction's second node, which no rw edge leaves.
-                edges += [(a + 1, b) for a, b in edges if a % 3 == 0] + [(a, b + (b % 3 == 0)) for a, b in anti]
-            if not (edges := cycles.on_cycles(edges)):
+        strongest_first = dict.fromkeys([(self.level, strongest_ordering), (self.level, ""), *weaker])
+        for level, ordering in strongest_first:
+            edges = list(dependencies)
+            if ordering == "realtime":
+                edges += self._real_time()
+            elif ordering == "process":
+                edges += self._process_order()
+            if level == SERIALIZABLE:
+                edges += anti_dependencies
+            elif level == SNAPSHOT:
+                edges += _nonadjacent_rw_edges(edges, anti_dependencies)
+            cyclic = on_cycles(edges)
+            if not cyclic:
                 return
-            self._report_cycle(level, ordering, cycles.smallest_cycle(edges, len(self.history)))
-            kept = {node - (node % 3 == 1) for node, _ in edges}
-            depends, anti = ([it for it in part if it[0] in kept and it[1] in kept] for part in (depends, anti))
+            self._report_cycle(level, ordering, smallest_cycle(cyclic, len(self.history)))
+            kept = {node - AFTER_RW if node % WIDTH == AFTER_RW else node for node, _ in cyclic}
+            dependencies = _edges_among(kept, dependencies)
+            anti_dependencies = _edges_among(kept, anti_dependencies)
 
     def _report_cycle(self, level: int, ordering: str, members: list[int]) -> None:
         first = members.index(min(members))
         members = members[first:] + members[:first]
-        cycle = tuple(next(self._edges_between(a, b, ordering)) for a, b in itertools.pairwise([*members, members[0]]))
+        neighbours = itertools.pairwise([*members, members[0]])
+        cycle = tuple(next(self._edges_between(a, b, ordering)) for a, b in neighbours)
         kinds = [edge.kind for edge in cycle]
-        if kinds.count("rw") > 1:
-            name = "G2-item" if ("rw", "rw") in itertools.pairwise([*kinds, kinds[0]]) else "G-nonadjacent"
-        else:
-            name = "G-single" if "rw" in kinds else "G1c" if "wr" in kinds else "G0"
-        summary = f"each of {', '.join(map(_name, members))} must come before the next, and the last before the first"
+        name = _cycle_name(kinds)
+        if ordering in kinds:
+            name += f"-{ordering}"
         if len(members) == 2:
             summary = f"{cycle[0].sentence}, but {cycle[1].sentence}"
-        self._report(level, name + f"-{ordering}" * (ordering in kinds), summary, *members, cycle=cycle)
+        else:
+            names = ", ".join(map(_name, members))
+            summary = f"each of {names} must come before the next, and the last before the first"
+        self._report(level, name, summary, *members, cycle=cycle)
 
     def _edges_between(self, a: int, b: int, ordering: str) -> Iterator[Edge]:
         """Yield the reasons why `a` precedes `b`, given that there is one, starting with those of the weakest level."""
         first, second = _name(a), _name(b)
-        appends = [it for it in self.history[b].steps if isinstance(it, Append) and it.key in self.orders]
-        versions = {}  # The version that each append follows.
-        for it in appends:
-            order = self.orders[it.key]
-            version = versions[it] = order[: order.index(it.element)] if it.element in order else order
-            if version and self.writers[it.key][version[-1]] == a:
-                sentence = f"{second} appended {it.element} to {it.key} after {first}'s append of {version[-1]}"
+        appends = [step for step in self.history[b].steps if isinstance(step, Append) and step.key in self.orders]
+        for append in appends:
+            version = self._version_before(append)
+            if version and self.writers[append.key][version[-1]] == a:
+                sentence = f"{second} appended {append.element} to {append.key} after {first}'s append of {version[-1]}"
                 yield Edge(first, second, "ww", sentence)
-        for read in self._ordered_reads(b) if self.level > UNCOMMITTED else ():
-            if read.elements and self.writers[read.key][read.elements[-1]] == a:
-                yield Edge(first, second, "wr", f"{second} {read} and saw {first}'s append of {read.elements[-1]}")
-        one, other = self.history[a], self.history[b]
-        if one.outcome is Outcome.OK:  # Before rw, with which the level might allow the cycle.
-            if ordering == "realtime" and one.completed < other.invoked:
+        if self.level > UNCOMMITTED:
+            for read in self._ordered_reads(b):
+                if read.elements and self.writers[read.key][read.elements[-1]] == a:
+                    yield Edge(first, second, "wr", f"{second} {read} and saw {first}'s append of {read.elements[-1]}")
+        earlier, later = self.history[a], self.history[b]
+        if earlier.outcome is Outcome.OK:  # Before rw, with which the level might allow the cycle.
+            if ordering == "realtime" and earlier.completed < later.invoked:
                 yield Edge(first, second, ordering, f"{first} completed before {second} began")
-            if ordering == "process" and a < b and one.process is not None and one.process == other.process:
-                yield Edge(first, second, ordering, f"process {one.process} ran {first} before {second}")
-        for read, it in itertools.product(self._ordered_reads(a), appends):
-            if read == Read(it.key, versions[it]):
-                yield _missed(a, read, b, it.element)
+            if ordering == "process" and a < b and earlier.process is not None and earlier.process == later.process:
+                yield Edge(first, second, ordering, f"process {earlier.process} ran {first} before {second}")
+        for read, append in itertools.product(self._ordered_reads(a), appends):
+            if read == Read(append.key, self._version_before(append)):
+                yield _missed(a, read, b, append.element)
+
+    def _version_before(self, append: Append) -> Version:
+        """Return the version that the append follows. One that no read shows follows the whole order."""
+        order = self.orders[append.key]
+        return order[: order.index(append.element)] if append.element in order else order
 
     def _ordered_reads(self, t: int) -> list[Read]:
-        steps = self.history[t].steps if self.history[t].outcome is Outcome.OK else ()
-        return [Read(it.key, it.elements or ()) for it in steps if isinstance(it, Read) and it.key in self.orders]
+        """Return the reads of a committed transaction on the keys that have an order."""
+        if self.history[t].outcome is not Outcome.OK:
+            return []
+        reads = (step for step in self.history[t].steps if isinstance(step, Read))
+        return [Read(read.key, read.elements or ()) for read in reads if read.key in self.orders]
+
+
+def _edges(pairs: Iterable[tuple[int, int]]) -> Edges:
+    """Return an edge for each pair of different transactions."""
+    return [(WIDTH * a, WIDTH * b) for a, b in pairs if a != b]
+
+
+def _edges_among(nodes: set[int], edges: Edges) -> Edges:
+    return [(source, target) for source, target in edges if source in nodes and target in nodes]
+
+
+def _nonadjacent_rw_edges(others: Edges, rw_edges: Edges) -> Edges:
+    """Return the edges to add to `others`, so that a cycle can use rw edges, but never two in a row.
+
+    An rw edge ends at a transaction's `AFTER_RW` node, which only copies of the other edges leave.
+    """
+    leaving = [(source + AFTER_RW, target) for source, target in others if source % WIDTH == MAIN]
+    entering = [(source, target + AFTER_RW if target % WIDTH == MAIN else target) for source, target in rw_edges]
+    return leaving + entering
+
+
+def _cycle_name(kinds: Sequence[str]) -> str:
+    """Return Adya's name for a cycle whose edges have these kinds."""
+    if kinds.count("rw") > 1:
+        has_adjacent_rw = ("rw", "rw") in itertools.pairwise([*kinds, kinds[0]])
+        return "G2-item" if has_adjacent_rw else "G-nonadjacent"
+    if "rw" in kinds:
+        return "G-single"
+    return "G1c" if "wr" in kinds else "G0"
 
 
 def _missed(reader: int, read: Read, writer: int, element: Atom) -> Edge:

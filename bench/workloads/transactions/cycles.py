@@ -1,29 +1,37 @@
 """The search for a smallest cycle in a graph of transactions.
 
-Transaction `t` owns the nodes `3t` and `3t + 1`. A node `3t + 2` is a junction, which stands for all edges between its
-predecessors and its successors, and adds nothing to the length of a cycle. Junctions keep the graph linear in size.
+The nodes are integers, in groups of `WIDTH`. Transaction `t` owns the nodes `WIDTH * t + MAIN` and
+`WIDTH * t + AFTER_RW`. The third node of a group is a junction, which stands for all edges between its predecessors and
+its successors, and adds nothing to the length of a cycle. Junctions keep the graph linear in size.
 """
 
 import math
 from collections import defaultdict
 from collections.abc import Mapping
 
-import rustworkx
-
 Edges = list[tuple[int, int]]
-WIDTH, JUNCTION = 3, 2
+WIDTH = 3
+"""The number of nodes for each transaction. The next three constants are their offsets."""
+MAIN = 0
+"""The transaction itself."""
+AFTER_RW = 1
+"""The transaction when it is reached by an rw edge. Only snapshot isolation uses it."""
+JUNCTION = 2
+"""A node that belongs to no transaction."""
 MAX_VISITS = 300_000
 """After this many visits of nodes, the search returns the smallest cycle so far. An exact search is quadratic."""
 
 
 def on_cycles(edges: Edges) -> Edges:
     """Return the edges that are part of a cycle."""
+    import rustworkx  # Slow to import.
+
     graph: rustworkx.PyDiGraph[None, None] = rustworkx.PyDiGraph()
     graph.extend_from_edge_list(edges)
     if rustworkx.is_directed_acyclic_graph(graph):
         return []
     component = {node: nodes[0] for nodes in rustworkx.strongly_connected_components(graph) for node in nodes}
-    return [edge for edge in edges if component[edge[0]] == component[edge[1]]]
+    return [(source, target) for source, target in edges if component[source] == component[target]]
 
 
 def smallest_cycle(edges: Edges, count: int) -> list[int]:
@@ -37,7 +45,8 @@ def smallest_cycle(edges: Edges, count: int) -> list[int]:
         # Each cycle is found from its last transaction. Few edges lead back in time, so such a search is short.
         later = range((start // WIDTH + 1) * WIDTH, count * WIDTH)
         cycle, visited = _shortest_return(successors, start, later, len(best) or math.inf)
-        best, visits = cycle or best, visits + visited
+        best = cycle or best
+        visits += visited
         if len(best) == 2 or (best and visits > MAX_VISITS):
             break
     return [node // WIDTH for node in best]
@@ -48,18 +57,29 @@ def _shortest_return(
 ) -> tuple[list[int], int]:
     """Return a shortest cycle through `start` of fewer than `limit` transactions, and the number of nodes visited."""
     parents: dict[int, int] = {}
-    layer, length = [start], 1
+    layer = [start]
+    length = 1
     while layer and length < limit:
         following: list[int] = []
         for node in layer:
             for target in successors[node]:
                 if target == start:
-                    path = [node]
-                    while path[-1] != start:
-                        path.append(parents[path[-1]])
-                    return [it for it in reversed(path) if it % WIDTH != JUNCTION], len(parents)
-                if target not in parents and target not in excluded:
-                    parents[target] = node
-                    (layer if target % WIDTH == JUNCTION else following).append(target)
-        layer, length = following, length + 1
+                    return _path(start, node, parents), len(parents)
+                if target in parents or target in excluded:
+                    continue
+                parents[target] = node
+                if target % WIDTH == JUNCTION:
+                    layer.append(target)  # It adds no length, so this same loop visits it.
+                else:
+                    following.append(target)
+        layer = following
+        length += 1
     return [], len(parents)
+
+
+def _path(start: int, end: int, parents: Mapping[int, int]) -> list[int]:
+    """Return the nodes from `start` to `end`, without junctions."""
+    path = [end]
+    while path[-1] != start:
+        path.append(parents[path[-1]])
+    return [node for node in reversed(path) if node % WIDTH != JUNCTION]

@@ -18,10 +18,12 @@ _DECODER = msgspec.json.Decoder(list[Event[Steps]])
 def transactions_of(history: str | Iterable[Mapping[str, Any]]) -> Iterator[Transaction]:
     """Pair invocations with completions; a history may also have completions only. Raises UserError."""
     maps = parse(history, _DECODER) if isinstance(history, str) else enumerate(history, 1)
-    events = list(client_events(maps, lambda value: None if value is None else msgspec.convert(plain(value), Steps)))
+    events = list(client_events(maps, _as_steps))
     has_invocations = any(event.type == "invoke" for event in events)
-    for start, end in pairs(events) if has_invocations else zip(events, events, strict=True):
-        if (steps := end.value if end.type == "ok" else start.value) is None:
+    paired = pairs(events) if has_invocations else zip(events, events, strict=True)
+    for start, end in paired:
+        steps = end.value if end.type == "ok" else start.value
+        if steps is None:
             raise error_at_line(end.line, "the operation has no value; expected steps such as [[:append 1 2]]")
         if start.value is not None and not _same_steps(start.value, steps):
             raise error_at_line(end.line, f"the steps differ from those invoked in line {start.line}")
@@ -29,8 +31,17 @@ def transactions_of(history: str | Iterable[Mapping[str, Any]]) -> Iterator[Tran
         yield Transaction(steps, OUTCOMES[end.type], invoked, end.at, end.line, end.process)
 
 
+def _as_steps(value: Any) -> Steps | None:
+    return None if value is None else msgspec.convert(plain(value), Steps)
+
+
 def _same_steps(invoked: Steps, completed: Steps) -> bool:
-    for before, after in zip(invoked, completed, strict=False):
-        if before != after and (Append in (type(before), type(after)) or before.key != after.key):
+    """Return whether the steps are equal, apart from the results of reads."""
+    if len(invoked) != len(completed):
+        return False
+    for before, after in zip(invoked, completed, strict=True):
+        if before == after:
+            continue
+        if isinstance(before, Append) or isinstance(after, Append) or before.key != after.key:
             return False
-    return len(invoked) == len(completed)
+    return True

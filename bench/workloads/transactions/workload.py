@@ -4,7 +4,7 @@ import hashlib
 import itertools
 import random
 from collections import Counter
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
 from typing import Any, ClassVar
 
@@ -19,12 +19,17 @@ from bench.core.verdict import Anomaly, Check, Finding, Verdict
 from bench.core.workload import OpGenerator, Workload
 from bench.workloads.transactions.checker import LEVELS, Append, Atom, Read, Steps, Transaction, check_transactions
 
-ACTIVE_KEYS, MAX_STEPS, MAX_LENGTH = 4, 4, 24
-"""Few keys make transactions conflict. A client replaces a key whose list is this long, so that reads stay small."""
+ACTIVE_KEYS = 4
+"""The number of keys that a client uses at a time. Few keys make transactions conflict."""
+MAX_STEPS = 4
+"""The most steps of a random transaction."""
+MAX_LENGTH = 24
+"""A client replaces a key whose list is this long, so that reads stay small."""
 SKEW_SHARE = 0.4
 """The share of transactions that read all keys and append to one. Any two that overlap invite a lost update or write
 skew, which random steps show only after hundreds of transactions."""
 KEYS_PER_READ = 20
+"""The most lists that one final read requests."""
 RUN_LEVELS = tuple(name for name, (_, ordering) in LEVELS.items() if ordering != "process")
 """The levels that a description may declare. A run's clients reconnect and change nodes, so they have no sessions."""
 
@@ -65,7 +70,12 @@ class Transact(Request, frozen=True, gc=False):
         if not operation.ok:
             return self.steps
         lists = iter(operation.value or ())
-        return tuple(Read(it.key, tuple(next(lists) or ())) if isinstance(it, Read) else it for it in self.steps)
+        steps = list(self.steps)
+        for number, step in enumerate(steps):
+            if isinstance(step, Read):
+                elements = next(lists) or ()
+                steps[number] = Read(step.key, tuple(elements))
+        return tuple(steps)
 
 
 class FinalRead(Transact, frozen=True, gc=False):
@@ -85,17 +95,30 @@ def generator(client: int, rng: random.Random) -> OpGenerator:
     keys = list(range(ACTIVE_KEYS))
     elements = itertools.count(client * 10**6 + 1)
     while True:
-        plan = [(key, rng.random() < 0.5) for key in rng.choices(keys, k=rng.randint(1, MAX_STEPS))]
-        if rng.random() < SKEW_SHARE:
-            plan = [*((key, False) for key in keys), (rng.choice(keys), True)]
-        request = Transact(tuple(Append(f"k{k}", next(elements)) if writes else Read(f"k{k}") for k, writes in plan))
-        steps = request.with_results((yield request))
-        full = {it.key for it in steps if isinstance(it, Read) and len(it.elements or ()) >= MAX_LENGTH}
-        keys = [key + ACTIVE_KEYS * (f"k{key}" in full) for key in keys]
+        steps: list[Append | Read] = []
+        for key, appends in _plan_steps(keys, rng):
+            steps.append(Append(f"k{key}", next(elements)) if appends else Read(f"k{key}"))
+        request = Transact(tuple(steps))
+        operation = yield request
+        reads = [step for step in request.with_results(operation) if isinstance(step, Read)]
+        full = {read.key for read in reads if len(read.elements or ()) >= MAX_LENGTH}
+        keys = [key + ACTIVE_KEYS if f"k{key}" in full else key for key in keys]
+
+
+def _plan_steps(keys: Sequence[int], rng: random.Random) -> list[tuple[int, bool]]:
+    """Return the key of each step of a transaction, and whether the step appends."""
+    chosen = rng.choices(keys, k=rng.randint(1, MAX_STEPS))
+    random_steps = [(key, rng.random() < 0.5) for key in chosen]
+    if rng.random() < SKEW_SHARE:
+        reads = [(key, False) for key in keys]
+        return [*reads, (rng.choice(keys), True)]
+    return random_steps
 
 
 def _write(name: str, text: str) -> Transact:
-    return Transact((Append(name, int.from_bytes(hashlib.sha256(text.encode()).digest()[:6])),))
+    """Return an append that stands for the text. Elements are integers, so it appends a hash of 48 bits."""
+    digest = hashlib.sha256(text.encode()).digest()
+    return Transact((Append(name, int.from_bytes(digest[:6])),))
 
 
 def _unread(evidence: Evidence, nodes: Collection[str], since_s: float) -> list[FinalRead]:
@@ -109,9 +132,12 @@ def _unread(evidence: Evidence, nodes: Collection[str], since_s: float) -> list[
         if not isinstance(op.request, Transact) or op.outcome is Outcome.FAILED:
             continue
         is_final = isinstance(op.request, FinalRead) and op.ok and op.node in nodes and op.invoked_s >= since_s
-        for step in op.request.with_results(op) if is_final else op.request.steps:
+        steps = op.request.with_results(op) if is_final else op.request.steps
+        for step in steps:
             if isinstance(step, Append):
-                due.setdefault(step.key, set()).update([step.element] if op.ok else [])
+                committed = due.setdefault(step.key, set())  # An unknown outcome also makes a read of the key due.
+                if op.ok:
+                    committed.add(step.element)
             elif is_final:
                 shown.setdefault(step.key, set()).update(step.elements or ())
     reads = tuple(Read(key) for key, elements in due.items() if key not in shown or not elements <= shown[key])
@@ -119,30 +145,38 @@ def _unread(evidence: Evidence, nodes: Collection[str], since_s: float) -> list[
 
 
 def transactions_in(history: Iterable[Operation]) -> list[Transaction]:
-    """Return the transactions of a run. A scenario may retry a write, which hides the order of its key's versions."""
+    """Return the transactions of a run, without the keys to which an element was appended twice.
+
+    A scenario may retry a write, which hides the order of its key's versions.
+    """
     sent = [(op, op.request.with_results(op)) for op in history if isinstance(op.request, Transact)]
-    appends = [(op, step) for op, steps in sent for step in steps if isinstance(step, Append)]
-    repeated = {step.key for step, count in Counter(step for _, step in appends).items() if count > 1}
-    return [
-        Transaction(tuple(it for it in steps if it.key not in repeated), op.outcome, op.invoked_s, op.completed_s, op)
-        for op, steps in sent
-    ]
+    all_steps = itertools.chain.from_iterable(steps for _, steps in sent)
+    appends = Counter(step for step in all_steps if isinstance(step, Append))
+    repeated = {append.key for append, count in appends.items() if count > 1}
+    transactions = []
+    for op, steps in sent:
+        kept = tuple(step for step in steps if step.key not in repeated)
+        transactions.append(Transaction(kept, op.outcome, op.invoked_s, op.completed_s, op))
+    return transactions
 
 
 def transactions_are_isolated(evidence: Evidence) -> Finding:
     """Check that the transactions show no anomaly that the system's isolation level forbids."""
-    check, isolation = "transactions_are_isolated", evidence.guarantees.get("isolation")
+    check = "transactions_are_isolated"
+    isolation = evidence.guarantees.get("isolation")
     if isolation is None:
         advice = f'add isolation = "LEVEL" to the description, with one of {", ".join(RUN_LEVELS)}'
         return Finding(check, Verdict.UNKNOWN, f"the system declares no isolation level; {advice}")
     transactions = transactions_in(evidence.history)
     result = check_transactions(transactions, isolation)
     if not result.anomalies:
-        if any(isinstance(step, Read) and step.elements for it in transactions for step in it.steps):
+        steps = (step for transaction in transactions for step in transaction.steps)
+        if any(isinstance(step, Read) and step.elements for step in steps):
             return Finding(check, result.verdict, result.reason)
         return Finding(check, Verdict.UNKNOWN, "no transaction read an append, so nothing was checked; run for longer")
     first = result.anomalies[0]
-    involved = sorted((it.source for it in first.transactions.values()), key=lambda op: (op.ok, op.completed_s))
+    involved = [transaction.source for transaction in first.transactions.values()]
+    involved.sort(key=lambda op: (op.ok, op.completed_s))
     details = tuple(line for anomaly in result.anomalies for line in anomaly.lines())
     return replace(violation(check, result.reason, *involved), details=details, rule=first.name, cycle=first.cycle)
 
@@ -150,19 +184,28 @@ def transactions_are_isolated(evidence: Evidence) -> Finding:
 def committed_appends_survive(evidence: Evidence) -> Finding:
     """Check that every committed append is in a final read. Only strict serializability implies that."""
     check = "committed_appends_survive"
-    committed = [(op, op.request) for op in evidence.history if op.ok and isinstance(op.request, Transact)]
-    appends = [(op, step) for op, request in committed for step in request.steps if isinstance(step, Append)]
     since_s = healed_s(evidence)  # An earlier ending says nothing about what has survived the restart after it.
+    appends: list[tuple[Operation, Append]] = []
     last_read: dict[Atom, Operation] = {}
     survivors: set[Append] = set()
-    for op, request in committed:
-        for read in request.with_results(op) if isinstance(request, FinalRead) and op.invoked_s >= since_s else ():
-            if isinstance(read, Read):
-                last_read[read.key] = op
-                survivors.update(Append(read.key, element) for element in read.elements or ())
+    for op in evidence.history:
+        if not op.ok or not isinstance(op.request, Transact):
+            continue
+        is_final = isinstance(op.request, FinalRead) and op.invoked_s >= since_s
+        steps = op.request.with_results(op) if is_final else op.request.steps
+        for step in steps:
+            if isinstance(step, Append):
+                appends.append((op, step))
+            elif is_final:
+                last_read[step.key] = op
+                survivors.update(Append(step.key, element) for element in step.elements or ())
+
     missing = [(op, step) for op, step in appends if step not in survivors]
-    lost = [(op, it) for op, it in missing if it.key in last_read and op.completed_s <= last_read[it.key].invoked_s]
-    for op, step in lost:
+    lost = [
+        (op, step) for op, step in missing if step.key in last_read and op.completed_s <= last_read[step.key].invoked_s
+    ]
+    if lost:
+        op, step = lost[0]
         reason = f"{op.node} committed the {step}, which no final read shows ({len(lost)} of {len(appends)} are lost)"
         return violation(check, reason, op, last_read[step.key]).named(Anomaly.LOST_WRITE)
     if missing or not appends:
