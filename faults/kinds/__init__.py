@@ -22,7 +22,7 @@ Adding a fault
 
    A fault that does more than change the state overrides `inject`, as `DamagedFile` does, or `begin`, as `Reset` does.
 2. Add the class to `AnyFault` and `__all__` below. Cases, `Cluster.inject`, the control API, reports and shrinking
-   then accept it.
+   then accept it. Export it from `bench.api`, where users import it.
 3. Name its capability (`Fault.kind`) in `bench.core.capabilities`. If it works on real processes, also add that name to
    `FAULT_KINDS` in `bench.core.expected`.
 4. If no mechanism has its effect yet, add a field to `faults.nodes.NodeState` or `faults.links.LinkState`, including
