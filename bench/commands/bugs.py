@@ -12,7 +12,7 @@ from bench.report import terminal
 from bench.report.explain import explain_case
 from bench.runs import case_file
 from bench.scenarios.known_bugs import BUGS, THIRD_PARTY_BUGS
-from bench.search.trial import detect, run_trial
+from bench.search.case_result import detect, simulate
 from faults.errors import require_known
 
 
@@ -58,7 +58,7 @@ def _reproduce(name: str) -> bool:
     print_lines(out, "\n".join(terminal.finding(violation.finding)))
     if explanation := explain_case(case, visibility):
         print_lines(out, terminal.explanation(explanation))
-    passes = run_trial(msgspec.structs.replace(case, flaw=None)).violation is None
+    passes = simulate(msgspec.structs.replace(case, flaw=None)).violation is None
     verdict = "VALID" if passes else "INVALID"
     print_lines(out, f"{verdict:8}the correct node, under the same case")
     print_lines(out, f"for an HTML report, run\n  {terminal.replay_command(bug.case_file, visibility)}")

@@ -5,19 +5,17 @@ import math
 import sys
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from dataclasses import replace
-from functools import partial
 from pathlib import Path
 
 import click
-import msgspec
 from rich.console import Console
 from rich.markup import escape
 
 from bench import PROGRAM
-from bench.commands.campaign import campaign_as_json, print_campaign, replay_command
 from bench.commands.ci_output import JunitCase, as_json, junit_option, writing_junit
+from bench.commands.merge import overview_as_json, print_overview, replay_command
 from bench.commands.options import (
     Milliseconds,
     case_options,
@@ -29,26 +27,27 @@ from bench.commands.options import (
     world_for,
 )
 from bench.commands.output import console, print_lines
-from bench.commands.replay import follow, prepare_world, print_trial
+from bench.commands.replay import follow, prepare_world, print_case_result
 from bench.commands.shrink import shrink_and_print
-from bench.commands.summary import summary_text, write_summary_page
+from bench.commands.summary import summary_as_json, summary_text, write_summary_page
 from bench.core.phrases import counted
-from bench.core.verdict import Fingerprint, Verdict, Visibility
+from bench.core.verdict import Verdict, Visibility
 from bench.live.capabilities import unsupported_live
 from bench.report import terminal
 from bench.runs.scenario_files import known_rounds
 from bench.runs.store import CASE, SMALLEST
-from bench.search.cases import SearchSpace
+from bench.search.case_result import CaseResult
+from bench.search.cases import SIMULATED_NODES, SearchSpace
 from bench.search.explore import Search
 from bench.search.seeds import count, format_ranges, ranges_of, select_seeds, shard_of
 from bench.search.selection import CHECKSUM_ROUNDS, faults_left_out, select_rounds
-from bench.search.summary import summarise
 from bench.systems import BUILT_IN, find_system
 from faults.disk.data_loss import DiskModel
 from faults.errors import UserError
 from faults.processes.signals import preserving_interrupt
 
 PIPED_PROGRESS_EVERY_S = 30.0
+"""A log cannot redraw a line of progress, so it gets a new one this often."""
 
 
 @click.command("explore", epilog=f"Example: {PROGRAM} explore --nodes 3 --flaw no_prev_check")
@@ -58,14 +57,13 @@ PIPED_PROGRESS_EVERY_S = 30.0
 @patience_option
 @disk_option
 @flaw_option
-@click.option("--length", type=click.IntRange(1, 3600), metavar="SECONDS", help="Simulated only: the schedule length.")
 @click.option("--faults", default="", metavar="NAMES", help="Only these faults (cut,pause), or all but those (-crash).")
 @click.option("--rounds", default="", metavar="NAMES", help="Live only: the same for rounds. FILE.py adds your own.")
 @click.option("--for", "limit_ms", type=Milliseconds(), help="Begin no case or round after this time, such as 10m.")
-@click.option("--keep-going", is_flag=True, help="Continue past INVALID, and then shrink one case of each kind.")
-@click.option("--shard", metavar="K/N", help="Run the Kth of N parts of the seeds as a campaign; see `runs merge`.")
-@click.option("--dask", metavar="local|ADDRESS", help="Run the seeds as a campaign on a Dask cluster.")
-@click.option("--shrink-for", "shrink_ms", type=Milliseconds(), help="Time for shrinking; by default 1m, or 5m live.")
+@click.option("--keep-going", is_flag=True, help="Continue past INVALID. --shard and --dask imply this.")
+@click.option("--resume", is_flag=True, help="Continue where the same command stopped, instead of starting anew.")
+@click.option("--shard", metavar="K/N", help="Run the Kth of N parts of the seeds; see `runs merge`.")
+@click.option("--dask", metavar="local|ADDRESS", help="Run the seeds on a Dask cluster.")
 @click.option("--no-shrink", is_flag=True, help="Report a failing case as it was found.")
 @click.option("--keep-all", is_flag=True, help="Live only: also keep the runs that pass.")
 @json_option
@@ -79,15 +77,14 @@ def explore_command(
     disk: DiskModel | None,
     flaw: str | None,
     visibility: Visibility | None,
-    length: int | None,
     faults: str,
     rounds: str,
     limit_ms: int | None,
     jobs: int | None,
     keep_going: bool,
+    resume: bool,
     shard: str | None,
     dask: str | None,
-    shrink_ms: int | None,
     no_shrink: bool,
     keep_all: bool,
     wants_json: bool,
@@ -95,148 +92,210 @@ def explore_command(
 ) -> None:
     """Inject faults until a case is INVALID, and say what was tested.
 
-    Each seed gives one case: in the simulator a random schedule of faults, and on real processes one cluster that lives
-    through many rounds under load. The search records each kind of CRASH and OUTAGE, and goes on. At its end the worst
-    case is shrunk, explained, and written to its run's folder.
+    Each seed gives one case: in the simulator a random schedule of faults, and on real processes many rounds on one
+    cluster under load. The search records each kind of CRASH and OUTAGE, and goes on. At its end it shrinks and
+    explains one case of each kind of INVALID, or else of the worst violation.
 
-    --keep-going, --shard or --dask starts a campaign, which continues past INVALID and keeps the smallest case of
-    each. The same command resumes it after an interruption.
+    A search stores its result as it goes. After an interruption or --for, the same command with --resume continues it.
     """
-    chosen = select_seeds(seeds)
-    own_seeds = chosen if shard is None else shard_of(chosen, shard)
-    system, visibility = system or BUILT_IN, visibility or Visibility.WHITE_BOX
-    length_s = None if length is None else float(length)  # 1 and 1.0 would give different campaign IDs.
+    all_seeds = select_seeds(seeds)
+    own_seeds = all_seeds if shard is None else shard_of(all_seeds, shard)
+    system = system or BUILT_IN
+    visibility = visibility or Visibility.WHITE_BOX
     world = world_for(world, system)
-    if no_shrink:
-        refuse("conflicts with --no-shrink; use one of them", "--shrink-for")
     if dask not in (None, "local"):
         refuse("is for this machine; a Dask cluster has its own workers", "--jobs")
     if rounds and world != "live":
         raise UserError("--rounds is for real processes; add --world live")
-    without = unsupported_live(system) if visibility is Visibility.TRACES else frozenset()
-    patience, left_out = patience or find_system(system).patience or 1.0, faults_left_out(_names(faults))
-    space = SearchSpace(nodes or 5, flaw, length_s, visibility, without, system, patience, disk, left_out)
+    space = SearchSpace(
+        nodes=nodes or SIMULATED_NODES,
+        flaw=flaw,
+        visibility=visibility,
+        without=unsupported_live(system) if visibility is Visibility.TRACES else frozenset(),
+        system=system,
+        patience=patience or find_system(system).patience or 1.0,
+        disk=disk,
+        left_out=faults_left_out(_names(faults)),
+    )
     round_file = next((name for name in _names(rounds) if name.endswith(".py")), None)
-    prepared = replace(prepare_world(world, system, "explore", visibility, jobs, round_file), keep_all=keep_all)
+    prepared = prepare_world(world, system, "explore", visibility, jobs, round_file)
     if world == "live":
         names = [name for name in _names(rounds) if name != round_file]
-        promised = _names(faults) + (CHECKSUM_ROUNDS if find_system(system).checksummed_files else [])
-        space = space.with_rounds(select_rounds(names, known_rounds(prepared.round_file), promised), nodes)
-    keep_going = keep_going or shard is not None or dask is not None
-    search = Search(space, prepared, ranges_of(chosen), shard=ranges_of(own_seeds), keep_going=keep_going)
+        promised = _names(faults)
+        if find_system(system).checksummed_files:
+            promised += CHECKSUM_ROUNDS
+        chosen = select_rounds(names, known_rounds(prepared.round_file), promised)
+        space = space.with_rounds(chosen, nodes)
+    search = Search(
+        space,
+        replace(prepared, keep_all=keep_all),
+        ranges_of(all_seeds),
+        shard=ranges_of(own_seeds),
+        keep_going=keep_going or shard is not None or dask is not None,
+        resume=resume,
+    )
+    if resume:
+        _print_progress(_describe_resumption(search))
     with writing_junit(junit, "explore", lambda: _junit_cases(search)):
-        _run(search, dask, limit_ms, 0 if no_shrink else shrink_ms, wants_json=wants_json)
-    sys.exit(search.verdict.exit_status)
-
-
-def _run(search: Search, dask: str | None, limit_ms: int | None, shrink_ms: int | None, *, wants_json: bool) -> None:
-    """Explore, shrink, and print the result even after Ctrl-C."""
-    out, began_s, ended_s = console(stderr=wants_json), time.monotonic(), None
-    try:
-        _explore(out, search, dask, math.inf if limit_ms is None else limit_ms / 1000)
-        ended_s = time.monotonic()
-        if shrink_ms != 0 or not search.campaign:
-            _shrink_each(out, search, shrink_ms)
-    finally:
-        summary = _print_summary(out, search, (ended_s or time.monotonic()) - began_s) if search.space.rounds else {}
-        if search.campaign:
-            print_campaign(out, search.campaign)
-        if wants_json:
-            click.echo(json.dumps(_as_json(search) | summary))
-    if search.verdict is Verdict.UNKNOWN and not (search.total.unknown or search.total.seeds):
-        raise UserError("none of the seeds was run to its end before --for was over; allow more time")
-
-
-def _junit_cases(search: Search) -> Iterator[JunitCase]:
-    """Yield a case for each kind of violation, or else one for the whole search."""
-    runs = {kind: trial.run for kind, trial in search.smallest_trials().items()}
-    for it in (failure.finding for failure in search.result.failures):
-        yield JunitCase("explore", str(it.fingerprint), it.verdict, runs.get(it.fingerprint), it.reason)
-    if not search.result.failures:
-        yield JunitCase("explore", "search", search.verdict, message=search.result.why_too_little(search.space))
+        _run(search, dask, limit_ms, shrinks=not no_shrink, wants_json=wants_json)
+    sys.exit(search.result.verdict.exit_status)
 
 
 def _names(option: str) -> list[str]:
     return [name.strip() for name in option.split(",") if name.strip()]
 
 
-def _progress(text: str) -> None:
+def _print_progress(text: str) -> None:
     print_lines(console(stderr=True), text)
 
 
-def _print_summary(out: Console, search: Search, seconds: float) -> dict[str, object]:
-    """Print the summary of a live search and write its page. Return both for the JSON output."""
-    summary = summarise(search, seconds)
-    page = write_summary_page(summary, search.world.runs / search.world.name)
-    print_lines(out, f"{summary_text(summary)}\nthis summary as a page\n  {page}")
-    return {"summary": msgspec.to_builtins(summary), "page": str(page)}
+def _describe_resumption(search: Search) -> str:
+    if not search.done_earlier:
+        return "nothing to resume: no seed is done with these options, seeds, sources and description; starting anew"
+    done = f"{count(search.done_earlier)} of {counted(count(search.result.seeds), 'seed')} done earlier"
+    rest = "it ended at an INVALID; --keep-going continues" if search.has_stopped else f"{count(search.to_run)} to run"
+    return f"resuming search {search.result.id} with {done}: {rest}"
+
+
+def _run(search: Search, dask: str | None, limit_ms: int | None, *, shrinks: bool, wants_json: bool) -> None:
+    """Explore, shrink, and print the result even after Ctrl-C."""
+    out = console(stderr=wants_json)
+    began_s = time.monotonic()
+    ended_s = None
+    try:
+        _explore(out, search, dask, math.inf if limit_ms is None else limit_ms / 1000)
+        ended_s = time.monotonic()
+        for kind in _kinds_to_explain(search):
+            _explain(out, search, kind, shrinks=shrinks)
+    finally:
+        _print_result(out, search, (ended_s or time.monotonic()) - began_s, wants_json=wants_json)
+        if ended_s is None and search.result.done:
+            with suppress(OSError):  # After SIGHUP there may be no terminal to write to.
+                _print_progress("to continue this search, run the same command with --resume")
+    if search.to_run and not (search.result.done or search.unknown):
+        raise UserError("none of the seeds was run to its end before --for was over; allow more time")
 
 
 def _explore(out: Console, search: Search, dask: str | None, limit_s: float) -> None:
     """Run the search and show its progress. Prints the totals even after Ctrl-C."""
-    campaign, printed_s, reported = search.campaign, time.monotonic(), set[Fingerprint]()
-    if campaign:
-        folder = campaign.folder(search.world.runs)
-        _progress(f"{counted(count(search.seeds), 'seed')} to run; the same command resumes from {folder}")
+    printed_s = time.monotonic()
+    announced = set(search.result.failures)
     with ExitStack() as stack:
-        stack.callback(_print_total, out, search)
-        workers = stack.enter_context(search.workers(dask, _progress))
+        stack.callback(_print_totals, out, search)
+        workers = stack.enter_context(search.workers(dask, _print_progress))
         status = stack.enter_context(out.status("exploring"))
-        for trials in stack.enter_context(closing(search.run(workers, limit_s))):
-            for trial in trials:
-                print_trial(out, trial)
-            for failure in search.total.failures:
-                goes_on = campaign or failure.finding.verdict is not Verdict.INVALID
-                if goes_on and failure.finding.fingerprint not in reported:
-                    reported.add(failure.finding.fingerprint)
-                    where = replay_command(campaign, failure) if campaign else f"at seed {failure.case.seed}; going on"
-                    is_shown = trials and trials[-1].run and trials[-1].finding == failure.finding
-                    print_lines(out, f"{next(terminal.finding(failure.finding))}\n" * (not is_shown) + f"  {where}")
-            playing = f"; playing {', '.join(search.playing)}" * bool(search.playing)
-            progress = f"exploring: {count(search.total.seeds)} of {count(search.seeds)} seeds{playing}"
+        for results in stack.enter_context(closing(search.run(workers, limit_s))):
+            for result in results:
+                print_case_result(out, result)
+            for kind in sorted(search.result.failures.keys() - announced):
+                announced.add(kind)
+                _announce(out, search, kind, results[-1])
+            progress = f"exploring: {count(search.done)} of {count(search.to_run)} seeds"
+            if search.playing:
+                progress += f"; playing {', '.join(search.playing)}"
             status.update(escape(progress))
             if not out.is_terminal and time.monotonic() > printed_s + PIPED_PROGRESS_EVERY_S:
-                _progress(progress)
+                _print_progress(progress)
                 printed_s = time.monotonic()
 
 
-def _print_total(out: Console, search: Search) -> None:
-    total = search.total
-    if (total.seeds or total.unknown) and (total.failures or search.world.IS_DETERMINISTIC):
-        first = min((it.seeds[0][0] for it in total.failures if it.finding.verdict is total.verdict), default=None)
-        verdict = f"{search.verdict:7}" if first is None else f"{total.verdict} at seed {first},"
-        unknown = f"; no verdict for seeds {format_ranges(total.unknown)}" if total.unknown else ""
-        cases = f"{counted(count(total.seeds), 'schedule')} of {search.space.nodes} nodes"
-        cases = f"after {counted(count(total.seeds) + count(total.unknown), 'case')}" if search.space.rounds else cases
+def _announce(out: Console, search: Search, kind: str, latest: CaseResult) -> None:
+    """Print a new kind of violation, unless it ends the search. The line of the `latest` case may show it already."""
+    failure = search.result.failures[kind]
+    if failure.finding.verdict is Verdict.INVALID and not search.keep_going:
+        return
+    is_shown = latest.run is not None and latest.finding == failure.finding
+    if not is_shown:
+        print_lines(out, next(terminal.finding(failure.finding)))
+    where = replay_command(search.result, kind) if search.keep_going else f"at seed {failure.case.seed}; going on"
+    print_lines(out, f"  {where}")
+
+
+def _print_totals(out: Console, search: Search) -> None:
+    result = search.result
+    has_run = search.done or search.unknown
+    if has_run and (result.failures or search.world.IS_DETERMINISTIC):
+        verdict = f"{result.verdict:7}"
+        if result.failures:
+            worst_kinds = [kind for kind in result.kinds if result.failures[kind].finding.verdict is result.verdict]
+            first_seed, _ = min(result.failing_seeds[kind][0] for kind in worst_kinds)
+            verdict = f"{result.verdict} at seed {first_seed},"
+        if search.space.rounds:
+            cases = f"after {counted(count(result.done) + count(result.unknown), 'case')}"
+        else:
+            cases = f"{counted(count(result.done), 'schedule')} of {search.space.nodes} nodes"
+        unknown = f"; no verdict for seeds {format_ranges(result.unknown)}" if result.unknown else ""
         print_lines(out, f"{verdict} {cases}{unknown}")
-    if total.cpu_s:
-        print_lines(out, f"        {total.virtual_s:.0f} s of virtual time, {total.speed} times real time on each core")
+    if search.cpu_s:
+        speed = f"{_times_real_time(search)} times real time on each core"
+        print_lines(out, f"        {search.virtual_s:.0f} s of virtual time, {speed}")
 
 
-def _shrink_each(out: Console, search: Search, limit_ms: int | None) -> None:
-    """Shrink a case of each kind of violation in a campaign, and otherwise of the worst kind."""
-    failures = sorted(search.result.failures, key=lambda it: it.finding.verdict.rank)
-    for failure in (failure for failure in failures[: None if search.campaign else 1] if not failure.is_shrunk):
-        if (failed := search.stored_trial(failure, partial(follow, out))) is None:
-            print_lines(out, f"not shrinking {failure.finding.fingerprint}: it did not recur in a replay")
-            continue
-        with preserving_interrupt():  # Ctrl-C saves the smallest case so far, and then ends the loop.
-            search.add_shrunk(failed, shrink_and_print(out, search.world, failed, limit_ms))
+def _times_real_time(search: Search) -> int:
+    return round(search.virtual_s / search.cpu_s)
+
+
+def _kinds_to_explain(search: Search) -> list[str]:
+    """Return each kind of INVALID, or else the worst kind of violation."""
+    result = search.result
+    invalid = [kind for kind in result.kinds if result.failures[kind].finding.verdict is Verdict.INVALID]
+    return invalid or result.kinds[:1]
+
+
+def _explain(out: Console, search: Search, kind: str, *, shrinks: bool) -> None:
+    """Shrink and explain a stored run with this kind of violation. Without such a run, replay its case first."""
+    if search.result.failures[kind].is_shrunk:
+        return
+    if search.stored_failure(kind) is None:
+        if not (shrinks or search.world.IS_DETERMINISTIC):  # Live replays take too long for an explanation alone.
+            return
+        list(follow(out, search.replay(kind)))
+    failure = search.stored_failure(kind)
+    if failure is None:
+        print_lines(out, f"not shrinking {kind}: it did not recur in a replay")
+        return
+    with preserving_interrupt():  # Ctrl-C saves the smallest case so far, and then ends the command.
+        smallest = shrink_and_print(out, search.world, failure, None if shrinks else 0)
+        search.keep_smallest(kind, replace(smallest, is_shrunk=shrinks))
+
+
+def _print_result(out: Console, search: Search, seconds: float, *, wants_json: bool) -> None:
+    page = None
+    if search.space.rounds:
+        page = write_summary_page(search, seconds)
+        print_lines(out, f"{summary_text(search, seconds)}\nthis summary as a page\n  {page}")
+    if search.keep_going or search.done_earlier:  # Otherwise, the lines above have said it all.
+        print_overview(out, search.result)
+    if wants_json:
+        document = _as_json(search)
+        if page:
+            document |= {"summary": summary_as_json(search, seconds), "page": str(page)}
+        click.echo(json.dumps(document))
 
 
 def _as_json(search: Search) -> dict[str, object]:
-    stored = sorted(search.stored, key=lambda trial: trial.finding.verdict.rank)
-    total, failed = search.total, list({trial.run.folder: trial.run for trial in stored if trial.run}.values())
-    summary = {
-        "schedules": count(total.seeds),
-        "not_checked": count(total.unknown),
-        "failed": list(map(as_json, failed)),
+    failed = sorted(search.failed, key=lambda failure: failure.finding.verdict.rank)
+    runs = list({failure.run.folder: failure.run for failure in failed if failure.run}.values())
+    document: dict[str, object] = {
+        "schedules": count(search.done),
+        "not_checked": count(search.unknown),
+        "done_earlier": count(search.done_earlier),
+        "failed": [as_json(run) for run in runs],
     }
-    if total.cpu_s:
-        summary |= {"virtual_s": round(total.virtual_s, 3), "times_real_time": total.speed}
-    if search.campaign:
-        return {**summary, "campaign": campaign_as_json(search.campaign)}
-    if not failed:
-        return {**summary, "violation": None}
-    file = next(file for name in (SMALLEST, CASE) if (file := failed[0].folder / name).exists())
-    return {**summary, "violation": {"seed": stored[0].case.seed, "file": str(file), **as_json(failed[0])}}
+    if search.cpu_s:
+        document |= {"virtual_s": round(search.virtual_s, 3), "times_real_time": _times_real_time(search)}
+    violation = None
+    if runs:
+        folder = runs[0].folder
+        file = folder / SMALLEST if (folder / SMALLEST).exists() else folder / CASE
+        violation = {"seed": failed[0].case.seed, "file": str(file), **as_json(runs[0])}
+    return {**document, "violation": violation, "search": overview_as_json(search.result)}
+
+
+def _junit_cases(search: Search) -> Iterator[JunitCase]:
+    """Yield a case for each kind of violation, or else one for the whole search."""
+    result = search.result
+    for kind, failure in sorted(result.failures.items()):
+        yield JunitCase("explore", kind, failure.finding.verdict, failure.run, failure.finding.reason)
+    if not result.failures:
+        yield JunitCase("explore", "search", result.verdict, message=result.why_too_little)

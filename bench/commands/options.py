@@ -23,7 +23,9 @@ from faults.links import Mode
 F = TypeVar("F", bound=Callable[..., Any])
 
 RUNS = "BENCH_RUNS"
+"""The environment variable that names the runs folder."""
 DEFAULT_NAME = "default"
+"""The name of a cluster without --name."""
 
 
 name_option = click.option(
@@ -47,7 +49,8 @@ def cluster_command(
     """Declare the command that `example` begins with. `options` and --name follow the command's own parameters."""
 
     def declare(function: Callable[..., None]) -> click.Command:
-        command = click.command(example.split()[0], cls, epilog=f"Example: {PROGRAM} {example}", **settings)(function)
+        name = example.split()[0]
+        command = click.command(name, cls, epilog=f"Example: {PROGRAM} {example}", **settings)(function)
         for add_option in options:
             add_option(command)
         return name_option(command)
@@ -72,13 +75,13 @@ def name_suffix(name: str) -> str:
 
 
 def profile_option(default: str) -> Callable[[F], F]:
+    profiles = ", ".join(f"{name} {timings}" for name, timings in PROFILES.items())
     return click.option(
         "--profile",
         type=click.Choice(list(PROFILES)),
         default=default,
         show_default=True,
-        help="The nodes' heartbeat, election and lease timeouts: "
-        f"{', '.join(f'{name} {PROFILES[name]}' for name in PROFILES)}.",
+        help=f"The nodes' heartbeat, election and lease timeouts: {profiles}.",
     )
 
 
@@ -87,7 +90,7 @@ def system_option(command: F) -> F:
 
     def full_name(context: click.Context, _: click.Parameter, name: str | None) -> str | None:
         name = with_workload(name, context.meta.get("workload"))
-        return name and find_system(name).name
+        return find_system(name).name if name else name
 
     command = click.option(
         "--workload",
@@ -144,18 +147,19 @@ def case_options(command: F) -> F:
 def refuse(why: str, *options: str) -> None:
     """Raise UserError if the user has given one of these options, which would have no effect."""
     context = click.get_current_context()
-    for parameter in (it for it in context.command.params if it.opts[0] in options):
-        if context.get_parameter_source(parameter.name or "") is ParameterSource.COMMANDLINE:
-            raise UserError(f"{parameter.opts[0]} {why}")
+    for parameter in context.command.params:
+        option = parameter.opts[0]
+        if option in options and context.get_parameter_source(parameter.name or "") is ParameterSource.COMMANDLINE:
+            raise UserError(f"{option} {why}")
 
 
 def world_for(world: str | None, system: str) -> str:
     """Return the user's world, or else the only or the faster one. Raises UserError if it does not fit the options."""
-    if (world := world or ("simulated" if system == BUILT_IN else "live")) == "live":
-        refuse("is for the simulator's schedules; limit a live search with --for", "--length")
-    elif system != BUILT_IN:
-        raise UserError(CANNOT_SIMULATE.format(system))
-    else:
+    if world is None:
+        world = "simulated" if system == BUILT_IN else "live"
+    if world == "simulated":
+        if system != BUILT_IN:
+            raise UserError(CANNOT_SIMULATE.format(system))
         refuse("is for real processes; add --world live", "--disk", "--keep-all")
     return world
 

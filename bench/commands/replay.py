@@ -28,14 +28,14 @@ from bench.commands.prerequisites import fetch_programs
 from bench.core.case import Case
 from bench.core.periods import round_of, shows_in_ending
 from bench.core.phrases import counted
-from bench.core.verdict import Verdict, Visibility, worst
+from bench.core.verdict import Finding, Verdict, Visibility, worst
 from bench.report import terminal
-from bench.report.run_view import view_of
+from bench.report.run_view import RunView, view_of
 from bench.runs import case_file
 from bench.runs.runner import LEFT_OUT, Run, run_scenario
 from bench.runs.scenario_files import select_scenarios
 from bench.scenarios.known_bugs import THIRD_PARTY_BUGS
-from bench.search.trial import Trial
+from bench.search.case_result import CaseResult
 from bench.search.worlds import Live, Simulated, World
 from faults.disk.data_loss import DiskModel
 from faults.errors import UserError
@@ -76,7 +76,8 @@ def replay_command(
 
     BUG is a third-party bug from `bugs`. It runs live on the affected version, and then on the fixed one, if any.
     """
-    bug, out = THIRD_PARTY_BUGS.get(source), console(stderr=wants_json)
+    bug = THIRD_PARTY_BUGS.get(source)
+    out = console(stderr=wants_json)
     if tries == 1:
         refuse("is for several runs; add --tries", "--jobs")
 
@@ -91,24 +92,27 @@ def replay_command(
         prepared = prepare_world(chosen, case.system, name, visibility or stored_visibility, jobs, round_file)
         return _try_case(out, prepared, case, tries)
 
-    versions = [system] if system or not bug else [it for it in (bug.affected, bug.fixed) if it]
+    versions = [system]
+    if bug and not system:
+        versions = [version for version in (bug.affected, bug.fixed) if version]
     done: dict[str | None, list[Run]] = {version: [] for version in versions}
     with writing_junit(junit, "replay", lambda: _junit_cases(done)):
         try:
             for version, runs in done.items():
                 runs.extend(play(version))
-                if not wants_json and (shown := min(runs, key=lambda run: run.verdict.rank)).folder.exists():
+                shown = _worst_run(runs)
+                if not wants_json and shown.folder.exists():
                     print_run(out, shown, shown.stored.case())
         finally:
-            for version, runs in done.items() if bug or tries > 1 else ():
-                for verdict, count in Counter(run.verdict for run in runs).items():
-                    print_lines(out, f"{count} of {len(runs)} {verdict}{f' on {version}' if bug else ''}")
+            if bug or tries > 1:
+                _print_counts(out, done, names_versions=bug is not None)
             if wants_json:
                 results = [{**_as_json(runs), "system": version} for version, runs in done.items()]
                 click.echo(json.dumps(results if bug else _as_json(done[system]), indent=2))
     verdict = worst(run.verdict for runs in done.values() for run in runs)
-    # A case that was skipped says nothing about its bug, which `git bisect` must not take for a pass.
-    sys.exit((Verdict.UNKNOWN if verdict is Verdict.SKIPPED else verdict).exit_status)
+    if verdict is Verdict.SKIPPED:  # That says nothing about the bug, and `git bisect` must not take it for a pass.
+        verdict = Verdict.UNKNOWN
+    sys.exit(verdict.exit_status)
 
 
 def _try_case(out: Console, world: World, case: Case, tries: int) -> Iterator[Run]:
@@ -121,7 +125,9 @@ def _try_case(out: Console, world: World, case: Case, tries: int) -> Iterator[Ru
         raise UserError("--tries is for --world live: simulated runs are deterministic")
     else:
         with world.workers() as workers:
-            yield from (trial.run for trial in follow(out, workers.map(world.run, [case] * tries)) if trial.run)
+            for result in follow(out, workers.map(world.run, [case] * tries)):
+                if result.run:
+                    yield result.run
 
 
 def _try_scenario(file: Path, world: str | None, system: str, tries: int, **options: Any) -> Iterator[Run]:
@@ -134,8 +140,19 @@ def _try_scenario(file: Path, world: str | None, system: str, tries: int, **opti
         yield run
 
 
+def _worst_run(runs: list[Run]) -> Run:
+    return min(runs, key=lambda run: run.verdict.rank)
+
+
+def _print_counts(out: Console, done: dict[str | None, list[Run]], *, names_versions: bool) -> None:
+    for version, runs in done.items():
+        where = f" on {version}" if names_versions else ""
+        for verdict, count in Counter(run.verdict for run in runs).items():
+            print_lines(out, f"{count} of {len(runs)} {verdict}{where}")
+
+
 def _as_json(runs: list[Run]) -> dict[str, object]:
-    result = as_json(min(runs, key=lambda run: run.verdict.rank)) if runs else {"verdict": Verdict.UNKNOWN}
+    result = as_json(_worst_run(runs)) if runs else {"verdict": Verdict.UNKNOWN}
     return {**result, "tries": Counter(run.verdict for run in runs)}
 
 
@@ -158,56 +175,76 @@ def prepare_world(
 ) -> World:
     """Return the world for cases of `system`, after fetching the programs that it needs. Raises UserError."""
     world = world_for(world, system)
-    runs, file = runs_folder().absolute(), Path(round_file).absolute() if round_file else None
-    if world == "live":
-        fetch_programs(system)
-    return (Live if world == "live" else Simulated)(runs, name, visibility, jobs, round_file=file)
+    runs = runs_folder().absolute()
+    file = Path(round_file).absolute() if round_file else None
+    if world == "simulated":
+        return Simulated(runs, name, visibility, jobs, round_file=file)
+    fetch_programs(system)
+    return Live(runs, name, visibility, jobs, round_file=file)
 
 
-def follow(out: Console, trials: Iterable[Trial]) -> Iterator[Trial]:
-    """Pass the trials on, and show each as it ends."""
+def follow(out: Console, results: Iterable[CaseResult]) -> Iterator[CaseResult]:
+    """Pass the results on, and show each as its case ends."""
     with out.status("running"):
-        for trial in trials:
-            print_trial(out, trial)
-            yield trial
+        for result in results:
+            print_case_result(out, result)
+            yield result
 
 
-def print_trial(out: Console, trial: Trial) -> None:
+def print_case_result(out: Console, result: CaseResult) -> None:
     """Print a line for a live run, and write the report of a run that is kept."""
-    if (run := trial.run) is None:
+    run = result.run
+    if run is None:
         return
     if run.digest is None:
-        why = "" if run.verdict is Verdict.VALID else f": {trial.finding.reason}"
-        played = counted(len(run.coverage.rounds), "round") if trial.case.rounds else "schedule"
-        if trial.case.steps:
-            played = counted(len(trial.case.steps), "step")
+        why = "" if run.verdict is Verdict.VALID else f": {result.finding.reason}"
+        if result.case.steps:
+            played = counted(len(result.case.steps), "step")
+        elif result.case.rounds:
+            played = counted(len(run.coverage.rounds), "round")
+        else:
+            played = "schedule"
         print_lines(out, f"{run.verdict:8}{run.seconds:5.1f} s  {run.folder.name}  {played}{why}")
     if run.folder.exists():
         write_report(run.folder)
 
 
-def print_run(out: Console, result: Run, case: Case | None) -> None:
+def print_run(out: Console, run: Run, case: Case | None) -> None:
     """Print the findings of a run, its case's faults, the explanation of a violation, and where the evidence is."""
-    run = result.stored
-    if not run.report.exists():
-        write_report(run.folder)
-    report = view_of(run)
-    notable, system = terminal.notable(report.findings), terminal.system_of(run.manifest)
-    if report.explanation is not None:  # It replaces the details of the first violation.
-        first = notable[0]
-        has_output = first.verdict is Verdict.CRASH and run.manifest.world == "live"
-        if (first.operations and first.since_s is None) or not (system or has_output):
-            notable[0] = replace(first, details=())
-    skipped = (it for it in report.findings if it.verdict is Verdict.SKIPPED and it not in notable)
-    notable += [it for it in skipped if it.rule == LEFT_OUT or report.explanation is None]
-    failed = round_of(notable[0], result.coverage.rounds) if result.verdict.is_violation else None
-    lines = [*terminal.findings(notable, system=system), *([terminal.faults(case, failed)] if case else [])]
-    if result.verdict.is_violation and shows_in_ending(notable[0], result.coverage.rounds):
+    stored = run.stored
+    if not stored.report.exists():
+        write_report(stored.folder)
+    view = view_of(stored)
+    system = terminal.system_of(stored.manifest)
+    is_live = stored.manifest.world == "live"
+    findings = _findings_to_show(view, system, is_live=is_live)
+    first = findings[0]
+    lines = list(terminal.findings(findings, system=system))
+    if case:
+        failed_round = round_of(first, run.coverage.rounds) if run.verdict.is_violation else None
+        lines.append(terminal.faults(case, failed_round))
+    if run.verdict.is_violation and shows_in_ending(first, run.coverage.rounds):
         lines.append("the violation showed in the ending, after the last round")
-    if report.explanation is not None:
-        lines.append(terminal.explanation(report.explanation))
-    if notable[0].verdict in (Verdict.CRASH, Verdict.OUTAGE) and run.manifest.world == "live":
-        lines += terminal.log(run, report.evidence, notable[0])
-    print_lines(out, "\n".join([*lines, f"evidence and report.html\n  {run.folder}"]))
-    if run.manifest.digest:
-        print_lines(out, f"  digest {run.manifest.digest}")
+    if view.explanation is not None:
+        lines.append(terminal.explanation(view.explanation))
+    if is_live and first.verdict in (Verdict.CRASH, Verdict.OUTAGE):
+        lines += terminal.log(stored, view.evidence, first)
+    lines.append(f"evidence and report.html\n  {stored.folder}")
+    if stored.manifest.digest:
+        lines.append(f"  digest {stored.manifest.digest}")
+    print_lines(out, "\n".join(lines))
+
+
+def _findings_to_show(view: RunView, system: str, *, is_live: bool) -> list[Finding]:
+    """Return the notable findings, the worst first, and then the skipped ones. `system` is "" for the bundled node."""
+    findings = terminal.notable(view.findings)
+    if view.explanation is not None:  # It replaces the details of the first violation.
+        first = findings[0]
+        cites_operations = bool(first.operations) and first.since_s is None
+        has_output = is_live and first.verdict is Verdict.CRASH
+        if cites_operations or not (system or has_output):
+            findings[0] = replace(first, details=())
+    skipped = [finding for finding in view.findings if finding.verdict is Verdict.SKIPPED and finding not in findings]
+    if view.explanation is not None:
+        skipped = [finding for finding in skipped if finding.rule == LEFT_OUT]
+    return findings + skipped

@@ -11,7 +11,7 @@ from rich.markup import escape
 from rich.table import Table
 
 from bench import PROGRAM
-from bench.commands.campaign import merge_command
+from bench.commands.merge import merge_command
 from bench.commands.options import refuse, runs_path
 from bench.commands.output import VERDICT_COLOURS, console, print_lines
 from bench.core.phrases import counted
@@ -23,6 +23,7 @@ from bench.runs.store import RunState, StoredRun
 from faults.errors import printable
 
 UNIT_SECONDS = {"d": 86_400, "h": 3_600, "min": 60, "s": 1}
+"""The units for the age of a run, the largest first."""
 
 
 @click.group(
@@ -71,7 +72,8 @@ def show_command(name: str, in_browser: bool, svg: Path | None, folder: Path | N
 
     RUN is an ID from `runs`, a run's folder, or `last`.
     """
-    out, run = console(), store.find(runs_path(), name)
+    out = console()
+    run = store.find(runs_path(), name)
     if as_test:
         refuse("conflicts with --as-test; use one of them", "--open", "--svg", "--export")
         if name == "last":  # The test of an earlier attempt may have left a newer run.
@@ -83,9 +85,8 @@ def show_command(name: str, in_browser: bool, svg: Path | None, folder: Path | N
         return
     if folder is not None:
         refuse("conflicts with --export; use one of them", "--open", "--svg")
-        print_lines(
-            out, "\n  ".join([f"written to {folder}; read the files before you send them", *export(run, folder)])
-        )
+        files = export(run, folder)
+        print_lines(out, "\n  ".join([f"written to {folder}; read the files before you send them", *files]))
         return
     if not in_browser and svg is None:
         with out.status("reading"):
@@ -102,12 +103,14 @@ def show_command(name: str, in_browser: bool, svg: Path | None, folder: Path | N
 
 
 def _prune(folder: Path, keep: int) -> None:
-    out, count, freed = console(), 0, 0
-    with out.status("removing"):
+    count = 0
+    freed_bytes = 0
+    with console().status("removing"):
         for run, size_bytes in store.prune(folder, keep):
             click.echo(printable(f"removed {run.id}  {run.manifest.name}  {decimal(size_bytes)}"))
-            count, freed = count + 1, freed + size_bytes
-    click.echo(f"{counted(count, 'run')} removed, {decimal(freed)} freed" if count else "nothing to remove")
+            count += 1
+            freed_bytes += size_bytes
+    click.echo(f"{counted(count, 'run')} removed, {decimal(freed_bytes)} freed" if count else "nothing to remove")
 
 
 def _table(runs: tuple[StoredRun, ...]) -> Table:
@@ -117,13 +120,20 @@ def _table(runs: tuple[StoredRun, ...]) -> Table:
         # On a narrow terminal, wrap the name and never the ID.
         table.add_column(heading, justify="right" if is_number else "left", no_wrap=heading != "name", overflow="fold")
     for run in runs:
-        verdict = run.manifest.verdict
-        colour = VERDICT_COLOURS[verdict] if verdict is not None else "dim"
-        outcome = f"[{colour}]{verdict or ('-' if run.state is RunState.ENDED else run.state)}[/]"
-        outcome += " (shrunk)" if (run.folder / store.SMALLEST).exists() else ""
+        outcome = _outcome(run)
+        if (run.folder / store.SMALLEST).exists():
+            outcome += " (shrunk)"
         cells = (escape(printable(text)) for text in (run.id, run.manifest.name, run.manifest.world))
         table.add_row(*cells, outcome, _age(run.manifest.began), decimal(run.size_bytes))
     return table
+
+
+def _outcome(run: StoredRun) -> str:
+    """Return the run's verdict as markup, or its state if it has not ended."""
+    if verdict := run.manifest.verdict:
+        return f"[{VERDICT_COLOURS[verdict]}]{verdict}[/]"
+    state = run.state
+    return "[dim]-[/]" if state is RunState.ENDED else f"[dim]{state}[/]"
 
 
 def _as_json(run: StoredRun) -> dict[str, object]:

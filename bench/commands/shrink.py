@@ -18,9 +18,9 @@ from bench.core.phrases import counted
 from bench.core.verdict import Verdict, Visibility
 from bench.report import terminal
 from bench.runs import store
+from bench.search.case_result import CaseResult
 from bench.search.reductions import size
 from bench.search.shrink import ShrinkProgress
-from bench.search.trial import Trial
 from bench.search.worlds import Live, World
 from faults.disk.data_loss import DiskModel
 from faults.errors import UserError
@@ -35,7 +35,7 @@ REPLAY_SHARE = 0.5
 @round_file_option
 @patience_option
 @disk_option
-@click.option("--for", "--shrink-for", "limit_ms", type=Milliseconds(), help="Time limit; by default 1m, or 5m live.")
+@click.option("--for", "limit_ms", type=Milliseconds(), help="Time limit; by default 1m, or 5m live.")
 def shrink_command(
     source: str,
     world: str | None,
@@ -59,69 +59,83 @@ def shrink_command(
         raise UserError(f"cannot shrink {source}: it was made by hand; delete lines from the test of `show --as-test`")
     out = console()
     prepared = prepare_world(world, case.system, name, visibility or stored_visibility, jobs, round_file)
-    *_, last = follow(out, prepared.reproduce(case.with_patience(patience).with_disk(disk)))
+    case = case.with_patience(patience).with_disk(disk)
+    *_, last = follow(out, prepared.reproduce(case))
     if not last.violation:
         raise UserError(f"nothing to shrink: the case is {last.finding.verdict}; see: {PROGRAM} replay")
     shrink_and_print(out, prepared, last, limit_ms)
 
 
-def shrink_and_print(out: Console, world: World, failed: Trial, limit_ms: int | None) -> Trial:
-    """Shrink the case of a stored trial for `limit_ms` or the world's default. Save, print and return the smallest."""
+def shrink_and_print(out: Console, world: World, failed: CaseResult, limit_ms: int | None) -> CaseResult:
+    """Shrink the case of a stored run for `limit_ms` or the world's default. Save, print and return the smallest."""
     assert failed.run is not None
-    stored, best = failed.run.stored, failed
-    file, limit_s = stored.folder / store.SMALLEST, world.SHRINK_S if limit_ms is None else limit_ms / 1000
+    stored = failed.run.stored
+    file = stored.folder / store.SMALLEST
+    limit_s = world.SHRINK_S if limit_ms is None else limit_ms / 1000
     store.write_atomically(file, failed.case.to_json())
+    smallest = failed
     if limit_s:
         headline = next(terminal.finding(failed.finding, system=terminal.system_of(stored.manifest)))
         print_lines(out, f"{headline}\nthe case as found\n  {terminal.repeat_command(stored)}")
-        best = _shrink(out, world, failed, file, limit_s)
-        store.write_atomically(file, best.case.to_json())
-    print_run(out, best.run or world.record(best.case), best.case)
+        smallest = _shrink(out, world, failed, file, limit_s)
+        store.write_atomically(file, smallest.case.to_json())
+    run = smallest.run or world.record(smallest.case)
+    print_run(out, run, smallest.case)
     command = terminal.replay_command_for(file, stored.manifest)
     print_lines(out, f"to reproduce the smallest case, whose file you can edit or keep as a test\n  {command}")
-    return best
+    return smallest
 
 
-def _shrink(out: Console, world: World, failed: Trial, file: Path, limit_s: float) -> Trial:
-    quick, best = world, ShrinkProgress(failed)
-    if isinstance(world, Live) and failed.finding.verdict is Verdict.OUTAGE:
-        quick = replace(world, escalates=False)  # Four fifths of a stalled recovery only find out what ends it.
-        if failed.finding.check == RECOVERY:
-            rule, _ = ESCALATIONS["no restart"]
-            best = ShrinkProgress(replace(failed, finding=replace(failed.finding, rule=rule)))
-    deadline_s, goal = time.monotonic() + limit_s, f"{_describe_size(failed.case)} for up to {limit_s:g} s"
+def _shrink(out: Console, world: World, failed: CaseResult, file: Path, limit_s: float) -> CaseResult:
+    if not (isinstance(world, Live) and failed.finding.verdict is Verdict.OUTAGE):
+        return _shrink_with_progress(out, world, failed, file, limit_s)
+    quick = replace(world, escalates=False)  # Four fifths of a stalled recovery only find out what ends it.
+    wanted = failed
+    if failed.finding.check == RECOVERY:
+        rule, _ = ESCALATIONS["no restart"]
+        wanted = replace(failed, finding=replace(failed.finding, rule=rule))
+    smallest = _shrink_with_progress(out, quick, wanted, file, limit_s)
+    if smallest.case is failed.case:
+        return failed
+    return _confirm_outage(out, world, smallest.case, failed) or failed
+
+
+def _shrink_with_progress(out: Console, world: World, failed: CaseResult, file: Path, limit_s: float) -> CaseResult:
+    """Shrink until the time limit or Ctrl-C, and write each smaller case to the file."""
+    deadline_s = time.monotonic() + limit_s
+    goal = f"{_describe_size(failed.case)} for up to {limit_s:g} s"
     print_lines(out, f"shrinking {goal}; Ctrl-C keeps the smallest case so far")
-    with suppress(KeyboardInterrupt), closing(quick.shrink(best.trial)) as steps, out.status("shrinking") as progress:
+    best = ShrinkProgress(failed)
+    with suppress(KeyboardInterrupt), closing(world.shrink(failed)) as steps, out.status("shrinking") as status:
         for step in steps:
             if step.case is not best.case:
                 store.write_atomically(file, step.case.to_json())
             best = step
-            progress.update(f"shrinking: {_describe_size(best.case)} after {best.tries} tries")
+            status.update(f"shrinking: {_describe_size(best.case)} after {best.tries} tries")
             if time.monotonic() > deadline_s:
                 break
     end = "nothing more can be removed" if best.minimal else "`shrink` may reduce it further"
     print_lines(out, f"shrunk to {_describe_size(best.case)} in {counted(best.tries, 'try', 'tries')}; {end}")
-    if isinstance(quick, Live):
-        _print_replay_rate(out, quick, best.trial, REPLAY_SHARE * limit_s)
-    if quick is world:
-        return best.trial
-    return failed if best.case is failed.case else _confirm_outage(out, world, best.case, failed) or failed
+    if isinstance(world, Live):
+        _print_replay_rate(out, world, best.smallest, REPLAY_SHARE * limit_s)
+    return best.smallest
 
 
-def _confirm_outage(out: Console, world: World, case: Case, failed: Trial) -> Trial | None:
+def _confirm_outage(out: Console, world: World, case: Case, failed: CaseResult) -> CaseResult | None:
     with suppress(KeyboardInterrupt), out.status("confirming the outage with the whole ending"):
         *_, last = world.reproduce(case)
-        if outage := next((trial for trial in last.by_kind() if trial.repeats(failed)), None):
+        if outage := last.find_repeat_of(failed):
             return outage
     print_lines(out, "the whole ending did not confirm that outage; keeping the case as found")
     return None
 
 
-def _print_replay_rate(out: Console, world: Live, smallest: Trial, limit_s: float) -> None:
-    deadline_s, recurred = time.monotonic() + limit_s, list[bool]()
-    with suppress(KeyboardInterrupt), closing(world.replays(smallest.case)) as trials, out.status("replaying it"):
-        for trial in trials:
-            recurred.append(any(it.repeats(smallest) for it in trial.by_kind()))
+def _print_replay_rate(out: Console, world: Live, smallest: CaseResult, limit_s: float) -> None:
+    deadline_s = time.monotonic() + limit_s
+    recurred: list[bool] = []
+    with suppress(KeyboardInterrupt), closing(world.replays(smallest.case)) as results, out.status("replaying it"):
+        for result in results:
+            recurred.append(result.find_repeat_of(smallest) is not None)
             if time.monotonic() > deadline_s:
                 break
     print_lines(out, f"the smallest case failed again in {sum(recurred)} of {counted(len(recurred), 'replay')}")

@@ -1,9 +1,10 @@
 """The search for failing cases: seed -> random case -> violation -> minimal case.
 
-* `cases`: the case of each seed: a random schedule in the simulator, and rounds on real processes.
-  `selection`: the rounds that apply. `summary`: what they have tested.
-* `trial`: the result of one case. `worlds`: running and shrinking cases, simulated or live.
-* `explore`: many `seeds` on many workers. `campaign`: results that are stored and merged.
-* `pool`, `dask_cluster`: the workers. `load`: their number. `remote`: live cases on another machine.
-* `shrink`: tries the smaller cases that `reductions` proposes.
+* `cases` generates the case of each seed: a random schedule in the simulator, and rounds on real processes.
+  `selection` chooses the rounds that apply.
+* `worlds` runs one case, simulated or live, and returns its `case_result`.
+* `explore` runs many `seeds` on many workers, and adds each case to the `search_result`, which is stored and merged.
+  `summary` says what a live search has tested.
+* `pool` and `dask_cluster` start the workers, and `load` chooses their number. `remote` runs live cases elsewhere.
+* `shrink` tries the smaller cases that `reductions` proposes.
 """

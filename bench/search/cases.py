@@ -14,7 +14,7 @@ from bench.live.capabilities import unsupported_here
 from bench.rounds import Round
 from bench.runs.scenario_files import check_unsupported
 from bench.scenarios.random_schedules import generate
-from bench.search.selection import Choice, fitting, turns_of
+from bench.search.selection import RoundSpec, fitting, plan_rounds
 from bench.systems import BUILT_IN, find_system
 from bench.workloads import default_workload, supported_workloads
 from faults.disk.data_loss import DiskModel
@@ -27,30 +27,34 @@ WORKLOADS = (("mixed", 6), ("register", 3), ("batches", 2), ("append", 2), ("cou
 RATES_PER_S = (None, None, 2.0, 10.0)
 """Choices for `Case.rate_per_s`."""
 RETRY_PROBABILITY = 0.75
+"""The share of cases with `Case.retries`. The others leave the outcome of a failed request unknown."""
+SIMULATED_NODES = 5
+"""The default size of a simulated cluster."""
 SIZES = (3, 3, 5, 3, 3, 4, 3)
 """The sizes of live clusters, which seeds take in turn."""
 FULL_DISK_EVERY = 4
 """A disk that can fill up slows every write. So few clusters have one, and they play its rounds more often."""
-WRITERS, VALUE_BYTES = (6, 6, 12, 32), (0, 600, 5000)
+WRITERS = (6, 6, 12, 32)
+"""Choices for `LoadSize.writers`."""
+VALUE_BYTES = (0, 600, 5000)
+"""Choices for `LoadSize.value_bytes`. The larger values span a disk's sector and a page."""
 
 
 class SearchSpace(NamedTuple):
     """The parameters for generating and checking cases. With `rounds`, they are cases for real processes."""
 
-    nodes: int = 5
+    nodes: int = SIMULATED_NODES
     flaw: str | None = None
-    length_s: float | None = None
-    """The schedule length; None draws one from `LENGTHS_S`."""
     visibility: Visibility = Visibility.WHITE_BOX
     without: frozenset[str] = frozenset()
     """Capabilities that cases must not require (`bench.core.capabilities`)."""
     system: str = BUILT_IN
     patience: float = 1.0
-    """The factor for deadlines. Without `length_s` it also stretches schedules, so faults outlast a slow failover."""
+    """The factor for deadlines. It also stretches schedules, so that faults outlast a slow failover."""
     disk: DiskModel | None = None
     left_out: frozenset[str] = frozenset()
     """The faults that the user has excluded."""
-    rounds: tuple[Choice, ...] = ()
+    rounds: tuple[RoundSpec, ...] = ()
     sizes: tuple[int, ...] = SIZES
     workloads: tuple[str, ...] = ()
     """The workloads that have the checks of the system's default one."""
@@ -63,42 +67,48 @@ class SearchSpace(NamedTuple):
 
     def with_rounds(self, rounds: Iterable[Round], nodes: int | None = None) -> SearchSpace:
         """Return the live cases with those of the rounds that the system supports here. Raises UserError."""
-        system, without = find_system(self.system), unsupported_here(self.system)
+        system = find_system(self.system)
+        without = unsupported_here(self.system)
         if self.flaw and "flaws" in without:
             raise UserError(f"cannot seed a bug into {self.system}: --flaw works only with the bundled node")
         if reason := system.why_unsupported("workload"):
             raise UserError(f"there is nothing to check: {reason}")
         check_unsupported(system)
         system.check_size(nodes or system.nodes)
-        rounds = [it for it in rounds if not any(map(system.why_unsupported, (it.name, it.family)))]
-        choices = [Choice(it.name, it.weight or 1, it.place, it.minimum, it.needs) for it in rounds]
+        supported = [
+            RoundSpec(round_.name, round_.weight or 1, round_.place, round_.minimum, round_.needs)
+            for round_ in rounds
+            if not (system.why_unsupported(round_.name) or system.why_unsupported(round_.family))
+        ]
         sizes = [nodes or len(system.roles) or max(size, system.nodes) for size in SIZES]
-        if not (choices := fitting(choices, max(sizes), without | self.left_out)):
-            why = "".join(f": {it.name} needs {it.minimum} nodes, {', '.join(it.needs)}" for it in rounds[:1])
+        playable = fitting(supported, max(sizes), without | self.left_out)
+        if not playable:
+            why = ""
+            if supported:
+                example = supported[0]
+                why = f": {example.name} needs {example.minimum} nodes, {', '.join(example.needs)}"
             raise UserError(f"no round is left to play{why}; check --rounds, --faults, --nodes and `unsupported`")
+        checks = default_workload(system).checks
         return self._replace(
             without=without,
-            rounds=tuple(choices),
-            sizes=tuple(size for size in sizes if fitting(choices, size)),
-            workloads=tuple(
-                it.name for it in supported_workloads(system) if it.checks == default_workload(system).checks
-            ),
+            rounds=tuple(playable),
+            sizes=tuple(size for size in sizes if fitting(playable, size)),
+            workloads=tuple(workload.name for workload in supported_workloads(system) if workload.checks == checks),
             settings=tuple(filter(system.follows, Settings.__struct_fields__)),
         )
 
     def case_of(self, seed: int) -> Case:
-        case = self._live_case(seed) if self.rounds else case_of(seed, self.nodes, self.flaw, self.length_s)
-        if self.patience != 1 and self.length_s is None:
+        case = self._live_case(seed) if self.rounds else case_of(seed, self.nodes, self.flaw)
+        if self.patience != 1:
             case = msgspec.structs.replace(case, schedule=case.schedule.stretched(self.patience))
         return case.without(self.without | self.left_out).with_patience(self.patience).with_disk(self.disk)
 
     def _live_case(self, seed: int) -> Case:
-        rng, size = random.Random(f"{seed}/life"), self.sizes[seed % len(self.sizes)]
+        rng = random.Random(f"{seed}/life")  # Another text would give every seed another case.
+        size = self.sizes[seed % len(self.sizes)]
         rounds = fitting(self.rounds, size)
         if seed % FULL_DISK_EVERY == FULL_DISK_EVERY - 1:
-            rounds = [
-                it._replace(weight=FULL_DISK_EVERY * it.weight) if "full_disk" in it.needs else it for it in rounds
-            ]
+            rounds = [_favouring_full_disks(spec) for spec in rounds]
         else:
             rounds = fitting(rounds, size, ["full_disk"]) or rounds
         return Case(
@@ -110,7 +120,7 @@ class SearchSpace(NamedTuple):
             workload=rng.choice([name for name in self.workloads if name != "keys"] or self.workloads),
             load=LoadSize(rng.choice(WRITERS), rng.choice(VALUE_BYTES)),
             left_out=tuple(sorted(self.left_out)),
-            rounds=turns_of(seed, rounds),
+            rounds=plan_rounds(seed, rounds),
         )
 
     def _live_settings(self, rng: random.Random) -> Settings:
@@ -129,6 +139,10 @@ class SearchSpace(NamedTuple):
         return Settings(**drawn, client_timeout_s=rng.choice((2.0, 4.0)))
 
 
+def _favouring_full_disks(spec: RoundSpec) -> RoundSpec:
+    return spec._replace(weight=FULL_DISK_EVERY * spec.weight) if "full_disk" in spec.needs else spec
+
+
 def settings_of(seed: int) -> Settings:
     """Return random settings with small limits, so that short runs exercise snapshots, chunking and flow control."""
     rng = random.Random(f"{seed}/settings")
@@ -141,7 +155,8 @@ def settings_of(seed: int) -> Settings:
         "snapshot_chunk_bytes": rng.choice((100, 1000, 128 * 1024)),
     }
     profile = rng.choice(("default", "low-latency"))
-    threshold, trailing_logs = rng.choice((5, 15, 50)), rng.choice((0, 3, 20))
+    threshold = rng.choice((5, 15, 50))
+    trailing_logs = rng.choice((0, 3, 20))
     unanswered_bytes, waiting_messages = rng.choice(((1024 * 1024, 1024), (2048, 16)))
     return Settings(
         **PROFILES[profile]._asdict(),
@@ -159,7 +174,8 @@ def settings_of(seed: int) -> Settings:
 
 def case_of(seed: int, nodes: int, flaw: str | None = None, length_s: float | None = None) -> Case:
     """Return the seed's case. The length of its schedule is random unless given."""
-    rng, schedule_rng = random.Random(f"{seed}/workload"), random.Random(f"{seed}/schedule")
+    rng = random.Random(f"{seed}/workload")
+    schedule_rng = random.Random(f"{seed}/schedule")
     default_s = schedule_rng.choice(LENGTHS_S)
     (workload,) = rng.choices([name for name, _ in WORKLOADS], [weight for _, weight in WORKLOADS])
     return Case(

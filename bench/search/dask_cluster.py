@@ -1,4 +1,4 @@
-"""Workers on a Dask cluster. Needs the extra `campaign`."""
+"""Workers on a Dask cluster. Needs the extra `dask`."""
 
 import logging
 import signal
@@ -20,7 +20,9 @@ T = TypeVar("T")
 LOCAL = "local"
 LOOPBACK = ("127.0.0.1", "::1", "localhost")
 RESPONSE_TIMEOUT_S = 20.0
+"""The time after which a frozen scheduler or worker is given up, so that it cannot block the search."""
 MAX_PARALLEL_CHECKS = 64
+"""The new workers whose sources are checked at once, so that a frozen one does not delay the others."""
 UPDATE_HINT = "install the same version of the bench there, and restart it"
 DASK_SETTINGS = {
     "distributed.scheduler.worker-ttl": "30s",
@@ -44,13 +46,14 @@ def dask_workers(address: str, world: World, report: Callable[[str], None]) -> I
     try:
         from distributed import Client, KilledWorker
     except ImportError as error:
-        raise UserError("--dask needs Dask; install the extra `campaign`, or: pip install distributed bokeh") from error
+        raise UserError("--dask needs Dask; install the extra `dask`, or: pip install distributed bokeh") from error
     report("starting Dask" if address == LOCAL else f"connecting to {address}")
     with ExitStack() as stack:
         try:
-            client = stack.enter_context(_local_cluster(world.worker_count) if address == LOCAL else Client(address))
+            connection = _local_cluster(world.worker_count) if address == LOCAL else Client(address)
+            client = stack.enter_context(connection)
         except (OSError, ValueError, TypeError, RuntimeError) as error:
-            raise UserError(f"cannot use --dask {address}: {error}; docs/campaigns.md shows the setup") from error
+            raise UserError(f"cannot use --dask {address}: {error}; docs/long-searches.md shows the setup") from error
         url = urlsplit(client.scheduler.address)
         if url.scheme not in ("tls", "wss") and url.hostname not in LOOPBACK:
             report(f"warning: anyone who reaches {address} can run code there and here; use tls:// or an SSH tunnel")
@@ -60,7 +63,7 @@ def dask_workers(address: str, world: World, report: Callable[[str], None]) -> I
         try:
             yield Workers(executor, lambda: executor.poll() * world.TASKS_PER_WORKER, _scratch)
         except KilledWorker as error:
-            raise UserError("several workers died on the same seeds; see their logs, then run again") from error
+            raise UserError("several workers died on the same seeds; see their logs, then add --resume") from error
 
 
 def _scratch() -> str:
@@ -124,7 +127,7 @@ class _CompatibleWorkers(Executor):
             threads: dict[str, int] = self._client.nthreads(callback_timeout=RESPONSE_TIMEOUT_S)
             self._admit({worker: threads[worker] for worker in threads.keys() - self._seen})
         except (OSError, RuntimeError, AttributeError) as error:  # Dask sets `client.scheduler` to None.
-            raise UserError("lost the connection to the scheduler; run the same command again to continue") from error
+            raise UserError("lost the connection to the scheduler; run the same command with --resume") from error
         self._usable = self._usable.intersection(threads)
         self._allowed = {future: workers for future, workers in self._allowed.items() if not future.done()}
         for future, workers in self._allowed.items():
@@ -133,7 +136,8 @@ class _CompatibleWorkers(Executor):
         status = f"using {counted(len(self._usable), 'worker')}" if self._usable else "waiting for a usable worker"
         if status != self._status:
             self._report(status)
-        self._seen, self._status = set(threads), status
+        self._seen = set(threads)
+        self._status = status
         return len(self._usable)
 
     def _admit(self, threads: dict[str, int]) -> None:

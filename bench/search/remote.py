@@ -10,7 +10,7 @@ from pathlib import Path
 from bench.core.case import Case
 from bench.live.capabilities import unsupported_here
 from bench.runs import store
-from bench.search.trial import Trial
+from bench.search.case_result import CaseResult
 from bench.search.worlds import World
 from bench.systems import find_system, versions_of
 from bench.systems.bundle import Bundle
@@ -19,7 +19,7 @@ from faults.errors import UserError
 
 @dataclass(frozen=True)
 class RemoteRunner:
-    """A `RunCase` for a thread of another machine's worker. Pass its trials to `receive`. Raises UserError."""
+    """A `RunCase` for a thread of another machine's worker. Pass its results to `receive`. Raises UserError."""
 
     world: World
     bundle: Bundle
@@ -29,23 +29,25 @@ class RemoteRunner:
     rounds: bytes = b""
     """The content of the user's file of rounds."""
 
-    def __call__(self, case: Case) -> Trial:
+    def __call__(self, case: Case) -> CaseResult:
         multiprocessing.current_process().daemon = False  # A daemon, such as Dask's worker, may not have children.
         with tempfile.TemporaryDirectory(dir=self.scratch()) as scratch:
             world = replace(self.world, runs=Path(scratch, "runs"), jobs=1)
             if self.rounds:
-                (file := Path(scratch, "rounds.py")).write_bytes(self.rounds)
+                file = Path(scratch, "rounds.py")
+                file.write_bytes(self.rounds)
                 world = replace(world, round_file=file)
             system = self.bundle.unpack(Path(scratch, "system"))
             with world.workers() as workers:
-                trial = workers.executor.submit(_run, world, case.on(system), self.without).result()
-            assert trial.run is not None
-            run = replace(trial.run, folder=self.world.runs / (folder := trial.run.folder).relative_to(world.runs))
+                result = workers.executor.submit(_run, world, case.on(system), self.without).result()
+            assert result.run is not None
+            folder = result.run.folder
+            run = replace(result.run, folder=self.world.runs / folder.relative_to(world.runs))
             files = store.pack(folder, case.system, self.world.round_file) if folder.exists() else {}
-            return replace(trial, case=trial.case.on(case.system), run=run, files=files)
+            return replace(result, case=result.case.on(case.system), run=run, files=files)
 
 
-def _run(world: World, case: Case, without: frozenset[str]) -> Trial:
+def _run(world: World, case: Case, without: frozenset[str]) -> CaseResult:
     try:
         for version in versions_of(case.system):
             find_system(version).fetch(lambda _: None)
@@ -56,8 +58,8 @@ def _run(world: World, case: Case, without: frozenset[str]) -> Trial:
     return world.run(case)
 
 
-def receive(trial: Trial) -> Trial:
-    """Store the files that came with the trial, if any, in this machine's runs folder. Raises OSError."""
-    if trial.run is not None:
-        store.unpack(trial.run.folder, trial.files)
-    return replace(trial, files={})
+def receive(result: CaseResult) -> CaseResult:
+    """Store the files that came with the result, if any, in this machine's runs folder. Raises OSError."""
+    if result.run is not None:
+        store.unpack(result.run.folder, result.files)
+    return replace(result, files={})

@@ -3,7 +3,6 @@
 import random
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from functools import partial
 from typing import NamedTuple
 
 from bench import PROGRAM
@@ -17,12 +16,18 @@ FAULTS = (*FAULT_KINDS, "upgrades", "join", "leave", "transfer", "snapshot", "pe
 """The names for --faults: the kinds of faults, and the operators' requests."""
 CHECKSUM_ROUNDS = ["damaged_file[flip]", "damaged_file[zero]"]
 """The damage that checksums promise to detect. A truncated log looks like a shorter one."""
-PARTS, STRIDE, PASSES = 8, 5, 3
-"""The parts of the ring in `turns_of`, the step from one part to the next, and the passes around the ring."""
+PARTS = 8
+"""The parts of the ring in `plan_rounds`. This many neighbouring seeds play every round between them."""
+STRIDE = 5
+"""The step from one part to the next. It shares no factor with `PARTS`, so a case reaches every part."""
+PASSES = 3
+"""The passes around the ring, so that a case does not run out of rounds."""
+WEIGHT_JITTER = 3
+"""The most that chance adds to a round's weight when a part is sorted, so that the order differs between seeds."""
 
 
-class Choice(NamedTuple):
-    """A round as data, for campaigns and their workers."""
+class RoundSpec(NamedTuple):
+    """A `Round` without its function, so that a search can store it and send it to workers."""
 
     name: str
     weight: int
@@ -39,7 +44,8 @@ def faults_left_out(names: Sequence[str]) -> frozenset[str]:
     excluded = {name[1:] for name in names if name not in FAULTS}
     if "crash" in excluded:
         excluded.add("crash_during_fsync")
-    if not (left := {*wanted} - excluded):
+    left = set(wanted) - excluded
+    if not left:
         raise UserError(f"--faults {','.join(names)} leaves no fault; choose from {', '.join(FAULTS)}")
     return frozenset(FAULTS) - left
 
@@ -49,31 +55,49 @@ def select_rounds(names: Sequence[str], known: Mapping[str, Round], promised: Co
 
     By default, a round of weight 0 plays only if the system has `promised` to survive it, or a fault that it needs.
     """
-    named = partial(find, among=known, kind="round", listing=f"{PROGRAM} list, or add your own file: --rounds FILE.py")
-    wanted = {it.name for name in names if not name.startswith("-") for it in named(name)}
-    excluded = {it.name for name in names if name.startswith("-") for it in named(name[1:])}
-    wanted = wanted or {name for name, it in known.items() if it.weight or {*promised} & {name, *it.needs}}
-    return [it for name, it in known.items() if name in wanted - excluded]
+    wanted = _matching([name for name in names if not name.startswith("-")], known)
+    excluded = _matching([name.removeprefix("-") for name in names if name.startswith("-")], known)
+    if not wanted:
+        wanted = {name for name, round_ in known.items() if round_.weight or set(promised) & {name, *round_.needs}}
+    return [round_ for name, round_ in known.items() if name in wanted - excluded]
 
 
-def fitting(rounds: Iterable[Choice], size: int, without: Collection[str] = ()) -> list[Choice]:
-    lacking = {*without, *([] if size % 2 else ["odd_size"])}
-    return [it for it in rounds if it.minimum <= size and lacking.isdisjoint(it.needs)]
+def _matching(patterns: Iterable[str], known: Mapping[str, Round]) -> set[str]:
+    """Return the names of the rounds that match. Raises UserError for a pattern that matches none."""
+    listing = f"{PROGRAM} list, or add your own file: --rounds FILE.py"
+    return {round_.name for pattern in patterns for round_ in find(pattern, among=known, kind="round", listing=listing)}
 
 
-def turns_of(seed: int, rounds: Sequence[Choice]) -> tuple[PlannedRound, ...]:
+def fitting(rounds: Iterable[RoundSpec], size: int, without: Collection[str] = ()) -> list[RoundSpec]:
+    """Return the rounds that a cluster of this size can play without these capabilities."""
+    lacking = set(without)
+    if size % 2 == 0:
+        lacking.add("odd_size")
+    return [spec for spec in rounds if spec.minimum <= size and lacking.isdisjoint(spec.needs)]
+
+
+def plan_rounds(seed: int, rounds: Sequence[RoundSpec]) -> tuple[PlannedRound, ...]:
     """Return more rounds than a case will have time for.
 
     The rounds stand in a ring, each as often as its weight and evenly spaced. Neighbouring seeds share a ring, and
     each begins with another part of it, so that together they play every round. A case then skips to distant parts.
     """
     group, own_part = divmod(seed, PARTS)
-    rng, order = random.Random(f"{seed}/rounds"), [(own_part + STRIDE * step) % PARTS for step in range(PARTS)]
+    rng = random.Random(f"{seed}/rounds")
+    # The rounds for common bugs tend to come first.
+    heaviest_first = sorted(rounds, key=lambda spec: -spec.weight - WEIGHT_JITTER * rng.random())
     parts: dict[tuple[str, int], list[str]] = defaultdict(list)
-    for it in sorted(rounds, key=lambda it: -it.weight - 3 * rng.random()):  # Common bugs tend to come first.
-        offset = random.Random(f"{group}/{it.name}").random()
-        for number in range(it.weight):
-            parts[it.place, int(PARTS * (offset + number / it.weight)) % PARTS].append(it.name)
-    first, ring, last = ([name for part in order for name in parts[place, part]] for place in ("first", "any", "last"))
-    first = parts["first", own_part] if ring else list(dict.fromkeys(first))
-    return tuple(PlannedRound(name, rng.randrange(10**6)) for name in (*first, *ring * PASSES, *last[:1]))
+    for spec in heaviest_first:
+        offset = random.Random(f"{group}/{spec.name}").random()
+        for number in range(spec.weight):
+            part = int(PARTS * (offset + number / spec.weight)) % PARTS
+            parts[spec.place, part].append(spec.name)
+    order = [(own_part + STRIDE * step) % PARTS for step in range(PARTS)]
+
+    def names_at(place: str) -> list[str]:
+        return [name for part in order for name in parts[place, part]]
+
+    ring = names_at("any")
+    first = parts["first", own_part] if ring else list(dict.fromkeys(names_at("first")))
+    names = first + ring * PASSES + names_at("last")[:1]
+    return tuple(PlannedRound(name, rng.randrange(10**6)) for name in names)

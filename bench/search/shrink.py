@@ -9,15 +9,16 @@ cases.
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 
 import msgspec
 
 from bench.core.case import Case
+from bench.search.case_result import CaseResult
 from bench.search.reductions import PASSES, Reduce, remove_one, size, truncate_at
-from bench.search.trial import Trial
 
-CaseRunner = Callable[[Iterable[Case]], Iterator[Trial | None]]
-"""Runs cases and yields each one's trial, or None to reject it, in order. It may run ahead of the consumer."""
+CaseRunner = Callable[[Iterable[Case]], Iterator[CaseResult | None]]
+"""Runs cases and yields each one's result, or None to reject it, in order. It may run ahead of the consumer."""
 
 SEEDS = (0, 1, 2)
 """Seeds to try in addition to the case's own. That is slow, so only the pass `remove_one` does it."""
@@ -25,35 +26,43 @@ SEEDS = (0, 1, 2)
 
 @dataclass(frozen=True)
 class ShrinkProgress:
-    trial: Trial
-    """The trial of the smallest failing case so far."""
+    """The state of shrinking after some tries."""
+
+    smallest: CaseResult
+    """The result of the smallest failing case so far."""
     tries: int = 0
     minimal: bool = False
     """Whether shrinking has finished: no further reduction preserves the violation."""
 
     @property
     def case(self) -> Case:
-        return self.trial.case
+        return self.smallest.case
 
 
 def shrink(
-    original: Trial, run_cases: CaseRunner, seeds: Iterable[int] = SEEDS, passes: Sequence[Reduce] = PASSES
+    original: CaseResult, run_cases: CaseRunner, seeds: Iterable[int] = SEEDS, passes: Sequence[Reduce] = PASSES
 ) -> Iterator[ShrinkProgress]:
     """Shrink a case, yielding the progress after each try. The caller can stop at any time and keep the last result."""
-    progress, rejected, seeds = ShrinkProgress(original), {original.case}, tuple(seeds)
+    progress = ShrinkProgress(original)
+    rejected = {original.case}
+    seeds = tuple(seeds)
     while not progress.minimal:
-        before = progress.trial
+        before = progress.smallest
         for reduce in (_truncate_at(before), *passes):
-            for step in _apply_reduction(progress, reduce, run_cases, seeds if reduce is remove_one else (), rejected):
+            other_seeds = seeds if reduce is remove_one else ()
+            for step in _apply_reduction(progress, reduce, run_cases, other_seeds, rejected):
                 progress = step
                 yield progress
-        progress = replace(progress, minimal=progress.trial is before)
+        progress = replace(progress, minimal=progress.smallest is before)
     yield progress
 
 
-def _truncate_at(failed: Trial) -> Reduce:
+def _truncate_at(failed: CaseResult) -> Reduce:
+    """Return the reduction that ends a schedule one millisecond after the violation."""
     violation_s = failed.finding.at_s
-    return lambda case: iter(()) if violation_s is None else truncate_at(case, round(violation_s + 0.001, 3))
+    if violation_s is None:
+        return lambda case: iter(())
+    return partial(truncate_at, end_s=round(violation_s + 0.001, 3))
 
 
 def _apply_reduction(
@@ -66,10 +75,11 @@ def _apply_reduction(
         # Resume at the position of the last success: the variants before it are likely to be rejected again.
         candidates = [case for case in (*smaller[offset:], *smaller[:offset]) if case not in rejected]
         offset = None
-        for case, trial in zip(candidates, run_cases(candidates), strict=False):
+        for case, result in zip(candidates, run_cases(candidates), strict=False):
             progress = replace(progress, tries=progress.tries + 1)
-            if trial is not None and trial.fingerprint == progress.trial.fingerprint:
-                progress, offset = replace(progress, trial=trial), smaller.index(case)
+            if result is not None and result.fingerprint == progress.smallest.fingerprint:
+                progress = replace(progress, smallest=result)
+                offset = smaller.index(case)
                 yield progress
                 break
             rejected.add(case)

@@ -1,21 +1,19 @@
-"""The summary of a live search: what it tested, what it found, and what it did not test."""
+"""What a live search has tested, and what it has not."""
 
-from collections.abc import Collection, Iterable, Iterator, Mapping
-
-import msgspec
+from collections.abc import Iterator
+from typing import NamedTuple
 
 from bench.checkers.fault_coverage import NOT_REACHED
 from bench.core.coverage import Coverage, never_reached
 from bench.core.periods import round_of, shows_in_ending
 from bench.core.phrases import counted
-from bench.core.verdict import Verdict
+from bench.core.verdict import Finding, Verdict
 from bench.live.capabilities import why_unsupported_here
-from bench.rounds import Round
 from bench.runs.scenario_files import known_rounds
+from bench.search.case_result import CaseResult
+from bench.search.cases import SearchSpace
 from bench.search.explore import Search
-from bench.search.seeds import count
 from bench.search.selection import FAULTS
-from bench.search.trial import Trial
 from bench.systems import find_system
 from bench.systems.described.capabilities import COMPACTIONS, FOLDER_SYNCS
 from bench.workloads import supported_workloads
@@ -26,8 +24,13 @@ NOT_CHOSEN = "not chosen; see --rounds and --nodes"
 FEATURES = {"cas": "compare-and-set", "delete": "deletions", "after_file_calls": "kills right after a file call"}
 """Further capabilities, each with what is not tested without it."""
 
+Gap = tuple[str, str]
+"""Something that was not tested, and the way to change that."""
 
-class RoundRow(msgspec.Struct, frozen=True):
+
+class RoundRow(NamedTuple):
+    """A row of the table of rounds."""
+
     round: str
     played: int
     completed: int
@@ -42,170 +45,158 @@ class RoundRow(msgspec.Struct, frozen=True):
     """The public bugs of this kind."""
 
 
-class FaultRow(msgspec.Struct, frozen=True):
-    fault: str
-    played: int
-    hit: int
+def total_coverage(search: Search) -> Coverage:
+    """Return the coverage of all cases of this command. Those without a verdict count here, but close no gap."""
+    runs = [*search.runs(decided=True), *search.runs(decided=False)]
+    return sum((run.coverage for run in runs), Coverage())
 
 
-class Violation(msgspec.Struct, frozen=True):
-    verdict: Verdict
-    name: str
-    cases: int
-    reason: str
-    notes: tuple[str, ...]
-    report: str
-    """The path of its report."""
-    round: str
-    seconds: float
-    """The time until the search first reported it."""
+def crash_points(search: Search) -> tuple[int, int]:
+    """Return the numbers of crash points that were tried and seen. Each counts once for each of its rounds."""
+    tried = {(planned.name, planned.point) for planned in _decided_coverage(search).reached if planned.point}
+    seen = {(ended.round.name, point) for ended in total_coverage(search).rounds for point in ended.points}
+    return len(tried), len(seen)
 
 
-class Summary(msgspec.Struct, frozen=True):
-    system: str
-    verdict: Verdict
-    why_unknown: str
-    seconds: float
-    cases: Mapping[str, int]
-    """The number of cases with a verdict, by that verdict."""
-    undecided: int
-    """The UNKNOWN cases. Their rounds, faults and operations are counted, but close no gap of `not_tested`."""
-    why_undecided: Mapping[str, str]
-    """The reason of each UNKNOWN case, by the ID of its run."""
-    interrupted: int
-    """The cases that were in flight when the search stopped."""
-    acknowledged: int
-    """The operations that succeeded."""
-    points_tried: int
-    points_seen: int
-    """Each crash point counts once for each of its rounds."""
-    longest_outage: tuple[float, str]
-    time_shares: Mapping[str, float]
-    rounds: tuple[RoundRow, ...]
-    faults: tuple[FaultRow, ...]
-    violations: tuple[Violation, ...]
-    expected: Mapping[str, int]
-    """The exits, log lines and outages that were by design, by the rule that they matched."""
-    not_tested: Mapping[str, str]
-    """Each gap, with the way to close it."""
+def round_rows(search: Search) -> list[RoundRow]:
+    """Return a row for each round that this command has played."""
+    coverage = total_coverage(search)
+    reached = [planned.name for planned in coverage.reached]
+    failures = (*search.failed, *search.result.failures.values())
+    found = {(_only_round(failure), failure.finding.verdict) for failure in failures}
+    rows = []
+    for name, known in known_rounds(search.world.round_file).items():
+        played = [ended for ended in coverage.rounds if ended.round.name == name]
+        if not played:
+            continue
+        row = RoundRow(
+            round=name,
+            played=len(played),
+            completed=sum(not ended.missed for ended in played),
+            reached=reached.count(name),
+            seconds=round(sum(ended.at_s - ended.since_s for ended in played), 1),
+            longest_gap_s=coverage.write_gaps_ms[name] / 1000,
+            found=tuple(verdict for verdict in Verdict if (name, verdict) in found),
+            sources=known.sources,
+        )
+        rows.append(row)
+    return rows
 
 
-def summarise(search: Search, seconds: float) -> Summary:
-    """Return the summary of the cases that this search has played, without a campaign's earlier ones."""
-    coverage = sum((run.coverage for run in search.undecided), search.coverage)
-    violations = tuple(_violations(search))
-    known = known_rounds(search.world.round_file)
-    failed = (*search.stored, *search.smallest_trials().values())
-    found = {(_only_round(trial), trial.finding.verdict) for trial in failed}
-    tried = {(turn.name, turn.point) for turn in search.coverage.reached if turn.point}
-    return Summary(
-        system=search.space.system,
-        verdict=search.verdict,
-        why_unknown=search.result.why_too_little(search.space),
-        seconds=round(seconds, 1),
-        cases=dict(search.verdicts),
-        undecided=count(search.total.unknown),
-        why_undecided={run.folder.name: run.decisive.reason for run in search.undecided},
-        interrupted=count(search.interrupted),
-        acknowledged=coverage.acknowledged,
-        points_tried=len(tried),
-        points_seen=len({(it.round.name, point) for it in coverage.rounds for point in it.points}),
-        longest_outage=coverage.longest_outage,
-        time_shares={part: round(ms / coverage.milliseconds.total(), 2) for part, ms in coverage.milliseconds.items()},
-        rounds=tuple(row for it in known.values() if (row := _row(it, coverage, found)).played),
-        faults=tuple(FaultRow(kind, played, coverage.hit[kind]) for kind, played in coverage.played.most_common()),
-        violations=violations,
-        expected=dict(coverage.expected.most_common()),
-        not_tested=_grouped([*_gaps(search, known.values()), *_skipped_checks(search)]),
-    )
-
-
-def _violations(search: Search) -> Iterator[Violation]:
-    cases = {failure.finding.fingerprint: count(failure.seeds) for failure in search.result.failures}
-    for kind, trial in sorted(search.smallest_trials().items(), key=lambda pair: pair[1].finding.verdict.rank):
-        if kind and (run := trial.run):
-            it, where = trial.finding, (str(run.stored.report), _round_of(trial), round(search.found_s.get(kind, 0), 1))
-            yield Violation(
-                it.verdict, str(it.fingerprint), cases.get(kind, 1), it.reason, it.notes + it.advice, *where
-            )
-
-
-def _only_round(trial: Trial) -> str:
-    """Return the name of the trial's round, or "" if it played several. Only a round that fails alone gets credit."""
-    names = {ended.round.name for ended in trial.run.coverage.rounds} if trial.run else set()
-    return names.pop() if len(names) == 1 else ""
-
-
-def _round_of(trial: Trial) -> str:
-    if trial.run and shows_in_ending(trial.finding, trial.run.coverage.rounds):
+def where_it_showed(failure: CaseResult) -> str:
+    """Return the name of the round in which the violation showed, "the ending", or "" if that is unknown."""
+    if failure.run is None:
+        return ""
+    rounds = failure.run.coverage.rounds
+    if shows_in_ending(failure.finding, rounds):
         return "the ending"
-    ended = trial.run and round_of(trial.finding, trial.run.coverage.rounds)
+    ended = round_of(failure.finding, rounds)
     return ended.round.name if ended else ""
 
 
-def _row(known: Round, coverage: Coverage, violations: Collection[tuple[str, Verdict]]) -> RoundRow:
-    played = [it for it in coverage.rounds if it.round.name == known.name]
-    found = tuple(verdict for verdict in Verdict if (known.name, verdict) in violations)
-    seconds = round(sum(it.at_s - it.since_s for it in played), 1)
-    return RoundRow(
-        round=known.name,
-        played=len(played),
-        completed=sum(not ended.missed for ended in played),
-        reached=sum(turn.name == known.name for turn in coverage.reached),
-        seconds=seconds,
-        longest_gap_s=coverage.write_gaps_ms[known.name] / 1000,
-        found=found,
-        sources=known.sources,
+def not_tested(search: Search) -> dict[str, str]:
+    """Return each gap of the search, with the way to close it. Gaps that have the same advice are joined."""
+    gaps = (
+        *_untested_faults(search),
+        *_untested_features(search.space),
+        *_untested_rounds(search),
+        *_untested_setups(search),
+        *_skipped_checks(search),
     )
+    by_advice: dict[str, list[str]] = {}
+    for name, advice in gaps:
+        by_advice.setdefault(advice, []).append(name)
+    return {", ".join(dict.fromkeys(names)): advice for advice, names in by_advice.items()}
 
 
-def _gaps(search: Search, rounds: Collection[Round]) -> Iterator[tuple[str, str]]:
-    space, coverage, system = search.space, search.coverage, find_system(search.space.system)
-    has_stopped = search.total.verdict is Verdict.INVALID and not search.campaign
-    more = "continue past violations with --keep-going" if has_stopped else "raise --for"
-    not_reached = f"no case with a verdict got there; {more}"
+def _decided_coverage(search: Search) -> Coverage:
+    return sum((run.coverage for run in search.runs(decided=True)), Coverage())
 
-    def why_not(*needs: str) -> str:
-        reasons = (why_unsupported_here(need, space.system) or system.why_unsupported(need) for need in needs)
-        return next(filter(None, reasons), "left out by --faults" * bool(space.left_out & {*needs}))
 
-    for kind in (kind for kind in FAULTS if kind not in NEVER_PLAYED and not coverage.hit[kind]):
-        is_chosen = any(
-            kind in it.needs or (it.name == "random_schedule" and kind != "damaged_files") for it in space.rounds
-        )
-        yield kind, why_not(kind) or coverage.misses.get(kind, not_reached if is_chosen else NOT_CHOSEN)
-    yield from ((gap, why_not(need)) for need, gap in FEATURES.items() if why_not(need) and "put" not in space.without)
-    udp = "delay, duplication and reordering of datagrams, " if system.udp_ports else ""
+def _only_round(failure: CaseResult) -> str:
+    """Return the name of the case's round, or "" if it played several. Only a round that fails alone gets credit."""
+    if failure.run is None:
+        return ""
+    names = {ended.round.name for ended in failure.run.coverage.rounds}
+    return names.pop() if len(names) == 1 else ""
+
+
+def _why_impossible(space: SearchSpace, *needs: str) -> str:
+    """Return why the machine, the system or the options rule out one of these needs, or "" if they do not."""
+    system = find_system(space.system)
+    for need in needs:
+        if reason := why_unsupported_here(need, space.system) or system.why_unsupported(need):
+            return reason
+    return "" if space.left_out.isdisjoint(needs) else "left out by --faults"
+
+
+def _why_not_reached(search: Search) -> str:
+    advice = "continue past violations with --keep-going" if search.has_stopped else "raise --for"
+    return f"no case with a verdict got there; {advice}"
+
+
+def _untested_faults(search: Search) -> Iterator[Gap]:
+    rounds = search.space.rounds
+    chosen = {need for spec in rounds for need in spec.needs}
+    if any(spec.name == "random_schedule" for spec in rounds):
+        chosen |= set(FAULTS) - {"damaged_files"}
+    misses = _decided_coverage(search).misses
+    for fault in FAULTS:
+        if fault not in NEVER_PLAYED and fault not in search.result.faults_hit:
+            why_not_played = _why_not_reached(search) if fault in chosen else NOT_CHOSEN
+            yield fault, _why_impossible(search.space, fault) or misses.get(fault, why_not_played)
+
+
+def _untested_features(space: SearchSpace) -> Iterator[Gap]:
+    if "put" not in space.without:
+        for need, feature in FEATURES.items():
+            if reason := _why_impossible(space, need):
+                yield feature, reason
+    udp = "delay, duplication and reordering of datagrams, " if find_system(space.system).udp_ports else ""
     yield f"{udp}duplication and reordering of messages within a TCP connection", "no live fault does that"
-    missed = {turn.name: "" for turn in coverage.reached} | never_reached(coverage.results)
-    chosen = {it.name: missed.get(it.name, not_reached) for it in space.rounds}
-    for it in rounds:
-        if why := chosen.get(it.name, why_not(it.name, it.family, *it.needs)):
-            yield it.name, why
-        elif it.name not in chosen:
-            yield it.name if 2 * len(chosen) > len(rounds) else "all other rounds", NOT_CHOSEN
-    others = {it.checks: it.name for it in reversed(supported_workloads(system)) if it.name not in space.workloads}
-    yield from ((f"the workload {name}", "search again with --workload NAME") for name in others.values())
-    if not (system.checksummed_files or coverage.hit["damaged_files"] or why_not("damaged_files")):
+
+
+def _untested_rounds(search: Search) -> Iterator[Gap]:
+    rounds = known_rounds(search.world.round_file)
+    chosen = {spec.name for spec in search.space.rounds}
+    missed = never_reached(_decided_coverage(search).results)
+    are_most_chosen = 2 * len(chosen) > len(rounds)
+    for name, known in rounds.items():
+        if name in chosen:
+            if name not in search.result.rounds_reached:
+                yield name, missed.get(name, _why_not_reached(search))
+        elif reason := _why_impossible(search.space, name, known.family, *known.needs):
+            yield name, reason
+        else:
+            yield name if are_most_chosen else "all other rounds", NOT_CHOSEN
+
+
+def _untested_setups(search: Search) -> Iterator[Gap]:
+    """Yield what another workload, description or disk model would test."""
+    space = search.space
+    system = find_system(space.system)
+    faults_hit = search.result.faults_hit
+    others = [workload for workload in supported_workloads(system) if workload.name not in space.workloads]
+    first_by_checks = {workload.checks: workload.name for workload in reversed(others)}
+    for name in first_by_checks.values():
+        yield f"the workload {name}", "search again with --workload NAME"
+    if not (system.checksummed_files or "damaged_files" in faults_hit or _why_impossible(space, "damaged_files")):
         yield "checksums", 'if the system detects damaged files, add checksummed_files = "*" to the description'
     if system.compacts_after(space.case_of(0).plan) is None:
         yield "compactions, perhaps", COMPACTIONS.advice
-    if coverage.hit["power_loss"] and (space.disk or system.disk) != "posix":
+    if "power_loss" in faults_hit and (space.disk or system.disk) != "posix":
         yield "missing syncs of folders", FOLDER_SYNCS.advice
 
 
-def _skipped_checks(search: Search) -> Iterator[tuple[str, str]]:
+def _skipped_checks(search: Search) -> Iterator[Gap]:
     """Yield each check that a case with a verdict has skipped, with one reason and the number of such cases."""
-    cases = counted(search.verdicts.total(), "case")
-    for check, findings in search.skipped.items():
+    runs = search.runs(decided=True)
+    by_check: dict[str, list[Finding]] = {}
+    for run in runs:
+        skipped = {finding.check: finding for finding in run.findings if finding.verdict is Verdict.SKIPPED}
+        for check, finding in skipped.items():
+            by_check.setdefault(check, []).append(finding)
+    for check, findings in by_check.items():
         if findings[0].rule != NOT_REACHED:  # The table of rounds counts those.
             reason = findings[0].reason.partition(";")[0]
-            yield check, f"{reason} (in {len(findings)} of {cases})"
-
-
-def _grouped(gaps: Iterable[tuple[str, str]]) -> dict[str, str]:
-    """Join the gaps that have the same advice."""
-    by_advice: dict[str, list[str]] = {}
-    for gap, advice in gaps:
-        by_advice.setdefault(advice, []).append(gap)
-    return {", ".join(dict.fromkeys(gaps)): advice for advice, gaps in by_advice.items()}
+            yield check, f"{reason} (in {len(findings)} of {counted(len(runs), 'case')})"

@@ -21,11 +21,11 @@ from bench.core.periods import likely_round
 from bench.core.verdict import Verdict, Visibility
 from bench.runs import store
 from bench.runs.runner import Run, run_case
+from bench.search.case_result import CaseResult, fails_with_most_seeds, simulate
 from bench.search.load import ClusterCount, most_clusters
 from bench.search.pool import THIS_PROCESS, Workers, processes
 from bench.search.reductions import LIVE_PASSES
 from bench.search.shrink import ShrinkProgress, shrink
-from bench.search.trial import Trial, fails_with_most_seeds, run_trial
 from bench.systems.forkserver import preload
 from faults.errors import UserError
 from faults.processes.lifeline import die_with_parent
@@ -35,8 +35,11 @@ from faults.processes.signals import interrupting
 GC_THRESHOLD = 100_000
 """Allocations between garbage collections; Python's default is 700."""
 REPRODUCTION_TRIES = 10
-ROUNDS_PER_TRY, MARGIN = 6, 4
-"""A smaller case must fail within about this many rounds. It is then stored with `MARGIN` times as many."""
+"""The most replays of a live case, whose failure recurs only with some probability."""
+ROUNDS_PER_TRY = 6
+"""A smaller live case must fail within about this many rounds."""
+MARGIN = 4
+"""The smallest live case is stored with this many times its repetitions, so that a replay is likely to fail too."""
 
 
 @dataclass(frozen=True)
@@ -60,14 +63,16 @@ class World(ABC):
     round_file: Path | None = None
     """The user's own rounds."""
     budget: Budget | None = None
+    """The limits of the search that the cases belong to. Without it, a case plays all its rounds."""
     escalates: bool = True
+    """False overrides `Settings.escalates`."""
 
     @property
     def worker_count(self) -> int:
         return self.jobs or max(1, (os.cpu_count() or 1) // self.CORES_PER_WORKER)
 
     @abstractmethod
-    def run(self, case: Case) -> Trial:
+    def run(self, case: Case) -> CaseResult:
         """Run the case on one of the `workers`, and store its run only if that is needed as evidence."""
 
     @abstractmethod
@@ -75,115 +80,137 @@ class World(ABC):
         """Start workers on this machine. Leaving the block interrupts them. Raises UserError if one dies."""
 
     @abstractmethod
-    def reproduce(self, case: Case) -> Iterator[Trial]:
+    def reproduce(self, case: Case) -> Iterator[CaseResult]:
         """Yield stored runs of the case, until one fails or more tries are pointless."""
 
     @abstractmethod
-    def shrink(self, failed: Trial) -> Generator[ShrinkProgress, None, None]:
-        """Shrink the case of a failed trial, yielding the progress after each try."""
+    def shrink(self, failed: CaseResult) -> Generator[ShrinkProgress, None, None]:
+        """Shrink a case that has failed, yielding the progress after each try."""
 
     def record(self, case: Case) -> Run:
         """Run the case in this process, and store its run whatever the verdict."""
         if not self.escalates:
-            case = msgspec.structs.replace(case, settings=msgspec.structs.replace(case.settings, escalates=False))
-        run = partial(run_case, runs=self.runs, world=self.NAME, name=self.name, visibility=self.visibility)
-        return run(case, round_file=self.round_file, budget=self.budget)
+            settings = msgspec.structs.replace(case.settings, escalates=False)
+            case = msgspec.structs.replace(case, settings=settings)
+        return run_case(
+            case,
+            runs=self.runs,
+            world=self.NAME,
+            name=self.name,
+            visibility=self.visibility,
+            round_file=self.round_file,
+            budget=self.budget,
+        )
 
 
 class Simulated(World):
     """Virtual time. Cases run in memory, because a replay gives the same run."""
 
-    NAME, IS_DETERMINISTIC = "simulated", True
-    TASKS_PER_WORKER, CORES_PER_WORKER, SHRINK_S = 3, 1, 60.0
+    NAME = "simulated"
+    IS_DETERMINISTIC = True
+    TASKS_PER_WORKER = 3  # Results are taken in order, so a worker needs tasks in reserve while another is slow.
+    CORES_PER_WORKER = 1
+    SHRINK_S = 60.0
 
-    def run(self, case: Case) -> Trial:
+    def run(self, case: Case) -> CaseResult:
         # Freezing the existing objects saves 5% of the time, and collecting less often another 8%. Freezing them again
         # would leak the garbage of earlier runs, 100 MB in a few hundred seeds.
         if gc.get_threshold()[0] != GC_THRESHOLD:
             gc.freeze()
             gc.set_threshold(GC_THRESHOLD)
-        return run_trial(case, self.visibility)
+        return simulate(case, self.visibility)
 
     def workers(self, tasks_per_worker: int = 1) -> AbstractContextManager[Workers]:
-        if (jobs := self.worker_count) == 1:
+        jobs = self.worker_count
+        if jobs == 1:
             return nullcontext(THIS_PROCESS)
         return processes(jobs, die_with_parent, lambda: jobs * tasks_per_worker)
 
-    def reproduce(self, case: Case) -> Iterator[Trial]:
-        yield Trial.of(case, self.record(case))
+    def reproduce(self, case: Case) -> Iterator[CaseResult]:
+        yield CaseResult.of(case, self.record(case))
 
-    def shrink(self, failed: Trial) -> Generator[ShrinkProgress, None, None]:
+    def shrink(self, failed: CaseResult) -> Generator[ShrinkProgress, None, None]:
         if failed.case.rounds:
             raise UserError("the simulator shrinks only schedules; add --world live")
         # A case found with --live-faults is meant for live replay, so it should keep failing with most seeds.
         is_reliable = self.visibility is Visibility.TRACES and fails_with_most_seeds(failed, self.run)
+        run = self._if_reliable if is_reliable else self.run
         with self.workers() as workers:
-            yield from shrink(
-                failed, partial(workers.map, self._if_reliable if is_reliable else self.run, in_order=True)
-            )
+            yield from shrink(failed, partial(workers.map, run, in_order=True))
 
-    def _if_reliable(self, case: Case) -> Trial | None:
-        trial = self.run(case)
-        return trial if trial.violation and fails_with_most_seeds(trial, self.run) else None
+    def _if_reliable(self, case: Case) -> CaseResult | None:
+        result = self.run(case)
+        return result if result.violation and fails_with_most_seeds(result, self.run) else None
 
 
 class Live(World):
     """Real processes. A failure recurs only with some probability, so every run that is not VALID is kept."""
 
-    NAME, IS_DETERMINISTIC = "live", False
-    TASKS_PER_WORKER, CORES_PER_WORKER, SHRINK_S = 1, 2, 300.0
+    NAME = "live"
+    IS_DETERMINISTIC = False
+    TASKS_PER_WORKER = 1  # A case that waited in a queue would begin after the time limit.
+    CORES_PER_WORKER = 2
+    SHRINK_S = 300.0
 
-    def run(self, case: Case) -> Trial:
+    def run(self, case: Case) -> CaseResult:
         with interrupting():
             if _terminated.is_set():
                 raise KeyboardInterrupt
             run = self.record(case)
         if run.verdict in (Verdict.VALID, Verdict.SKIPPED) and not self.keep_all:
             store.remove(run.folder)
-        return Trial.of(run.as_played(case) if self.budget else case, run)
+        return CaseResult.of(run.as_played(case) if self.budget else case, run)
 
     def workers(self, tasks_per_worker: int = 1) -> AbstractContextManager[Workers]:
         # Each cluster needs a process of its own, because a time limit can only interrupt a main thread.
         jobs = self.jobs or most_clusters()
-        return processes(jobs, _start_live_worker, (lambda: jobs) if self.jobs else ClusterCount(jobs))
+        capacity = (lambda: jobs) if self.jobs else ClusterCount(jobs)
+        return processes(jobs, _start_live_worker, capacity)
 
-    def reproduce(self, case: Case) -> Iterator[Trial]:
-        with closing(self.replays(case)) as trials:
-            for trial in trials:
-                yield trial
-                if trial.violation:
+    def reproduce(self, case: Case) -> Iterator[CaseResult]:
+        with closing(self.replays(case)) as results:
+            for result in results:
+                yield result
+                if result.violation:
                     return
 
-    def shrink(self, failed: Trial) -> Generator[ShrinkProgress, None, None]:
-        def attempt_each(cases: Iterable[Case]) -> Iterator[Trial | None]:
-            for trial in workers.map(self.run, cases, in_order=True):
-                yield next((it for it in trial.by_kind() if it.repeats(failed)), None)
+    def shrink(self, failed: CaseResult) -> Generator[ShrinkProgress, None, None]:
+        def attempt_each(cases: Iterable[Case]) -> Iterator[CaseResult | None]:
+            for result in workers.map(self.run, cases, in_order=True):
+                yield result.find_repeat_of(failed)
 
         with self.workers() as workers:
             if not failed.case.rounds:
                 yield from shrink(failed, attempt_each, seeds=(), passes=LIVE_PASSES)
                 return
-            for tries, trial in enumerate(attempt_each(dict.fromkeys(fewer_rounds(failed))), 1):
-                if trial:
-                    case = trial.case.repeated(MARGIN * trial.case.repeat)
-                    yield ShrinkProgress(replace(trial, case=case), tries, minimal=len(case.rounds) == 1)
+            candidates = dict.fromkeys(fewer_rounds(failed))
+            for tries, smaller in enumerate(attempt_each(candidates), 1):
+                if smaller:
+                    case = smaller.case.repeated(MARGIN * smaller.case.repeat)
+                    yield ShrinkProgress(replace(smaller, case=case), tries, minimal=len(case.rounds) == 1)
                     return
                 yield ShrinkProgress(failed, tries)
 
-    def replays(self, case: Case) -> Generator[Trial, None, None]:
+    def replays(self, case: Case) -> Generator[CaseResult, None, None]:
         """Yield `REPRODUCTION_TRIES` runs of the case, each as it ends."""
         with self.workers() as workers:
             yield from workers.map(self.run, [case] * REPRODUCTION_TRIES)
 
 
-def fewer_rounds(failed: Trial) -> Iterator[Case]:
+def fewer_rounds(failed: CaseResult) -> Iterator[Case]:
     """Yield the likely round of the violation alone, then its neighbours, the rounds up to it, and each other one."""
     assert failed.run is not None
-    played, likely = failed.run.coverage.rounds, likely_round(failed.finding, failed.run.coverage.rounds)
-    turns, place = tuple(it.round for it in played), played.index(likely) if likely else 0
-    alone = [(turns[number],) for number in sorted(range(len(turns)), key=lambda number: abs(number - place))]
-    for rounds in filter(None, (*alone[:3], turns[: place + 1][-3:], *alone[3:], turns[: place + 2][-6:], turns)):
-        yield msgspec.structs.replace(failed.case, rounds=rounds, repeat=max(1, ROUNDS_PER_TRY // len(rounds)))
+    played = failed.run.coverage.rounds
+    likely = likely_round(failed.finding, played)
+    place = played.index(likely) if likely else 0
+    rounds = tuple(ended.round for ended in played)
+    nearest_first = sorted(range(len(rounds)), key=lambda number: abs(number - place))
+    alone = [(rounds[number],) for number in nearest_first]
+    three_up_to_it = rounds[: place + 1][-3:]
+    six_up_to_the_next = rounds[: place + 2][-6:]
+    for subset in (*alone[:3], three_up_to_it, *alone[3:], six_up_to_the_next, rounds):
+        if subset:
+            yield msgspec.structs.replace(failed.case, rounds=subset, repeat=max(1, ROUNDS_PER_TRY // len(subset)))
 
 
 _terminated = threading.Event()

@@ -44,7 +44,7 @@ def declared_for(file: Path) -> set[str]:
         case ["findings", "shared", name] | ["findings", name, _]:
             more = extras.get(name.partition("_")[0], ())
         case ["bench", "search", "dask_cluster.py"]:
-            more = extras["campaign"]
+            more = extras["dask"]
         case _:
             more = ()
     return {re.split(r"[^\w-]", requirement)[0] for requirement in (*PYPROJECT["project"]["dependencies"], *more)}

@@ -19,8 +19,8 @@ from bench.report.explain import explain_case
 from bench.runs import store
 from bench.runs.checking import recheck
 from bench.scenarios import known_bugs
+from bench.search.case_result import detect, simulate
 from bench.search.cases import SearchSpace
-from bench.search.trial import detect, run_trial
 from tests.marks import long_except
 
 DATA = Path(__file__).parent / "testdata" / "regression"
@@ -50,9 +50,9 @@ def compare(request: pytest.FixtureRequest) -> Compare:
 @pytest.mark.parametrize("seeds", long_except([2], [2, 150]))
 def test_each_seed_has_its_recorded_digest(nodes: int, seeds: int, compare: Compare) -> None:
     for seed in range(seeds):
-        trial = run_trial(SearchSpace(nodes).case_of(seed))
-        assert trial.violation is None, seed
-        compare("digests.json", f"{nodes} nodes, seed {seed}", trial.digest)
+        result = simulate(SearchSpace(nodes).case_of(seed))
+        assert result.violation is None, seed
+        compare("digests.json", f"{nodes} nodes, seed {seed}", result.digest)
 
 
 @pytest.mark.parametrize("file", long_except(QUICK, CASES), ids=lambda file: file.stem)

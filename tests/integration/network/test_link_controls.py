@@ -15,7 +15,7 @@ from bench.report.terminal import explain
 from bench.runs import case_file
 from bench.runs.runner import Run, run_scenario
 from bench.scenarios import known_bugs
-from bench.search.trial import run_trial
+from bench.search.case_result import simulate
 from faults.kinds import Bandwidth, Cut, Delay, MessageFaults
 from faults.links import Mode
 from tests.integration.live import TOYS
@@ -130,7 +130,7 @@ def test_a_message_fault_finds_its_bug_in_the_simulator(bug: str, fault: Message
     case = case_file.load(known_bugs.BUGS[bug].case_file)
     *others, _ = case.schedule.faults
     without, faulty = (replace(case, schedule=replace(case.schedule, faults=(*others, *it))) for it in ([], [fault]))
-    verdicts = [run_trial(it).finding.verdict for it in (faulty, replace(faulty, flaw=None), without)]
+    verdicts = [simulate(it).finding.verdict for it in (faulty, replace(faulty, flaw=None), without)]
     assert verdicts == [Verdict.INVALID, Verdict.VALID, Verdict.VALID]
 
 

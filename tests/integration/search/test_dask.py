@@ -1,4 +1,4 @@
-"""Campaigns on a real Dask cluster."""
+"""Searches on a real Dask cluster."""
 
 from __future__ import annotations
 
@@ -22,6 +22,7 @@ from bench.search.cases import SearchSpace
 from bench.search.dask_cluster import dask_workers
 from bench.search.explore import Search
 from bench.search.pool import THIS_PROCESS
+from bench.search.summary import round_rows
 from bench.search.worlds import Live, Simulated
 from tests.integration.live import TOYS, find_by_env
 from tests.integration.shell import BASE
@@ -29,7 +30,7 @@ from tests.unit.bench.rounds.test_cases import write_rounds
 
 pytestmark = pytest.mark.long
 
-SEARCH = SearchSpace(2, "count_own_vote_twice", length_s=1)
+SEARCH = SearchSpace(2, "count_own_vote_twice")
 
 Start = Callable[[str, Path], subprocess.Popen[str]]
 
@@ -48,7 +49,7 @@ def python(tmp_path: Path) -> Iterator[Start]:
         yield start
 
 
-def test_campaign_survives_a_lost_worker_and_skips_one_with_other_sources(
+def test_search_survives_a_lost_worker_and_skips_one_with_other_sources(
     python: Start, ports: Ports, tmp_path: Path
 ) -> None:
     other = tmp_path / "other"
@@ -62,15 +63,15 @@ def test_campaign_survives_a_lost_worker_and_skips_one_with_other_sources(
     first = python(worker, ROOT)
     python(worker, other)
     reports: list[str] = []
-    search, expected = (Search(SEARCH, Simulated(tmp_path / runs), ((0, 99),), keep_going=True) for runs in "ab")
+    search, expected = (Search(SEARCH, Simulated(tmp_path / runs), ((0, 29),), keep_going=True) for runs in "ab")
     with dask_workers(address, search.world, reports.append) as workers:
         wait_until(lambda: workers.capacity() and "install the same version" in str(reports), "both workers", 60)
-        trials = search.run(workers)
+        results = search.run(workers)
         first.send_signal(signal.SIGSTOP)
-        assert not next(trials)
+        assert not next(results)
         first.kill()
         python(worker, ROOT)
-        list(trials)
+        list(results)
     list(expected.run(THIS_PROCESS))
     assert search.result == expected.result
 
@@ -90,18 +91,16 @@ def test_description_reaches_a_worker_by_content_and_the_failing_run_comes_back(
     with dask_workers("local", search.world, lambda _: None) as workers:
         list(search.run(workers))
     (run,) = store.runs_in(tmp_path / "runs").runs
-    assert ("panic: at every start" in search.result.failures[0].finding.reason, run.manifest.verdict) == (
-        True,
-        "CRASH",
-    )
+    worst = search.result.failures[search.result.kinds[0]]
+    assert ("panic: at every start" in worst.finding.reason, run.manifest.verdict) == (True, "CRASH")
     assert (run.manifest.plan.system, bool(run.evidence().timeline)) == (str(description), True)
-    assert {it.round.name for it in search.coverage.rounds} == {"once"}
+    assert {row.round for row in round_rows(search)} == {"once"}
     assert run.manifest.file == str(own), "the replay command names this file"
 
 
 def test_local_cluster_listens_on_loopback_and_dies_with_the_bench(python: Start, tmp_path: Path) -> None:
     bench = psutil.Process(python("bench explore --dask local --jobs 1 --flaw forget_vote --seeds 1000000", ROOT).pid)
-    wait_until(lambda: list(tmp_path.glob("runs/campaigns/*/*.case.json")), "the first violation", 60)
+    wait_until(lambda: list(tmp_path.glob("runs/searches/*/*.case.json")), "the first violation", 60)
     children = bench.children(recursive=True)
     sockets = [socket for process in (bench, *children) for socket in process.net_connections()]
     assert {socket.laddr[0] for socket in sockets if socket.laddr and socket.status == "LISTEN"} == {"127.0.0.1"}

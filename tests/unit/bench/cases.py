@@ -1,8 +1,10 @@
-"""The playing of a case on a cluster that a test has built."""
+"""Helpers for tests that play cases."""
 
 from __future__ import annotations
 
 import random
+
+import pytest
 
 from bench.checkers import service_recovers
 from bench.checkers.crashes import crashes
@@ -13,8 +15,14 @@ from bench.core.case import Case
 from bench.core.evidence import Evidence
 from bench.core.verdict import Verdict
 from bench.scenarios.random_schedules import generate
+from bench.search.cases import LENGTHS_S
 from bench.simulated.backend import SimulatedCluster
 from bench.workloads import WORKLOADS
+
+
+def shorten_schedules(monkeypatch: pytest.MonkeyPatch, length_s: float) -> None:
+    """Give this length to the random schedules of a search in this process, so that it takes less time."""
+    monkeypatch.setattr("bench.search.cases.LENGTHS_S", (float(length_s),) * len(LENGTHS_S))
 
 
 def play_and_recover(cluster: Cluster, case: Case) -> None:

@@ -1,4 +1,4 @@
-"""Cases, runs and campaigns from other people run no code."""
+"""Cases, runs and results of searches from other people run no code."""
 
 from __future__ import annotations
 
@@ -112,7 +112,7 @@ def test_the_installed_command_imports_nothing_from_the_working_folder() -> None
     shutil.copy("notes.py", "multiprocessing.py")
     script = Path("mydb/raft-bench")
     script.write_text("from bench.__main__ import main\nif __name__ == '__main__': main()")
-    arguments = ["explore", "--seeds", "0-0", "--length", "1", "--jobs", "2"]  # One job needs no child.
+    arguments = ["explore", "--seeds", "0-0", "--nodes", "2", "--jobs", "2"]  # One job needs no child.
     done = subprocess.run([sys.executable, script, *arguments], env={**os.environ, "PYTHONPATH": str(ROOT)})
     assert (done.returncode, Path("executed").exists()) == (0, False)
 
@@ -179,20 +179,29 @@ def test_text_in_a_run_does_not_become_markup() -> None:
     assert [element for element in picture.iter() if "onload" in element.attrib] == []
 
 
-def test_a_campaign_cannot_bring_a_system() -> None:
+def test_a_stored_search_cannot_bring_a_system() -> None:
     bench("explore", "--flaw", "ack_on_append", "--seeds", "0-3", "--keep-going", "--no-shrink", "--jobs", "1")
-    (file,) = Path("runs").rename("shard").rglob("campaign.json")
+    (file,) = Path("runs").rename("shard").rglob("search.json")
     file.write_text(file.read_text().replace('"system":"konsul"', '"system":"notes.py"'))
     result = bench("runs", "merge", "shard")
-    assert (result.exit_code, "another system than its campaign" in result.output) == (2, True)
+    assert (result.exit_code, "another system than its search" in result.output) == (2, True)
 
 
-def test_a_merged_campaign_is_shrunk_on_the_system_of_the_command_line() -> None:
-    explore = ("explore", "--nodes", "2", "--length", "1", "--flaw", "forget_vote", "--seeds", "1", "--keep-going")
+def test_a_stored_search_cannot_name_a_folder_to_write_to() -> None:
+    bench("explore", "--nodes", "2", "--flaw", "forget_vote", "--seeds", "1", "--no-shrink", "--jobs", "1")
+    (file,) = Path("runs").rename("shard").rglob("search.json")
+    run = '{"name":"","folder":"mydb","findings":[],"seconds":0,"digest":null}'
+    file.write_text(file.read_text().replace('"run":null', f'"run":{run}'))
+    result = bench("runs", "merge", "shard")
+    assert (result.exit_code, "cannot read" in result.output) == (2, True)
+
+
+def test_a_merged_search_is_shrunk_on_the_system_of_the_command_line() -> None:
+    explore = ("explore", "--nodes", "2", "--flaw", "forget_vote", "--seeds", "1", "--keep-going")
     bench(*explore, "--no-shrink", "--jobs", "1")
-    (file,) = Path("runs").rename("shard").rglob("campaign.json")
+    (file,) = Path("runs").rename("shard").rglob("search.json")
     file.write_text(file.read_text().replace('"konsul"', '"notes.py"'))
     assert bench("runs", "merge", "shard").exit_code == 1
-    result = bench(*explore, "--jobs", "1")
-    assert ("0 seeds to run" in result.output, "shrunk to" in result.output) == (True, True), result.output
+    result = bench(*explore, "--jobs", "1", "--resume")
+    assert ("0 to run" in result.output, "shrunk to" in result.output) == (True, True), result.output
     assert "notes.py" not in result.output

@@ -38,8 +38,8 @@ from bench.core.verdict import Finding, Verdict, distinct_violations
 from bench.core.workload import OpGenerator, Rate
 from bench.runs.checking import check_all
 from bench.scenarios.steps import write
+from bench.search.case_result import simulate
 from bench.search.cases import case_of
-from bench.search.trial import run_trial
 from bench.simulated.backend import SimulatedCluster
 from bench.simulated.observer import Observer
 from bench.workloads.key_value.generators import distinct_writes
@@ -618,7 +618,7 @@ def test_gap_between_leases_of_one_term_is_leaderless() -> None:
     nodes = ("n1", "n2", "n3")
     deaf = Cut(at_s=2, for_s=12, targets=("leader",), both_ways=False)
     case = Case(schedule=Schedule(nodes=nodes, members=nodes, length_s=15, faults=(deaf,)), seed=1, flaw="deaf_leader")
-    violation = run_trial(case).violation
+    violation = simulate(case).violation
     assert violation is not None
     assert violation.check == "healthy_majority_is_available"
 

@@ -7,7 +7,7 @@ from click.testing import CliRunner
 from bench.commands.main import cli
 from bench.runs import case_file
 from bench.scenarios import known_bugs
-from bench.search.trial import run_trial
+from bench.search.case_result import simulate
 from node import flaws
 
 
@@ -41,4 +41,4 @@ def test_correct_node_passes_case_of_each_bug(name: str) -> None:
     """test_regression.py checks that the case shows the bug."""
     case = case_file.load(known_bugs.BUGS[name].case_file)
     assert case.flaw == name
-    assert run_trial(msgspec.structs.replace(case, flaw=None)).violation is None
+    assert simulate(msgspec.structs.replace(case, flaw=None)).violation is None

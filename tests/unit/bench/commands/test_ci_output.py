@@ -14,11 +14,12 @@ from typing import Any
 import pytest
 from click.testing import CliRunner, Result
 
-from bench.commands.ci_output import Report, ScenarioResult
+from bench.commands.ci_output import JunitCase, writing_junit
 from bench.commands.main import cli
-from bench.scenarios import SCENARIOS
+from bench.core.verdict import Verdict
 from bench.scenarios.known_bugs import BUGS
 from bench.search.cases import case_of
+from tests.unit.bench.cases import shorten_schedules
 
 FILE = """
 import sys
@@ -151,10 +152,10 @@ def test_junit_escapes_characters_invalid_in_xml(run_file: RunFile, tmp_path: Pa
 
 
 def test_junit_escapes_lone_surrogates(tmp_path: Path) -> None:
-    report = Report("live", "default", None, tmp_path, waiting=[])
-    report.results.append(ScenarioResult(SCENARIOS["kill_leader"], 0, None))
-    report.stopped_by = "half: \ud800"
-    assert rb'message="half: \ud800"' in report.as_junit()
+    case = JunitCase("live", "kill_leader", Verdict.UNKNOWN, message="half: \ud800")
+    with writing_junit(tmp_path / "junit.xml", "run", lambda: [case]):
+        pass
+    assert rb'message="half: \ud800"' in (tmp_path / "junit.xml").read_bytes()
 
 
 def test_interrupted_run_reports_partial_results(run_file: RunFile, tmp_path: Path) -> None:
@@ -234,7 +235,7 @@ def test_initial_junit_file_marks_scenarios_as_not_run(run_file: RunFile, tmp_pa
 @pytest.mark.parametrize(
     ("command", "status", "types"),
     [
-        ("explore --seeds 1 --nodes 3 --length 1 --jobs 1", 2, ["UNKNOWN"]),
+        ("explore --seeds 1 --nodes 3 --jobs 1", 2, ["UNKNOWN"]),
         ("explore --seeds 3 --nodes 3 --jobs 1", 0, []),
         ("explore --flaw ack_on_append --jobs 1 --no-shrink", 1, ["INVALID"]),
         ("replay case.json", 1, ["INVALID"]),
@@ -245,6 +246,8 @@ def test_junit_of_explore_and_replay_agrees_with_the_exit_status(
     command: str, status: int, types: list[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
+    if "--seeds 1 " in command:
+        shorten_schedules(monkeypatch, 1)  # Too short for a verdict.
     Path("case.json").write_bytes(BUGS["forget_vote"].case_file.read_bytes())
     result = CliRunner().invoke(cli, f"{command} --junit junit.xml", env={"BENCH_RUNS": str(tmp_path)})
     (case,) = ET.parse("junit.xml").iter("testcase")

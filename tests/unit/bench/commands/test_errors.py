@@ -71,7 +71,7 @@ def test_a_bug_in_the_bench_keeps_its_traceback_and_does_not_exit_as_invalid(mon
     assert (result.exit_code, "Traceback" in result.stderr) == (2, True)
 
 
-@pytest.mark.parametrize("command", ["explore --length nan", "check x --for nan", "runs --prune 1 --json"])
+@pytest.mark.parametrize("command", ["explore --nodes nan", "check x --for nan", "runs --prune 1 --json"])
 def test_meaningless_options_are_refused(command: str) -> None:
     result = CliRunner().invoke(cli, command.split())
     assert (result.exit_code, command.split()[-1] in result.stderr) == (2, True)
@@ -83,7 +83,6 @@ def test_meaningless_options_are_refused(command: str) -> None:
         "run kill_leader --world simulated --disk=posix",
         "explore --disk=ext4",
         "explore --keep-all",
-        "explore --no-shrink --shrink-for=1m",
         "measure writes --fault=kill",
         "replay etcd_old_database --jobs=2",
         "replay dqlite_retry --repeat=2",

@@ -9,8 +9,9 @@ import pytest
 from click.testing import CliRunner
 
 from bench.commands.main import cli
+from tests.unit.bench.cases import shorten_schedules
 
-EXPLORE = "explore --jobs 1 --nodes 2 --length 1 --seeds 2 --flaw forget_vote"
+EXPLORE = "explore --jobs 1 --nodes 2 --seeds 2 --flaw forget_vote"
 
 
 @pytest.mark.parametrize(
@@ -25,6 +26,7 @@ EXPLORE = "explore --jobs 1 --nodes 2 --length 1 --seeds 2 --flaw forget_vote"
 def test_signal_while_shrinking_keeps_the_case_and_sets_the_status(
     command: str, number: int, status: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    shorten_schedules(monkeypatch, 1)
     runner = CliRunner(env={"BENCH_RUNS": str(tmp_path)})
     assert runner.invoke(cli, f"{EXPLORE} --no-shrink").exit_code == 1
     monkeypatch.setattr("bench.search.worlds.shrink", lambda *_: signal.raise_signal(number))

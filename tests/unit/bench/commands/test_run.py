@@ -21,7 +21,7 @@ from bench.rounds import ROUNDS
 from bench.runs import store
 from bench.runs.runner import Run
 from bench.scenarios import SCENARIOS
-from bench.search.trial import PASSED, Trial
+from bench.search.case_result import PASSED, CaseResult
 
 
 @scenario(nodes=3, checks=SAFETY)
@@ -165,13 +165,13 @@ def test_list_groups_families_unless_all_is_given() -> None:
 
 
 def test_interrupted_explore_reports_progress(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    def interrupted(case: Case, _: object) -> Trial:
+    def interrupted(case: Case, _: object) -> CaseResult:
         if case.seed == 17:
             raise KeyboardInterrupt
-        return Trial(case, PASSED)
+        return CaseResult(case, PASSED)
 
     monkeypatch.setenv("BENCH_RUNS", str(tmp_path))
-    monkeypatch.setattr("bench.search.worlds.run_trial", interrupted)
+    monkeypatch.setattr("bench.search.worlds.simulate", interrupted)
     result = CliRunner().invoke(cli, ["explore", "--jobs", "1"])
     assert (result.exit_code, "VALID   17 schedules" in result.output) == (130, True)
 

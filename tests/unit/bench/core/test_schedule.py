@@ -10,7 +10,7 @@ from bench.core.case import Case
 from bench.core.operations import Join
 from bench.core.schedule import Admin, AnyAction, Schedule
 from bench.scenarios.random_schedules import LONG_S, generate
-from bench.search.cases import SearchSpace
+from bench.search.cases import case_of
 from faults.errors import UserError
 from faults.kinds import (
     ClockJump,
@@ -69,7 +69,7 @@ def test_generated_faults_are_sorted_and_cover_every_kind() -> None:
 
 
 def test_late_bootstrap_fault_fits_a_short_schedule() -> None:
-    assert SearchSpace(2, length_s=1).case_of(1552).schedule.faults[-1].at_s == 1
+    assert case_of(1552, 2, length_s=1).schedule.faults[-1].at_s == 1
 
 
 def test_some_generated_crashes_are_torn() -> None:

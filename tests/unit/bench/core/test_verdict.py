@@ -11,7 +11,7 @@ from bench.core.verdict import Finding, Verdict, Visibility, first_violation
 from bench.report.run_view import view_of
 from bench.runs.runner import run_case
 from bench.scenarios import known_bugs
-from bench.search.trial import run_trial
+from bench.search.case_result import simulate
 
 TIMEOUT = Finding("timeout", Verdict.OUTAGE, "", 20.0, since_s=0.0)
 EARLY, LATE = Finding("early", Verdict.INVALID, "", 1.0), Finding("late", Verdict.INVALID, "", 30.0)
@@ -39,7 +39,7 @@ def test_headline_explanation_and_shrinking_take_the_divergence_and_not_its_time
     explanation = view_of(run.stored).explanation
     assert explanation is not None
     assert run.decisive.check == explanation.finding.check == "traces_follow_raft"
-    assert run_trial(case, Visibility.TRACES).fingerprint == run.fingerprint
+    assert simulate(case, Visibility.TRACES).fingerprint == run.fingerprint
 
 
 def test_verdicts_from_worst_to_best_have_their_exit_statuses() -> None:

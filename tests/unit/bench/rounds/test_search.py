@@ -15,7 +15,7 @@ from bench.scenarios.known_bugs import THIRD_PARTY_BUGS
 from bench.search.pool import THIS_PROCESS
 from bench.search.worlds import Live
 from tests.unit.bench.rounds.test_cases import FAILING, case_of, write_rounds
-from tests.unit.bench.search.test_campaign import bench
+from tests.unit.bench.search.test_stored_searches import bench
 
 EXPLORE = "explore --world live --black-box --nodes 3 --no-shrink --json"
 
@@ -80,6 +80,25 @@ def test_shards_of_rounds_merge_into_one_verdict(tmp_path: Path) -> None:
         assert merged.exit_code == status, merged.output
 
 
+def test_a_resumed_search_keeps_what_its_earlier_cases_have_reached(tmp_path: Path) -> None:
+    command = f"{EXPLORE} --seeds 2 --rounds rounds.py,once"
+    bench(tmp_path, f"{command} --for 1ms")
+    resumed, finished = (json.loads(bench(tmp_path, f"{command} --resume").stdout) for _ in range(2))
+    assert (resumed["done_earlier"], resumed["summary"]["cases"]) == (1, {"VALID": 1})
+    assert (finished["done_earlier"], finished["summary"]["cases"]) == (2, {})
+    assert finished["summary"]["verdict"] == "VALID"
+    assert "once" not in ", ".join(finished["summary"]["not_tested"]).split(", ")
+
+
+def test_the_summary_of_a_resumed_search_has_its_earlier_violations(tmp_path: Path) -> None:
+    command = f"{EXPLORE} --seeds 4 --flaw ack_on_append --rounds {FAILING}"
+    first, second = (bench(tmp_path, f"{command} --resume") for _ in range(2))
+    (found,), (kept,) = (json.loads(result.stdout)["summary"]["violations"] for result in (first, second))
+    assert (second.exit_code, kept["name"], kept["report"]) == (1, found["name"], "")
+    (replay,) = re.findall("bench (replay .*)", second.stderr)
+    assert bench(tmp_path, replay).exit_code == 1
+
+
 @pytest.mark.parametrize(
     ("options", "words"),
     [
@@ -88,7 +107,6 @@ def test_shards_of_rounds_merge_into_one_verdict(tmp_path: Path) -> None:
         ("--rounds two_votes --faults -pause", "no round is left"),
         ("--faults cut,-cut", "leaves no fault"),
         ("--rounds -two_vote", "there is no round 'two_vote'; did you mean two_votes"),
-        ("--length 5", "--length is for the simulator"),
         ("--rounds two_votes --world simulated", "--rounds is for real processes"),
     ],
 )
@@ -106,6 +124,6 @@ def test_a_known_bug_takes_the_options_of_a_case(tmp_path: Path, monkeypatch: py
 
 def test_shrink_takes_the_options_of_explore(tmp_path: Path) -> None:
     (tmp_path / "found.json").write_bytes(case_of(FAILING, flaw="ack_on_append").to_json())
-    bench(tmp_path, "shrink found.json --world live --shrink-for 0s --patience 2 --disk posix")
+    bench(tmp_path, "shrink found.json --world live --for 0s --patience 2 --disk posix")
     (smallest,) = map(case_file.read, tmp_path.rglob("smallest.json"))
     assert (smallest.settings.patience, smallest.settings.disk) == (2, "posix")

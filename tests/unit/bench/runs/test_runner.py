@@ -32,8 +32,8 @@ from bench.runs.checking import recheck
 from bench.runs.runner import Run, run_case, run_scenario
 from bench.runs.store import RunOverError, RunState
 from bench.scenarios import SCENARIOS
+from bench.search.case_result import simulate
 from bench.search.cases import case_of
-from bench.search.trial import run_trial
 from bench.simulated import backend as simulated
 from bench.simulated.backend import SimulatedBackend
 from bench.simulated.clients import SimulatedWorkers
@@ -91,7 +91,8 @@ def test_manifest_records_parameters(tmp_path: Path) -> None:
 
 
 def test_explored_case_replays_identically(tmp_path: Path) -> None:
-    explored = next(trial for seed in range(50) if (trial := run_trial(case_of(seed, 3, "vote_twice"))).violation)
+    results = (simulate(case_of(seed, 3, "vote_twice")) for seed in range(50))
+    explored = next(tried for tried in results if tried.violation)
     result = run_case(explored.case, runs=tmp_path, world="simulated")
     assert (result.verdict, result.digest) == (explored.finding.verdict, explored.digest)
     findings = [(item.check, item.verdict, item.reason, item.at_s) for item in result.findings]
@@ -120,7 +121,7 @@ def test_case_needs_one_fault_that_affects_traffic(tmp_path: Path) -> None:
 def test_late_wrong_address_is_corrected_again(seed: int) -> None:
     noise = MessageFaults(at_s=0.0, for_s=4.0, duplication=1.0, reordering=0.9)
     wrong_addresses = [JoinAtWrongAddress(at_s=at_s, for_s=4.0 - at_s, node="leader") for at_s in (3.9, 3.95)]
-    assert run_trial(msgspec.structs.replace(case(noise, *wrong_addresses), seed=seed)).violation is None
+    assert simulate(msgspec.structs.replace(case(noise, *wrong_addresses), seed=seed)).violation is None
 
 
 @pytest.mark.parametrize(
@@ -131,7 +132,7 @@ def test_late_wrong_address_is_corrected_again(seed: int) -> None:
     ],
 )
 def test_recovery_waits_for_work_delayed_by_healed_fault(fault: AnyAction) -> None:
-    assert run_trial(case(Clients(at_s=0.0, for_s=4.0, number=1), fault)).violation is None
+    assert simulate(case(Clients(at_s=0.0, for_s=4.0, number=1), fault)).violation is None
 
 
 class LimitedBackend(SimulatedBackend):

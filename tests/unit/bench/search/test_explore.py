@@ -5,6 +5,7 @@ import itertools
 import json
 import re
 import shlex
+import tempfile
 from collections.abc import Callable, Collection
 from pathlib import Path
 from types import FunctionType
@@ -20,11 +21,10 @@ from bench.core.schedule import Admin, AnyAction, Clients, Schedule
 from bench.core.verdict import Fingerprint, Verdict, Visibility
 from bench.live.capabilities import UNSUPPORTED
 from bench.runs import case_file
-from bench.search.campaign import Exploration
+from bench.search.case_result import PASSED, CaseResult, simulate
 from bench.search.cases import SearchSpace, case_of
 from bench.search.explore import Search
 from bench.search.seeds import ranges_of
-from bench.search.trial import PASSED, Trial, run_trial
 from bench.search.worlds import Simulated
 from bench.simulated import http_server
 from bench.simulated.backend import SimulatedCluster
@@ -54,12 +54,14 @@ def run_explore(arguments: Collection[str]) -> testing.Result:
     return testing.CliRunner().invoke(cli, ["explore", *arguments])
 
 
-def explore(seeds: range, space: SearchSpace, jobs: int = 1) -> Exploration:
-    world = Simulated(visibility=space.visibility, jobs=jobs)
-    search = Search(space, world, ranges_of(seeds))
-    with world.workers() as workers:
-        list(search.run(workers))
-    return search.total
+def explore(seeds: range, space: SearchSpace, jobs: int = 1) -> list[CaseResult]:
+    """Return the smallest case of each kind of violation."""
+    with tempfile.TemporaryDirectory() as runs:
+        world = Simulated(Path(runs), visibility=space.visibility, jobs=jobs)
+        search = Search(space, world, ranges_of(seeds))
+        with world.workers() as workers:
+            list(search.run(workers))
+    return list(search.result.failures.values())
 
 
 class Sampler:
@@ -198,8 +200,8 @@ def test_leave_removes_the_voter() -> None:
 
 
 def test_correct_node_passes_random_schedules() -> None:
-    assert not explore(range(3), SearchSpace()).failures
-    assert not explore(range(3), SearchSpace(nodes=3)).failures
+    assert not explore(range(3), SearchSpace())
+    assert not explore(range(3), SearchSpace(nodes=3))
 
 
 @pytest.mark.parametrize(
@@ -214,7 +216,7 @@ def test_correct_node_passes_random_schedules() -> None:
 )
 def test_seeded_bug_is_detected_by_expected_check(flaw: str, invariant: str) -> None:
     seeds = range(1 if invariant == "service_recovers" else 8)  # A search goes on after an outage.
-    (violation,) = explore(seeds, SearchSpace(flaw=flaw)).failures
+    (violation,) = explore(seeds, SearchSpace(flaw=flaw))
     assert violation.finding.check == invariant
 
 
@@ -228,7 +230,7 @@ def test_empty_restore_is_detected_despite_matching_log_digest(
         machine.store.replace(KeyValueStore())
 
     monkeypatch.setattr(StateMachine, "restore", forget)
-    (violation,) = explore(range(8), SearchSpace()).failures
+    (violation,) = explore(range(8), SearchSpace())
     assert violation.finding.check == "state_machines_agree"
 
 
@@ -239,7 +241,7 @@ def test_missing_deduplication_is_detected(monkeypatch: pytest.MonkeyPatch) -> N
         return apply(store, index, Command(command.operation))
 
     monkeypatch.setattr(KeyValueStore, "apply", ignore_sessions)
-    (violation,) = explore(range(24), SearchSpace()).failures
+    (violation,) = explore(range(24), SearchSpace())
     assert violation.finding.check == "writes_take_effect_once"
 
 
@@ -255,7 +257,7 @@ def test_reapplying_a_superseded_write_is_detected(monkeypatch: pytest.MonkeyPat
         return result
 
     monkeypatch.setattr(KeyValueStore, "apply", forget_order)
-    (violation,) = explore(range(40), SearchSpace()).failures
+    (violation,) = explore(range(40), SearchSpace())
     assert violation.finding.check == "writes_take_effect_once"
 
 
@@ -263,7 +265,7 @@ def test_snapshot_without_sessions_is_detected(monkeypatch: pytest.MonkeyPatch) 
     """All nodes write the same snapshot, so their contents agree, but their responses to a retry differ."""
     no_sessions: dict[str, Session] = {}
     monkeypatch.setattr(KeyValueStore, "sessions", lambda store: no_sessions.items())
-    (violation,) = explore(range(60), SearchSpace()).failures
+    (violation,) = explore(range(60), SearchSpace())
     assert violation.finding.check in ("commands_are_deterministic", "writes_take_effect_once")
 
 
@@ -293,7 +295,7 @@ def test_crash_on_resume_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
 
     monkeypatch.setattr(Process, "resume", as_node_code(die))
     schedule = Schedule(nodes=NODES, members=NODES, length_s=2, faults=(Pause(at_s=1, for_s=0.5, node="n1"),))
-    violation = run_trial(Case(schedule=schedule)).violation
+    violation = simulate(Case(schedule=schedule)).violation
     assert violation is not None
     assert violation.check == "no_node_crashes"
 
@@ -306,7 +308,7 @@ def test_crash_finding_includes_exception_message(
         raise error
 
     monkeypatch.setattr(KeyValueStore, "apply", as_node_code(die))
-    (violation,) = (it for it in explore(range(1), SearchSpace()).failures if it.finding.verdict is Verdict.CRASH)
+    (violation,) = (it for it in explore(range(1), SearchSpace()) if it.finding.verdict is Verdict.CRASH)
     died = f"{type(error).__name__} in die, line {die.__code__.co_firstlineno + 1}{suffix}"
     node, _, message = violation.finding.reason.partition(" crashed: ")
     assert (violation.finding.check, message) == ("no_node_crashes", died)
@@ -324,15 +326,14 @@ def test_bench_exception_is_not_a_verdict(monkeypatch: pytest.MonkeyPatch) -> No
 
 def test_same_seed_gives_identical_violation() -> None:
     case = case_of(3, 5, "commit_past_prev")
-    assert run_trial(case) == run_trial(case)
+    assert simulate(case) == simulate(case)
 
 
 def test_parallel_search_reports_the_lowest_failing_seed() -> None:
-    search = SearchSpace(3, "no_prev_check", length_s=1)
-    total = explore(range(2, 100), search, jobs=2)
-    serial = explore(range(2, 100), search)
-    assert total.failures
-    assert (total.seeds, total.failures) == (serial.seeds, serial.failures)
+    space = SearchSpace(3, "no_prev_check")
+    failures = explore(range(21, 100), space, jobs=2)
+    assert failures
+    assert failures == explore(range(21, 100), space)
 
 
 def test_violation_is_printed_with_working_replay_command() -> None:
@@ -356,14 +357,6 @@ def test_violation_is_shrunk_and_fits_on_one_screen() -> None:
     assert len(result.output.splitlines()) <= 24
 
 
-def test_length_option_sets_schedule_length() -> None:
-    arguments = ["--seeds", "1", "--jobs", "1", "--length", "30", "--no-shrink"]
-    valid = run_explore([*arguments, "--json"])
-    assert 30 <= json.loads(valid.stdout)["virtual_s"] < 60
-    flawed = run_explore([*arguments, "--flaw", "commit_old_term", "--json"])
-    assert case_file.load(Path(json.loads(flawed.stdout)["violation"]["file"])).schedule.length_s == 30
-
-
 @pytest.mark.parametrize(
     ("arguments", "seeds"),
     [
@@ -377,11 +370,11 @@ def test_seeds_option_takes_count_or_ranges(
 ) -> None:
     visited: list[int] = []
 
-    def visit(case: Case, _: Visibility) -> Trial:
+    def visit(case: Case, _: Visibility) -> CaseResult:
         visited.append(case.seed)
-        return Trial(case, PASSED)
+        return CaseResult(case, PASSED)
 
-    monkeypatch.setattr("bench.search.worlds.run_trial", visit)
+    monkeypatch.setattr("bench.search.worlds.simulate", visit)
     result = run_explore([*arguments, "--jobs", "1"])
     assert (result.exit_code, visited) == (0, seeds), result.output
 
@@ -439,23 +432,21 @@ def stale_reads(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.usefixtures("stale_reads")
 def test_black_box_client_checks_detect_stale_reads() -> None:
-    (violation,) = explore(range(40), SearchSpace(visibility=Visibility.BLACK_BOX)).failures
+    (violation,) = explore(range(40), SearchSpace(visibility=Visibility.BLACK_BOX))
     assert violation.finding.check in {check.__name__ for check in CLIENTS}
 
 
 @pytest.mark.usefixtures("stale_reads")
 def test_white_box_invariants_detect_stale_reads() -> None:
-    (violation,) = explore(range(40), SearchSpace()).failures
+    (violation,) = explore(range(40), SearchSpace())
     assert violation.finding.check in ("reads_are_not_stale", "lease_reads_end_with_the_lease")
 
 
 def test_black_box_search_does_not_use_core_invariants() -> None:
     """A candidacy without a pre-vote majority is invisible from outside, but two leaders show in the statuses."""
-    (white_box,) = explore(range(2), SearchSpace(flaw="count_own_vote_twice")).failures
+    (white_box,) = explore(range(2), SearchSpace(flaw="count_own_vote_twice"))
     assert white_box.finding.check == "pre_vote_precedes_election"
-    (black_box,) = explore(
-        range(10), SearchSpace(flaw="count_own_vote_twice", visibility=Visibility.BLACK_BOX)
-    ).failures
+    (black_box,) = explore(range(10), SearchSpace(flaw="count_own_vote_twice", visibility=Visibility.BLACK_BOX))
     assert black_box.finding.check == "statuses_are_consistent"
 
 
@@ -496,7 +487,7 @@ def test_live_faults_omits_simulation_only_faults() -> None:
 
 
 def test_live_faults_detects_lost_vote_at_restart() -> None:
-    (violation,) = explore(range(40), SearchSpace(flaw="forget_vote", visibility=Visibility.TRACES)).failures
+    (violation,) = explore(range(40), SearchSpace(flaw="forget_vote", visibility=Visibility.TRACES))
     assert violation.finding.fingerprint == Fingerprint("traces_follow_raft", "vote_is_persistent")
 
 

@@ -14,16 +14,16 @@ from bench.core.schedule import Schedule
 from bench.core.timeline import RoundEnded
 from bench.core.verdict import Anomaly, Finding, Verdict
 from bench.runs.runner import Run
+from bench.search.case_result import CaseResult
 from bench.search.pool import THIS_PROCESS, Workers
 from bench.search.shrink import ShrinkProgress
-from bench.search.trial import Trial
 from bench.search.worlds import Live
 from faults.kinds import Crash, Pause
 
 NODES = ("n1", "n2", "n3")
 FAULTS = (Pause(at_s=1, for_s=1, node="n1"), Crash(at_s=2, for_s=1, node="n2"), Pause(at_s=3, for_s=1, node="n3"))
 CASE = Case(schedule=Schedule(nodes=NODES, members=NODES, length_s=5, faults=FAULTS))
-TURNS = tuple(map(PlannedRound, "abcdef"))
+PLANNED = tuple(map(PlannedRound, "abcdef"))
 LOST_WRITE, OTHER_BUG = Finding("lost_write", Verdict.INVALID, ""), Finding("other", Verdict.CRASH, "")
 
 
@@ -35,11 +35,11 @@ def shrink(case: Case, fails: Callable[[Case], bool]) -> ShrinkProgress:
             return nullcontext(THIS_PROCESS)
 
         def record(self, case: Case) -> Run:
-            played = tuple(RoundEnded(number + 1, number, turn) for number, turn in enumerate(case.rounds))
+            played = tuple(RoundEnded(number + 1, number, planned) for number, planned in enumerate(case.rounds))
             findings = (OTHER_BUG, LOST_WRITE) if fails(case) else (OTHER_BUG,)
             return Run("try", Path(), findings, 0, None, coverage=Coverage(rounds=played))
 
-    *_, smallest = Scripted().shrink(Trial(case, LOST_WRITE, run=Scripted().record(case)))
+    *_, smallest = Scripted().shrink(CaseResult(case, LOST_WRITE, run=Scripted().record(case)))
     return smallest
 
 
@@ -49,13 +49,13 @@ def test_a_schedule_keeps_the_fault_it_needs() -> None:
 
 
 def test_an_intermittent_failure_keeps_the_round_it_needs() -> None:
-    smallest = shrink(Case(rounds=TURNS), lambda case: (case.rounds * case.repeat).count(TURNS[1]) > 2)
-    assert (smallest.case.rounds, smallest.minimal) == ((TURNS[1],), True)
+    smallest = shrink(Case(rounds=PLANNED), lambda case: (case.rounds * case.repeat).count(PLANNED[1]) > 2)
+    assert (smallest.case.rounds, smallest.minimal) == ((PLANNED[1],), True)
 
 
 def test_a_failure_that_needs_two_rounds_keeps_both() -> None:
-    smallest = shrink(Case(rounds=TURNS), lambda case: {*case.rounds} >= {*TURNS[-2:]})
-    assert {*TURNS[-2:]} <= {*smallest.case.rounds} < {*TURNS}
+    smallest = shrink(Case(rounds=PLANNED), lambda case: {*case.rounds} >= {*PLANNED[-2:]})
+    assert {*PLANNED[-2:]} <= {*smallest.case.rounds} < {*PLANNED}
 
 
 @pytest.mark.parametrize(
@@ -71,6 +71,6 @@ def test_a_failure_that_needs_two_rounds_keeps_both() -> None:
 def test_another_check_must_prove_the_same_anomaly(
     found: Anomaly | None, shrunk: Anomaly | None, repeats: bool
 ) -> None:
-    original = Trial(CASE, Finding("one", Verdict.INVALID, "", anomaly=found))
-    smaller = Trial(CASE, Finding("another", Verdict.INVALID, "", anomaly=shrunk))
+    original = CaseResult(CASE, Finding("one", Verdict.INVALID, "", anomaly=found))
+    smaller = CaseResult(CASE, Finding("another", Verdict.INVALID, "", anomaly=shrunk))
     assert smaller.repeats(original) == repeats

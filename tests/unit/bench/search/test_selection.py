@@ -9,10 +9,12 @@ from pathlib import Path
 import pytest
 
 from bench.core.case import Case
+from bench.core.verdict import Verdict
 from bench.rounds import ROUNDS
-from bench.search.campaign import BASIC_FAULTS, Exploration
 from bench.search.cases import SearchSpace
 from bench.search.load import WINDOW_S, ClusterCount
+from bench.search.search_result import BASIC_FAULTS, SearchResult
+from bench.search.seeds import ranges_of
 from bench.search.selection import FAULTS, faults_left_out, select_rounds
 from faults.errors import UserError
 
@@ -21,7 +23,7 @@ command = "true {client} {peer} {peers} {data}"
 put = { path = "/{key}", body = "{value}" }
 get = { path = "/{key}" }
 """
-REACHED = tuple(f"round {name}" for name in ROUNDS)
+REACHED = tuple(ROUNDS)
 DEFAULT = {name for name, it in ROUNDS.items() if it.family not in ("empty_voter", "damaged_file")}
 
 
@@ -36,7 +38,7 @@ def described(folder: Path, keys: str) -> SearchSpace:
 
 
 def names_in(space: SearchSpace, seeds: Iterable[int] = range(40)) -> set[str]:
-    return {turn.name for seed in seeds for turn in space.case_of(seed).rounds}
+    return {planned.name for seed in seeds for planned in space.case_of(seed).rounds}
 
 
 def needs_in(space: SearchSpace) -> set[str]:
@@ -46,7 +48,9 @@ def needs_in(space: SearchSpace) -> set[str]:
 def test_the_seed_decides_the_rounds_and_their_order() -> None:
     space = space_of()
     assert space.case_of(5) == space_of().case_of(5)
-    assert len({tuple(turn.name for turn in space.case_of(seed).rounds[:8]) for seed in range(0, 1000, 100)}) == 10
+    assert (
+        len({tuple(planned.name for planned in space.case_of(seed).rounds[:8]) for seed in range(0, 1000, 100)}) == 10
+    )
 
 
 @pytest.mark.parametrize("first_seed", [0, 1234])
@@ -54,7 +58,7 @@ def test_ten_short_searches_play_every_round_that_applies(first_seed: int) -> No
     """Each search has eight cases, with time for fifteen rounds and the last one."""
     space = space_of()
     cases = [space.case_of(first_seed + 1000 * search + seed) for search in range(10) for seed in range(8)]
-    played = {turn.name for case in cases for turn in (*case.rounds[:15], case.rounds[-1])}
+    played = {planned.name for case in cases for planned in (*case.rounds[:15], case.rounds[-1])}
     applicable = {name for name, known in ROUNDS.items() if known.weight and space.without.isdisjoint(known.needs)}
     assert played == applicable - {"forgotten_connections"}  # etcd's description lists it as unsupported.
 
@@ -62,13 +66,13 @@ def test_ten_short_searches_play_every_round_that_applies(first_seed: int) -> No
 @pytest.mark.parametrize("first_seed", [0, 1234])
 def test_the_first_cases_of_a_search_play_most_rounds(first_seed: int) -> None:
     space = space_of()
-    played = {turn.name for seed in range(6) for turn in space.case_of(first_seed + seed).rounds[:15]}
+    played = {planned.name for seed in range(6) for planned in space.case_of(first_seed + seed).rounds[:15]}
     assert len(played) > len(space.rounds) / 2
 
 
 def test_a_round_that_harms_the_cluster_for_good_comes_last() -> None:
     for case in map(space_of().case_of, range(20)):
-        assert "last" not in {ROUNDS[turn.name].place for turn in case.rounds[:-1]}
+        assert "last" not in {ROUNDS[planned.name].place for planned in case.rounds[:-1]}
 
 
 def test_sizes_and_loads_vary_unless_the_size_is_given() -> None:
@@ -137,21 +141,42 @@ def test_an_old_kernel_keeps_its_crash_points(monkeypatch: pytest.MonkeyPatch) -
     assert names_in(space_of()) >= {name for name in ROUNDS if name.startswith("crash_while")}
 
 
+def result_of(space: SearchSpace, hit: Iterable[str], reached: Iterable[str], unknown: int = 0) -> SearchResult:
+    """Return the result of twelve VALID cases, and some without a verdict."""
+    seeds = ranges_of(range(12 + unknown))
+    return SearchResult(
+        code="",
+        system="",
+        space=space,
+        all_seeds=seeds,
+        seeds=seeds,
+        reported=seeds,
+        done=ranges_of(range(12)),
+        unknown=ranges_of(range(12, 12 + unknown)),
+        faults_hit=frozenset(hit),
+        rounds_reached=frozenset(reached),
+    )
+
+
 @pytest.mark.parametrize(
-    ("result", "words"),
+    ("hit", "reached", "unknown", "words"),
     [
-        (Exploration(seeds=((0, 99),), hit=("crash", "power_loss", "cut", *REACHED)), "no pause has hit"),
-        (Exploration(seeds=((0, 99),), hit=(*BASIC_FAULTS, *REACHED[:9])), "VALID takes 10 rounds"),
-        (Exploration(seeds=((0, 11),), unknown=((12, 20),), hit=(*BASIC_FAULTS, *REACHED)), "have no verdict"),
+        (("crash", "power_loss", "cut"), REACHED, 0, "no pause has hit"),
+        (BASIC_FAULTS, REACHED[:9], 0, "VALID takes 10 rounds"),
+        (BASIC_FAULTS, REACHED, 5, "have no verdict"),
     ],
 )
-def test_a_search_says_why_it_has_tested_too_little(result: Exploration, words: str) -> None:
-    assert words in result.why_too_little(space_of())
+def test_a_search_says_why_it_has_tested_too_little(
+    hit: tuple[str, ...], reached: tuple[str, ...], unknown: int, words: str
+) -> None:
+    result = result_of(space_of(), hit, reached, unknown)
+    assert words in result.why_too_little
+    assert result.verdict is Verdict.UNKNOWN
 
 
 def test_a_fault_that_the_system_cannot_have_is_not_required(tmp_path: Path) -> None:
-    result = Exploration(seeds=((0, 9),), hit=("crash", "pause", "cut", *REACHED))
-    assert not result.why_too_little(described(tmp_path, 'unsupported = ["power_loss"]'))
+    space = described(tmp_path, 'unsupported = ["power_loss"]')
+    assert result_of(space, ("crash", "pause", "cut"), REACHED).verdict is Verdict.VALID
 
 
 @pytest.mark.parametrize(("share_per_cluster", "expected"), [(0.01, 8), (0.18, 4), (0.4, 2), (2.0, 1)])

@@ -12,10 +12,10 @@ from bench.core.case import Case, Settings
 from bench.core.operations import Leave, Transfer
 from bench.core.schedule import Admin, Clients, Schedule
 from bench.core.verdict import Finding, Verdict
+from bench.search.case_result import CaseResult, simulate
 from bench.search.cases import case_of
 from bench.search.reductions import Size, remove_one, size
 from bench.search.shrink import CaseRunner, shrink
-from bench.search.trial import Trial, run_trial
 from bench.search.worlds import Simulated
 from bench.workloads import WORKLOADS
 from faults.kinds import Crash, Cut, MessageFaults, Pause
@@ -44,8 +44,8 @@ LARGE = Case(
 )
 
 
-def violation_of(case: Case, check: str = "property", at_s: float | None = None) -> Trial:
-    return Trial(case, Finding(check, Verdict.INVALID, "it is broken", at_s))
+def violation_of(case: Case, check: str = "property", at_s: float | None = None) -> CaseResult:
+    return CaseResult(case, Finding(check, Verdict.INVALID, "it is broken", at_s))
 
 
 def fake_tries(fails: Callable[[Case], bool]) -> CaseRunner:
@@ -89,8 +89,8 @@ def test_result_has_no_removable_fault_node_or_client() -> None:
 
 @pytest.mark.parametrize("other", [{"check": "another property"}, {"rule": "another kind"}])
 def test_one_bug_never_turns_into_another(other: dict[str, Any]) -> None:
-    def another(cases: Iterable[Case]) -> Iterator[Trial]:
-        return (Trial(case, replace(violation_of(case).finding, **other)) for case in cases)
+    def another(cases: Iterable[Case]) -> Iterator[CaseResult]:
+        return (CaseResult(case, replace(violation_of(case).finding, **other)) for case in cases)
 
     *_, last = shrink(violation_of(LARGE), another)
     assert last.case == LARGE
@@ -105,7 +105,7 @@ def test_times_become_shorter_and_round() -> None:
 def test_case_is_first_truncated_at_the_violation() -> None:
     tried: list[Case] = []
 
-    def tries(cases: Iterable[Case]) -> Iterator[Trial | None]:
+    def tries(cases: Iterable[Case]) -> Iterator[CaseResult | None]:
         for case in cases:
             tried.append(case)
             yield None
@@ -157,12 +157,12 @@ def test_every_workload_has_a_size() -> None:
 
 @pytest.mark.long
 def test_result_is_independent_of_job_count() -> None:
-    failed = run_trial(case_of(0, 5, "commit_old_term"))
+    failed = simulate(case_of(0, 5, "commit_old_term"))
     assert failed.violation
     results = []
     for jobs in (1, 2):
         *_, last = Simulated(jobs=jobs).shrink(failed)
         results.append(last)
     assert results[0] == results[1]
-    assert results[0].trial.fingerprint == failed.fingerprint
+    assert results[0].smallest.fingerprint == failed.fingerprint
     assert results[0].case.schedule.faults == ()

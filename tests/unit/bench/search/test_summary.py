@@ -11,17 +11,17 @@ from typing import cast
 import pytest
 
 from bench.commands.summary import summary_text
-from bench.core.case import Case, PlannedRound
+from bench.core.case import PlannedRound
 from bench.core.coverage import Coverage, RoundResult
 from bench.core.timeline import RoundEnded
 from bench.core.verdict import Finding, Verdict
 from bench.rounds import ROUNDS
 from bench.runs.runner import Run
+from bench.search.case_result import PASSED, CaseResult
 from bench.search.cases import SearchSpace
 from bench.search.explore import Search
 from bench.search.pool import Workers
-from bench.search.summary import Summary, summarise
-from bench.search.trial import PASSED, Trial
+from bench.search.summary import not_tested, round_rows, total_coverage, where_it_showed
 from bench.search.worlds import Live
 
 ROUND, POINTS = "crash_while_serving[crash]", ("create log", "remove log")
@@ -41,22 +41,35 @@ COVERAGE = Coverage(
 
 
 @pytest.fixture
-def search(tmp_path: Path) -> Search:
-    search = Search(SearchSpace(system="etcd").with_rounds(ROUNDS.values()), Live(tmp_path), ((0, 9),))
-    search.coverage = COVERAGE
-    return search
+def search(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Search:
+    monkeypatch.setattr(Run, "stored", SimpleNamespace(report="report.html"))
+    return Search(SearchSpace(system="etcd").with_rounds(ROUNDS.values()), Live(tmp_path), ((0, 9),))
+
+
+def play(search: Search, cases: list[list[Finding] | None], coverage: Coverage = COVERAGE) -> str:
+    """Run cases at once that end with these findings, and return the summary. A case without findings never ends."""
+
+    def submit(_: object, code: str, seeds: range, *arguments: object) -> Future[list[CaseResult]]:
+        future = Future[list[CaseResult]]()
+        if findings := cases[seeds[0]]:
+            run = Run("case", search.world.runs / str(seeds[0]), tuple(findings), 1, None, coverage)
+            future.set_result([CaseResult.of(search.space.case_of(seeds[0]), run)])
+        return future
+
+    executor = cast("Executor", SimpleNamespace(submit=submit))
+    list(search.run(Workers(executor, lambda: len(cases)), limit_s=0))
+    return summary_text(search, seconds=1)
 
 
 def test_a_fault_that_never_hit_is_listed_as_not_tested(search: Search) -> None:
-    summary = summarise(search, seconds=1)
-    assert summary.verdict is Verdict.UNKNOWN
-    assert summary.not_tested["pause"] == "n1 was down"
+    play(search, [[PASSED]])
+    assert search.result.verdict is Verdict.UNKNOWN
+    assert not_tested(search)["pause"] == "n1 was down"
 
 
 def test_a_crash_point_is_tried_only_if_its_round_reached_its_state(search: Search) -> None:
-    summary = summarise(search, seconds=1)
-    assert [(row.round, row.played, row.reached, row.seconds) for row in summary.rounds] == [(ROUND, 2, 1, 5)]
-    assert "1 of 2 crash points tried" in summary_text(summary)
+    assert "1 of 2 crash points tried" in play(search, [[PASSED]])
+    assert [(row.round, row.played, row.reached, row.seconds) for row in round_rows(search)] == [(ROUND, 2, 1, 5)]
 
 
 @pytest.mark.parametrize(
@@ -64,20 +77,16 @@ def test_a_crash_point_is_tried_only_if_its_round_reached_its_state(search: Sear
     [("longer_log", 6, "the ending", []), ("longer_log", 4, ROUND, []), (ROUND, 6, "the ending", [ROUND])],
 )
 def test_the_last_round_is_not_blamed_for_the_ending_or_for_other_rounds(
-    search: Search, first: str, at_s: float, where: str, credited: list[str], monkeypatch: pytest.MonkeyPatch
+    search: Search, first: str, at_s: float, where: str, credited: list[str]
 ) -> None:
-    monkeypatch.setattr(Run, "stored", SimpleNamespace(report="report.html"))
     coverage = Coverage(rounds=(RoundEnded(2, 0, PlannedRound(first)), RoundEnded(5, 2, PlannedRound(ROUND))))
-    crash = Finding("check", Verdict.CRASH, "n2 exited", at_s)
-    run = Run("try", Path(), (crash,), 0, None, coverage=coverage)
-    search.stored.append(Trial(Case(rounds=(PlannedRound(first), PlannedRound(ROUND))), crash, run=run))
-    summary = summarise(search, seconds=1)
-    assert summary.violations[0].round == where
-    assert [row.round for row in summary.rounds if row.found] == credited
+    play(search, [[Finding("check", Verdict.CRASH, "n2 exited", at_s)]], coverage)
+    assert where_it_showed(search.result.failures["check"]) == where
+    assert [row.round for row in round_rows(search) if row.found] == credited
 
 
 def test_the_longest_outage_names_its_round(search: Search) -> None:
-    assert f"2.5 s, in {ROUND}" in summary_text(summarise(search, seconds=1))
+    assert f"2.5 s, in {ROUND}" in play(search, [[PASSED]])
 
 
 @pytest.mark.parametrize("peers", ["peers", "peers over udp"])
@@ -89,44 +98,26 @@ def test_the_missing_faults_of_messages_are_listed_as_not_tested(peers: str, tmp
         get = {{ path = "/{{key}}" }}
     """)
     search = Search(SearchSpace(system=str(tmp_path)).with_rounds(ROUNDS.values()), Live(tmp_path), ((0, 9),))
-    gaps = " ".join(summarise(search, seconds=1).not_tested)
+    gaps = " ".join(not_tested(search))
     assert "duplication and reordering of messages within a TCP connection" in gaps
     assert ("delay, duplication and reordering of datagrams" in gaps) == ("udp" in peers)
 
 
-def summary_of(search: Search, cases: list[list[Finding] | None]) -> Summary:
-    """Run cases at once that end with these findings. A case without findings never ends."""
-
-    def submit(_: object, code: str, seeds: range, *arguments: object) -> Future[list[Trial]]:
-        future = Future[list[Trial]]()
-        if findings := cases[seeds[0]]:
-            run = Run("case", search.world.runs / str(seeds[0]), tuple(findings), 1, None, COVERAGE)
-            future.set_result([Trial.of(search.space.case_of(seeds[0]), run)])
-        return future
-
-    search.coverage = Coverage()
-    executor = cast("Executor", SimpleNamespace(submit=submit))
-    list(search.run(Workers(executor, lambda: len(cases)), limit_s=0))
-    search.stored.clear()  # These runs have no reports.
-    return summarise(search, seconds=1)
-
-
 def test_an_unknown_case_at_the_time_limit_is_counted_with_its_rounds(search: Search) -> None:
-    summary = summary_of(search, [[PASSED], [Finding("outcome", Verdict.UNKNOWN, "n3 is stuck")]])
-    assert summary_text(summary).startswith("UNKNOWN 2 cases (1 VALID, 1 UNKNOWN)")
-    assert "n3 is stuck" in summary_text(summary)
-    assert summary.rounds[0].played == 4
-    assert summary.acknowledged == 2 * COVERAGE.acknowledged
+    summary = play(search, [[PASSED], [Finding("outcome", Verdict.UNKNOWN, "n3 is stuck")]])
+    assert summary.startswith("UNKNOWN 2 cases (1 VALID, 1 UNKNOWN)")
+    assert "n3 is stuck" in summary
+    assert round_rows(search)[0].played == 4
+    assert total_coverage(search).acknowledged == 2 * COVERAGE.acknowledged
 
 
 def test_a_case_in_flight_at_an_invalid_is_counted_as_interrupted(search: Search) -> None:
-    summary = summary_of(search, [None, [Finding("outcome", Verdict.INVALID, "")]])
-    assert "2 cases (1 INVALID, 1 interrupted)" in summary_text(summary)
+    assert "2 cases (1 INVALID, 1 interrupted)" in play(search, [None, [Finding("outcome", Verdict.INVALID, "")]])
 
 
 def test_a_check_that_only_some_cases_skip_is_counted(search: Search) -> None:
     met = Finding("obligation", Verdict.VALID, "all nodes restarted")
     skipped = Finding("obligation", Verdict.SKIPPED, "no restart")
-    summary = summary_of(search, [[met], [PASSED, skipped, skipped], [met]])
-    assert summary.not_tested["obligation"] == "no restart (in 1 of 3 cases)"
-    assert PASSED.check not in summary.not_tested
+    play(search, [[met], [PASSED, skipped, skipped], [met]])
+    assert not_tested(search)["obligation"] == "no restart (in 1 of 3 cases)"
+    assert PASSED.check not in not_tested(search)

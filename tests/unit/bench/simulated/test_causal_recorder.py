@@ -12,7 +12,7 @@ from bench.core.verdict import Visibility
 from bench.report.explain import explain_case
 from bench.runs import case_file
 from bench.scenarios.known_bugs import BUGS
-from bench.search.trial import detect, run_trial
+from bench.search.case_result import detect, simulate
 from bench.simulated.causal_recorder import CausalRecorder
 from bench.simulated.disk import Save
 from bench.simulated.requests import ClientCall
@@ -88,7 +88,7 @@ def test_rewording_the_event_table_changes_neither_explanation_nor_digest(monkey
         case = case_file.load(BUGS["ack_last_index"].case_file)
         explanation = explain_case(case, Visibility.BLACK_BOX)
         assert explanation is not None
-        return [event._replace(text="") for event in explanation.events], run_trial(case).digest
+        return [event._replace(text="") for event in explanation.events], simulate(case).digest
 
     before = replay()
     for name, row in EVENTS.items():

@@ -1,0 +1,91 @@
+"""The `runs merge` command, and the overview of a search's result."""
+
+import json
+import sys
+from pathlib import Path
+
+import click
+from rich.console import Console
+
+from bench import PROGRAM
+from bench.commands.options import json_option, runs_folder, runs_path
+from bench.commands.output import console, print_lines
+from bench.core.phrases import counted
+from bench.core.verdict import worst
+from bench.report import terminal
+from bench.search.reductions import size
+from bench.search.search_result import SearchResult, merge_shards
+from bench.search.seeds import count, format_ranges
+
+
+@click.command("merge", epilog=f"Example: {PROGRAM} runs merge shards/*")
+@click.argument(
+    "folders", metavar="DIR...", nargs=-1, required=True, type=click.Path(exists=True, file_okay=False, path_type=Path)
+)
+@json_option
+def merge_command(folders: tuple[Path, ...], wants_json: bool) -> None:
+    """Merge the results of `explore --shard`.
+
+    The smallest case of each violation and the seeds that are done are stored in this machine's runs folder, where
+    `explore --resume` finds them. Shards with other options, sources or descriptions form separate searches.
+
+    Exit status: 1 for INVALID; 3 for CRASH or OUTAGE; 2 if a whole shard is missing; otherwise 0.
+    """
+    out = console(stderr=wants_json)
+    runs = runs_folder()
+    results = merge_shards(folders)
+    if len(results) > 1:
+        print_lines(out, f"the shards have different options or sources, and form {len(results)} searches")
+    for result in results:
+        result.save(runs)
+        print_overview(out, result)
+        if result.unreported:
+            print_lines(out, f"  no shard reported {format_ranges(result.unreported)}; add its folder, or run it again")
+    if wants_json:
+        click.echo(json.dumps([overview_as_json(result) for result in results]))
+    sys.exit(worst(result.verdict for result in results).exit_status)
+
+
+def print_overview(out: Console, result: SearchResult) -> None:
+    """Print the search's verdict, the seeds that are missing, and each violation."""
+    done = f"{count(result.done)} of {counted(count(result.seeds), 'seed')} done"
+    lines = [f"{result.verdict:7} search {result.id}: {done}, {counted(len(result.failures), 'violation')}"]
+    if result.not_run:
+        lines.append(f"  not run: {format_ranges(result.not_run)}")
+    if result.unknown:
+        lines.append(f"  UNKNOWN, to run again: {format_ranges(result.unknown)}")
+    if result.why_too_little:
+        lines.append(f"  {result.why_too_little}")
+    for kind in result.kinds:
+        failure = result.failures[kind]
+        seeds = counted(count(result.failing_seeds[kind]), "seed")
+        faults = counted(size(failure.case).faults, "round" if failure.case.rounds else "fault")
+        lines.append(f"  {failure.finding.verdict} {kind}: {seeds}; the smallest case has {faults}")
+        lines.append(f"    {replay_command(result, kind)}")
+    print_lines(out, "\n".join(lines))
+
+
+def overview_as_json(result: SearchResult) -> dict[str, object]:
+    violations = [
+        {
+            **result.failures[kind].finding.fingerprint._asdict(),
+            "seeds": result.failing_seeds[kind],
+            "file": str(result.case_file(runs_path(), kind)),
+        }
+        for kind in result.kinds
+    ]
+    return {
+        "id": result.id,
+        "verdict": result.verdict,
+        "done": result.done,
+        "not_run": result.not_run,
+        "unknown": result.unknown,
+        "violations": violations,
+    }
+
+
+def replay_command(result: SearchResult, kind: str) -> str:
+    """Return the command that replays the smallest case of this kind of violation."""
+    space = result.space
+    options = terminal.world_options(space.world, space.system)
+    return terminal.replay_command(result.case_file(runs_path(), kind), space.visibility, *options)

@@ -1,0 +1,130 @@
+"""The result of one case, simulated or live."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field, replace
+
+import msgspec
+
+from bench.core.case import Case
+from bench.core.verdict import Anomaly, Finding, Fingerprint, Verdict, Visibility, by_precedence, distinct_violations
+from bench.runs.checking import OUTCOME
+from bench.runs.in_memory import play
+from bench.runs.runner import Run
+from bench.simulated.backend import SimulatedCluster, observer_for
+
+OTHER_SEEDS = range(101, 106)
+"""Seeds for testing whether a violation reproduces reliably. Their number is odd, so one outcome has a majority."""
+PASSED = Finding(OUTCOME, Verdict.VALID, "no violation")
+
+
+@dataclass(frozen=True)
+class CaseResult:
+    """A case and the result of running it once, either in memory or as a stored `run`."""
+
+    case: Case
+    finding: Finding
+    """The finding that explains the verdict."""
+    other_violations: tuple[Finding, ...] = ()
+    """The first violation of each further kind."""
+    is_shrunk: bool = False
+
+    # Only for a stored run
+    run: Run | None = None
+    files: Mapping[str, bytes] = field(default_factory=dict)
+    """The files of `run`, on their way from another machine."""
+
+    # Only for a run in memory
+    digest: str | None = None
+    """A digest of all simulated events; a replay gives the same one."""
+    virtual_s: float = 0.0
+    cpu_s: float = field(default=0.0, compare=False)
+
+    @classmethod
+    def of(cls, case: Case, run: Run) -> CaseResult:
+        violations = distinct_violations(run.findings)
+        return cls(case, run.decisive, other_violations=tuple(violations[1:]), run=run)
+
+    @property
+    def violation(self) -> Finding | None:
+        return self.finding if self.finding.verdict.is_violation else None
+
+    @property
+    def is_decided(self) -> bool:
+        return self.finding.verdict not in (Verdict.UNKNOWN, Verdict.SKIPPED)
+
+    @property
+    def fingerprint(self) -> Fingerprint | None:
+        return self.violation.fingerprint if self.violation else None
+
+    def repeats(self, other: CaseResult) -> bool:
+        """Return whether this result shows the other's violation. On real processes, various checks may prove it."""
+        wanted = other.finding.anomaly
+        if wanted is None:
+            return self.fingerprint == other.fingerprint
+        if wanted is Anomaly.LOST_OR_STALE:
+            return self.finding.anomaly in (wanted, Anomaly.LOST_WRITE, Anomaly.STALE_READ)
+        return self.finding.anomaly is wanted
+
+    def by_kind(self) -> list[CaseResult]:
+        """Return this result once for each kind of violation in it, so that a frequent crash hides no other."""
+        if not self.violation:
+            return []
+        violations = (self.violation, *self.other_violations)
+        return [replace(self, finding=violation, other_violations=()) for violation in violations]
+
+    def find_repeat_of(self, other: CaseResult) -> CaseResult | None:
+        """Return the one of `by_kind` that shows the other's violation, if any."""
+        return next((failure for failure in self.by_kind() if failure.repeats(other)), None)
+
+
+RunCase = Callable[[Case], CaseResult]
+
+
+def simulate(case: Case, visibility: Visibility = Visibility.WHITE_BOX) -> CaseResult:
+    """Simulate the case in memory. Raises LookupError for an unknown flaw."""
+    began_s = time.process_time()
+    cluster = SimulatedCluster(case.plan, observer=observer_for(visibility))
+    findings = by_precedence([PASSED, *play(cluster, case, visibility)])
+    violations = distinct_violations(findings)
+    return CaseResult(
+        case,
+        findings[0],
+        other_violations=tuple(violations[1:]),
+        digest=cluster.backend.world.run_digest.digest(),
+        virtual_s=cluster.now_s,
+        cpu_s=time.process_time() - began_s,
+    )
+
+
+def detect(case: Case) -> tuple[Visibility, CaseResult] | None:
+    """Return the visibility that detects the case's violation and its result, trying traces before white-box checks.
+
+    Raises LookupError for an unknown flaw.
+    """
+    for visibility in (Visibility.TRACES, Visibility.WHITE_BOX):
+        result = simulate(case, visibility)
+        if result.violation:
+            return visibility, result
+    return None
+
+
+def fails_with_most_seeds(failure: CaseResult, run: RunCase) -> bool:
+    """Return whether most other seeds reproduce the violation.
+
+    A case that depends on its seed rarely fails on a live cluster.
+    """
+    majority = len(OTHER_SEEDS) // 2 + 1
+    reproduced = 0
+    missed = 0
+    for seed in OTHER_SEEDS:
+        result = run(msgspec.structs.replace(failure.case, seed=seed))
+        if result.fingerprint == failure.fingerprint:
+            reproduced += 1
+        else:
+            missed += 1
+        if majority in (reproduced, missed):
+            break
+    return reproduced > missed

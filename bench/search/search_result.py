@@ -1,0 +1,218 @@
+"""The result of a search, with its verdict. It is stored, so that a search can be resumed and its shards merged.
+
+    runs/searches/<digest of the sources, the system, the options and the seeds>/
+        search.json              the seeds that are done, and each violation's seeds and smallest case
+        <violation>.case.json    that case alone, for `replay` and pytest
+
+Merging takes unions and minimums, so results may overlap, repeat, and arrive in any order. The files are data: the
+system that they name is only printed, and a search runs their cases on the system of its own command line.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import itertools
+from collections.abc import Iterable
+from dataclasses import replace
+from pathlib import Path
+
+import msgspec
+
+from bench.core.verdict import Verdict, worst
+from bench.runs import store
+from bench.search.case_result import CaseResult
+from bench.search.cases import SearchSpace
+from bench.search.reductions import size
+from bench.search.seeds import Ranges, count, difference, ranges_of, union
+from faults.errors import UserError
+from faults.phrases import listed
+
+FILE = "search.json"
+BASIC_FAULTS = ("crash", "pause", "cut", "power_loss")
+"""The faults that must have hit for a live VALID, if the chosen rounds have them."""
+MIN_ROUNDS = 10
+"""The different rounds that must have reached their state for a live VALID. Half of the chosen ones also suffice."""
+MAX_NAME_LENGTH = 200
+"""The limit for a violation's name in its file's name, which Linux limits to 255 bytes."""
+
+
+class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
+    """The seeds of a search, and what their cases have shown. A `kind` of violation is its fingerprint, as text."""
+
+    code: str
+    """The digest of the bench's sources."""
+    system: str
+    """The digest of the system (`bench.systems.bundle`), which is the same wherever its description is."""
+    space: SearchSpace
+    all_seeds: Ranges
+    """The seeds of all shards."""
+    seeds: Ranges
+    """The seeds that the verdict is about: those of one shard, or all."""
+
+    done: Ranges = ()
+    """The seeds that are VALID or have a violation."""
+    unknown: Ranges = ()
+    """The seeds that ran without a verdict. A resumed search tries them again."""
+    reported: Ranges = ()
+    """The seeds of the shards that ended with at least one seed done."""
+    failures: dict[str, CaseResult] = {}
+    """The smallest case of each kind of violation."""
+    failing_seeds: dict[str, Ranges] = {}
+    """The seeds with each kind of violation."""
+    faults_hit: frozenset[str] = frozenset()
+    """The kinds of faults that have hit in the live cases that are done."""
+    rounds_reached: frozenset[str] = frozenset()
+    """The rounds that have reached their state in those cases."""
+
+    def __post_init__(self) -> None:
+        ranges = (self.all_seeds, self.seeds, self.done, self.unknown, self.reported, *self.failing_seeds.values())
+        if not all(0 <= first <= last for first, last in itertools.chain(*ranges)):
+            raise ValueError("a range of seeds is invalid")
+        if self.failures.keys() != self.failing_seeds.keys() or not all(self.failing_seeds.values()):
+            raise ValueError("a violation lacks its seeds or its case")
+        if any(failure.case.system != self.space.system for failure in self.failures.values()):
+            raise ValueError("a case names another system than its search")
+
+    # The verdict
+
+    @property
+    def verdict(self) -> Verdict:
+        """The worst violation. Without one, VALID if every shard has reported and enough was tested, else UNKNOWN."""
+        if self.failures:
+            return worst(failure.finding.verdict for failure in self.failures.values())
+        if self.unreported or self.why_too_little:
+            return Verdict.UNKNOWN
+        return Verdict.VALID if self.done else Verdict.UNKNOWN
+
+    @property
+    def why_too_little(self) -> str:
+        """Why the system has been tested too little to be VALID, or "" if that is not so."""
+        if self.failures:
+            return ""
+        if 4 * count(self.unknown) > count(self.done) + count(self.unknown):
+            return "too little was tested: more than a quarter of the cases have no verdict"
+        rounds = self.space.rounds
+        needs = {need for spec in rounds for need in spec.needs}
+        missing = [fault.replace("_", " ") for fault in BASIC_FAULTS if fault in needs - self.faults_hit]
+        if missing:
+            return f"too little was tested: no {listed(missing, 'or')} has hit; search for longer"
+        enough = min(MIN_ROUNDS, (len(rounds) + 1) // 2)
+        if sum(spec.name in self.rounds_reached for spec in rounds) < enough:
+            advice = 'search for longer, or see "not tested"'
+            return f"too little was tested: VALID takes {enough} rounds that reach their state; {advice}"
+        return ""
+
+    @property
+    def not_run(self) -> Ranges:
+        return difference(self.seeds, union(self.done, self.unknown))
+
+    @property
+    def unreported(self) -> Ranges:
+        """The seeds that are missing because their shard never reported, and not because it ran out of time."""
+        return difference(self.seeds, union(self.reported, self.done))
+
+    @property
+    def kinds(self) -> list[str]:
+        """The kinds of violations, the worst first."""
+        return sorted(self.failures, key=lambda kind: (self.failures[kind].finding.verdict.rank, kind))
+
+    # Adding to it
+
+    def add(self, result: CaseResult) -> None:
+        """Add the result of a seed's case."""
+        seed = ranges_of([result.case.seed])
+        if not result.is_decided:
+            self._add_seeds(done=(), unknown=seed)
+            return
+        for failure in result.by_kind():
+            self._add_failure(str(failure.fingerprint), failure, seed)
+        if result.run:
+            coverage = result.run.coverage
+            self.faults_hit |= set(coverage.hit)
+            self.rounds_reached |= {planned.name for planned in coverage.reached}
+        self._add_seeds(done=seed, unknown=())  # Last, so that Ctrl-C cannot leave a seed done without its violation.
+
+    def merge(self, other: SearchResult) -> None:
+        """Add what another shard, or an earlier command, has shown with the same sources, system and options."""
+        for kind, failure in other.failures.items():
+            case = failure.case.on(self.space.system)  # The other search may have had the description elsewhere.
+            self._add_failure(kind, replace(failure, case=case), other.failing_seeds[kind])
+        self.faults_hit |= other.faults_hit
+        self.rounds_reached |= other.rounds_reached
+        self.reported = union(self.reported, other.reported)
+        self._add_seeds(other.done, other.unknown)
+
+    def _add_seeds(self, done: Ranges, unknown: Ranges) -> None:
+        self.done = union(self.done, done)
+        self.unknown = difference(union(self.unknown, unknown), self.done)
+
+    def _add_failure(self, kind: str, failure: CaseResult, seeds: Ranges) -> None:
+        candidates = (self.failures.get(kind, failure), failure)
+        smallest = min(candidates, key=lambda result: (size(result.case), not result.is_shrunk, result.case.seed))
+        self.failing_seeds[kind] = union(self.failing_seeds.get(kind, ()), seeds)
+        self.failures[kind] = smallest
+
+    # Storing it
+
+    @property
+    def options_id(self) -> str:
+        """A digest of the sources, the system and the options. Only results that share it can be merged."""
+        return _digest(self.code, self.space._replace(system=self.system))
+
+    @property
+    def id(self) -> str:
+        """A digest of all that identifies this search. The same command gives the same one."""
+        return _digest(self.options_id, self.all_seeds, self.seeds)
+
+    def file(self, runs: Path) -> Path:
+        return runs.absolute() / "searches" / self.id / FILE
+
+    def case_file(self, runs: Path, kind: str) -> Path:
+        name = kind.replace(" (", "-").removesuffix(")")[:MAX_NAME_LENGTH]
+        return self.file(runs).with_name(f"{store.UNSAFE_IN_NAME.sub('_', name)}.case.json")
+
+    def save(self, runs: Path) -> None:
+        """Replace the stored result of this search. Raises OSError."""
+        file = self.file(runs)
+        file.parent.mkdir(parents=True, exist_ok=True)
+        failures = {}
+        for kind, failure in self.failures.items():
+            store.write_atomically(self.case_file(runs, kind), failure.case.to_json())
+            # A run is left out, because a file from elsewhere must not name a folder to which the bench then writes.
+            failures[kind] = CaseResult(failure.case, failure.finding, is_shrunk=failure.is_shrunk)
+        failing_seeds = {kind: self.failing_seeds[kind] for kind in failures}
+        stored = msgspec.structs.replace(self, failures=failures, failing_seeds=failing_seeds)
+        store.write_atomically(file, msgspec.json.encode(stored, order="deterministic") + b"\n")
+
+
+def _digest(*values: object) -> str:
+    return hashlib.blake2b(msgspec.json.encode(values, order="deterministic"), digest_size=6).hexdigest()
+
+
+def read(file: Path) -> SearchResult:
+    """Return the result in this file. Raises UserError and OSError."""
+    try:
+        return msgspec.json.decode(file.read_bytes(), type=SearchResult)
+    except store.DECODE_ERRORS as error:
+        raise UserError(f"cannot read {file}: {error}; delete it, and run its seeds again") from error
+
+
+def merge_shards(folders: Iterable[Path]) -> list[SearchResult]:
+    """Return one result for each search that has shards anywhere under the folders. Raises UserError and OSError."""
+    by_options: dict[str, list[SearchResult]] = {}
+    for folder in folders:
+        files = sorted(folder.rglob(FILE))
+        if not files:
+            raise UserError(f"there is no {FILE} under {folder}; name the runs folder of `explore --shard`")
+        for shard in map(read, files):
+            by_options.setdefault(shard.options_id, []).append(shard)
+    return [_merged(shards) for shards in by_options.values()]
+
+
+def _merged(shards: list[SearchResult]) -> SearchResult:
+    last = shards[-1]
+    seeds = union(*(shard.all_seeds for shard in shards))
+    total = SearchResult(code=last.code, system=last.system, space=last.space, all_seeds=seeds, seeds=seeds)
+    for shard in shards:
+        total.merge(shard)
+    return total
