@@ -7,7 +7,7 @@ import os
 import sys
 import xml.etree.ElementTree as ET
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, NamedTuple, TextIO
@@ -27,14 +27,27 @@ from bench.runs.store import write_atomically
 
 junit_option = click.option("--junit", type=click.Path(path_type=Path), metavar="FILE", help="Also write JUnit XML.")
 JUNIT_ELEMENTS = {
-    **{verdict: ("failure", "failures") for verdict in Verdict if verdict.is_violation},
-    Verdict.UNKNOWN: ("error", "errors"),
-    Verdict.SKIPPED: ("skipped", "skipped"),
+    **{verdict: "failure" for verdict in Verdict if verdict.is_violation},
+    Verdict.UNKNOWN: "error",
+    Verdict.SKIPPED: "skipped",
 }
-"""The JUnit element and counter attribute for each verdict. A test case with no such element passed."""
+"""The JUnit element for each verdict. A test case with no such element passed."""
+JUNIT_COUNTERS = {"tests": "testcase", "failures": "failure", "errors": "error", "skipped": "skipped"}
+"""The attributes of a suite, each with the element that it counts."""
 FINDING_FIELDS = ("check", "verdict", "reason", "details", "notes", "expected", "detected_by")
+"""The fields of a finding that the JSON output has."""
 REPLACE_ERRNOS = (errno.EBUSY, errno.EACCES, errno.EPERM)
 """If an atomic replace fails with one of these, as on a bind mount, the file is written in place."""
+
+
+class JunitCase(NamedTuple):
+    """A test case of a JUnit document."""
+
+    group: str
+    name: str
+    verdict: Verdict
+    run: Run | None = None
+    message: str = ""
 
 
 @dataclass(frozen=True)
@@ -85,7 +98,9 @@ class Report:
 
     def error_of(self, result: ScenarioResult) -> str:
         """Return why the run did not finish, or "" if it did."""
-        return "" if result.run else f"not run: {self.stopped_by}" if result.seed is None else self.stopped_by
+        if result.run:
+            return ""
+        return f"not run: {self.stopped_by}" if result.seed is None else self.stopped_by
 
     def as_json(self) -> dict[str, Any]:
         verdicts = Counter(result.verdict for result in self.all)
@@ -102,47 +117,61 @@ class Report:
         }
 
     def _result_as_json(self, result: ScenarioResult) -> dict[str, Any]:
+        outcome = as_json(result.run) if result.run else {"verdict": result.verdict, "error": self.error_of(result)}
         return {
             "scenario": result.scenario.name,
             "family": result.scenario.family,
             "file": str(result.scenario.file) if result.scenario.file is not None else None,
             "seed": self.seed_of(result),
-            **(as_json(result.run) if result.run else {"verdict": result.verdict, "error": self.error_of(result)}),
+            **outcome,
         }
 
     def seed_of(self, result: ScenarioResult) -> int | None:
         return result.seed if self.world == "simulated" else None
 
-    def as_junit(self) -> bytes:
-        cases = []
+    def junit_cases(self) -> Iterator[JunitCase]:
         for result in self.all:
-            scenario, seed = result.scenario, self.seed_of(result)
+            scenario = result.scenario
+            seed = self.seed_of(result)
             group = f"{self.world}.{scenario.file.stem if scenario.file is not None else 'bench'}"
             name = scenario.name if seed is None else f"{scenario.name}, seed {seed}"
-            cases.append(JunitCase(group, name, result.verdict, result.run, self.error_of(result)))
-        return _junit("run", self.world, cases, profile=self.profile, flaw=self.flaw, evidence=str(self.evidence))
-
-
-class JunitCase(NamedTuple):
-    group: str
-    name: str
-    verdict: Verdict
-    run: Run | None = None
-    message: str = ""
+            yield JunitCase(group, name, result.verdict, result.run, self.error_of(result))
 
 
 @contextlib.contextmanager
-def writing_junit(file: Path | None, command: str, cases: Callable[[], Iterable[JunitCase]]) -> Iterator[None]:
-    """Write the cases when the block ends. Unless it ends normally, the file also has an error."""
-    unfinished = [JunitCase(command, command, Verdict.UNKNOWN, message="did not finish; see the command's output")]
-    if file is not None and not _is_stream(file):
-        _write(file, _junit(command, command, unfinished))
+def writing_junit(
+    file: Path | None,
+    command: str,
+    cases: Callable[[], Iterable[JunitCase]],
+    *,
+    suite: str = "",
+    properties: Mapping[str, str | None] | None = None,
+    lists_unfinished: bool = False,
+) -> Iterator[Callable[[], None]]:
+    """Write the cases to the file, if any, when the block ends. Yield a function that writes them at once.
+
+    Until then the file shows an error, in case the bench is killed. That error stays if the block raises. With
+    `lists_unfinished`, `cases` has its own errors for that. Raises UsageError on entry if the file cannot be written.
+    """
+    if file is None:
+        yield lambda: None
+        return
+    path = file.absolute()  # A scenario may change the working folder.
+    unfinished = []
+    if not lists_unfinished:
+        message = "did not finish; see the command's output"
+        unfinished.append(JunitCase(command, command, Verdict.UNKNOWN, message=message))
+
+    def write(listed: Iterable[JunitCase]) -> None:
+        _write(path, _junit(command, suite or command, [*listed, *unfinished], properties or {}))
+
+    if not _is_stream(path):
+        write(cases() if lists_unfinished else [])
     try:
-        yield
+        yield lambda: write(cases())
         unfinished.clear()
     finally:
-        if file is not None:
-            _write(file, _junit(command, command, [*cases(), *unfinished]))
+        write(cases())
 
 
 def as_json(run: Run) -> dict[str, Any]:
@@ -167,29 +196,23 @@ def stdout_for_json(enabled: bool) -> Iterator[TextIO]:
 
 @contextlib.contextmanager
 def writing_report(report: Report, json_to: TextIO | None, junit: Path | None) -> Iterator[None]:
-    """Write the report when the block ends, even if it raises or is interrupted.
+    """Write the report as JSON and as JUnit XML when the block ends, even if it raises, hangs or is interrupted.
 
     Raises UsageError on entry if the JUnit file cannot be written.
     """
-    file = junit.absolute() if junit is not None else None
-    if file is not None and not _is_stream(file):
-        # Overwrite any stale report now, in case the bench is killed.
-        _write(file, report.as_junit())
 
-    def write() -> None:
-        try:
-            if file is not None:
-                _write(file, report.as_junit())
-        finally:
-            if json_to is not None:
-                click.echo(json.dumps(report.as_json(), indent=2), file=json_to)
+    def write_json() -> None:
+        if json_to is not None:
+            click.echo(json.dumps(report.as_json(), indent=2), file=json_to)
 
     def write_and_exit() -> None:
-        if (last := report.results[-1]).run:  # The block came after the run, but the report must still show an error.
+        last = report.results[-1]
+        if last.run:  # The block came after the run, but the report must still show an error.
             report.results.append(ScenarioResult(last.scenario, last.seed, None))
         report.stopped_by = f"{last.scenario.name} is blocked in C code that no time limit can interrupt"
         try:
-            write()
+            write_json()
+            write_junit()
             click.echo(f"bench: {report.stopped_by}; scenarios not run: {len(report.waiting)}", err=True)
             sys.stdout.flush()
         finally:
@@ -198,17 +221,22 @@ def writing_report(report: Report, json_to: TextIO | None, junit: Path | None) -
                 child.kill()
             os._exit(Verdict.UNKNOWN.exit_status)
 
-    try:
-        with last_resort(write_and_exit):
-            yield
-    except KeyboardInterrupt:
-        report.interrupted, report.stopped_by = True, "interrupted"
-        raise
-    except Exception as error:
-        report.stopped_by = str(error)
-        raise
-    finally:
-        write()
+    properties = {"profile": report.profile, "flaw": report.flaw, "evidence": str(report.evidence)}
+    with writing_junit(
+        junit, "run", report.junit_cases, suite=report.world, properties=properties, lists_unfinished=True
+    ) as write_junit:
+        try:
+            with last_resort(write_and_exit):
+                yield
+        except KeyboardInterrupt:
+            report.interrupted = True
+            report.stopped_by = "interrupted"
+            raise
+        except Exception as error:
+            report.stopped_by = str(error)
+            raise
+        finally:
+            write_json()
 
 
 def _is_stream(file: Path) -> bool:
@@ -239,18 +267,18 @@ def reasons(run: Run) -> str:
     return "; ".join(f"{finding.check}: {' '.join(finding.reason.split())}" for finding in decisive)
 
 
-def _junit(command: str, title: str, cases: list[JunitCase], **values: str | None) -> bytes:
+def _junit(command: str, title: str, cases: list[JunitCase], properties: Mapping[str, str | None]) -> bytes:
     suites = ET.Element("testsuites", name=f"{PROGRAM} {command}")
     suite = ET.SubElement(suites, "testsuite", name=title)
-    properties = ET.SubElement(suite, "properties")
-    for name, value in values.items():
+    listing = ET.SubElement(suite, "properties")
+    for name, value in properties.items():
         if value is not None:
-            _add(properties, "property", name=name, value=value)
+            _add(listing, "property", name=name, value=value)
     for case in cases:
         _add_case(suite, case)
-    counters = {"tests": "testcase", **{plural: name for name, plural in JUNIT_ELEMENTS.values()}}
+    counts = {counter: str(len(list(suite.iter(tag)))) for counter, tag in JUNIT_COUNTERS.items()}
     for element in (suites, suite):
-        element.attrib |= {plural: str(len(list(suite.iter(name)))) for plural, name in counters.items()}
+        element.attrib |= counts
         element.set("time", _seconds(cases))
     ET.indent(suites)
     return bytes(ET.tostring(suites, encoding="utf-8", xml_declaration=True))
@@ -259,9 +287,11 @@ def _junit(command: str, title: str, cases: list[JunitCase], **values: str | Non
 def _add_case(suite: ET.Element, result: JunitCase) -> None:
     case = _add(suite, "testcase", classname=result.group, name=result.name, time=_seconds([result]))
     if result.verdict in JUNIT_ELEMENTS:
-        message = result.message or (reasons(result.run) if result.run else "")
+        message = result.message
+        if result.run and not message:
+            message = reasons(result.run)
         text = terminal.explain(result.run.stored) if result.run and result.verdict.exit_status else result.message
-        _add(case, JUNIT_ELEMENTS[result.verdict][0], text, type=result.verdict, message=message)
+        _add(case, JUNIT_ELEMENTS[result.verdict], text, type=result.verdict, message=message)
     if result.run is not None and result.run.folder.exists():
         _add(case, "system-out", f"evidence in {result.run.folder}")
 
