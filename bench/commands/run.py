@@ -6,7 +6,7 @@ import os
 import sys
 import threading
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 
@@ -47,10 +47,7 @@ MAX_LISTED = 20
 """The maximum number of runs or scenarios that the summary lists."""
 
 
-@click.command(
-    "list",
-    epilog=f"Example: {PROGRAM} list",
-)
+@click.command("list", epilog=f"Example: {PROGRAM} list")
 @click.argument("names", nargs=-1)
 @click.option("--all", "every", is_flag=True, help="List each variant of a parametrized scenario (a family).")
 def list_command(names: tuple[str, ...], every: bool) -> None:
@@ -61,7 +58,8 @@ def list_command(names: tuple[str, ...], every: bool) -> None:
     table = Table("scenario", "nodes", "description", box=None, pad_edge=False)
     families: dict[tuple[Path | None, str], list[Scenario]] = {}
     for scenario in select_scenarios(names or ["all"]):
-        families.setdefault((scenario.file, scenario.name if every else scenario.family), []).append(scenario)
+        name = scenario.name if every else scenario.family
+        families.setdefault((scenario.file, name), []).append(scenario)
     for (_, name), members in families.items():
         sizes = ", ".join(map(str, sorted({member.nodes for member in members})))
         title = name if len(members) == 1 else f"{name} ({len(members)})"
@@ -111,20 +109,23 @@ def run_command(
     Exit status, for the worst result: 1 INVALID or FAILED; 3 CRASH or OUTAGE; 2 UNKNOWN or an error; otherwise 0.
     """
     _reject_conflicting_options(world, seed, seeds, limit, keep, as_json)
-    world = world_for(world, system or BUILT_IN)
+    system = system or BUILT_IN
+    world = world_for(world, system)
     if nodes is not None:
-        find_system(system or BUILT_IN).check_size(nodes)
-    chosen_seeds = parse_seeds("0" if seed is None else seed) if seeds is None else select_seeds(seeds)
+        find_system(system).check_size(nodes)
+    chosen_seeds = _chosen_seeds(seed, seeds)
     with stdout_for_json(as_json) as stdout:
         chosen = select_scenarios(scenarios)
-        if larger := [scenario for scenario in chosen if nodes and nodes < scenario.minimum]:
-            raise click.UsageError(f"{larger[0].name} needs at least {larger[0].minimum} nodes")
+        for scenario in chosen:
+            if nodes is not None and nodes < scenario.minimum:
+                raise click.UsageError(f"{scenario.name} needs at least {scenario.minimum} nodes")
         folder = runs_folder().absolute()
-        out, report = console(stderr=as_json), Report(world, profile, flaw, folder, waiting=chosen)
+        out = console(stderr=as_json)
+        report = Report(world, profile, flaw, folder, waiting=chosen)
         with writing_report(report, stdout if as_json else None, junit), out.status("starting") as progress:
             if world == "live":
                 progress.stop()
-                fetch_programs(system or BUILT_IN)
+                fetch_programs(system)
                 progress.start()
             runner = partial(
                 keeping_runner(progress) if keep else run_scenario,
@@ -132,21 +133,35 @@ def run_command(
                 runs=folder,
                 nodes=nodes,
                 profile=profile,
-                system=system or BUILT_IN,
+                system=system,
                 flaw=flaw,
-                limit_s=limit and limit / 1000,
+                limit_s=limit / 1000 if limit else None,
                 patience=patience,
                 disk=disk,
             )
-            try:
-                for number, scenario in enumerate(chosen, 1):
-                    report.waiting = chosen[number:]
-                    title = f"{number} of {len(chosen)}: {scenario.name}"
-                    _run_seeds(scenario, _with_progress(chosen_seeds, title, progress.update), runner, report, out)
-            finally:
-                if report.runs:
-                    print_lines(out, "\n".join(_summary(report)))
+            _run_scenarios(chosen_seeds, runner, report, out, progress.update)
     _exit(out, worst(run.verdict for run in report.runs).exit_status)
+
+
+def _chosen_seeds(seed: str | None, seeds: str | None) -> Sequence[int]:
+    if seeds is not None:
+        return select_seeds(seeds)
+    return [0] if seed is None else parse_seeds(seed)
+
+
+def _run_scenarios(
+    seeds: Sequence[int], runner: Callable[..., Run], report: Report, out: Console, show: Callable[[str], None]
+) -> None:
+    """Run the scenarios that are waiting in the report, and print the summary even after Ctrl-C."""
+    scenarios = report.waiting
+    try:
+        for number, scenario in enumerate(scenarios, 1):
+            report.waiting = scenarios[number:]
+            title = f"{number} of {len(scenarios)}: {scenario.name}"
+            _run_seeds(scenario, _with_progress(seeds, title, show), runner, report, out)
+    finally:
+        if report.runs:
+            print_lines(out, "\n".join(_summary(report)))
 
 
 def _with_progress(seeds: Iterable[int], title: str, update: Callable[[str], None]) -> Iterator[int]:
@@ -162,17 +177,19 @@ def _run_seeds(
     runs: dict[int, Run] = {}
     is_explained = False
     for seed in seeds:
-        run = runs[seed] = report.record(scenario, seed, partial(runner, scenario, seed=seed))
+        run = report.record(scenario, seed, partial(runner, scenario, seed=seed))
+        runs[seed] = run
         write_report(run.folder)
         if run.verdict.exit_status and not is_explained:
             print_lines(out, terminal.explain(run.stored))
             is_explained = True
         if run.verdict is Verdict.SKIPPED:
             break
-    verdict, seconds = worst(run.verdict for run in runs.values()), sum(run.seconds for run in runs.values())
+    verdict = worst(run.verdict for run in runs.values())
+    seconds = sum(run.seconds for run in runs.values())
     label = f"[{VERDICT_COLOURS[verdict]}]{verdict:8}[/] {seconds:5.1f} s  "
     # A pass of a power loss holds only for its disk model and for the files that it reached.
-    losses = [line for it in run.findings if it.check == faults_hit.__name__ for line in it.details]
+    losses = [line for finding in run.findings if finding.check == faults_hit.__name__ for line in finding.details]
     lines = [_describe(scenario.name, runs), *losses[:MAX_LISTED]]
     if verdict is Verdict.VALID:
         results = [result for played in runs.values() for result in played.coverage.results]
@@ -202,11 +219,11 @@ def _describe(name: str, runs: Mapping[int, Run]) -> str:
         return f"{name}; {reasons(last)}"
     if not earlier:
         return name
-    failures = [
-        f"{len(seeds)} of {len(runs)} seeds were {verdict}: {format_ranges(ranges_of(seeds))}"
-        for verdict in Verdict
-        if verdict.exit_status and (seeds := [seed for seed, run in runs.items() if run.verdict is verdict])
-    ]
+    failures = []
+    for verdict in Verdict:
+        seeds = [seed for seed, run in runs.items() if run.verdict is verdict]
+        if seeds and verdict.exit_status:
+            failures.append(f"{len(seeds)} of {len(runs)} seeds were {verdict}: {format_ranges(ranges_of(seeds))}")
     return f"{name}: {'; '.join(failures)}" if failures else f"{name} ({len(runs)} seeds)"
 
 
@@ -219,9 +236,7 @@ def _summary(report: Report) -> Iterator[str]:
     fallbacks = {finding.reason for run in report.runs for finding in run.findings if finding.check == REAL_PARTITIONS}
     yield from (f"note: {reason}" for reason in fallbacks)
     failed = [run for run in report.runs if run.verdict.exit_status]
-    for title, group in itertools.groupby(
-        failed[:MAX_LISTED], lambda it: f"{it.verdict:8} {it.name}: {it.decisive.reason}"
-    ):
+    for title, group in itertools.groupby(failed[:MAX_LISTED], _headline):
         yield title
         yield from (f"  {run.folder}" for run in group)
     if len(failed) > MAX_LISTED:
@@ -230,6 +245,10 @@ def _summary(report: Report) -> Iterator[str]:
         names = ", ".join(scenario.name for scenario in report.waiting[:MAX_LISTED])
         more = len(report.waiting) - MAX_LISTED
         yield f"not run: {names} and {more} more" if more > 0 else f"not run: {names}"
+
+
+def _headline(run: Run) -> str:
+    return f"{run.verdict:8} {run.name}: {run.decisive.reason}"
 
 
 def _exit(out: Console, status: int) -> None:

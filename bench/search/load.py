@@ -9,12 +9,17 @@ from pathlib import Path
 import psutil
 
 MAX_PER_CORE = 4
+"""The most clusters for each core. A search begins with one, and adds more because they mostly wait for timeouts."""
 WINDOW_S = 5.0
-IDLE, BUSY = 0.7, 0.93
-"""The shares of the cores' time below which a cluster is added, and above which one is dropped."""
+"""The time between two measurements of the load."""
+IDLE = 0.7
+"""The share of the cores' time below which a cluster is added."""
+BUSY = 0.93
+"""The share of the cores' time above which a cluster is dropped."""
 SPARE_BYTES = 3 << 30
 """The free memory that another cluster needs: five JVMs take most of this."""
 QUOTA = Path("/sys/fs/cgroup/cpu.max")
+"""The file with a container's CPU quota."""
 
 
 def usable_cores() -> float:
@@ -42,17 +47,30 @@ class ClusterCount:
     def __init__(
         self, most: int, measure: Callable[[], float] = busy_share, clock: Callable[[], float] = time.monotonic
     ) -> None:
-        self._most, self._measure, self._clock = most, measure, clock
-        self._count, self._measured_s = max(1, most // MAX_PER_CORE), clock()
-        self._busy, self._last_minute = IDLE, 0.0
-        measure()
+        self._most = most
+        self._measure = measure
+        self._clock = clock
+        self._count = max(1, most // MAX_PER_CORE)
+        self._measured_s = clock()
+        self._busy = IDLE
+        self._last_minute = 0.0
+        measure()  # Starts the first window.
 
     def __call__(self) -> int:
         if self._clock() >= self._measured_s + WINDOW_S:
-            # An average, because every start is a burst, and a dropped cluster runs on until its case ends.
-            self._busy, self._measured_s = (self._busy + self._measure()) / 2, self._clock()
-            # A cluster is idle while its round waits for a timeout, so a short lull leaves no room for another.
-            self._last_minute += (self._busy - self._last_minute) * WINDOW_S / 60
-            if change := (max(self._busy, self._last_minute) < IDLE) - (self._busy > BUSY):
-                self._count, self._busy = min(max(1, self._count + change), self._most), (IDLE + BUSY) / 2
+            self._follow_load()
         return self._count
+
+    def _follow_load(self) -> None:
+        # An average, because every start is a burst, and a dropped cluster runs on until its case ends.
+        self._busy = (self._busy + self._measure()) / 2
+        self._measured_s = self._clock()
+        # A cluster is idle while its round waits for a timeout, so a short lull leaves no room for another.
+        self._last_minute += (self._busy - self._last_minute) * WINDOW_S / 60
+        if self._busy > BUSY:
+            self._count = max(1, self._count - 1)
+        elif max(self._busy, self._last_minute) < IDLE:
+            self._count = min(self._count + 1, self._most)
+        else:
+            return
+        self._busy = (IDLE + BUSY) / 2  # The earlier measurements were of another number of clusters.

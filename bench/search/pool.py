@@ -13,9 +13,12 @@ from faults.errors import UserError
 T = TypeVar("T")
 
 POLL_S = 1.0
+"""The longest wait for a result, after which the progress, the time limit and the capacity are looked at again."""
 
 
 class Workers(NamedTuple):
+    """An executor for cases, on this machine or on a Dask cluster."""
+
     executor: Executor
     capacity: Callable[[], int]
     """Returns the number of tasks to keep in flight. It may change, as when workers come and go."""
@@ -26,8 +29,13 @@ class Workers(NamedTuple):
         """Run the cases, at most `capacity` ahead of the consumer. Yield each result when it is ready, or in order."""
         submitted = (self.executor.submit(run, case) for case in cases)
         running: list[Future[T]] = []
-        while running := [*running, *itertools.islice(submitted, max(0, self.capacity() - len(running)))]:
-            for future in wait(running[:1] if in_order else running, POLL_S, FIRST_COMPLETED).done:
+        while True:
+            free = max(0, self.capacity() - len(running))
+            running += itertools.islice(submitted, free)
+            if not running:
+                return
+            awaited = running[:1] if in_order else running
+            for future in wait(awaited, POLL_S, FIRST_COMPLETED).done:
                 running.remove(future)
                 yield future.result()
 

@@ -27,7 +27,9 @@ SETTING_GROUPS = (
     ("commit_timeout_s", "client_timeout_s"),
     ("clock_spread", "start_s"),
 )
+"""Settings that are reset together, because one alone may be invalid or have no effect."""
 SIMPLEST_FIRST = tuple(WORKLOADS)
+"""The workloads, in the order in which shrinking prefers them."""
 ROLE_AMBIGUITY = {"leader": 0, "follower": 2}
 """The cost of a role; a node name costs 1. "leader" means the same in every run, but "follower" is chosen at random."""
 
@@ -50,15 +52,21 @@ class Size(NamedTuple):
 def size(case: Case) -> Size:
     schedule = case.schedule
     faults = schedule.faults
-    times = [schedule.length_s, *(fault.for_s for fault in faults)]
+    durations = [schedule.length_s, *(fault.for_s for fault in faults)]
+    starts = [fault.at_s for fault in faults]
+    decimal_places = sum(map(_decimal_places, durations + starts))
     complexity = SIMPLEST_FIRST.index(case.workload) if case.workload in WORKLOADS else 0
     non_defaults = _count_non_defaults(case.settings) + sum(map(_count_non_defaults, faults)) + complexity
+    if case.rate_per_s is not None:
+        non_defaults += 1
+    if not case.retries:
+        non_defaults += 1
     return Size(
         faults=len(case.rounds or faults),
         nodes=len(case.plan.nodes),
         clients=sum(fault.number for fault in faults if isinstance(fault, Clients)),
-        non_defaults=non_defaults + (case.rate_per_s is not None) + (not case.retries),
-        seconds=round(sum(times) + sum(map(_decimal_places, [*times, *(fault.at_s for fault in faults)])), 3),
+        non_defaults=non_defaults,
+        seconds=round(sum(durations) + decimal_places, 3),
         ambiguity=sum(ROLE_AMBIGUITY.get(name, 1) for fault in faults for name in fault.named()),
     )
 
@@ -76,7 +84,8 @@ def _defaults(kind: type[msgspec.Struct]) -> dict[str, Any]:
 
 
 def _decimal_places(seconds: float) -> int:
-    return next(digits for digits in range(4) if digits == 3 or round(seconds, digits) == seconds)
+    """Return the digits after the point, which are at most the three of milliseconds."""
+    return next((digits for digits in range(3) if round(seconds, digits) == seconds), 3)
 
 
 # Removing faults, nodes and clients
@@ -94,7 +103,8 @@ def _earlier_end(case: Case) -> Iterator[Case]:
 
 def _fewer_faults(case: Case) -> Iterator[Case]:
     """Remove each half of the faults, then each quarter, down to single faults."""
-    faults, chunk = case.schedule.faults, len(case.schedule.faults)
+    faults = case.schedule.faults
+    chunk = len(faults)
     while chunk > 1:
         chunk = (chunk + 1) // 2
         for first in range(0, len(faults), chunk):
@@ -120,11 +130,12 @@ def remove_one(case: Case) -> Iterator[Case]:
 
 
 def _without_nodes(case: Case, removed: Iterable[str]) -> Iterator[Case]:
-    schedule, removals = case.schedule, dict.fromkeys(removed)
-    nodes, members = (
-        tuple(name for name in names if name not in removals) for names in (schedule.nodes, schedule.members)
-    )
-    faults = [left for fault in schedule.faults if (left := _renamed(fault, removals)) is not None]
+    schedule = case.schedule
+    removals = dict.fromkeys(removed)
+    nodes = tuple(name for name in schedule.nodes if name not in removals)
+    members = tuple(name for name in schedule.members if name not in removals)
+    renamed = (_renamed(fault, removals) for fault in schedule.faults)
+    faults = [fault for fault in renamed if fault is not None]
     return _with_faults(case, faults, nodes=nodes, members=members)
 
 
@@ -141,7 +152,8 @@ def _fewer_clients(case: Case) -> Iterator[Case]:
 def _default_settings(case: Case) -> Iterator[Case]:
     """Reset all settings, then each group, then each single setting."""
     defaults = _defaults(Settings)
-    for fields in (tuple(defaults), *SETTING_GROUPS, *((field,) for field in defaults)):
+    singles = [(field,) for field in defaults]
+    for fields in (tuple(defaults), *SETTING_GROUPS, *singles):
         try:
             settings = msgspec.structs.replace(case.settings, **{field: defaults[field] for field in fields})
         except ValueError:  # Inconsistent timeouts.
@@ -193,8 +205,9 @@ def _less_waiting(case: Case) -> Iterator[Case]:
 def _rounder_times(case: Case) -> Iterator[Case]:
     """Round the times of all faults, of each fault, and of the schedule's end. This can lengthen a fault."""
     faults = case.schedule.faults
+    singles = [(fault,) for fault in faults]
     for digits in (0, 1, 2):
-        for changed in (faults, *((fault,) for fault in faults)):
+        for changed in (faults, *singles):
             for field, rounding in (("at_s", round), ("for_s", round), ("for_s", _round_up)):
                 rounded = [_rounded(other, field, rounding, digits) if other in changed else other for other in faults]
                 yield from _with_faults(case, rounded)
@@ -217,11 +230,11 @@ def _less_ambiguous(case: Case) -> Iterator[Case]:
     """Replace a node with "leader", and "follower" with "leader" or a node."""
     for fault in case.schedule.faults:
         for name in dict.fromkeys(fault.named()):
-            for target in ("leader", *case.schedule.nodes) if name == "follower" else ("leader",):
-                replacement = _renamed(fault, {name: target})
-                yield from _with_faults(
-                    case, [replacement if other is fault and replacement else other for other in case.schedule.faults]
-                )
+            targets = ("leader", *case.schedule.nodes) if name == "follower" else ("leader",)
+            for target in targets:
+                replacement = _renamed(fault, {name: target}) or fault
+                faults = [replacement if other is fault else other for other in case.schedule.faults]
+                yield from _with_faults(case, faults)
 
 
 Reduce = Callable[[Case], Iterator[Case]]
@@ -286,7 +299,8 @@ def _fields_renamed(value: S, fields: Iterable[str], names: Mapping[str, str | N
     for field in fields:
         before = getattr(value, field)
         if isinstance(before, tuple):
-            changes[field] = tuple(dict.fromkeys(name for old in before if (name := names.get(old, old))))
+            after = (names.get(name, name) for name in before)
+            changes[field] = tuple(dict.fromkeys(name for name in after if name))
         else:
             changes[field] = names.get(before, before)
         if before and not changes[field]:

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Sequence
 from faults.errors import UserError
 
 MAX_RANGES_SHOWN = 10
+"""The ranges that fit on a line of output."""
 
 Ranges = tuple[tuple[int, int], ...]
 """Ascending, disjoint pairs of a first and a last seed."""
@@ -17,16 +18,19 @@ def parse_seeds(text: str) -> Sequence[int]:
     ranges = []
     for part in text.split(","):
         match = re.fullmatch(r"(\d{1,18})(?:-(\d{1,18}))?", part.strip(), re.ASCII)
-        if match is None or int(match[2] or match[1]) < int(match[1]):
+        seeds = range(int(match[1]), int(match[2] or match[1]) + 1) if match else None
+        if not seeds:
             raise UserError(f"invalid seed {part!r}; write 7, or several as 0-99 or 0,5,7-9")
-        ranges.append(range(int(match[1]), int(match[2] or match[1]) + 1))
+        ranges.append(seeds)
     return ranges[0] if len(ranges) == 1 else sorted(set().union(*ranges))
 
 
 def select_seeds(text: str) -> Sequence[int]:
     """Return the seeds that `--seeds` selects: a lone number is a count, from seed 0. Raises UserError."""
     seeds = parse_seeds(text)
-    if text.strip().isdigit() and not (seeds := range(seeds[0])):
+    if text.strip().isdigit():
+        seeds = range(seeds[0])
+    if not seeds:
         raise UserError("--seeds 0 selects nothing; give a count such as 1000, or seeds such as 0-999 or 0,5,7-9")
     return seeds
 
@@ -39,7 +43,9 @@ def shard_of(seeds: Sequence[int], shard: str) -> Sequence[int]:
         raise UserError(f"invalid --shard {shard!r}; write 3/20 for the third of 20 shards, counting from 1")
     if shards > len(seeds):
         raise UserError(f"--shard {shard} needs at least {shards} seeds; give more --seeds")
-    return seeds[len(seeds) * (index - 1) // shards : len(seeds) * index // shards]
+    start = len(seeds) * (index - 1) // shards
+    end = len(seeds) * index // shards
+    return seeds[start:end]
 
 
 def format_ranges(ranges: Ranges) -> str:
@@ -64,14 +70,17 @@ def union(*sets: Iterable[tuple[int, int]]) -> Ranges:
     joined: list[tuple[int, int]] = []
     for first, last in sorted(itertools.chain(*sets)):
         if joined and first <= joined[-1][1] + 1:
-            joined[-1] = joined[-1][0], max(joined[-1][1], last)
+            previous_first, previous_last = joined[-1]
+            joined[-1] = (previous_first, max(previous_last, last))
         else:
             joined.append((first, last))
     return tuple(joined)
 
 
 def difference(ranges: Ranges, removed: Ranges) -> Ranges:
-    for low, high in removed if ranges else ():
+    if not ranges:
+        return ()
+    for low, high in removed:
         below = ((first, min(last, low - 1)) for first, last in ranges if first < low)
         above = ((max(first, high + 1), last) for first, last in ranges if last > high)
         ranges = (*below, *above)
