@@ -37,7 +37,8 @@ def most_clusters() -> int:
 
 def busy_share() -> float:
     """Return the share of the usable cores that all programs have used since the last call, or 1 if memory is short."""
-    busy = psutil.cpu_percent() / 100 * (os.cpu_count() or 1) / usable_cores()
+    all_cores = os.cpu_count() or 1
+    busy = psutil.cpu_percent() / 100 * all_cores / usable_cores()
     return busy if psutil.virtual_memory().available > SPARE_BYTES else 1.0
 
 
