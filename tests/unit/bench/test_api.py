@@ -8,7 +8,9 @@ from pathlib import Path
 import pytest
 
 from bench import api, rounds
+from bench.cluster import Client
 from bench.cluster.load import Load
+from bench.cluster.network import Network
 from tests.docs import ROOT
 
 PAGES = [ROOT / "README.md", *ROOT.glob("docs/*.md")]
@@ -29,6 +31,13 @@ def test_each_exported_name_is_in_the_documentation(name: str) -> None:
 def test_the_documentation_imports_only_from_the_api() -> None:
     text = "".join(page.read_text() for page in PAGES)
     assert set(re.findall(r"^from ((?:bench|faults)[\w.]*) import", text, re.MULTILINE)) == {"bench.api"}
+
+
+def test_each_exported_class_function_and_method_has_a_docstring() -> None:
+    exported = {name: getattr(api, name) for name in api.__all__ if callable(getattr(api, name))}
+    for kind in (api.Cluster, api.RoundContext, Client, Load, Network):
+        exported |= {f"{kind.__name__}.{name}": verb for name, verb in verbs_of(kind).items()}
+    assert [name for name, member in exported.items() if not member.__doc__] == []
 
 
 def test_no_verb_exists_twice() -> None:
