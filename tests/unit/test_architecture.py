@@ -92,3 +92,24 @@ def test_each_folder_of_unit_tests_is_named_after_a_package() -> None:
 def test_each_top_level_package_has_a_folder_of_unit_tests() -> None:
     packages = {file.parent.relative_to(ROOT) for name in PACKAGES for file in (ROOT / name).glob("*/__init__.py")}
     assert packages - folders_with_tests() == set()
+
+
+def variables(file: Path) -> Iterator[tuple[str | None, int]]:
+    """Yield the name and the line of each use of a variable or a parameter."""
+    for node in ast.walk(ast.parse(file.read_text())):
+        if isinstance(node, ast.Name):
+            yield node.id, node.lineno
+        elif isinstance(node, ast.arg):
+            yield node.arg, node.lineno
+        elif isinstance(node, ast.ExceptHandler | ast.MatchAs | ast.MatchStar):
+            yield node.name, node.lineno
+
+
+def test_no_variable_is_called_it() -> None:
+    places = []
+    for package in (*PACKAGES, "tools"):
+        for file in sorted((ROOT / package).rglob("*.py")):
+            lines = {line for name, line in variables(file) if name == "it"}
+            places += [f"{file.relative_to(ROOT)}:{line}" for line in sorted(lines)]
+    if places:
+        pytest.fail("\n".join(["name the variable `it` after its thing:", *places]), pytrace=False)
