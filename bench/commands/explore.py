@@ -207,8 +207,10 @@ def _announce(out: Console, search: Search, kind: str, latest: CaseResult) -> No
     is_shown = latest.run is not None and latest.finding == failure.finding
     if not is_shown:
         print_lines(out, next(terminal.finding(failure.finding)))
-    where = replay_command(search.result, kind) if search.keep_going else f"at seed {failure.case.seed}; going on"
-    print_lines(out, f"  {where}")
+    if search.keep_going:
+        print_lines(out, f"  {replay_command(search.result, kind, search.world.round_file)}")
+    else:
+        print_lines(out, f"  at seed {failure.case.seed}; going on")
 
 
 def _print_totals(out: Console, search: Search) -> None:
@@ -265,7 +267,7 @@ def _print_result(out: Console, search: Search, seconds: float, *, wants_json: b
         page = write_summary_page(search, seconds)
         print_lines(out, f"{summary_text(search, seconds)}\nthis summary as a page\n  {page}")
     if search.keep_going or search.done_earlier:  # Otherwise, the lines above have said it all.
-        print_overview(out, search.result)
+        print_overview(out, search.result, search.world.round_file)
     if wants_json:
         document = _as_json(search)
         if page:

@@ -46,7 +46,7 @@ def merge_command(folders: tuple[Path, ...], wants_json: bool) -> None:
     sys.exit(worst(result.verdict for result in results).exit_status)
 
 
-def print_overview(out: Console, result: SearchResult) -> None:
+def print_overview(out: Console, result: SearchResult, round_file: Path | None = None) -> None:
     """Print the search's verdict, the seeds that are missing, and each violation."""
     done = f"{count(result.done)} of {counted(count(result.seeds), 'seed')} done"
     lines = [f"{result.verdict:7} search {result.id}: {done}, {counted(len(result.failures), 'violation')}"]
@@ -61,7 +61,7 @@ def print_overview(out: Console, result: SearchResult) -> None:
         seeds = counted(count(result.failing_seeds[kind]), "seed")
         faults = counted(size(failure.case).faults, "round" if failure.case.rounds else "fault")
         lines.append(f"  {failure.finding.verdict} {kind}: {seeds}; the smallest case has {faults}")
-        lines.append(f"    {replay_command(result, kind)}")
+        lines.append(f"    {replay_command(result, kind, round_file)}")
     print_lines(out, "\n".join(lines))
 
 
@@ -84,8 +84,10 @@ def overview_as_json(result: SearchResult) -> dict[str, object]:
     }
 
 
-def replay_command(result: SearchResult, kind: str) -> str:
-    """Return the command that replays the smallest case of this kind of violation."""
+def replay_command(result: SearchResult, kind: str, round_file: Path | None) -> str:
+    """Return the command that replays the smallest case of this kind. `round_file` has the user's own rounds."""
     space = result.space
     options = terminal.world_options(space.world, space.system)
+    if round_file:
+        options += ["--rounds", str(round_file)]
     return terminal.replay_command(result.case_file(runs_path(), kind), space.visibility, *options)
