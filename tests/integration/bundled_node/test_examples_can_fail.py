@@ -13,7 +13,7 @@ FAILURES = {
     "test_three_nodes.py": ("single_leader", "election_requires_majority"),
     "test_kill_leader.py": ("takes_over", "did not start"),
     "test_split_brain.py": ("isolated_leader", "Put(key='price', value='11'): ok"),
-    "test_latency.py": ("stable and high", "waiting until: 15 more writes"),
+    "test_latency.py": ("stable and high", "waiting until: clients make 15 more writes"),
 }
 """For each file, one of its tests, and a part of that test's failure."""
 

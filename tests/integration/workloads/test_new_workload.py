@@ -53,6 +53,7 @@ def copy(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A folder with a copy of the bench, in which one package is added and one file is changed."""
     folder = tmp_path_factory.mktemp("copy")
     workloads = shutil.copytree(ROOT / "bench", folder / "bench") / "workloads"
+    (folder / "findings").symlink_to(ROOT / "findings")
     (workloads / "tally").mkdir()
     (workloads / "tally/__init__.py").write_text(WORKLOAD)
     listing = (workloads / "__init__.py").read_text().replace("(*KEY_VALUE,", "(*KEY_VALUE, TALLY,")
