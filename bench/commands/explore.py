@@ -117,10 +117,9 @@ def explore_command(
         disk=disk,
         left_out=faults_left_out(_names(faults)),
     )
-    round_file = next((name for name in _names(rounds) if name.endswith(".py")), None)
+    round_file, names = _file_and_names(rounds)
     prepared = prepare_world(world, system, "explore", visibility, jobs, round_file)
     if world == "live":
-        names = [name for name in _names(rounds) if name != round_file]
         promised = _names(faults)
         if find_system(system).checksummed_files:
             promised += CHECKSUM_ROUNDS
@@ -130,11 +129,11 @@ def explore_command(
         space,
         replace(prepared, keep_all=keep_all),
         ranges_of(all_seeds),
-        shard=ranges_of(own_seeds),
+        shard=() if shard is None else ranges_of(own_seeds),
         keep_going=keep_going or shard is not None or dask is not None,
-        resume=resume,
+        resume=resume or shard is not None,  # A scheduler may start a shard again, which must not lose a violation.
     )
-    if resume:
+    if resume or search.done_earlier:
         _print_progress(_describe_resumption(search))
     with writing_junit(junit, "explore", lambda: _junit_cases(search)):
         _run(search, dask, limit_ms, shrinks=not no_shrink, wants_json=wants_json)
@@ -176,6 +175,15 @@ def _run(search: Search, dask: str | None, limit_ms: int | None, *, shrinks: boo
         raise UserError("none of the seeds was run to its end before --for was over; allow more time")
 
 
+def _file_and_names(rounds: str) -> tuple[str | None, list[str]]:
+    """Split --rounds into the user's file and the names. ``FILE.py::NAME`` gives both. Raises UserError."""
+    words = _names(rounds.replace("::", ","))
+    files = list(dict.fromkeys(word for word in words if word.endswith(".py")))
+    if len(files) > 1:
+        raise UserError(f"--rounds takes one file, not {' and '.join(files)}; put your rounds into one")
+    return next(iter(files), None), [word for word in words if word not in files]
+
+
 def _explore(out: Console, search: Search, dask: str | None, limit_s: float) -> None:
     """Run the search and show its progress. Prints the totals even after Ctrl-C."""
     printed_s = time.monotonic()
@@ -187,6 +195,8 @@ def _explore(out: Console, search: Search, dask: str | None, limit_s: float) -> 
         for results in stack.enter_context(closing(search.run(workers, limit_s))):
             for result in results:
                 print_case_result(out, result)
+                if result.run is None and not result.is_decided:  # No stored run can say why.
+                    print_lines(out, f"{result.finding.verdict:7} seed {result.case.seed}: {result.finding.reason}")
             for kind in sorted(search.result.failures.keys() - announced):
                 announced.add(kind)
                 _announce(out, search, kind, results[-1])

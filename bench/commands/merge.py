@@ -33,7 +33,7 @@ def merge_command(folders: tuple[Path, ...], wants_json: bool) -> None:
     """
     out = console(stderr=wants_json)
     runs = runs_folder()
-    results = merge_shards(folders)
+    results = merge_shards(folders, runs)
     if len(results) > 1:
         print_lines(out, f"the shards have different options or sources, and form {len(results)} searches")
     for result in results:

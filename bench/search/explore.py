@@ -57,7 +57,12 @@ class Search:
         self.keep_going = keep_going
         self._bundle = Bundle.of(space.system)
         self.result = SearchResult(
-            code=code_digest(), system=self._bundle.digest, space=space, all_seeds=seeds, seeds=shard or seeds
+            code=code_digest(),
+            system=self._bundle.digest,
+            space=space,
+            all_seeds=seeds,
+            seeds=shard or seeds,
+            is_sharded=bool(shard),
         )
         file = self.result.file(world.runs)
         if resume and file.exists():

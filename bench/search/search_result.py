@@ -48,6 +48,8 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     """The seeds of all shards."""
     seeds: Ranges
     """The seeds that the verdict is about: those of one shard, or all."""
+    is_sharded: bool = False
+    """Whether this is a shard, or a total of shards."""
 
     done: Ranges = ()
     """The seeds that are VALID or have a violation."""
@@ -197,8 +199,11 @@ def read(file: Path) -> SearchResult:
         raise UserError(f"cannot read {file}: {error}; delete it, and run its seeds again") from error
 
 
-def merge_shards(folders: Iterable[Path]) -> list[SearchResult]:
-    """Return one result for each search that has shards anywhere under the folders. Raises UserError and OSError."""
+def merge_shards(folders: Iterable[Path], runs: Path) -> list[SearchResult]:
+    """Return one result for each search that has shards anywhere under the folders. Raises UserError and OSError.
+
+    Each includes the total that `runs` has already, which it is going to replace.
+    """
     by_options: dict[str, list[SearchResult]] = {}
     for folder in folders:
         files = sorted(folder.rglob(FILE))
@@ -206,13 +211,21 @@ def merge_shards(folders: Iterable[Path]) -> list[SearchResult]:
             raise UserError(f"there is no {FILE} under {folder}; name the runs folder of `explore --shard`")
         for shard in map(read, files):
             by_options.setdefault(shard.options_id, []).append(shard)
-    return [_merged(shards) for shards in by_options.values()]
+    totals = []
+    for shards in by_options.values():
+        stored = _merged(shards).file(runs)
+        earlier = [read(stored)] if stored.exists() else []
+        totals.append(_merged([*earlier, *shards]))
+    return totals
 
 
 def _merged(shards: list[SearchResult]) -> SearchResult:
     last = shards[-1]
     seeds = union(*(shard.all_seeds for shard in shards))
     total = SearchResult(code=last.code, system=last.system, space=last.space, all_seeds=seeds, seeds=seeds)
+    total.is_sharded = any(shard.is_sharded for shard in shards)
     for shard in shards:
         total.merge(shard)
+    if total.is_sharded:  # A search without shards that ran out of time must not stand in for a missing shard.
+        total.reported = union(*(shard.reported for shard in shards if shard.is_sharded))
     return total

@@ -48,7 +48,9 @@ def output(runs: Path, command: str) -> Any:
 
 
 def stored(runs: Path) -> dict[str, Any]:
-    return {file.name: json.loads(file.read_bytes()) for file in runs.glob("searches/*/*.json")}
+    """Return the content of the stored files, apart from whether shards have produced it."""
+    files = runs.glob("searches/*/*.json")
+    return {file.name: json.loads(file.read_bytes()) | {"is_sharded": None} for file in files}
 
 
 @given(st.sets(st.integers(0, 20)), st.sets(st.integers(0, 20)))
@@ -152,7 +154,7 @@ def test_killed_search_resumes(tmp_path: Path, number: int) -> None:
 
 
 @pytest.mark.parametrize("options", ["", "--keep-going", "--shard 1/1"])
-def test_repeated_command_starts_anew(tmp_path: Path, options: str) -> None:
+def test_repeated_command_starts_anew_unless_it_is_a_shard(tmp_path: Path, options: str) -> None:
     def fail(case: Case, _: Visibility) -> CaseResult:
         return CaseResult(case, Finding("since_repaired", Verdict.INVALID, ""))
 
@@ -161,7 +163,8 @@ def test_repeated_command_starts_anew(tmp_path: Path, options: str) -> None:
         patch.setattr("bench.search.worlds.simulate", fail)
         assert bench(tmp_path, command).exit_code == 1
     repeated = output(tmp_path, command)
-    assert (repeated["schedules"], repeated["done_earlier"], repeated["search"]["verdict"]) == (2, 0, "VALID")
+    expected = (0, 2, "INVALID") if "--shard" in options else (2, 0, "VALID")
+    assert (repeated["schedules"], repeated["done_earlier"], repeated["search"]["verdict"]) == expected
 
 
 def test_resumed_search_continues_past_its_invalid_only_with_keep_going(tmp_path: Path) -> None:
@@ -173,11 +176,19 @@ def test_resumed_search_continues_past_its_invalid_only_with_keep_going(tmp_path
     assert output(tmp_path, f"{command} --keep-going")["schedules"] == 2
 
 
-def test_repeated_merge_forgets_the_earlier_one(tmp_path: Path) -> None:
+def test_merges_add_up(tmp_path: Path) -> None:
     for shard in "12":
-        bench(tmp_path / "shards" / shard, f"{EXPLORE} --seeds 2 --shard {shard}/2")
-    assert bench(tmp_path / "merged", f"runs merge {tmp_path / 'shards'}").exit_code == 0
-    assert bench(tmp_path / "merged", f"runs merge {tmp_path / 'shards' / '1'}").exit_code == 2
+        bench(tmp_path / shard, f"{EXPLORE} --seeds 2 --shard {shard}/2")
+    assert bench(tmp_path / "merged", f"runs merge {tmp_path / '1'}").exit_code == 2
+    assert bench(tmp_path / "merged", f"runs merge {tmp_path / '2'}").exit_code == 0
+
+
+def test_search_without_shards_does_not_stand_in_for_a_missing_one(tmp_path: Path) -> None:
+    bench(tmp_path, f"{EXPLORE} --seeds 2")
+    (file,) = tmp_path.glob("searches/*/search.json")
+    file.write_text(json.dumps(json.loads(file.read_text()) | {"done": [[0, 0]]}))  # As if it had run out of time.
+    bench(tmp_path, f"{EXPLORE} --seeds 2 --shard 1/2")
+    assert "no shard reported 1" in bench(tmp_path, f"runs merge {tmp_path}").output
 
 
 def test_shards_in_one_runs_folder_merge(tmp_path: Path) -> None:
