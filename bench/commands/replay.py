@@ -34,7 +34,7 @@ from bench.report.run_view import RunView, view_of
 from bench.runs import case_file
 from bench.runs.runner import LEFT_OUT, Run, run_scenario
 from bench.runs.scenario_files import select_scenarios
-from bench.scenarios.known_bugs import THIRD_PARTY_BUGS
+from bench.scenarios.known_bugs import BUGS, FINDINGS, THIRD_PARTY_BUGS
 from bench.search.case_result import CaseResult
 from bench.search.worlds import Live, Simulated, World
 from faults.disk.data_loss import DiskModel
@@ -164,10 +164,22 @@ def _junit_cases(done: dict[str | None, list[Run]]) -> Iterator[JunitCase]:
 
 def find_case(source: str, system: str | None, round_file: str | None) -> tuple[Case, str, Visibility]:
     """Return the case with its name and visibility. Raises UserError, also if --rounds would have no effect."""
+    _refuse_bug_without_case(source)
     case, name, visibility = case_file.find(source, system, runs_path())
     if round_file and not (case.rounds and round_file.endswith(".py")):
         raise UserError("--rounds cannot choose the rounds of a case; pass only the FILE.py that defines them, if any")
     return case, name, visibility
+
+
+def _refuse_bug_without_case(name: str) -> None:
+    """Raise UserError for the name of a known bug that another command reproduces."""
+    if Path(name).exists():
+        return
+    if name in BUGS:
+        raise UserError(f"{name} is a seeded bug; run it with: {PROGRAM} bugs {name}")
+    page = FINDINGS / name / "README.md"
+    if page.exists():
+        raise UserError(f"the finding {name} has no case that replay knows; its page says how to reproduce it: {page}")
 
 
 def prepare_world(
