@@ -21,15 +21,19 @@ Adding a fault
            effect = NodeState(memory_full=True)
 
    A fault that does more than change the state overrides `inject`, as `DamagedFile` does, or `begin`, as `Reset` does.
+   It needs an `effect` only if it calls the inherited `inject`.
 2. Add the class to `AnyFault` and `__all__` below. Cases, `Cluster.inject`, the control API, reports and shrinking
-   then accept it. Export it from `bench.api`, where users import it.
-3. Name its capability (`Fault.kind`) in `bench.core.capabilities`. If it works on real processes, also add that name to
-   `FAULT_KINDS` in `bench.core.expected`.
+   then accept it. Export it from `bench.api`, and give it a row in the table of faults in docs/scenarios.md.
+3. Name its capability (`Fault.kind`) in `bench.core.capabilities`, and in `NOT_SIMULATED` there if the simulator lacks
+   it. Add that name to `FAULT_KINDS` in `bench.core.expected` if it works on real processes, and otherwise to
+   `UNSUPPORTED` in `bench.live.capabilities`.
 4. If no mechanism has its effect yet, add a field to `faults.nodes.NodeState` or `faults.links.LinkState`, including
    its `__add__`, or add a method in `mechanisms`. Implement that in `bench.live`, `bench.simulated` or both.
-5. Extend the tests in tests/unit that now fail. Add an instance to `EXAMPLES` in faults/kinds/test_kinds.py, and list
-   the class in bench/core/test_schedule.py unless random schedules generate it. A fault of nodes also needs a test that
-   shows its effect; see bench/simulated/test_controls.py.
+5. If a correct leader can stay in office under it and respond late, add it to `SLOWING` in `bench.checkers.liveness`.
+6. Add an instance to `EXAMPLES` in tests/unit/faults/kinds/test_kinds.py. Unless random schedules generate it, add it
+   to `only_in_rounds` or `only_by_hand` in tests/unit/bench/core/test_schedule.py.
+7. Give it a control: a bug that it finds, and the corrected twin. See tests/unit/bench/simulated/test_controls.py, or
+   tests/integration/disks/test_controls.py for real processes.
 """
 
 from typing import get_args

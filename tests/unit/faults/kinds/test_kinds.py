@@ -11,7 +11,9 @@ import pytest
 
 from bench.core.case import plan
 from bench.core.errors import UnsupportedError
+from bench.core.expected import FAULT_KINDS
 from bench.core.periods import fault_periods
+from bench.live.capabilities import UNSUPPORTED
 from bench.simulated.backend import SimulatedCluster
 from faults import kinds
 from faults.kinds import AnyFault, Fault
@@ -61,6 +63,11 @@ def concrete_classes(base: type[Fault]) -> Iterator[type[Fault]]:
 
 def test_every_class_is_in_the_union_and_has_an_example() -> None:
     assert set(concrete_classes(Fault)) == set(get_args(AnyFault)) == set(map(type, EXAMPLES))
+
+
+@each_example
+def test_real_processes_have_the_fault_or_say_why_not(fault: AnyFault) -> None:
+    assert fault.kind in FAULT_KINDS or UNSUPPORTED.keys() & set(fault.all_needs)
 
 
 @each_example
