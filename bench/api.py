@@ -2,12 +2,13 @@
 
 A pytest test needs no import, because the fixture `cluster` is a `Cluster`. Start reading there.
 
-* Declaring: `scenario`, `fault_round` with its `RoundContext` and `Sides`, and `Settings`.
+* Declaring: `scenario`, `fault_round` with its `RoundContext`, `Load` and `Sides`, and `Settings`.
 * Faults, for `Cluster.inject` and `Cluster.begin`: `Crash`, `Pause`, `SlowDisk`, `Cut` and the others, and `Trigger`.
 * Links: `Link`, `CLIENT`, `Mode`, and the sets of links from `peer_links` and `cuts`.
 * Requests, for `Cluster.send`: `Put`, `Get`, `Delete`, `Join`, `Leave`, `Transfer` and `Perform`. Their result is an
   `Operation` with an `Outcome`.
-* What nodes report and do: `NodeStatus` and `FileCall`. A wait raises `WaitTimeoutError`.
+* What nodes report and do: `NodeStatus` and `FileCall`.
+* Errors: `UserError`, and its subclass `WaitTimeoutError`.
 * Your own checks: functions from `Evidence` to a `Finding` with a `Verdict`, or `linearizable_as` with your model.
 
 docs/scenarios.md is the guide.
@@ -16,6 +17,7 @@ docs/scenarios.md is the guide.
 from bench.checkers.models import ILLEGAL
 from bench.cluster import Cluster
 from bench.cluster.fault_round import fault_round
+from bench.cluster.load import Load
 from bench.cluster.round_context import RoundContext, Sides
 from bench.cluster.scenario import scenario
 from bench.core.case import Settings
@@ -29,6 +31,7 @@ from bench.workloads.key_value.requests import Delete, Get, Put
 from bench.workloads.own import linearizable_as
 from faults import cuts
 from faults.disk.file_calls import FileCall
+from faults.errors import UserError
 from faults.kinds import (
     Bandwidth,
     ClockDrift,
@@ -81,6 +84,7 @@ __all__ = [
     "JoinAtWrongAddress",
     "Leave",
     "Link",
+    "Load",
     "MessageFaults",
     "Mode",
     "Move",
@@ -103,6 +107,7 @@ __all__ = [
     "Strand",
     "Transfer",
     "Trigger",
+    "UserError",
     "Verdict",
     "WaitTimeoutError",
     "cuts",

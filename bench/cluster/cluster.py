@@ -84,30 +84,35 @@ class Cluster:
       default is 20 s, and in a round long enough to prove an outage.
     * Faults can overlap, and end independently. The end of the test or round heals all that are left.
     * A capability that the cluster lacks raises UnsupportedError, which skips the test.
+    * All these errors are subclasses of `UserError`.
 
     Time passes only while a method waits, so the same code runs in the simulator. Never sleep.
+
+    Attributes:
+        nodes: The names of all nodes, members or not.
+        network: The faults of links, such as ``network.isolated(node)``.
+        history: Each `Operation` so far. It is recorded before its request is sent.
+        plan: The size, settings and seed of this run.
+        operations: The names that `Perform` accepts, from the system's description.
     """
 
     def __init__(self, backend: Backend) -> None:
         self.backend = backend
         self.plan = backend.plan
-        """The size, settings and seed of this run."""
         self.nodes = backend.nodes
-        """The names of all nodes, members or not."""
         self.operations = backend.operations
-        """The names that `Perform` accepts, from the system's description."""
         self.history = backend.history
-        """Each `Operation` so far. It is recorded before its request is sent."""
         self.timeline = backend.timeline
         """The bench's actions and observations, in order."""
         self.injector = Injector(backend)
         self.network = Network(backend, self.injector)
-        """The faults of links."""
         self.default_timeout_s = DEFAULT_TIMEOUT_S
         self.outage_logs: set[str] = set()
         """Patterns of log lines that announce an outage. A wait gives up soon after one."""
         self.background_clients: list[Workers] = []
         """The results of `start_clients`."""
+        self.after_recovery: Callable[[], None] | None = None
+        """Starts the load of a round again, which `recover` has stopped."""
         self._exits = contextlib.ExitStack()
         self._client_by_thread: dict[int, int] = {}
         self._generator_numbers = itertools.count()
@@ -126,7 +131,7 @@ class Cluster:
     def __exit__(self, *failure: Any) -> None:
         self._exits.__exit__(*failure)
 
-    def stop(self) -> None:
+    def close(self) -> None:
         """Stop all processes before the cluster's block ends. The bench calls this after a test. Idempotent."""
         self._exits.close()
 
@@ -314,8 +319,7 @@ class Cluster:
         if not names:
             raise UserError("cannot kill: the list of nodes is empty; name at least one")
         self.backend.require("crash")
-        if len(names) > 1:
-            self.backend.processes.halt(names, spare_helpers=True)
+        self.backend.processes.halt(names, spare_helpers=True)
         for name in names:
             self.begin(Crash(name))
         return names[0]
@@ -612,9 +616,11 @@ class Cluster:
         """Stop background clients, heal all faults, wait for convergence, and read back every acknowledged write.
 
         Every run ends like this, so only a test that continues afterwards needs the call. If the cluster stalls, this
-        waits longer and then restarts all nodes, and the run is an OUTAGE.
+        waits longer and then restarts all nodes, and the run is an OUTAGE. The load of a round continues afterwards.
         """
         Recovery(self.backend, self.injector).run()
+        if self.after_recovery:
+            self.after_recovery()
 
     # Waiting
 
@@ -740,8 +746,10 @@ class Cluster:
         """Wait up to `timeout_s` until `count` writes that are sent from now on are acknowledged.
 
         `on` names the nodes whose writes count; by default, all. The writes come from background clients: those of
-        `run_clients`, or the load of a round.
+        `run_clients`, or the load of a round. Raises UserError if there are none.
         """
+        if not self.backend.all_workers:
+            raise UserError("cannot wait for writes: no clients run; wait inside `with cluster.run_clients():`")
         self.wait_until(self.written(count, on), f"clients make {counted(count, 'more write')}", timeout_s)
 
     def written(self, count: int, on: Collection[str] = ()) -> Callable[[], bool]:

@@ -1,7 +1,9 @@
 """The `@fault_round` decorator."""
 
 import inspect
-from collections.abc import Callable, Mapping, Sequence
+import sys
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Literal, overload
@@ -13,6 +15,7 @@ from bench.cluster.round_runner import RoundFunction, play_alone
 from bench.cluster.scenario import SCENARIOS_ATTRIBUTE, Body, Scenario, scenario, scenarios_of, value_for
 from bench.core.capabilities import STOPS
 from bench.core.case import Settings
+from bench.core.errors import UnsupportedError
 from bench.core.timeline import FaultArmed, FaultBegan
 from faults.arguments import converts_arguments
 from faults.errors import UserError
@@ -57,7 +60,8 @@ def fault_round(
 ) -> Any:
     """Declare a function of a `Cluster` as a round, which `explore --rounds FILE` plays under load among the others.
 
-    The function is not changed, so a pytest test stays one:
+    The function is not changed, so a pytest test stays one. Pytest ignores the arguments below, and cannot run a
+    function that takes `context` or the names in `each`:
 
         @fault_round
         def test_a_write_survives_a_partition(cluster):
@@ -79,7 +83,8 @@ def fault_round(
             be functions of these parameters.
 
     Raises:
-        UserError: The function has another parameter, or a capability is unknown.
+        UserError: The function has another parameter, or a capability is unknown. Or it has no docstring, which only a
+            name that begins with ``test_`` can replace.
     """
 
     def mark(function: Body) -> Body:
@@ -125,6 +130,21 @@ def _as_round(
     )
 
 
+@contextmanager
+def _translating_pytest_outcomes() -> Iterator[None]:
+    """Make `pytest.fail` and `pytest.raises` act like an assertion, and `pytest.skip` like a missing capability."""
+    try:
+        yield
+    except BaseException as error:
+        pytest = sys.modules.get("pytest")  # It takes long to import, and a round that raises these has done so.
+        if pytest and isinstance(error, pytest.skip.Exception):
+            raise UnsupportedError(str(error)) from None
+        if pytest and isinstance(error, pytest.fail.Exception):
+            raise AssertionError(str(error)).with_traceback(error.__traceback__) from None
+        raise
+
+
+@_translating_pytest_outcomes()
 def _call(body: Callable[..., None], cluster: Cluster, context: RoundContext) -> None:
     if "context" in inspect.signature(body).parameters:
         body(cluster, context=context)

@@ -54,7 +54,12 @@ MAX_COMPACTION_S = 30.0
 class Load:
     """The background clients of a round. Every node has writers, and readers that request the newest write.
 
-    The load runs before the round begins. `Cluster.wait_for_writes` waits for it, and these methods vary it.
+    The load runs before the round begins. `Cluster.wait_for_writes` waits for it, and these methods vary it:
+
+        with context.load.flooded(8):
+            cluster.wait_for_writes(100)
+
+    Its keys are ``key-0``, ``key-1`` and so on, and those of the workload.
     """
 
     def __init__(self, cluster: Cluster, clients: "BackgroundClients") -> None:

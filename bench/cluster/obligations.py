@@ -263,6 +263,8 @@ class Obligations:
             return State.NOT_TESTED, "only a run of rounds ends with that restart"
         if {"crash", "restart", "full_restart"}.intersection(self._began.lacks):
             return State.NOT_TESTED, "the description or --faults leaves that restart out"
+        if _has_round_failed(self._evidence):
+            return State.NOT_TESTED, "the error of a round has ended the run before that restart"
         if self._began.precedes_restart:
             return State.NOT_TRIED, "did not get past the ending before that restart"
         announced = (began.at_s for began in self._evidence.records(EndingBegan) if began.precedes_restart)
@@ -346,11 +348,15 @@ def _is_broken(failures: Sequence[Operation], evidence: Evidence) -> bool:
     return len(unexplained) + sum(op.is_final for op in failures) >= FAILURES_OF_A_BROKEN_FUNCTION
 
 
+def _has_round_failed(evidence: Evidence) -> bool:
+    return any(stopped.by_error for stopped in evidence.records(timeline.RoundsStopped))
+
+
 def _round_rows(evidence: Evidence) -> Iterator[Row]:
     played = len(list(evidence.records(timeline.RoundEnded)))
     why = next((stopped.why for stopped in evidence.records(timeline.RoundsStopped)), "")
     for planned in evidence.records(timeline.RoundsPlanned):
-        if played < planned.count:
+        if played < planned.count and not _has_round_failed(evidence):
             yield Row(CLUSTER, Duty.ROUNDS, State.NOT_TRIED, f"played only {played} of {planned.count} rounds: {why}")
         elif why:
             yield Row(CLUSTER, Duty.ROUNDS, State.NOT_TESTED, f"stopped early: {why}")

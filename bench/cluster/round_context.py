@@ -86,6 +86,16 @@ class RoundContext:
             context.observe("both majorities acknowledge writes")
 
     A `WaitTimeoutError` ends the round, which has then not completed.
+
+    Attributes:
+        load: The `Load`, the background clients.
+        rng: The source of all random choices, so that a replay repeats them.
+        began_s: The time at which the round began.
+        mode: The `Mode` of `partition`, which the seed has chosen. A round that needs one kind of cut may set it.
+        loses_bytes: Whether a blackhole of `partition` also resets the connections. It may be set too.
+        needs: The round's `needs`, as a set. The faults among them must hit, so discard one that may miss.
+        file_calls: The time, node and `FileCall` of each change of a file in this round, if the cluster reports them.
+        crash_points: The file calls at which this round has been tried, for a round that aims at one.
     """
 
     def __init__(
@@ -97,14 +107,10 @@ class RoundContext:
         self.load = load
         self.began_s = cluster.now_s
         self.rng = random.Random(planned.seed)
-        """The source of all random choices, so that a replay repeats them."""
         self.mode, self.loses_bytes = self.rng.choice(CUTS)
-        """What `partition` does to the traffic. A round that needs one kind of cut may set them."""
         self.needs = set(needs)
-        """The round's `needs`. The faults among them must hit, so discard one that may miss."""
         self.observations: dict[str, bool] = {}
         self.file_calls: list[tuple[float, str, FileCall]] = []
-        """The time, node and call of each change of a file in this round. Empty without the capability `file_calls`."""
         self.crash_points = CrashPoints(planned.point, experience.crash_points[planned.name])
 
     @property

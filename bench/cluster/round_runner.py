@@ -22,9 +22,9 @@ from bench.cluster.load import BackgroundClients, Load
 from bench.cluster.recovery import Recovery
 from bench.cluster.round_context import Experience, RoundContext, usual_election_s
 from bench.core.case import Case, LoadSize, PlannedRound, Settings
-from bench.core.errors import NoSuchNodeError, UnsupportedError, WaitTimeoutError
+from bench.core.errors import NoSuchNodeError, UnknownNodeError, UnsupportedError, ViolationError, WaitTimeoutError
 from bench.core.operations import Access
-from bench.core.timeline import EndingBegan, RoundEnded, RoundsPlanned, RoundsStopped, select
+from bench.core.timeline import RoundEnded, RoundsPlanned, RoundsStopped
 from bench.core.verdict import Finding, Verdict
 from bench.core.workload import Workload
 from bench.workloads import default_workload
@@ -93,11 +93,14 @@ class RoundRunner:
         self._next_check_s = 0.0
         self.why_not_serving = ""
         """Why the cluster can play no further round, or ""."""
+        self.unsupported: UnsupportedError | None = None
+        """The last error of a round that has used a capability that the cluster lacks."""
 
         settings = cluster.plan.settings
         cluster.default_timeout_s = outage_proof_s(settings) / settings.patience  # Each wait multiplies it again.
         expected = self._backend.evidence().expected or ()
         cluster.outage_logs = {entry.log for entry in expected if entry.outage == "any" and not entry.fault}
+        cluster.after_recovery = self._restart_load
         self._backend.links.scans_rarely = True
         self._start_load()
 
@@ -117,6 +120,11 @@ class RoundRunner:
                 raise UserError(problem) from None
             raise NeverServedError(f"the cluster never started: {problem}") from None
         clients.all_serve = {write.node for write in writes} == set(clients.nodes)
+
+    def _restart_load(self) -> None:
+        self._clients.stop()
+        self._clients.start_slow()
+        self._clients.follow_latency()
 
     def _describe_start(self) -> str:
         """Return the most common error of the writes so far, and each node's status."""
@@ -203,7 +211,7 @@ class RoundRunner:
     def play(self, planned: PlannedRound, function: RoundFunction) -> str:
         """Play one round and heal its faults. Return why it did not complete, or "".
 
-        An AssertionError of the round ends the case.
+        Any error of the round ends the case, unless it only shows that the cluster was not in the round's state.
         """
         cluster = self._cluster
         context = RoundContext(cluster, Load(cluster, self._clients), planned, function.needs, self._experience)
@@ -213,16 +221,34 @@ class RoundRunner:
             try:
                 with self._collecting_file_calls(context):
                     function.call(cluster, context)
-            except WaitTimeoutError as error:
-                missed = error.problem
-            except (NoSuchNodeError, UnsupportedError) as error:
-                missed = str(error)
-            except AssertionError:
-                self._record_end(planned, context, "its assertion failed")
+            except ViolationError:
                 raise
+            except Exception as error:
+                if failed := _assertion_before(error):
+                    self._record_failure(planned, context, failed)
+                    raise failed from None
+                missed = self._why_missed(error)
+                if not missed:
+                    self._record_failure(planned, context, error)
+                    raise
             self._settle(planned.name, context.began_s)
         self._record_end(planned, context, missed)
         return missed
+
+    def _why_missed(self, error: Exception) -> str:
+        """Return why the round has missed its state, or "" if the error is a failure or a mistake in the round."""
+        if isinstance(error, WaitTimeoutError):
+            return error.problem
+        if isinstance(error, UnsupportedError):
+            self.unsupported = error
+            return str(error)
+        is_absent = isinstance(error, NoSuchNodeError) and not isinstance(error, UnknownNodeError)
+        return str(error) if is_absent else ""
+
+    def _record_failure(self, planned: PlannedRound, context: RoundContext, error: Exception) -> None:
+        why = "its assertion failed" if isinstance(error, AssertionError) else f"it raised {type(error).__name__}"
+        self._record_end(planned, context, why)
+        self._backend.timeline.record(RoundsStopped(self._cluster.now_s, f"in {planned.name}, {why}", by_error=True))
 
     def _collecting_file_calls(self, context: RoundContext) -> contextlib.AbstractContextManager[None]:
         def collect(node: str, call: FileCall) -> bool:
@@ -249,7 +275,8 @@ class RoundRunner:
         """Heal all faults, wait until every node is back, and read. A cluster that does not return ends the case."""
         backend = self._backend
         backend.check_clients()
-        self._restore_load(since_s)
+        while self._cluster.background_clients:  # Those that the round has started.
+            self._cluster.background_clients.pop().stop()
         targets: list[Target] = [*backend.nodes, *backend.links.faults.states]
         self._cluster.injector.heal(targets, lambda fault: not isinstance(fault, DamagedFile))
         roster = backend.roster()
@@ -265,15 +292,6 @@ class RoundRunner:
         self._clients.review(since_s)
         if missing := sorted({*backend.processes.reap(), *self._cluster.others(*members)}):
             self.why_not_serving = f"after {name}, the cluster may lack {listed(missing)}"
-
-    def _restore_load(self, since_s: float) -> None:
-        """Stop the clients that the round has started, and start the load again if `Cluster.recover` has stopped it."""
-        while self._cluster.background_clients:
-            self._cluster.background_clients.pop().stop()
-        if any(began.at_s >= since_s for began in select(self._backend.timeline, EndingBegan)):
-            self._clients.stop()
-            self._clients.start_slow()
-            self._clients.follow_latency()
 
     def _wait_until_back(self, nodes: Sequence[str]) -> None:
         """Wait until each node serves, or follows a leader if only leaders serve, or has exited for good."""
@@ -294,14 +312,24 @@ class RoundRunner:
             cluster.wait(self._election_s / 2, until=cluster.written(10))
 
 
+def _assertion_before(error: BaseException) -> AssertionError | None:
+    """Return the failed assertion during whose cleanup the error was raised, as in a `finally` block, if any."""
+    earlier = error.__context__
+    while earlier is not None and not isinstance(earlier, AssertionError):
+        earlier = earlier.__context__
+    return earlier
+
+
 def play_alone(name: str, function: RoundFunction, cluster: Cluster) -> None:
-    """Play one round until it completes, and then the ending. Raises UserError if it never does."""
+    """Play one round until it completes, and then the ending. Raises UserError if it never does, or cannot."""
     runner = RoundRunner(cluster, default_workload(cluster.backend), LoadSize())
     cluster.timeline.record(RoundsPlanned(cluster.now_s, 1))
     for attempt in range(TRIES_ALONE):
         missed = runner.play(PlannedRound(name, TRIES_ALONE * cluster.plan.seed + attempt), function)
-        if not missed or runner.why_not_serving:
+        if not missed or runner.why_not_serving or runner.unsupported:
             break
     runner.end()
+    if runner.unsupported:
+        raise runner.unsupported
     if missed:
         raise UserError(f"the round did not reach its state: {missed}; run it again, or raise --patience")

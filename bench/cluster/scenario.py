@@ -28,6 +28,7 @@ SCENARIOS_ATTRIBUTE = "scenarios"
 ALL = "all"
 LIMIT_S = 300.0
 """Default time limit, many times the duration of the longest built-in scenario."""
+LAZY_KINDS = (inspect.iscoroutinefunction, inspect.isgeneratorfunction, inspect.isasyncgenfunction)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -141,6 +142,9 @@ def scenario(
         return variant
 
     def mark(function: Body) -> Body:
+        if any(is_lazy(function) for is_lazy in LAZY_KINDS):
+            problem = "a call of an async function or a generator runs none of its body"
+            raise UserError(f"cannot declare {function.__name__}: {problem}; use a plain `def`, with asyncio.run in it")
         if scenarios_of(function.__globals__.get(function.__name__)) or scenarios_of(function):
             raise UserError(f"two scenarios are called {function.__name__}; rename one of them")
         parameters = each or {}

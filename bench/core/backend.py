@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from typing import Protocol, TypeVar, runtime_checkable
 
 from bench.core.case import Plan
-from bench.core.errors import NoSuchNodeError, UnsupportedError, ViolationError
+from bench.core.errors import NoSuchNodeError, UnknownNodeError, UnsupportedError, ViolationError
 from bench.core.evidence import Evidence
 from bench.core.history import History, HistoryRecord
 from bench.core.operations import Operation, Request
@@ -275,7 +275,7 @@ class Backend(abc.ABC):
         if name not in ROLES:
             names = ", ".join(dict.fromkeys((*self.nodes, *self.roles.values())))
             hint = ", and with a trigger also any" if name == ANY else ""
-            raise NoSuchNodeError(f"there is no node {name}; there are {names}, leader and follower{hint}")
+            raise UnknownNodeError(f"there is no node {name}; there are {names}, leader and follower{hint}")
         if (reason := self.why_unsupported("leader")) is not None:
             raise NoSuchNodeError(f"{reason}; or name one of {', '.join(self.nodes)}")
         candidates = [self.leader()] if name == "leader" else map(self.status, self.nodes)

@@ -46,6 +46,10 @@ class NoSuchNodeError(UserError):
     """The name matches no node, no node currently has the role, or the node is down."""
 
 
+class UnknownNodeError(NoSuchNodeError):
+    """The name matches no node and no role, so that no wait can help."""
+
+
 class UnsupportedError(UserError):
     """The cluster lacks a required capability."""
 

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from bench.core.evidence import Evidence
 from bench.core.timeline import FaultBegan, FaultEnded, Record, RoundEnded, ScenarioFailed, Started, Stopped
-from bench.core.verdict import Finding, Visibility
+from bench.core.verdict import Finding, Verdict, Visibility
 from faults.kinds import Fault, Reset, Stop, Strand, Target
 from faults.kinds.mechanisms import Hits
 from faults.links import Link
@@ -136,6 +136,8 @@ def _shown_s(finding: Finding) -> float:
 def shows_in_ending(finding: Finding, rounds: Sequence[RoundEnded]) -> bool:
     """Return whether the violation first showed after the last round. Any round, or none, may have caused it."""
     if not rounds or finding.detected_by is Visibility.WHITE_BOX:  # An invariant ends a run in the middle of a round.
+        return False
+    if finding.verdict is Verdict.FAILED:  # Only a round asserts anything.
         return False
     return _shown_s(finding) >= rounds[-1].at_s
 

@@ -85,6 +85,8 @@ class RoundsStopped(Record, frozen=True):
     """The decision to play no further round, although the case has more."""
 
     why: str
+    by_error: bool = False
+    """Whether a round has raised an error, which is then the run's outcome."""
 
     @property
     def phrase(self) -> str:

@@ -210,7 +210,7 @@ class ClusterRun:
 
     def _conclude(self) -> Run:
         self.cluster.injector.end_scenario()
-        self.cluster.stop()
+        self.cluster.close()
         self._result = runner.conclude(self._scenario, self.cluster, self._recording, self._skipped, self._outcome)
         return self._result
 

@@ -25,7 +25,15 @@ from faults.errors import UserError
 from faults.kinds import NodeFault
 
 WITH_METHODS = (api.Cluster, Network, Client, api.RoundContext, Load)
-NOT_CONSTRUCTED = (api.Evidence, api.NodeStatus, api.Operation, api.Sides, api.FileCall, api.WaitTimeoutError)
+NOT_CONSTRUCTED = (
+    api.Evidence,
+    api.NodeStatus,
+    api.Operation,
+    api.UserError,
+    api.Sides,
+    api.FileCall,
+    api.WaitTimeoutError,
+)
 """The bench returns or raises these."""
 PARTS = (api.Link, api.Rate, Item)
 """These are converted by the call that receives them."""
@@ -191,7 +199,7 @@ def takes_a_node(case: str) -> bool:
 
 @pytest.mark.parametrize("case", [case for case in ON_A_CLUSTER if takes_a_node(case)])
 def test_a_misspelt_node_is_refused(case: str) -> None:
-    assert effect(case, "leeder").startswith(("(NoSuchNodeError('there is no node leeder", "(UnsupportedError"))
+    assert effect(case, "leeder").startswith(("(UnknownNodeError('there is no node leeder", "(UnsupportedError"))
 
 
 @pytest.mark.parametrize(

@@ -7,11 +7,14 @@ import pytest
 from bench.api import Cluster, Verdict, fault_round
 from bench.cluster.fault_round import SETTINGS
 from bench.core.case import Case, PlannedRound
+from bench.core.periods import round_of
 from bench.core.verdict import Visibility
-from bench.runs.runner import Run, run_case
+from bench.runs.runner import Run, run_case, run_scenario
+from bench.runs.scenario_files import load
 from faults.errors import UserError
 
 TESTS = """
+import pytest
 from bench.api import Pause, fault_round
 
 @fault_round
@@ -37,7 +40,30 @@ def test_one_fault_misses(cluster):
 def test_recovers_and_leaves_clients(cluster):
     cluster.kill("follower")
     cluster.recover()
+    cluster.wait_for_writes()
     cluster.start_clients("register")
+
+@fault_round
+def test_raises_nothing(cluster):
+    with pytest.raises(KeyError):
+        cluster.put("price", "10")
+
+@fault_round
+def test_cleanup_fails_too(cluster):
+    node = cluster.kill("follower")
+    try:
+        assert cluster.is_running(node), "it is down"
+    finally:
+        cluster.resume(node)
+
+@fault_round
+def test_misspelt_node(cluster):
+    cluster.kill("n9")
+
+@fault_round
+def test_needs_a_wall_clock(cluster):
+    with cluster.clock_offset("n2", hours=1):
+        cluster.put("price", "10")
 """
 
 
@@ -64,6 +90,28 @@ def test_its_failed_assertion_fails_the_run_and_names_the_round(tmp_path: Path) 
     assert run.verdict is Verdict.FAILED
     assert "the price is not 11" in run.decisive.reason
     assert [ended.round.name for ended in run.coverage.rounds] == ["power_loss", "test_wrong_claim"]
+    assert round_of(run.decisive, run.coverage.rounds) == run.coverage.rounds[-1]
+
+
+@pytest.mark.parametrize(
+    ("name", "verdict", "words"),
+    [
+        ("test_cleanup_fails_too", Verdict.FAILED, "it is down"),
+        ("test_raises_nothing", Verdict.FAILED, "DID NOT RAISE"),
+        ("test_misspelt_node", Verdict.UNKNOWN, "no node n9"),
+    ],
+)
+def test_its_error_is_the_only_complaint(name: str, verdict: Verdict, words: str, tmp_path: Path) -> None:
+    run = play(tmp_path, "power_loss", name, "power_loss")
+    (finding,) = (finding for finding in run.findings if finding.verdict.exit_status)
+    assert finding.verdict is verdict
+    assert words in finding.reason
+
+
+def test_alone_it_is_skipped_if_the_cluster_lacks_what_it_uses(tmp_path: Path) -> None:
+    (tmp_path / "tests.py").write_text(TESTS)
+    declared = load(tmp_path / "tests.py")["test_needs_a_wall_clock"]
+    assert run_scenario(declared, runs=tmp_path, world="simulated").verdict is Verdict.SKIPPED
 
 
 def test_each_of_its_faults_must_hit(tmp_path: Path) -> None:
@@ -82,6 +130,13 @@ def test_the_function_stays_a_pytest_test(pytester: pytest.Pytester, monkeypatch
     pytester.makepyfile(test_partition=TESTS)
     result = pytester.runpytest("-p", "bench.pytest_plugin", "--cluster-world=simulated", "-k", "survives or wrong")
     result.assert_outcomes(passed=1, failed=1)
+
+
+def test_a_body_that_a_call_would_not_run_is_refused() -> None:
+    async def test_later(cluster: Cluster) -> None: ...
+
+    with pytest.raises(UserError, match="runs none of its body"):
+        fault_round(test_later)  # type: ignore[type-var]
 
 
 def test_another_fixture_is_refused_by_name() -> None:
