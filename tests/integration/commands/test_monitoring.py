@@ -126,10 +126,11 @@ def expected_panels(cluster: LiveCluster) -> dict[str, list[dict[str, float]]]:
 
 @pytest.mark.long
 def test_panels_match_the_cluster_state(cluster: LiveCluster) -> None:
-    former = cluster.wait_for_leader()
-    cluster.wait_until(
-        lambda: run_query(cluster, "konsul_raft_is_leader").get(former) == 1, f"{former} is seen to lead"
-    )
+    def seen_leader() -> str | None:
+        leader = cluster.wait_for_leader()  # On a busy machine, it may change meanwhile.
+        return leader if run_query(cluster, "konsul_raft_is_leader").get(leader) == 1 else None
+
+    former = cluster.wait_until(seen_leader, "Prometheus has seen the leader")
     cluster.transfer_leadership(cluster.followers(former)[0])
     cluster.wait_until_converged()
     assert list(panels()) == list(expected_panels(cluster))

@@ -105,11 +105,16 @@ def test_no_snapshot_is_observed_on_a_node_that_takes_none(tmp_path: Path, monke
 @pytest.mark.parametrize("name", long_except(SAMPLE, CONTROLS))
 def test_the_round_finds_a_bug_that_the_load_alone_misses(name: str, tmp_path: Path) -> None:
     control = CONTROLS[name]
-    seed = next((seed for seed in SEEDS if play(name, control, seed, tmp_path).verdict.is_violation), None)
-    assert seed is not None, "no seed found the bug"
-    idle = play("idle", control, seed, tmp_path)
-    assert idle.coverage.rounds
-    assert not idle.verdict.is_violation, idle.decisive.reason
+
+    def only_the_round_finds_it(seed: int) -> bool:
+        """With some seeds, an election at the start shows the bug without any fault."""
+        if not play(name, control, seed, tmp_path).verdict.is_violation:
+            return False
+        idle = play("idle", control, seed, tmp_path)
+        return bool(idle.coverage.rounds) and not idle.verdict.is_violation
+
+    seed = next(filter(only_the_round_finds_it, SEEDS), None)
+    assert seed is not None, "no seed found the bug that the load alone missed"
     if control.flaw:
         assert play(name, control._replace(flaw=None), seed, tmp_path).verdict is Verdict.VALID
 
