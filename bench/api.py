@@ -2,6 +2,7 @@
 
 A pytest test needs no import, because the fixture `cluster` is a `Cluster`. Start reading there.
 
+* Your own programs: `Cluster.spawn` returns an `Application`.
 * Declaring: `scenario`, `fault_round` with its `RoundContext`, `Load` and `Sides`, and `Settings`.
 * Faults, for `Cluster.inject` and `Cluster.begin`: `Crash`, `Pause`, `SlowDisk`, `Cut` and the others, and `Trigger`.
 * Links: `Link`, `CLIENT`, `Mode`, and the sets of links from `peer_links` and `cuts`.
@@ -16,6 +17,7 @@ docs/scenarios.md is the guide.
 
 from bench.checkers.models import ILLEGAL
 from bench.cluster import Cluster
+from bench.cluster.application import Application
 from bench.cluster.fault_round import fault_round
 from bench.cluster.load import Load
 from bench.cluster.round_context import RoundContext, Sides
@@ -63,6 +65,7 @@ __all__ = [
     "CLIENT",
     "ILLEGAL",
     "Access",
+    "Application",
     "Bandwidth",
     "ClockDrift",
     "ClockJump",

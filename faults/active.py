@@ -37,6 +37,13 @@ class ActiveFaults(Generic[T, S]):
         self._healthy = healthy
         self._enforce = enforce
 
+    def extend(self, targets: Iterable[T]) -> None:
+        """Accept effects on more targets. Those that it has already stay as they are."""
+        with self.lock:
+            new = [target for target in targets if target not in self.states]
+            self._effects |= {target: [] for target in new}
+            self.states = {**self.states, **dict.fromkeys(new, self._healthy)}
+
     def add(self, targets: Sequence[T], effect: S) -> None:
         """Add an effect to the targets. If it cannot be enforced, it is removed again."""
         try:

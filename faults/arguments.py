@@ -147,6 +147,8 @@ def _converter(annotation: Any) -> Converter:
         return partial(_to_dict, *map(_converter, parts))
     if kind in COLLECTIONS:
         return partial(_to_tuple, _converter(parts[0]))
+    if kind is str:
+        return _to_string
     if kind in (int, float):
         return partial(_to_number, kind)
     if issubclass(kind, Enum):
@@ -167,6 +169,11 @@ def _require_instance(kind: type, value: T) -> T:
     if not isinstance(value, kind):
         raise _MismatchError(TYPE_PHRASES.get(kind, f"{kind.__name__}(...)"))
     return value
+
+
+def _to_string(value: object) -> str:
+    """Return a plain string, also for a subclass such as an application, which no record could store."""
+    return str.__str__(_require_instance(str, value))
 
 
 def _require_subclass(base: type, value: object) -> type:

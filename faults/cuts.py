@@ -9,14 +9,15 @@ import itertools
 from collections.abc import Collection, Iterable, Sequence
 
 from faults.arguments import converts_arguments
-from faults.links import CLIENT, Link, peer_links
+from faults.links import Link, peer_links
 
 
 @converts_arguments
 def isolate(node: str, nodes: Iterable[str]) -> frozenset[Link]:
     """Return the links between `node` and the other `nodes`, in both directions.
 
-    `node` must be a name, not a role. Its client link is not included. Raises ValueError if there is no other node.
+    `node` must be a name, not a role. Its client links count only if `nodes` has `CLIENT`.
+    Raises ValueError if there is no other node.
     """
     others = [other for other in nodes if other != node]
     if not others:
@@ -44,14 +45,13 @@ def split(*groups: Collection[str]) -> frozenset[Link]:
 
 @converts_arguments
 def between(a: str, b: str) -> frozenset[Link]:
-    """Return both links between two nodes, or the single link from `CLIENT` to a node.
+    """Return both links between two parties, such as two nodes, or `CLIENT` and a node.
 
     The order of the arguments does not matter. Raises ValueError if they are equal.
     """
     if a == b:
         raise ValueError(f"there is no link from {a} to itself")
-    links = (Link(a, b), Link(b, a))
-    return frozenset(link for link in links if link.target != CLIENT)
+    return frozenset((Link(a, b), Link(b, a)))
 
 
 @converts_arguments

@@ -11,9 +11,9 @@ from typing import NamedTuple
 from faults.arguments import convert_fields, converts_arguments
 
 CLIENT = "client"
-"""The name that stands for all clients as the source of a link.
+"""The party of the bench's own clients, and of all others that connect to `Cluster.client_address`.
 
-``Link(CLIENT, "n1")`` carries the requests to n1 and their responses. No link has `CLIENT` as its target.
+``Link(CLIENT, "n1")`` carries their requests to n1, and ``Link("n1", CLIENT)`` the responses.
 """
 LOCALHOST = "127.0.0.1"
 MAX_PORT = 65535
@@ -37,9 +37,9 @@ class Address(NamedTuple):
 
 
 class Link(NamedTuple):
-    """A directed network link from a node, or from `CLIENT`, to another node. It prints as ``n1->n2``.
+    """A directed network link between two parties: nodes, applications or `CLIENT`. It prints as ``n1->n2``.
 
-    The two directions between two nodes are separate links, and a fault can affect just one. In a fault, an end may
+    The two directions between two parties are separate links, and a fault can affect just one. In a fault, an end may
     also be a role such as ``"leader"``. A plain pair can stand for a link: ``Cut(links=[("n1", "n2")])``.
     """
 
@@ -69,11 +69,14 @@ class Route:
     port_name: str = ""
     via: Address | None = None
     """A relay to `upstream`, which the proxy dials in its place."""
+    discard: Address | None = None
+    """A stand-in for a target that is down, which the proxy dials in place of both."""
 
     @property
     def name(self) -> str:
         """The proxy's name in Toxiproxy."""
-        return f"{self.link}.{self.port_name}" if self.port_name else str(self.link)
+        name = f"{self.link}.{self.port_name}" if self.port_name else str(self.link)
+        return f"{name}.relayed" if self.via else name
 
 
 class Mode(StrEnum):

@@ -27,7 +27,7 @@ from bench.core.expected import FAULT_KINDS, Expected
 from bench.core.operations import Access, Operation
 from bench.core.periods import Period, fault_periods
 from bench.core.phrases import counted, in_term
-from bench.core.timeline import Escalation, FaultEnded, RecoveryEnded, Stall, Started, Status
+from bench.core.timeline import ApplicationStarted, Escalation, FaultEnded, RecoveryEnded, Stall, Started, Status
 from bench.core.verdict import Finding, Verdict, cite, passed
 from faults.kinds import Bandwidth, ClockDrift, ClockJump, Delay, MessageFaults, PacketLoss, SlowDisk
 from faults.links import CLIENT
@@ -337,8 +337,9 @@ def _is_hung_disk(period: Period, settings: Settings) -> bool:
 def _hindrances(evidence: Evidence) -> Iterator[Period]:
     """Yield the periods of the faults under which a correct leader's responses may not reach its clients in time."""
     small = small_latencies(evidence)
+    applications = {start.node for start in evidence.records(ApplicationStarted)}
     for period in fault_periods(evidence.timeline):
-        if period in small or _is_hung_disk(period, evidence.settings):
+        if period in small or _is_hung_disk(period, evidence.settings) or applications.intersection(period.nodes):
             continue
         if isinstance(period.fault, SLOWING) or CLIENT in period.nodes:
             yield period

@@ -2,8 +2,8 @@
 
 `bench.api` exports what users need of this.
 
-* `cluster`: `Cluster`, which pytest tests, scenarios, rounds and commands use. `network`, `client` and `restarts` are
-  parts of it.
+* `cluster`: `Cluster`, which pytest tests, scenarios, rounds and commands use. `network`, `client`, `application` and
+  `restarts` are parts of it.
 * `scenario`, `fault_round`: the decorators that declare a test. `round_context`, `load`: what only a round has.
 * `nemesis`, `round_runner`: the runners of a case's schedule, and of its rounds.
 * `injector`: the start and end of every fault, and their records.

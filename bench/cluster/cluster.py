@@ -4,13 +4,15 @@ import contextlib
 import itertools
 import random
 import threading
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from datetime import timedelta
+from pathlib import PurePath
 from typing import Annotated, Any, Self, TypeVar
 
 import msgspec
 
+from bench.cluster.application import Application, check_name
 from bench.cluster.client import Client, Recorded, recording
 from bench.cluster.final_requests import FinalRequests, has_converged, new_ending
 from bench.cluster.injector import Injector
@@ -45,7 +47,8 @@ from faults.kinds import (
     Trigger,
 )
 from faults.kinds.base import ROLES, Seconds
-from faults.links import CLIENT, UP, Address, Link
+from faults.kinds.mechanisms import Launch
+from faults.links import CLIENT, UP, Address, Link, peer_links
 
 T = TypeVar("T")
 
@@ -78,7 +81,8 @@ class Cluster:
     These rules hold for all methods:
 
     * A node is a name such as ``"n1"``, or ``"leader"`` or ``"follower"``, resolved at the time of the call. A name
-      that matches nothing raises NoSuchNodeError. One name can stand for a list of nodes.
+      that matches nothing raises NoSuchNodeError. One name can stand for a list of nodes. Faults also take the name
+      of an application from `spawn`, and faults of links take ``"client"``.
     * An argument is converted to its type, such as ``"hold"`` to `Mode.HOLD`, or refused with a UserError.
     * A method that waits raises `WaitTimeoutError` after `timeout_s` seconds, which ``--patience`` multiplies. The
       default is 20 s, and in a round long enough to prove an outage.
@@ -157,7 +161,7 @@ class Cluster:
 
     def others(self, *nodes: str) -> list[str]:
         """Return all nodes except `nodes`, in the order of their names."""
-        excluded = set(map(self.resolve, nodes))
+        excluded = set(map(self.injector.resolve, nodes))
         return [node for node in self.nodes if node not in excluded]
 
     def members(self) -> tuple[str, ...]:
@@ -211,7 +215,7 @@ class Cluster:
 
     def is_running(self, node: str) -> bool:
         """Return whether `node` is neither down nor paused."""
-        return self.backend.processes.is_running(self.resolve(node))
+        return self.backend.processes.is_running(self._resolve_program(node))
 
     def monitor(self, speedup: int = 1) -> Monitor:
         """Run Prometheus until the cluster stops, with the durations in its alert rules divided by `speedup`."""
@@ -254,9 +258,9 @@ class Cluster:
         """
         links = list(self.network.state())
         if node is None:
-            nodes = self.injector.nodes_to_heal()
+            nodes = [*self.injector.nodes_to_heal(), *self.backend.processes.applications]
         else:
-            nodes = [self.resolve(node)]
+            nodes = [self.injector.resolve(node)]
             links = [link for link in links if nodes[0] in link]
         down = [name for name in nodes if self.injector.active(name) and not self.backend.processes.exists(name)]
         self.injector.heal([*nodes, *links], lambda fault: isinstance(fault, only))
@@ -264,7 +268,7 @@ class Cluster:
 
     def has_hit(self, targets: Collection[str | Link]) -> bool:
         """Return whether an active fault on `targets`, which are nodes or links, has affected a message or call."""
-        resolved = [self.resolve(target) if isinstance(target, str) else target for target in targets]
+        resolved = [self.injector.resolve(target) if isinstance(target, str) else target for target in targets]
         return bool(self.injector.hits(resolved))
 
     def armed(self) -> list[Fault]:
@@ -315,7 +319,7 @@ class Cluster:
 
         Writes that they have not synced survive, unlike with `power_off`. Raises UserError for an empty list.
         """
-        names = [self.resolve(node) for node in nodes]
+        names = [self._resolve_program(node) for node in nodes]
         if not names:
             raise UserError("cannot kill: the list of nodes is empty; name at least one")
         self.backend.require("crash")
@@ -344,12 +348,12 @@ class Cluster:
         With `wait`, wait up to 60 s until they respond, and raise DidNotStartError if one exits. A node that cannot
         reach a majority, or has a damaged file, need not respond.
         """
-        names = [self.resolve(node) for node in nodes]
+        names = [self._resolve_program(node) for node in nodes]
         processes = self.backend.processes
         self.injector.heal(names, _ends_at_start)
         for name in itertools.filterfalse(processes.exists, names):  # It may have exited without a fault.
             processes.start(name)
-        if wait:
+        if wait and set(names).intersection(self.nodes):
             self.backend.require("restart")
             await_restarted(self.backend, names)
 
@@ -361,8 +365,9 @@ class Cluster:
         """
         if [wipe, older, bool(without)].count(True) > 1:
             raise ValueError("wipe, older and without are mutually exclusive; choose one")
-        self.backend.require("restart")
-        node = self.resolve(node)
+        node = self._resolve_program(node)
+        if node in self.nodes:
+            self.backend.require("restart")
         if wipe or older or without:
             self.begin(DiskLoss(node, older, without))
         elif self.backend.processes.exists(node):
@@ -406,8 +411,16 @@ class Cluster:
             self.backend.require("upgrades")
         self.backend.processes.set_version(self.resolve(node), system)
 
+    def _resolve_program(self, name: str) -> str:
+        """Return the node or application that a name means. Raises NoSuchNodeError."""
+        if name == CLIENT:
+            raise NoSuchNodeError(
+                f"{CLIENT} has links, but no process of its own; start the program with cluster.spawn"
+            )
+        return self.injector.resolve(name)
+
     def _resolve_alive(self, node: str) -> str:
-        node = self.resolve(node)
+        node = self._resolve_program(node)
         if not self.backend.processes.exists(node):
             raise NoSuchNodeError(f"{node} is down; start it with: restart {node}")
         return node
@@ -576,14 +589,50 @@ class Cluster:
             generators.append(make_generator(workload, number, rng, retries=retries))
         return generators
 
-    def client_address(self, node: str, *, recorded: bool = False) -> Address:
-        """Return the host and port of the client link of `node`, for your own client.
+    def client_address(self, node: str, port: str = "", *, recorded: bool = False) -> Address:
+        """Return the host and port at which your own client reaches `node`, over its client link.
+
+        `port` names another of the description's ports, as in ``cluster.client_address("n1", "sentinel")``. A port that
+        is not for clients has no client link, so its own address is returned. Raises UserError for an unknown one.
 
         Whatever that client sends outside `record` may be a write, so a violation that it could explain is UNKNOWN.
         With `recorded`, you vouch that every write is inside `record`, and handshakes or heartbeats raise no doubt.
         """
-        _, address = self.backend.links.client_route(self.resolve(node), recorded=recorded)
+        routes = self.backend.links.client_routes(self.resolve(node), recorded=recorded)
+        _, address = routes[require_known("port", port or next(iter(routes)), routes)]
         return address
+
+    def spawn(
+        self,
+        name: str,
+        command: Sequence[str | Address | PurePath | int],
+        *,
+        env: Mapping[str, str | Address | PurePath | int] | None = None,
+        folder: str | PurePath = ".",
+    ) -> Application:
+        """Start a program of yours as the party `name`, with links of its own, and return it without waiting.
+
+            alice = cluster.spawn("alice", ["node", "worker.js", "{client:n1}"])
+            with cluster.network.isolated(alice):
+                alice.wait_for_line("lost the lock")
+
+        `command` runs without a shell in `folder`, with the variables `env` besides your own. In both, ``{client:n1}``
+        stands for the address of that port of that node, ``{client.port:n1}`` for its number, and ``{client...}`` for
+        the addresses of all nodes, with commas. The program stays on its links whichever addresses it discovers.
+
+        It can be cut off, delayed, paused, killed, started again and given a wrong clock like a node. It is no member,
+        and the ending kills it. Raises UserError if the name is in use, or the program does not exist.
+        """
+        self.backend.require("applications")
+        check_name(name, self.backend)
+        if not command:
+            raise UserError(f"cannot spawn {name}: the command is empty; give the program and its arguments")
+        if name in self.backend.processes.applications:
+            self.backend.processes.applications[name].check()
+            self.injector.finish_applications(name)
+        variables = {variable: str(value) for variable, value in (env or {}).items()}
+        self.backend.processes.spawn(name, Launch(tuple(map(str, command)), variables, str(folder)))
+        return Application(name, self.backend, self.wait_until)
 
     def record(
         self, function: str, *arguments: Any, node: str, access: Access = Access.WRITE
@@ -613,7 +662,7 @@ class Cluster:
         FinalRequests(self.backend, workload, new_ending(self.backend, workload)).read_what_is_served()
 
     def recover(self) -> None:
-        """Stop background clients, heal all faults, wait for convergence, and read back every acknowledged write.
+        """Stop background clients and applications, heal, wait for convergence, and read back every acknowledged write.
 
         Every run ends like this, so only a test that continues afterwards needs the call. If the cluster stalls, this
         waits longer and then restarts all nodes, and the run is an OUTAGE. The load of a round continues afterwards.
@@ -733,7 +782,7 @@ class Cluster:
         if none of the links is faulty, and UserError on timeout: a fault that misses is no violation.
         """
         states = self.network.state()
-        faulty = sorted(link for link in links or states if states.get(link, UP) != UP and CLIENT not in link)
+        faulty = sorted(link for link in links or peer_links(self.nodes) if states.get(link, UP) != UP)
         if not faulty:
             raise ValueError("no link between nodes is faulty; inject a fault before waiting for it to hit")
         what = f"a message hits a faulty link: {', '.join(map(str, faulty))}"

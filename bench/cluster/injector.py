@@ -29,6 +29,8 @@ from faults.phrases import listed
 
 MAX_CALLS_SHOWN = 12
 """The kinds of file calls that the message of a missed trigger lists. More would not fit a line."""
+FAULTS_OF_APPLICATIONS = ("crash", "shutdown", "pause", "clock_jump")
+"""The bench does not know the files of an application, so it has no faults of its disk."""
 
 Resolve = Callable[[str], str]
 
@@ -57,6 +59,11 @@ class Injector:
         self._lock = threading.Lock()
         self.keep_on_failure = KeepOnFailure(lambda: backend.timeline.record(ScenarioFailed(backend.now_s)))
         """Controls whether a fault stays active when an exception ends its block."""
+
+    def resolve(self, name: str) -> str:
+        """Return the party that a name means now: a node, an application or `CLIENT`. Raises NoSuchNodeError."""
+        is_outside = name == CLIENT or name in self._backend.processes.applications
+        return name if is_outside else self._backend.resolve(name)
 
     def active(self, target: Target | None = None) -> list[Injection]:
         """Return the faults that are active on a node or link, or anywhere, oldest first."""
@@ -108,7 +115,7 @@ class Injector:
 
         The end of the block waits up to `wait_s` for the fault's trigger.
         """
-        injection = self._begin(fault, resolve or self._backend.resolve)
+        injection = self._begin(fault, resolve or self.resolve)
         with self.keep_on_failure.guard_block(lambda: self._end(injection, None)):
             yield injection.targets
             if fault.on and wait_s:
@@ -117,7 +124,7 @@ class Injector:
 
     def begin(self, fault: AnyFault) -> tuple[Target, ...]:
         """Inject a fault until `heal`, and return its targets. There it replaces earlier such faults of its class."""
-        injection = self._begin(fault, self._backend.resolve)
+        injection = self._begin(fault, self.resolve)
         for earlier in self.active():
             if earlier.by_command and not fault.on and fault.replaces(earlier.fault):
                 self._end(earlier, injection.targets)
@@ -140,6 +147,12 @@ class Injector:
             return list(backend.nodes)
         roster = backend.roster()
         return [node for node in backend.nodes if roster.get(node) is not Standing.REMOVED]
+
+    def finish_applications(self, *names: str) -> None:
+        """Kill these applications, or else all, for good, and end the faults of their processes."""
+        for name in names or self._backend.processes.applications:
+            self._backend.processes.finish_application(name)
+            self.heal([name], lambda _: True)
 
     def end_scenario(self) -> None:
         """Record the end of the scenario, and the hits of the faults that are still active."""
@@ -167,7 +180,8 @@ class Injector:
         number = next(self._numbers)
         targets = tuple(fault.find_targets(backend.nodes, resolve_and_remember))
         self._validate(targets)
-        if not targets and resolve == backend.resolve:  # In a schedule, two roles may mean one node by chance.
+        self._check_parties(fault, targets)
+        if not targets and resolve == self.resolve:  # In a schedule, two roles may mean one node by chance.
             raise UserError(f"cannot arrange that {fault.phrase}: there are no such links; name other nodes")
         mechanisms = Mechanisms(backend.processes, backend.disks, backend.links)
         fault.check(mechanisms, targets)
@@ -199,6 +213,8 @@ class Injector:
         named = [trigger.node] if trigger.node else list(fault.named())
         watched = set(backend.nodes if ANY in named or not named else map(nodes.__getitem__, named))
 
+        if outside := sorted(watched.difference(backend.nodes)):
+            raise UserError(f"cannot wait for an event of {outside[0]}: only nodes have triggers; use wait_for_line")
         if isinstance(fault, Cut):  # A misspelt port must not wait for the trigger.
             fault.check(Mechanisms(backend.processes, backend.disks, backend.links), peer_links(backend.nodes))
 
@@ -257,8 +273,19 @@ class Injector:
         """Raise ValueError for a link that does not exist."""
         for link in targets:
             if isinstance(link, Link) and link not in self._backend.links.faults.states:
-                ends = f"links lead from {CLIENT} or a node to another of {', '.join(self._backend.nodes)}"
-                raise ValueError(f"there is no link {link}; {ends}")
+                parties = ", ".join((*self._backend.nodes, *self._backend.processes.applications, CLIENT))
+                raise ValueError(f"there is no link {link}; a link leads from one of {parties} to another")
+
+    def _check_parties(self, fault: Fault, targets: Collection[Target]) -> None:
+        """Raise UserError if a fault of nodes names a party that cannot have it."""
+        for target in targets:
+            if target == CLIENT:
+                problem = "it has links, but no process of its own; start the program with cluster.spawn"
+            elif target in self._backend.processes.applications and fault.kind not in FAULTS_OF_APPLICATIONS:
+                problem = "an application can only be killed, shut down, paused or given a wrong clock"
+            else:
+                continue
+            raise UserError(f"cannot arrange that {target} is {fault.state}: {problem}")
 
 
 def _has_hit(injection: Injection) -> bool:

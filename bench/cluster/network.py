@@ -9,7 +9,7 @@ from faults import cuts
 from faults.arguments import converts_method_arguments
 from faults.errors import UserError
 from faults.kinds import Bandwidth, Cut, Delay, Fault, Reset, Strand
-from faults.links import Address, Link, LinkState, Mode
+from faults.links import CLIENT, Address, Link, LinkState, Mode
 
 
 @converts_method_arguments
@@ -35,17 +35,26 @@ class Network:
         """Cut the links until the block ends."""
         return self._injector.block(Cut(links=tuple(sorted(links)), mode=mode, port=port))
 
-    def isolated(self, node: str, mode: Mode = Mode.BLACKHOLE, *, port: str = "") -> AbstractContextManager[object]:
-        """Cut a node off from all other nodes until the block ends. Clients still reach it."""
-        return self.cutting(cuts.isolate(self._backend.resolve(node), self._backend.nodes), mode, port=port)
+    def isolated(
+        self, node: str, mode: Mode = Mode.BLACKHOLE, *, port: str = "", clients: bool = False
+    ) -> AbstractContextManager[object]:
+        """Cut a node, an application or `CLIENT` off from all other nodes until the block ends.
+
+        Clients and applications still reach an isolated node. With `clients` they do not, as if it were unplugged.
+        """
+        return self.cutting(cuts.isolate(self._injector.resolve(node), self._parties(clients)), mode, port=port)
+
+    def _parties(self, clients: bool) -> list[str]:
+        outside = [CLIENT, *self._backend.processes.applications] if clients else []
+        return [*self._backend.nodes, *outside]
 
     def partitioned(
         self, *groups: Collection[str], mode: Mode = Mode.BLACKHOLE, port: str = ""
     ) -> AbstractContextManager[object]:
-        """Cut the groups of nodes off from one another until the block ends."""
+        """Cut the groups off from one another until the block ends. A group may have applications and `CLIENT`."""
         if sum(map(bool, groups)) < 2:
             raise UserError("a partition needs two groups of nodes; write it as partitioned(['n1'], ['n2', 'n3'])")
-        resolved = [[self._backend.resolve(node) for node in group] for group in groups]
+        resolved = [[self._injector.resolve(node) for node in group] for group in groups]
         return self.cutting(cuts.split(*resolved), mode, port=port)
 
     def delayed(self, links: Collection[Link], latency_ms: int, jitter_ms: int = 0) -> AbstractContextManager[object]:
@@ -72,20 +81,31 @@ class Network:
         """Cut the links until `heal`. This replaces an earlier `cut` of them with the same `port`."""
         self._injector.begin(Cut(links=tuple(sorted(links)), mode=mode, port=port))
 
-    def isolate(self, nodes: Collection[str], mode: Mode = Mode.BLACKHOLE, *, port: str = "") -> None:
-        """Cut a node, or a group of nodes, off from all other nodes until `heal`. Clients still reach them."""
-        self._injector.begin(Cut(sources=tuple(nodes), mode=mode, port=port))
+    def isolate(
+        self, nodes: Collection[str], mode: Mode = Mode.BLACKHOLE, *, port: str = "", clients: bool = False
+    ) -> None:
+        """Cut a party, or a group of them, off from all other nodes until `heal`. `clients` is as for `isolated`."""
+        if not clients:
+            self._injector.begin(Cut(sources=tuple(nodes), mode=mode, port=port))
+            return
+        group = [self._injector.resolve(node) for node in nodes]
+        others = [party for party in self._parties(clients) if party not in group]
+        self.cut(cuts.split(group, others), mode, port=port)
 
     def heal(self, links: Collection[Link] | None = None, only: type[Fault] = Fault) -> None:
         """End the faults on `links` (default: all), even those of open blocks. `only` selects one class of them."""
         if links is None:
             links = self.state().keys()
-        resolved = [link.renamed(self._backend.resolve) for link in links]
+        resolved = [link.renamed(self._injector.resolve) for link in links]
         self._injector.heal(resolved, lambda fault: isinstance(fault, only))
 
     def address_map(self, *, recorded: bool = False) -> dict[Address, Address]:
-        """Return `Cluster.client_address` for each node's own client address, for a library that discovers nodes."""
-        return dict(self._backend.links.client_route(node, recorded=recorded) for node in self._backend.nodes)
+        """Return `Cluster.client_address` for each node's own ports for clients, for a library that discovers nodes."""
+        addresses: dict[Address, Address] = {}
+        for node in self._backend.nodes:
+            routes = self._backend.links.client_routes(node, recorded=recorded).values()
+            addresses |= {own: public for own, public in routes if own != public}
+        return addresses
 
     def ports(self, node: str) -> list[str]:
         """Return the names of the ports at which other nodes reach this one."""

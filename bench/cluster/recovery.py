@@ -10,7 +10,17 @@ from bench.checkers.majorities import majorities
 from bench.cluster.final_requests import POLL_S, FinalRequests, StallError, new_ending, recovery_timeout_s
 from bench.cluster.injector import Injector
 from bench.core.backend import Backend
-from bench.core.timeline import Escalation, FaultBegan, RecoveryEnded, Remark, Stall, Started, Stopped, select
+from bench.core.timeline import (
+    ApplicationStarted,
+    Escalation,
+    FaultBegan,
+    RecoveryEnded,
+    Remark,
+    Stall,
+    Started,
+    Stopped,
+    select,
+)
 from bench.core.user_code.timeouts import TimeLimitError
 from bench.core.verdict import Verdict
 from bench.core.workload import OpGenerator, Rate, Workload
@@ -38,7 +48,7 @@ class Recovery:
         """Return whether a recovery has ended, and no fault, start, exit or request has followed."""
         backend = self._backend
         self._processes.reap()
-        changes = RecoveryEnded | FaultBegan | Started | Stopped
+        changes = RecoveryEnded | FaultBegan | Started | Stopped | ApplicationStarted
         last = next((record for record in reversed(backend.timeline) if isinstance(record, changes)), None)
         return isinstance(last, RecoveryEnded) and all(op.invoked_s < last.at_s for op in backend.history)
 
@@ -57,6 +67,7 @@ class Recovery:
         backend = self._backend
         for workers in backend.all_workers:
             workers.stop()
+        self._injector.finish_applications()
         with self._processes.supervised():
             self._heal()
             self._began = new_ending(backend, self._workload, precedes_restart=precedes_restart)

@@ -17,7 +17,7 @@ def await_restarted(backend: Backend, nodes: Sequence[str]) -> None:
 
     A node that has a damaged file or cannot reach a majority may stay silent, which the timeline then records.
     """
-    started = [node for node in nodes if backend.processes.faults.states[node].may_start]
+    started = [node for node in nodes if node in backend.nodes and backend.processes.faults.states[node].may_start]
     damaged = {damage.node for damage in select(backend.timeline, FileDamaged)}
     for node in sorted(damaged.intersection(started)):
         _await_damaged(backend, node)

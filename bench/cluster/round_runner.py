@@ -275,6 +275,7 @@ class RoundRunner:
         """Heal all faults, wait until every node is back, and read. A cluster that does not return ends the case."""
         backend = self._backend
         backend.check_clients()
+        self._cluster.injector.finish_applications()
         while self._cluster.background_clients:  # Those that the round has started.
             self._cluster.background_clients.pop().stop()
         targets: list[Target] = [*backend.nodes, *backend.links.faults.states]

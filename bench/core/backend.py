@@ -272,8 +272,10 @@ class Backend(abc.ABC):
             return name
         if of_role := [node for node, role in self.roles.items() if role == name]:
             return max(of_role, key=self.processes.is_running)
+        if name == CLIENT or name in self.processes.applications:
+            raise NoSuchNodeError(f"{name} is no node of the system; name one of {', '.join(self.nodes)}")
         if name not in ROLES:
-            names = ", ".join(dict.fromkeys((*self.nodes, *self.roles.values())))
+            names = ", ".join(dict.fromkeys((*self.nodes, *self.roles.values(), *self.processes.applications)))
             hint = ", and with a trigger also any" if name == ANY else ""
             raise UnknownNodeError(f"there is no node {name}; there are {names}, leader and follower{hint}")
         if (reason := self.why_unsupported("leader")) is not None:
@@ -286,10 +288,11 @@ class Backend(abc.ABC):
 
     def blockers(self) -> Blockers:
         """Return the faults that may prevent an election."""
+        cut = [link for link, state in self.links.faults.states.items() if state.cut]
         return Blockers(
-            paused=tuple(node for node, state in self.processes.faults.states.items() if state.paused),
+            paused=tuple(node for node in self.nodes if self.processes.faults.states[node].paused),
             down=tuple(node for node in self.nodes if not self.processes.exists(node)),
-            cut=tuple(link for link, state in self.links.faults.states.items() if state.cut and CLIENT not in link),
+            cut=tuple(link for link in cut if set(link).issubset(self.nodes)),
         )
 
     @abc.abstractmethod
@@ -324,9 +327,11 @@ class Backend(abc.ABC):
         """Close the idle connections of clients, so that nodes release what these hold, such as taken messages."""
 
     def check_clients(self) -> None:
-        """Re-raise the exception that ended a background client, if any did."""
+        """Re-raise the exception that ended a background client, or raise NodeCrashedError for a failed application."""
         for workers in self.all_workers:
             workers.acknowledged()
+        for application in self.processes.applications.values():
+            application.check()
 
     @contextlib.contextmanager
     def requesting(self, target: str, request: Request, until_s: float) -> Iterator[None]:

@@ -41,7 +41,7 @@ def _with_dropped_packets(periods: Sequence[Period]) -> Iterator[Period]:
         target = period.target
         if _is_cut(period, Mode.REFUSE) and isinstance(target, Link):
             # A refusal in one direction drops the packets of the connections that were opened in the other.
-            drops = CLIENT not in target and (target.reverse, period.until_s) not in refusals
+            drops = target.source != CLIENT and (target.reverse, period.until_s) not in refusals
         else:
             drops = isinstance(period.fault, PowerLoss | Strand) or _is_cut(period, Mode.BLACKHOLE)
         if drops and math.isfinite(period.until_s):

@@ -46,6 +46,7 @@ CAPABILITIES = {
     "eventual_consistency": "the system promises only that its replicas come to agree",
     "perform": "a node performs an operator's action that its description names",
     "deduplication": "a retried write takes effect once",
+    "applications": "a program of yours runs beside the nodes, with links of its own",
     "prometheus": "Prometheus monitors the nodes",
     "workload": "clients have something to send",
     "single_writes": "a scenario sends one write of the workload",
@@ -61,7 +62,7 @@ CAPABILITIES = {
     "candidates": "a node reports that it is a candidate",
     "lease": "a leader steps down before another can be elected",
 }
-"""`Cluster.why_unsupported` tests for one."""
+"""`Cluster.supports` tests for one."""
 
 STOPS = ("crash", "shutdown")
 """The capabilities of stopping a node."""
@@ -73,6 +74,7 @@ NEEDS_INTERCEPTOR = (
     "power_loss",
     "file_calls",
     "after_file_calls",
+    "applications",
 )
 """Capabilities for which a live node needs the syscall interceptor (`faults.syscalls.interceptor`)."""
 
@@ -89,6 +91,7 @@ NOT_SIMULATED = {
     "log_lines": "simulated nodes write no log",
     "clock_jump": "simulated nodes have no wall clock",
     "packet_loss": "simulated nodes send no datagrams; use MessageFaults",
+    "applications": "a real program cannot run in virtual time",
     "upgrades": "the simulator has one version of the node",
     "prometheus": "Prometheus needs wall-clock time",
 }

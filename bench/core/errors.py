@@ -24,7 +24,7 @@ class DidNotStartError(WaitTimeoutError):
 
 
 class NodeCrashedError(UserError):
-    """A node crashed during a wait, which therefore ended early."""
+    """A node crashed during a wait, which therefore ended early, or an application exited with an error."""
 
 
 class ViolationError(Exception):

@@ -270,6 +270,25 @@ class Exited(Exit, frozen=True):
         return "crashed" if self.exit_code is None else f"exited with status {self.exit_code}"
 
 
+class ApplicationStarted(NodeRecord, frozen=True):
+    """The start of a program of the user's, whose name is `node`. It is no `Started`, because it is no member."""
+
+    command: str
+
+    phrase = "started"
+
+
+class ApplicationStopped(NodeRecord, frozen=True):
+    exit_code: int
+    by_itself: bool
+
+    @property
+    def phrase(self) -> str:
+        if self.by_itself:
+            return f"exited with status {self.exit_code}"
+        return "was killed" if self.exit_code == -9 else "was shut down"
+
+
 class Ready(Record, frozen=True):
     """The moment at which a live cluster first became ready, `startup_s` after its first node had started."""
 

@@ -7,7 +7,8 @@ real ports, which no network fault affects.
 Read from the top. `backend` connects the parts, and none imports it.
 
 * `layout`, `ports`, `files`: the addresses and folders of a cluster. `capabilities`: the faults that it supports.
-* `node`: one node's process. `rlimits` and `versions` are two of its faults.
+* `node`, `application`: one node, and one program of the user's. Both are a `program`, a process with its faults.
+  `rlimits` and `versions` are two of those faults.
 * `links`: Toxiproxy and datagrams, with `bypasses`. `disks`: the data folders.
 * `membership`: joins. `triggers`: faults at a file call or a log line.
 * `processes`: the starts, stops and exits of all nodes.

@@ -37,12 +37,13 @@ from bench.core.timeline import (
     select,
 )
 from bench.core.workload import OpGenerator, Rate
+from bench.live.application import LiveApplication, resolve_launch
 from bench.live.capabilities import why_unsupported_here
 from bench.live.connections import Connections
 from bench.live.disks import LiveDisks
 from bench.live.external_clients import ExternalClients
 from bench.live.files import RunFiles
-from bench.live.layout import API_BASE, lay_out
+from bench.live.layout import API_BASE, lay_out, lay_out_application
 from bench.live.links import LiveLinks
 from bench.live.log import ErrorScanner, last_lines, log_warning, merged_log_handler
 from bench.live.membership import Membership
@@ -57,10 +58,11 @@ from bench.live.waiting import wait_until
 from bench.live.watchdog import Watchdog
 from bench.live.workers import LiveWorkers, stop_all
 from bench.systems.protocol import Connection, NodePlan, System
-from faults.kinds.mechanisms import Mechanisms
+from faults.kinds.mechanisms import Launch, Mechanisms
 from faults.links import Address, Link
-from faults.network.toxiproxy import servers_by_source
+from faults.network.toxiproxy import ToxiproxyServer, servers_by_source
 from faults.processes.managed import allow_open_files
+from faults.syscalls.interceptor import SyscallInterceptor
 from faults.unpatched import direct_loopback, time
 
 T = TypeVar("T")
@@ -105,6 +107,10 @@ class LiveBackend(Backend):
         self._load_noted_s = 0.0
         self._nodes: dict[str, LiveNode] = {}
         """Empty until the cluster is opened, which assigns the ports. The parts share this dictionary."""
+        self._applications: dict[str, LiveApplication] = {}
+        self._dials: dict[str, Mapping[Address, Address]] = {}
+        """`NodePlan.dial` for each name that an application has had."""
+        self._ports = Ports()
 
         history, timeline = new_history_and_timeline(recording, lambda: self.now_s)
         timeline.listeners.append(self._on_record)
@@ -115,9 +121,17 @@ class LiveBackend(Backend):
         self._statuses = StatusLog(self, lambda node, index: system.digest(self._nodes[node].plan, index))
         self._membership = Membership(plan, self, joins_before_start=system.joins_before_start)
         self._external = ExternalClients(history, timeline, get_only_reads=system.get_only_reads)
-        self.links: LiveLinks = LiveLinks(self._nodes, system, timeline, plan.seed, self._external)
+        self.links: LiveLinks = LiveLinks(self._nodes, self._applications, system, timeline, plan.seed, self._external)
         self.processes: LiveProcesses = LiveProcesses(
-            self._nodes, plan, timeline, self.links, self._membership, self, self._log
+            self._nodes,
+            self._applications,
+            self._new_application,
+            plan,
+            timeline,
+            self.links,
+            self._membership,
+            self,
+            self._log,
         )
         self.disks: LiveDisks = LiveDisks(
             self._nodes, system, plan, history, timeline, self._intercept_writes, self._membership.on_wipe
@@ -142,7 +156,7 @@ class LiveBackend(Backend):
         files = self.recording
         system.prepare()
         allow_open_files(MAX_OPEN_FILES)
-        with direct_loopback(), closing(self._log), closing(Ports()) as ports, contextlib.ExitStack() as exits:
+        with direct_loopback(), closing(self._log), closing(self._ports) as ports, contextlib.ExitStack() as exits:
             files.log.touch()
             plans, routes = lay_out(self.nodes, system, ports, files)
             external_routes = exits.enter_context(self._external.relayed(plans))
@@ -177,6 +191,31 @@ class LiveBackend(Backend):
             )
         for name, version in first_versions(self.plan):
             self.processes.set_version(name, version)
+
+    def _new_application(self, name: str, launch: Launch) -> LiveApplication:
+        self._connections.check_open()
+        launch = resolve_launch(name, launch, self.processes.plans)
+        if name not in self._dials:
+            self._add_links_of(name)
+
+        def new_interceptor() -> SyscallInterceptor:
+            interceptor = SyscallInterceptor(self._dials[name], datagram_filters=self.links.datagram_filters(name))
+            interceptor.admits = self.links.proxies.admits
+            return interceptor
+
+        home = self.recording.node_folder(name)
+        return LiveApplication(name, launch, home, new_interceptor, self._log, self.timeline, self.processes.faults)
+
+    def _add_links_of(self, application: str) -> None:
+        plans = self.processes.plans
+        dial, routes = lay_out_application(application, plans, self._ports)
+        for number, route in enumerate(routes):
+            if route.port_name in plans[route.link.target].externals:  # The history lacks these requests.
+                routes[number] = self._external.via_relay(route)
+        api = self._ports.first_free(API_BASE)
+        server = ToxiproxyServer(self._toxiproxy_binary, api, routes, self.recording.toxiproxy_log)
+        self.links.add_application(application, server)
+        self._dials[application] = dial
 
     def stop_recording(self) -> None:
         """End the run, although the cluster keeps running."""
@@ -249,7 +288,7 @@ class LiveBackend(Backend):
     def _scrape_targets(self) -> dict[str, Address]:
         """Return the real port of each member, even if it is down, so Prometheus sees both sides of a partition."""
         members = members_of(self.statuses().values()) or self.plan.members
-        return {node: self.links.client_route(node)[0] for node in self.nodes if node in members}
+        return {node: self._nodes[node].plan.listen for node in self.nodes if node in members}
 
     def watching(self, watch: Watch, needs: Collection[str]) -> contextlib.AbstractContextManager[None]:
         for node in self.nodes:  # A process that is stopped at a call cannot be prepared.
@@ -262,8 +301,8 @@ class LiveBackend(Backend):
     # Callbacks of the parts
 
     def _maintain(self) -> Iterator[str]:
-        for node in self._nodes.values():
-            node.watch()
+        for program in (*self._nodes.values(), *self.processes.applications.values()):
+            program.watch()
         self.disks.maintain()
         load = os.getloadavg()[0] / (os.cpu_count() or 1)
         if load > MAX_LOAD_PER_CORE and self.now_s > self._load_noted_s + LOAD_INTERVAL_S:
@@ -348,8 +387,9 @@ class LiveBackend(Backend):
 
     def wait_until(self, condition: Callable[[], T | None], what: str, timeout_s: float = 20.0) -> T:
         def describe_nodes() -> str:
-            nodes = self._nodes.items()
-            return "".join(f"\n  {name}: {self.status(name) or node.describe_unresponsive()}" for name, node in nodes)
+            states = {name: self.status(name) or node.describe_unresponsive() for name, node in self._nodes.items()}
+            states |= {name: application.describe() for name, application in self.processes.applications.items()}
+            return "".join(f"\n  {name}: {state}" for name, state in states.items())
 
         return_s = round(self.deadline_s(0) - self.now_s)  # The time that nodes and links still need to return.
         timeout_s = timeout_s * self.plan.settings.patience + return_s

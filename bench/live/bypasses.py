@@ -26,14 +26,22 @@ class Bypasses:
     """The bypasses of `routes` found so far. `udp_ports` names the ports that are declared as UDP. Thread-safe."""
 
     def __init__(self, routes: Collection[Route], udp_ports: Collection[str] = ()) -> None:
-        self._routes = routes
         self._udp_ports = udp_ports
-        self._assigned = {route.upstream.port: route.port_name for route in routes}
-        self._known_ports = {address.port for route in routes for address in (route.listen, route.upstream)}
+        self._routes: list[Route] = []
+        self._assigned: dict[int, str] = {}
+        """The name of each port at which a node listens."""
+        self._known_ports: set[int] = set()
         self._intercepted: set[str] = set()
         """The nodes whose connections show in their destinations. Those of a 32-bit program do not."""
         self._seen: set[tuple[Link, str]] = set()
         self._lock = threading.Lock()
+        self.add_routes(routes)
+
+    def add_routes(self, routes: Collection[Route]) -> None:
+        with self._lock:
+            self._routes += routes
+            self._assigned |= {route.upstream.port: route.port_name for route in routes}
+            self._known_ports |= {address.port for route in routes for address in (route.listen, route.upstream)}
 
     @property
     def links(self) -> frozenset[Link]:

@@ -47,7 +47,7 @@ def why_no_interceptor(need: str) -> str | None:
     """Return why the syscall interceptor is unavailable, or None if it works or `need` does not use it."""
     why = syscall_probe.why_unavailable() if need in NEEDS_INTERCEPTOR else None
     if why is not None:
-        return f"disk faults need the syscall interceptor: {why}"
+        return f"disk faults and applications need the syscall interceptor: {why}"
     if need == "after_file_calls" and not seccomp.can_stop_after_call():
         return "a fault after a file call needs Linux 5.19 or newer; faults before a call still work"
     return None

@@ -32,38 +32,72 @@ def lay_out(
         bases = dict.fromkeys(peer_ports[node], RAFT_BASE) | {client_port[node]: HTTP_BASE}
         own[node] = {name: ports.first_free(base) for name, base in bases.items()}
     helper_ports = {name: ports.first_free(RAFT_BASE) for name in system.helper_ports}
-    external = {node: ports.first_free(EXTERNAL_BASE) for node in nodes}
-    public = {node: ports.first_free(CLIENT_BASE) for node in nodes}
+    external = _client_addresses(nodes, system, ports, EXTERNAL_BASE)
+    public = _client_addresses(nodes, system, ports, CLIENT_BASE)
     if system.fixed_ports:
-        own = _on_separate_hosts(own, system.fixed_ports, reserved_port=public[nodes[0]].port)
-    routes = [Route(Link(CLIENT, node), public[node], own[node][client_port[node]]) for node in nodes]
+        first = nodes[0]
+        own = _on_separate_hosts(own, system.fixed_ports, reserved_port=public[first][client_port[first]].port)
+    routes = []
     dial: dict[str, dict[Address, Address]] = {node: {} for node in nodes}
+    for node in nodes:
+        for name, listen in public[node].items():
+            routes.append(Route(Link(CLIENT, node), listen, own[node][name], name))
+            if name in peer_ports[node]:  # A node that dials the address that it advertises is no client.
+                dial[node][listen] = own[node][name]
     for link in peer_links(nodes):
         for name in peer_ports[link.target]:
             listen = ports.first_free(LINK_BASE)
             upstream = own[link.target][name]
             routes.append(Route(link, listen, upstream, name))
             dial[link.source][upstream] = listen
-            if name == client_port[link.target]:  # A follower may forward requests to the address that its leader has.
-                dial[link.source][public[link.target]] = listen
+            if name in public[link.target]:  # A follower may forward requests to the address that its leader has.
+                dial[link.source][public[link.target][name]] = listen
     plans = {
         node: NodePlan(
             node,
             listen=own[node][client_port[node]],
-            proxy=public[node],
-            external=external[node],
+            proxy=public[node][client_port[node]],
+            external=external[node][client_port[node]],
             peer=own[node][peer_ports[node][0]],
             folder=files.node_folder(node),
             trace=files.trace_file(node),
             zero_s=files.zero_s,
             dial=dial[node],
             ports=own[node],
+            proxies=public[node],
+            externals=external[node],
             helper_ports=helper_ports,
             role=system.roles.get(node, ""),
         )
         for node in nodes
     }
     return plans, routes
+
+
+def _client_addresses(nodes: Sequence[str], system: System, ports: Ports, base: int) -> dict[str, NamedPorts]:
+    """Reserve an address for each port for clients. The nodes' main ones come first, so that they are consecutive."""
+    addresses = {node: {system.ports_of(node)[0]: ports.first_free(base)} for node in nodes}
+    for node in nodes:
+        for name in system.client_ports(node):
+            if name not in addresses[node]:
+                addresses[node][name] = ports.first_free(base)
+    return addresses
+
+
+def lay_out_application(
+    name: str, plans: Mapping[str, NodePlan], ports: Ports
+) -> tuple[dict[Address, Address], list[Route]]:
+    """Return the address to which the application's connections go for each address of a node, and their routes."""
+    dial = {}
+    routes = []
+    for node, plan in plans.items():
+        for port, upstream in plan.ports.items():
+            listen = ports.first_free(LINK_BASE)
+            routes.append(Route(Link(name, node), listen, upstream, port))
+            for addresses in (plan.ports, plan.proxies, plan.externals):
+                if port in addresses:
+                    dial[addresses[port]] = listen
+    return dial, routes
 
 
 def _on_separate_hosts(

@@ -9,9 +9,11 @@ from functools import partial
 from typing import NamedTuple
 
 from bench.core.timeline import BenchFailed, Bypassed, NoPacketDrops, Timeline
-from bench.live.bypasses import Bypasses
+from bench.live.application import LiveApplication
+from bench.live.bypasses import Bypass, Bypasses
 from bench.live.external_clients import ExternalClients
 from bench.live.node import LiveNode
+from bench.live.program import LiveProgram
 from bench.systems.protocol import System
 from faults.active import ActiveFaults
 from faults.kinds.mechanisms import Hits, Links
@@ -23,28 +25,41 @@ from faults.syscalls.interceptor import DatagramFilters
 
 MANY_CONNECTIONS = 30
 """More than nodes that keep their connections need for a start."""
-STAY_BEHIND = "make the nodes advertise {public}, or give the client's library cluster.network.address_map()"
+STAY_BEHIND = (
+    "start it with cluster.spawn, make the nodes advertise {public}, or give its library cluster.network.address_map()"
+)
+AS_A_ROLE = "no link leads to an application's own ports, so describe a program that accepts connections as a role"
 
 
 class _Wiring(NamedTuple):
     """The parts of the links that depend on the ports, which are assigned when the cluster is opened."""
 
-    servers: Collection[ToxiproxyServer]
     proxies: ToxiproxyNetwork
     bypasses: Bypasses
 
 
 class LiveLinks(Links):
-    """The links between `nodes`, which work only while they are `opened`. `seed` decides which datagrams are lost.
+    """The links between `nodes`, `applications` and clients, which work only while they are `opened`.
 
+    `seed` decides which datagrams are lost.
     `proxies`, `bypasses` and `faults` raise RuntimeError before the links are opened, and stay readable afterwards.
     """
 
     def __init__(
-        self, nodes: Mapping[str, LiveNode], system: System, timeline: Timeline, seed: int, external: ExternalClients
+        self,
+        nodes: Mapping[str, LiveNode],
+        applications: Mapping[str, LiveApplication],
+        system: System,
+        timeline: Timeline,
+        seed: int,
+        external: ExternalClients,
     ) -> None:
         self._external = external
         self._nodes = nodes
+        self._applications = applications
+        self._have_been_faulty: set[Link] = set()
+        self._to_applications: list[Bypass] = []
+        """The connections that an application has accepted. They matter only once their link has a fault."""
         self._system = system
         self._timeline = timeline
         self._rng = random.Random(f"{seed}/datagrams")
@@ -78,15 +93,23 @@ class LiveLinks(Links):
         proxies = ToxiproxyNetwork(
             servers, self._on_restart, self._down, both_ways=self._system.both_ways, drops_packets=reason is None
         )
-        self._wiring = _Wiring(servers.values(), proxies, Bypasses(proxies.routes, self._system.udp_ports))
+        self._wiring = _Wiring(proxies, Bypasses(proxies.routes, self._system.udp_ports))
         with self._scanner:
             try:
                 yield
             finally:
                 self.wait_for_scan()
 
+    def add_application(self, name: str, server: ToxiproxyServer) -> None:
+        """Start the server that has the routes of a new application."""
+        self.proxies.add_client(name, server)
+        self.bypasses.add_routes(server.routes)
+
+    def _programs(self) -> dict[str, LiveProgram]:
+        return {**self._nodes, **self._applications}
+
     def _down(self) -> list[str]:
-        return [name for name, node in self._nodes.items() if node.pid is None]
+        return [name for name, program in self._programs().items() if program.pid is None]
 
     def _on_restart(self, why: str) -> None:
         failure = f"Toxiproxy was restarted ({why}): every connection broke, so the leader may have changed"
@@ -95,20 +118,24 @@ class LiveLinks(Links):
     def maintain(self) -> Iterator[str]:
         """Adjust the links to the nodes that run, and yield the failures of Toxiproxy. Call this periodically."""
         self.proxies.maintain()
+        self._system.traffic.sample()
         for link in sorted(self.proxies.leaks()):
             yield f"bytes crossed a cut on a connection {link}; if a node sends with a TTL of 255, cut with mode hold"
-        servers = self._wired().servers
+        servers = self.proxies.servers
         if any(server.is_suspended() for server in servers):
             yield "links forwarded nothing: a signal suspended Toxiproxy; run this again"
         if next(iter(servers)).ran_out_of_files():  # All servers share one log.
             yield "Toxiproxy ran out of file descriptors, and links are dead; raise the limit with ulimit -n"
 
-    def client_route(self, node: str, *, recorded: bool = False) -> tuple[Address, Address]:
+    def client_routes(self, node: str, *, recorded: bool = False) -> dict[str, tuple[Address, Address]]:
         plan = self._nodes[node].plan
-        public = plan.proxy if recorded else plan.external
-        return plan.listen, public
+        public = plan.proxies if recorded else plan.externals
+        own = {**plan.ports, **plan.helper_ports}
+        return {name: (own[name], public.get(name, own[name])) for name in (*public, *own)}
 
     def ports(self, node: str) -> list[str]:
+        if node not in self._nodes:
+            return []
         _, peer_ports = self._system.ports_of(node)
         return list(peer_ports)
 
@@ -134,7 +161,8 @@ class LiveLinks(Links):
         port = next((name for name, _ in effect.port_cuts), "")
         units = _units_of(effect.on_port(port))
         before = {unit: self._traffic(links, unit, port) for unit in units}
-        has_clients = any(link.source == CLIENT for link in links)
+        self._have_been_faulty.update(links)
+        has_clients = any(CLIENT in link for link in links)
         if has_clients:
             self._scan_client_links(also_watch=links)
 
@@ -179,13 +207,26 @@ class LiveLinks(Links):
 
     def scan_bypasses(self) -> frozenset[Link]:
         """Scan all nodes, and return every link whose traffic has bypassed Toxiproxy so far."""
-        pids = {name: node.pids() for name, node in self._nodes.items()}
-        interceptors = {name: node.interceptor for name, node in self._nodes.items()}
+        programs = self._programs()
+        pids = {name: program.pids() for name, program in programs.items()}
+        interceptors = {name: program.interceptor for name, program in programs.items()}
         destinations = {name: interceptor.destinations for name, interceptor in interceptors.items() if interceptor}
         for bypass in self.bypasses.scan(pids, destinations):
-            self._timeline.record(Bypassed(self._timeline.clock(), *bypass))
+            if bypass.link.target in self._nodes:
+                self._timeline.record(Bypassed(self._timeline.clock(), *bypass))
+            else:
+                self._to_applications.append(bypass)
+        self._record_bypasses_to_applications()
         self._scan_client_links()
-        return self.bypasses.links
+        return frozenset(link for link in self.bypasses.links if link.target in self._nodes)
+
+    def _record_bypasses_to_applications(self) -> None:
+        for bypass in list(self._to_applications):
+            if self._have_been_faulty.intersection((bypass.link, bypass.link.reverse)):
+                with contextlib.suppress(ValueError):  # Another scan has just recorded it.
+                    self._to_applications.remove(bypass)
+                    destination, _, _ = bypass.detail.partition(";")
+                    self._timeline.record(Bypassed(self._timeline.clock(), bypass.link, f"{destination}; {AS_A_ROLE}"))
 
     def scan_in_background(self) -> None:
         """Scan without delaying a scenario, which may be measuring the time of a recovery."""
@@ -201,10 +242,16 @@ class LiveLinks(Links):
 
     def _scan_client_links(self, also_watch: Collection[Link] = ()) -> None:
         """Record the clients that have bypassed a faulty link, and watch the links that are faulty now."""
-        links = {node.plan.listen: Link(CLIENT, name) for name, node in self._nodes.items()}
-        faulty = [address for address, link in links.items() if self.faults.states[link] != UP or link in also_watch]
-        for address in sorted(self._system.watch_direct_clients(faulty, self._is_relay)):
-            self._timeline.record(Bypassed(self._timeline.clock(), links[address], f"TCP {address}; {STAY_BEHIND}"))
+        faulty = {link for link, state in self.faults.states.items() if state != UP}.union(also_watch)
+        watched: dict[Address, str] = {}
+        for name, node in self._nodes.items():
+            if faulty.intersection((Link(CLIENT, name), Link(name, CLIENT))):
+                self._system.close_idle_connections(name)
+                watched |= dict.fromkeys(node.plan.ports.values(), name)
+        for address, client in sorted(self._system.traffic.watch(watched, self._is_relay).items()):
+            target = next(name for name, node in self._nodes.items() if address in node.plan.ports.values())
+            detail = f"TCP {address} by {client}; {STAY_BEHIND}"
+            self._timeline.record(Bypassed(self._timeline.clock(), Link(CLIENT, target), detail))
 
     def _is_relay(self, inode: int) -> bool:
         return self.proxies.has_borrowed(inode) or inode in self._external.inodes()

@@ -1,4 +1,4 @@
-"""One live node through all its incarnations: its process, and the faults that act on it."""
+"""One live node through all its incarnations: its process, its version and its disk."""
 
 import logging
 import signal
@@ -6,33 +6,24 @@ from collections import Counter
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 
-import psutil
-
 from bench.core.case import Plan
 from bench.core.errors import DidNotStartError
 from bench.core.timeline import Exited, Killed, PortTaken, ShutDown, Started, Timeline, VersionRan
-from bench.live import rlimits
 from bench.live.log import EXIT_LINES, last_lines
 from bench.live.ports import listening_program
+from bench.live.program import LiveProgram
 from bench.live.versions import Footprint
-from bench.systems.protocol import NodePlan, RunningNode, System
+from bench.systems.protocol import NodePlan, System
 from faults.active import ActiveFaults
 from faults.disk.power_loss import SyncTracker
 from faults.nodes import HEALTHY, NodeState
-from faults.processes import wall_clock
-from faults.processes.managed import STOP_DEADLINE_S, is_alive
+from faults.processes.managed import STOP_DEADLINE_S
 from faults.syscalls.breakpoints import FileWatcher
-from faults.syscalls.interceptor import SyscallInterceptor
-from faults.unpatched import time
 
-CLOCK_ATTEMPTS = 5
-"""The retries before a clock jump counts as missed. An attempt can fail because its process is just calling exec."""
-CLOCK_RETRY_S = 0.02
-"""The pause before each retry."""
 DAEMON_HINT = ": it exited with status 0, as a daemon does; run it in the foreground"
 
 
-class LiveNode:
+class LiveNode(LiveProgram):
     """A node of `system`. Methods that start or stop it need the lock of `faults`, which has its active faults.
 
     `has_been_ready` returns whether the cluster's first start is over, for the record of an exit.
@@ -47,19 +38,16 @@ class LiveNode:
         faults: ActiveFaults[str, NodeState],
         has_been_ready: Callable[[], bool],
     ) -> None:
+        super().__init__(plan.name, faults)
         self._cluster_plan = cluster_plan
         self._system = system
         self._timeline = timeline
-        self.name = plan.name
-        self._faults = faults
         self._has_been_ready = has_been_ready
         self.synced = SyncTracker(plan.data, cluster_plan.settings.disk or system.disk)
         self.watcher = FileWatcher(plan.data)
         self.plan = replace(plan, synced=self.synced, watcher=self.watcher)
         self.disk_hits = Counter[str]()
         """`SyscallInterceptor.hits` of all incarnations."""
-        self.incarnation: RunningNode | None = None
-        """The latest process, until it is reaped."""
         self._is_first_start = True
         self._is_port_taken = False
         self._footprint: Footprint | None = None
@@ -69,46 +57,11 @@ class LiveNode:
 
     # State
 
-    @property
-    def faults(self) -> NodeState:
-        return self._faults.states[self.name]
-
-    @property
-    def pid(self) -> int | None:
-        incarnation = self.incarnation
-        return incarnation.process.pid if incarnation is not None and incarnation.process.alive else None
-
-    def pids(self) -> list[int]:
-        """Return all processes of the node."""
-        incarnation = self.incarnation
-        return incarnation.process.pids() if incarnation else []
-
-    @property
-    def interceptor(self) -> SyscallInterceptor | None:
-        incarnation = self.incarnation
-        return incarnation.process.interceptor if incarnation else None
-
-    @property
-    def state(self) -> str:
-        """One of ``running``, ``paused`` and ``down``."""
-        incarnation = self.incarnation
-        if incarnation is None or not incarnation.process.alive:
-            return "down"
-        return "paused" if incarnation.process.paused else "running"
-
-    @property
-    def has_exited(self) -> bool:
-        """Whether the process has ended but is not reaped yet."""
-        incarnation = self.incarnation
-        return incarnation is not None and not incarnation.process.alive
-
     def watch(self) -> None:
         """Note the time of an exit, and move the clocks of new processes. Call this periodically."""
         if self.has_exited and self._exited_s is None:
             self._note_exit_unless_locked()
-        if self.faults.clock_offset_s:
-            with self._faults.lock:
-                self._set_clock()
+        super().watch()
 
     def _note_exit_unless_locked(self) -> None:
         if not self._faults.lock.acquire(blocking=False):
@@ -245,47 +198,3 @@ class LiveNode:
         interceptor.extra_s = state.disk_latency_ms / 1000
         if state.fsync_fails != previous.fsync_fails:
             interceptor.fails_next = state.fsync_fails
-
-    def enforce_on_process(self, previous: NodeState, state: NodeState) -> None:
-        """Limit the memory, move the clock, pause or resume, as `state` requires."""
-        incarnation = self.incarnation
-        if incarnation is None or self.has_exited:
-            return
-        if state.memory_full != previous.memory_full:
-            rlimits.limit_memory(self.pids(), is_full=state.memory_full)
-        if state.clock_offset_s != previous.clock_offset_s:
-            self._set_clock()
-        if previous.paused and not state.paused:
-            incarnation.process.resume()
-        elif state.paused and not previous.paused:
-            try:
-                incarnation.process.pause()
-            except ProcessLookupError:
-                if incarnation.process.alive:
-                    raise
-
-    def _set_clock(self) -> dict[int, str]:
-        """Move the clocks of the node's processes, and return the reason for each that keeps the true time."""
-        failures = {}
-        for pid in self.pids():
-            try:
-                has_moved = wall_clock.set_offset(psutil.Process(pid), self.faults.clock_offset_s)
-                if not has_moved:
-                    failures[pid] = "it could not be stopped outside the clock's code"
-            except (OSError, psutil.Error) as error:  # It may just have exited or called exec. `watch` tries again.
-                failures[pid] = str(error)
-        return failures
-
-    def why_clock_jump_missed(self) -> str:
-        """Return why a process of the node escapes the jump of its clock, or "" if none does."""
-        with self._faults.lock:
-            failures = self._set_clock() if self.faults.clock_offset_s else {}
-            for _ in range(CLOCK_ATTEMPTS):
-                if failures:
-                    time.sleep(CLOCK_RETRY_S)
-                    failures = {pid: why for pid, why in self._set_clock().items() if pid in failures}
-        missed = next(filter(is_alive, failures), None)
-        if missed is None:
-            return ""
-        advice = "run a 64-bit program that is dumpable and not setuid"
-        return f"the clock jump did not reach a process of {self.name}: {failures[missed]}; {advice}"

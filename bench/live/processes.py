@@ -13,16 +13,18 @@ from bench.core.backend import Backend, Watch
 from bench.core.case import Plan
 from bench.core.errors import ClusterStoppedError, NodeCrashedError
 from bench.core.timeline import Exited, HeldBack, Timeline, VersionSet
+from bench.live.application import LiveApplication
 from bench.live.links import LiveLinks
 from bench.live.log import last_lines
 from bench.live.membership import Membership
 from bench.live.node import LiveNode
+from bench.live.program import LiveProgram
 from bench.live.triggers import Triggers
 from bench.live.versions import fetch_version
 from bench.systems.protocol import NodePlan, RunningNode
 from faults.disk import sparse_files
 from faults.kinds.base import Trigger
-from faults.kinds.mechanisms import Processes
+from faults.kinds.mechanisms import Launch, Processes
 from faults.nodes import DOWN, NodeState
 from faults.processes.managed import pause_all, pause_all_but_helpers
 
@@ -33,14 +35,17 @@ MAX_RESTARTS = 2
 
 
 class LiveProcesses(Processes):
-    """The processes of `nodes`, whose output goes to `log`. The `backend` has the capabilities and the evidence.
+    """The processes of `nodes` and `applications`, whose output goes to `log`.
 
+    The `backend` has the capabilities and the evidence. `new_application` lays the links for one.
     A node is restarted after an expected exit. After a crash, `on_crash` applies.
     """
 
     def __init__(
         self,
         nodes: Mapping[str, LiveNode],
+        applications: dict[str, LiveApplication],
+        new_application: Callable[[str, Launch], LiveApplication],
         plan: Plan,
         timeline: Timeline,
         links: LiveLinks,
@@ -50,6 +55,8 @@ class LiveProcesses(Processes):
     ) -> None:
         super().__init__(plan.nodes, plan.members)
         self._nodes = nodes
+        self._applications = applications
+        self._new_application = new_application
         self._plan = plan
         self._timeline = timeline
         self._links = links
@@ -72,12 +79,17 @@ class LiveProcesses(Processes):
         return {name: node.plan for name, node in self._nodes.items()}
 
     def exists(self, node: str) -> bool:
-        return self[node].pid is not None
+        return self._program(node).pid is not None
 
     def is_running(self, node: str) -> bool:
-        return self[node].state == "running"
+        return self._program(node).state == "running"
+
+    def _program(self, name: str) -> LiveProgram:
+        return self._applications.get(name) or self._nodes[name]
 
     def responds(self, node: str) -> bool:
+        if node in self._applications:
+            return True  # Only the test can tell when an application is ready.
         is_ready = self[node].is_ready()
         if is_ready:
             self._links.proxies.open_links_to(node)
@@ -92,12 +104,15 @@ class LiveProcesses(Processes):
 
     def _incarnations(self, nodes: Iterable[str]) -> list[RunningNode]:
         """Return the unreaped processes of these nodes."""
-        incarnations = [self[node].incarnation for node in nodes]
+        incarnations = [self._program(node).incarnation for node in nodes]
         return [incarnation for incarnation in incarnations if incarnation is not None]
 
     # Starting and stopping
 
     def start(self, node: str) -> None:
+        if node in self._applications:
+            self._start_application(self._applications[node])
+            return
         if self._cannot_restart(node):
             self._timeline.record(HeldBack(self._backend.now_s, node, "the system cannot restart a node"))
             return
@@ -119,7 +134,10 @@ class LiveProcesses(Processes):
 
     def stop_gracefully(self, node: str) -> None:
         with self.faults.lock:
-            self._end(node, self[node].stop_gracefully)
+            if node in self._applications:
+                self._end(node, self._applications[node].stop_gracefully)
+            else:
+                self._end(node, self[node].stop_gracefully)
 
     def _kill_or_reap(self, node: str) -> Exited | None:
         return self._end(node, self[node].kill_or_reap) if self[node].incarnation else None
@@ -141,23 +159,60 @@ class LiveProcesses(Processes):
         """Kill all nodes for good."""
         with self.faults.lock:
             try:
+                for name in self._applications:
+                    self.finish_application(name)
                 for name in self._nodes:
                     self._kill_or_reap(name)
             finally:
                 # An adapter that raises or hangs must not leave the other nodes running.
-                for incarnation in self._incarnations(self._nodes):
+                for incarnation in self._incarnations([*self._applications, *self._nodes]):
                     incarnation.process.kill()
         for node in self._nodes.values():
             node.synced.close()
             sparse_files.punch_holes(node.plan.data)
 
+    # Applications
+
+    @property
+    def applications(self) -> Mapping[str, LiveApplication]:
+        return self._applications.copy()
+
+    def spawn(self, name: str, launch: Launch) -> None:
+        application = self._new_application(name, launch)
+        with self.faults.lock:
+            self.faults.extend([name])
+            self._applications[name] = application
+            self._start_application(application)
+
+    def _start_application(self, application: LiveApplication) -> None:
+        with self.faults.lock:
+            application.reap()
+            if application.incarnation or application.is_finished or not application.faults.may_start:
+                return
+            if self._is_closing:
+                raise ClusterStoppedError("the cluster has been stopped and accepts no more requests")
+            self.starts[application.name] += 1
+            application.start()
+
+    def finish_application(self, name: str) -> None:
+        with self.faults.lock:
+            self._applications[name].is_finished = True
+            self._kill_application(name)
+
+    def _kill_application(self, name: str) -> None:
+        if self._applications[name].incarnation:
+            self._end(name, self._applications[name].kill)
+
     # Faults
 
     def _enforce(self, node: str, previous: NodeState, state: NodeState) -> None:
-        self[node].enforce_on_disk(previous, state)
-        if state.down:
-            self._kill_or_reap(node)
-        self[node].enforce_on_process(previous, state)
+        if node in self._nodes:
+            self[node].enforce_on_disk(previous, state)
+            if state.down:
+                self._kill_or_reap(node)
+        elif state.down:
+            self._kill_application(node)
+        self._program(node).enforce_on_process(previous, state)
         if not previous.may_start or (previous.may_stop_node and not state.may_stop_node):
             self.start(node)
 
@@ -181,7 +236,7 @@ class LiveProcesses(Processes):
             pause_all(programs)
 
     def why_clock_jump_missed(self, node: str) -> str:
-        return self[node].why_clock_jump_missed()
+        return self._program(node).why_clock_jump_missed()
 
     def set_version(self, node: str, system: str | None = None) -> None:
         version = fetch_version(self._plan.system, system)

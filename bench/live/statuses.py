@@ -82,7 +82,10 @@ class StatusLog:
             pause_s = min(max(PAUSE_SHARE * quiet_s, PAUSE_FACTOR * took_s), MAX_PAUSE_S)
             if backend.has_been_ready and began_s >= polled_s + pause_s:
                 # A query could hide a client that bypasses a faulty link: `bench.systems.direct_traffic`.
-                nodes = [node for node in backend.nodes if backend.links.faults.states[Link(CLIENT, node)] == UP]
+                states = backend.links.faults.states
+                nodes = [
+                    node for node in backend.nodes if states[Link(CLIENT, node)] == states[Link(node, CLIENT)] == UP
+                ]
                 with contextlib.suppress(UserError):  # The recovery's own poll reports a bug in the description.
                     self.poll(nodes)
                 polled_s = backend.now_s

@@ -12,7 +12,8 @@ from bench.scenarios.snapshots import FREQUENT_SNAPSHOTS, snapshot_index
 from bench.scenarios.steps import KEYS, MANY, wait_until_caught_up
 from bench.workloads.key_value import BATCHES
 from bench.workloads.key_value.requests import Cas, Put
-from faults.links import CLIENT, Link, Mode
+from faults import cuts
+from faults.links import CLIENT, Mode
 
 BATCH_SIZE = 5
 
@@ -105,7 +106,7 @@ def retries_take_effect_once(cluster: Cluster, mode: Mode) -> None:
     with cluster.run_clients([retrying(_uncontended_cas(key), key) for key in keys]):
         cluster.wait_for_writes(MANY)
         leader = cluster.wait_for_leader()
-        with cluster.network.cutting([Link(CLIENT, leader)], mode):
+        with cluster.network.cutting(cuts.between(CLIENT, leader), mode):
             assert cluster.client(leader).get("x").outcome is not Outcome.OK, "a read succeeded over a cut link"
         for node in cluster.nodes:
             cluster.wait_for_writes(MANY)

@@ -37,7 +37,7 @@ class SimulatedLinks(Links):
         return self._network.faults
 
     def count_hits(self, links: Sequence[Link], effect: LinkState) -> Callable[[Sequence[Link]], Hits]:
-        simulated = self._network.links
+        simulated = self._network.links | {link.link: link for link in self._network.responses.values()}
         before = {link: simulated[link].attempted for link in links if link.source != CLIENT}
 
         def hits(some: Sequence[Link]) -> Hits:
@@ -49,7 +49,7 @@ class SimulatedLinks(Links):
         self._network.reset(links)
         return len(links)
 
-    def client_route(self, node: str, *, recorded: bool = False) -> tuple[Address, Address]:
+    def client_routes(self, node: str, *, recorded: bool = False) -> dict[str, tuple[Address, Address]]:
         raise UnsupportedError("simulated nodes have no ports")
 
 

@@ -259,7 +259,7 @@ class SimulatedNetwork:
         names = tuple(nodes)
         self._on_change = on_change
         links = (*client_links(names), *peer_links(names))
-        self.faults = ActiveFaults(links, UP, self._enforce)
+        self.faults = ActiveFaults((*links, *(Link(name, CLIENT) for name in names)), UP, self._enforce)
 
         def connect(link: Link) -> SimulatedLink:
             draw = engine.random(f"network/{link}").random
@@ -267,7 +267,7 @@ class SimulatedNetwork:
 
         self.links = {link: connect(link) for link in links}
         self.responses = {name: connect(Link(name, CLIENT)) for name in names}
-        """Links from each node back to its clients. They share the client link's cuts, but not its delays."""
+        """Links from each node back to its clients."""
         self.from_node: dict[str, dict[str, SimulatedLink]] = {name: {} for name in (*names, CLIENT)}
         """source -> target -> link."""
         for link, simulated in self.links.items():
@@ -290,7 +290,8 @@ class SimulatedNetwork:
         """Reset the connections of these links. A blackholed link is reset only when it heals."""
         uncut = [link for link in links if self.faults.states[link].cut is not Mode.BLACKHOLE]
         for link in uncut:
-            self.links[link].reset()
+            if link.target != CLIENT:  # Clients open all their connections.
+                self.links[link].reset()
         self._on_change([link.target for link in uncut if link.source == CLIENT])
 
     def end_connections_to(self, node: str) -> None:
@@ -310,9 +311,12 @@ class SimulatedNetwork:
             wanted = self.faults.states[link]
             if link.source == CLIENT:
                 self.links[link].set_state(replace(wanted, loss=0.0, reordering=0.0))
-                self.responses[link.target].set_state(LinkState(cut=wanted.cut))
                 if _closes_connections(former.cut, wanted.cut):
                     broken.append(link.target)
+            elif link.target == CLIENT:
+                self.responses[link.source].set_state(wanted)
+                if _closes_connections(former.cut, wanted.cut):
+                    broken.append(link.source)
             else:
                 self.links[link].set_state(wanted)
         self._on_change(broken)

@@ -1,75 +1,133 @@
-"""Detection of clients that bypass a node's client link. Libraries that discover the nodes can do that.
+"""Detection of clients that connect to a node's own ports, past its client link. Libraries that discover nodes do that.
 
-The bench's own actions bypass the link too, from the same process. So a connection counts as a client's only if it was
-not opened during an action on that node, and has sent more between such actions than during them.
+The kernel lists the connections of all processes. Those of the programs that the bench has launched are no clients.
+The bench's own actions bypass the link too, from the process of the test. So a connection of that process counts only
+if it was not opened during an action on that node, and has sent more between such actions than during them.
+
+A connection that opens and closes between two samples, which are 50 ms apart, goes unseen.
 """
 
 import contextlib
 import os
 import threading
 from collections import Counter
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Iterator, Mapping
+from typing import NamedTuple
+
+import psutil
 
 from faults.links import Address
-from faults.network.sockets import connections
+from faults.network.sockets import connections, socket_owners
+from faults.processes.managed import was_launched
 
-Connection = tuple[Address, int]
-"""The address that a socket is connected to, and the socket's inode."""
+THIS_PROCESS = "the test's own process"
+MAX_COMMAND_CHARS = 60
+"""Enough of a command line to recognise its program and script."""
+
+
+class Connection(NamedTuple):
+    address: Address
+    """The port of a node to which it leads."""
+    inode: int
 
 
 class DirectTraffic:
-    """This process's traffic to the nodes' own client ports while their client links are faulty. Thread-safe."""
+    """The traffic to the nodes' own ports while their client links are faulty. Thread-safe.
 
-    def __init__(self) -> None:
+    With `marks_actions`, the adapter wraps each of its own requests in `action`. Otherwise this process is ignored.
+    """
+
+    def __init__(self, *, marks_actions: bool) -> None:
+        self._marks_actions = marks_actions
         self._lock = threading.Lock()
-        self._watched: Collection[Address] = ()
-        self._actions = Counter[Address]()
-        """The number of actions in progress at each address."""
+        self._nodes: Mapping[Address, str] = {}
+        """The node of each watched address."""
+        self._actions = Counter[str]()
+        """The number of actions in progress on each node."""
         self._opened_by_actions: set[Connection] = set()
         self._sent: dict[Connection, int] = {}
         """The bytes that each connection had sent at the last sample."""
         self._excess = Counter[Connection]()
-        """The bytes that each connection has sent between actions, minus those during actions."""
+        """The bytes that each connection has sent between actions; in this process, minus those during actions."""
+        self._clients: dict[Connection, str] = {}
+        """The process of each connection that has sent between actions, or "" if that is no client."""
 
-    def watch(self, addresses: Collection[Address], is_relay: Callable[[int], bool]) -> set[Address]:
-        """Watch these addresses from now on, and return those of the previous call to which a client has sent.
+    def watch(self, nodes: Mapping[Address, str], is_relay: Callable[[int], bool]) -> dict[Address, str]:
+        """Watch these addresses of nodes from now on. Return those of the previous call that a process has used.
 
         `is_relay` takes a socket's inode, and returns whether that socket is a part of a link, and thus no client.
         """
         with self._lock:
             self._sample()
-            mostly_between_actions = {connection for connection, excess in self._excess.items() if excess > 0}
-            used = mostly_between_actions - self._opened_by_actions
-            self._watched = addresses
-            self._sent = dict(connections(os.getpid(), addresses)) if addresses else {}
+            used = {connection: self._clients[connection] for connection in self._excess if self._is_used(connection)}
+            self._nodes = nodes
+            self._sent = {Connection(*ends): sent for ends, sent in connections(nodes)} if nodes else {}
             self._excess.clear()
-        return {address for address, inode in used if not is_relay(inode)}
+        return {connection.address: client for connection, client in used.items() if not is_relay(connection.inode)}
+
+    def sample(self) -> None:
+        """Look at the connections, which may close before the next `watch`. Call this periodically."""
+        with self._lock:
+            self._sample()
 
     @contextlib.contextmanager
-    def action(self, address: Address) -> Iterator[None]:
-        """Attribute the traffic to this address during the block to the bench."""
-        self._count_action(address, 1)
+    def action(self, node: str) -> Iterator[None]:
+        """Attribute the traffic to this node during the block to the bench."""
+        self._count_action(node, 1)
         try:
             yield
         finally:
-            self._count_action(address, -1)
+            self._count_action(node, -1)
 
-    def _count_action(self, address: Address, change: int) -> None:
+    def _count_action(self, node: str, change: int) -> None:
         with self._lock:
             self._sample()
-            self._actions[address] += change
+            self._actions[node] += change
+
+    def _is_used(self, connection: Connection) -> bool:
+        client = self._clients.get(connection)
+        if not client or self._excess[connection] <= 0:
+            return False
+        return client != THIS_PROCESS or (self._marks_actions and connection not in self._opened_by_actions)
 
     def _sample(self) -> None:
         """Attribute the bytes since the last sample to the actions in progress, or else to clients."""
-        if not self._watched:
+        if not self._nodes:
             return
-        for connection, sent in connections(os.getpid(), self._watched):
-            address, _ = connection
+        unidentified = []
+        for ends, sent in connections(self._nodes):
+            connection = Connection(*ends)
             new_bytes = sent - self._sent.get(connection, 0)
-            if self._actions[address] > 0:
+            if not self._actions[self._nodes[connection.address]]:
+                self._excess[connection] += new_bytes
+                if new_bytes and connection not in self._clients:
+                    unidentified.append(connection)
+            elif self._clients.get(connection, THIS_PROCESS) == THIS_PROCESS:
+                self._excess[connection] -= new_bytes
                 if connection not in self._sent:
                     self._opened_by_actions.add(connection)
-                self._excess[connection] -= new_bytes
-            else:
-                self._excess[connection] += new_bytes
             self._sent[connection] = sent
+        if unidentified:
+            self._identify(unidentified)
+
+    def _identify(self, unidentified: list[Connection]) -> None:
+        owners = socket_owners([connection.inode for connection in unidentified])
+        for connection in unidentified:
+            client = _describe_client(owners[connection.inode])
+            self._clients[connection] = client
+            if client != THIS_PROCESS:  # What it has sent during actions was not theirs.
+                self._excess[connection] = max(self._excess[connection], 1)
+
+
+def _describe_client(pids: list[int]) -> str:
+    """Describe the process that has a socket open, or return "" if the bench has launched it or it has exited."""
+    if not pids or any(map(was_launched, pids)):
+        return ""
+    if os.getpid() in pids:
+        return THIS_PROCESS
+    try:
+        program, *arguments = psutil.Process(pids[0]).cmdline() or ["?"]
+    except psutil.Error:
+        return f"the process {pids[0]}"
+    command = " ".join(" ".join([program.rpartition("/")[2], *arguments]).split())
+    return f"the process {pids[0]} (`{command[:MAX_COMMAND_CHARS]}`)"

@@ -41,6 +41,7 @@ class KonsulSystem(System):
     guarantees = BUNDLED_GUARANTEES
 
     def __init__(self) -> None:
+        super().__init__()
         self._session = ThreadLocalSession()
 
     def why_unsupported(self, need: str) -> str | None:

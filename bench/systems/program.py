@@ -15,8 +15,8 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from bench.systems.log_files import LogFiles
-from bench.systems.protocol import NodePlan
 from faults.processes.managed import ManagedProcess, launch_program
+from faults.syscalls.interceptor import SyscallInterceptor
 from faults.unpatched import time
 
 POLL_S = 0.05
@@ -36,37 +36,39 @@ BUSY_BYTES = 1 << 16
 class ProgramProcess:
     """A `bench.systems.protocol.RunningNode` that runs a program.
 
-    `log_files` are wildcards for further logs, whose new lines count as output.
+    It runs in `folder`, and its output is kept in `home`. `log_files` are wildcards for further logs there, whose new
+    lines count as output.
     """
 
     def __init__(
         self,
         argv: Sequence[str],
         *,
-        node: NodePlan,
+        name: str,
+        home: Path,
+        interceptor: SyscallInterceptor,
         stream: logging.Handler,
         env: Mapping[str, str],
         folder: Path,
-        log_files: Sequence[str],
+        log_files: Sequence[str] = (),
     ) -> None:
-        self._output = node.folder / "stdout.log"
+        self._output = home / "stdout.log"
         self._output.touch(mode=0o600)
         self._tail = b""
         self._partial_lines: dict[int, bytes] = {}
         """The unfinished last line of each source, by file descriptor."""
-        self._log_files = LogFiles(log_files, node.folder, self._output)
+        self._log_files = LogFiles(log_files, home, self._output)
         self._pipe_lock = threading.Lock()
-        self.name = node.name
+        self.name = name
         self._stream = stream
         self._log(f"runs as: {shlex.join(argv)}")
-        interceptor = node.interceptor(node.dial, log_files)
         self._pipe, self._writer, pipe_path = _open_pipe()
         self._idle_s = 0.0 if log_files else IDLE_S
         self.process: ManagedProcess = launch_program(
-            argv, env=env, output=pipe_path, name=node.name, interceptor=interceptor, folder=folder
+            argv, env=env, output=pipe_path, name=name, interceptor=interceptor, folder=folder
         )
         self._exited = threading.Event()
-        self._reader = threading.Thread(target=self._forward_output, name=f"log-of-{node.name}", daemon=True)
+        self._reader = threading.Thread(target=self._forward_output, name=f"log-of-{name}", daemon=True)
         self._reader.start()
 
     def dump_stacks(self) -> None:

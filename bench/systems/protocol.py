@@ -20,6 +20,7 @@ from bench.core.expected import Expected
 from bench.core.operations import Request, Response
 from bench.core.status import NodeStatus
 from bench.core.workload import Workload
+from bench.systems.direct_traffic import DirectTraffic
 from faults.disk.data_loss import DiskModel
 from faults.disk.power_loss import SyncTracker
 from faults.install.go_build import Progress
@@ -52,6 +53,9 @@ class NodePlan:
     """For each peer's address, the listener of this node's link to it."""
     ports: Mapping[str, Address] = field(default_factory=dict)
     """The address of each port that the system names."""
+    proxies: Mapping[str, Address] = field(default_factory=dict)
+    externals: Mapping[str, Address] = field(default_factory=dict)
+    """`proxy` and `external` for each port for clients, by its name."""
     helper_ports: Mapping[str, Address] = field(default_factory=dict)
     """The ports of the cluster's helper programs, which no link leads to."""
     role: str = ""
@@ -155,6 +159,10 @@ class System(abc.ABC):
     joins_before_start = False
     """Whether a node cannot run before it is a member, and needs an empty disk each time that it becomes one."""
 
+    def __init__(self, *, marks_actions: bool = False) -> None:
+        self.traffic = DirectTraffic(marks_actions=marks_actions)
+        """The connections that bypass the client links."""
+
     def follows(self, setting: str) -> bool:
         """Return whether this field of `Settings` affects the nodes."""
         return True
@@ -209,6 +217,11 @@ class System(abc.ABC):
         """Return the names of the node's client port, and of the ports to which links lead, `NodePlan.peer` first."""
         return "client", ("peer",)
 
+    def client_ports(self, node: str) -> Sequence[str]:
+        """Return the names of all ports of the node that have a client link."""
+        first, _ = self.ports_of(node)
+        return [first]
+
     def running_helpers(self, node: NodePlan) -> AbstractContextManager[Callable[[], Iterable[str]]]:
         """Run the cluster's helper programs until the block ends. Its value describes each helper that has exited."""
         return nullcontext(lambda: ())
@@ -238,15 +251,8 @@ class System(abc.ABC):
     def connect(self, node: NodePlan, peers: Mapping[str, NodePlan], timeout_s: float) -> Connection:
         """Connect to the node's client link. `peers` contains all nodes, for join requests."""
 
-    def watch_direct_clients(
-        self, addresses: Collection[Address], is_relay: Callable[[int], bool]
-    ) -> Collection[Address]:
-        """Watch for clients that bypass their links, and connect to these `NodePlan.listen` addresses directly.
-
-        Returns those addresses of the previous call that a client has used since.
-        `is_relay` takes a socket's inode, and returns whether that socket is a part of a client link.
-        """
-        return ()
+    def close_idle_connections(self, node: str) -> None:  # noqa: B027
+        """Close the adapter's idle connections to the node's own ports. Their heartbeats would look like a client."""
 
     @abc.abstractmethod
     def examples(self, node: NodePlan) -> Sequence[str]:

@@ -37,7 +37,8 @@ class LinkFault(Fault, frozen=True):
 class OnLinks(LinkFault, frozen=True, kw_only=True):
     """A fault on the links from `sources` to `targets`, and back if `both_ways`. An empty side means all other nodes.
 
-    For any other set of links, including client links, give `links` instead. It names each direction separately, and
+    A side may name `CLIENT` and applications, but an empty side never includes them. For any other set of links, give
+    `links` instead. It names each direction separately, and
     `both_ways` does not apply to it. Raises UserError unless either sides or `links` are given, and for a node that is
     on both sides.
     """
@@ -95,10 +96,9 @@ class Cut(OnLinks, frozen=True, kw_only=True):
     """A partition: the links carry nothing until the fault ends. `mode` says what becomes of their traffic.
 
     Choose the links with `sources`, `targets` and `both_ways`, where an empty side means all other nodes, or list them
-    in `links`. Clients still reach the nodes, unless `links` has their links.
+    in `links`. Clients and applications still reach the nodes, unless the fault names them.
 
-    Needs ``cut``, and with `port` also ``port_cuts``. Injecting it raises UserError for an unknown port, and for a port
-    of a client link.
+    Needs ``cut``, and with `port` also ``port_cuts``. Injecting it raises UserError for an unknown port.
 
     Example: ``with cluster.inject(Cut(sources=["leader"])):``
     """
@@ -131,8 +131,6 @@ class Cut(OnLinks, frozen=True, kw_only=True):
     def check(self, cluster: Mechanisms, targets: Sequence[Link]) -> None:
         if not self.port:
             return
-        if any(CLIENT in link for link in targets):
-            raise UserError(f"cannot cut the port {self.port!r} of a client link: it has only one; leave out the port")
         ports = {port for link in targets for port in cluster.links.ports(link.target)}
         require_known("port", self.port, sorted(ports))
 
@@ -256,7 +254,7 @@ class PacketLoss(OnLinks, frozen=True, kw_only=True):
 
     def __post_init__(self) -> None:
         super().__post_init__()
-        if any(CLIENT in link for link in self.links):
+        if CLIENT in (*self.sources, *self.targets) or any(CLIENT in link for link in self.links):
             raise UserError("cannot drop datagrams of clients: client links carry only TCP; name two nodes")
 
     @property

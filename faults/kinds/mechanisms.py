@@ -7,7 +7,7 @@ import abc
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
-from typing import NamedTuple
+from typing import NamedTuple, Protocol
 
 from faults.active import ActiveFaults
 from faults.links import Address, Link, LinkState
@@ -25,14 +25,52 @@ class Hits(NamedTuple):
     """Whether it missed only because nothing happened meanwhile. In a random schedule, that is normal."""
 
 
+class Launch(NamedTuple):
+    """The start of an application: its command, further environment variables, and working folder."""
+
+    command: tuple[str, ...]
+    env: Mapping[str, str]
+    folder: str
+
+
+class RunningApplication(Protocol):
+    """An application through all its restarts."""
+
+    @property
+    def exit_code(self) -> int | None:
+        """Its exit status, or None while it runs."""
+
+    def lines(self) -> Sequence[str]:
+        """Return the lines that it has printed. The sequence grows."""
+
+    def accept_exit(self) -> None:
+        """Keep `check` from raising for its exits so far."""
+
+    def check(self) -> None:
+        """Raise an error, once, if it has exited by itself with a status other than 0."""
+
+
 class Processes(abc.ABC):
-    """The processes of a cluster's `nodes`, which follow their active `faults`."""
+    """The processes of a cluster's `nodes` and applications, which follow their active `faults`."""
 
     def __init__(self, nodes: Iterable[str], members: Iterable[str]) -> None:
         self.faults = ActiveFaults(nodes, HEALTHY, self._enforce_all)
         self.starts = Counter[str]()
         self.founders = set(members)
         """The nodes that bootstrap the cluster if they have no data. A node that was wiped is no longer one."""
+
+    @property
+    def applications(self) -> Mapping[str, RunningApplication]:
+        """The user's programs by name. They can be killed, shut down, paused and started like nodes."""
+        return {}
+
+    def spawn(self, name: str, launch: Launch) -> None:
+        """Start an application with links of its own. It replaces an earlier one of that name. Raises UserError."""
+        raise NotImplementedError
+
+    def finish_application(self, name: str) -> None:
+        """Kill the application for good: the end of its faults does not start it again."""
+        raise NotImplementedError
 
     def _enforce_all(self, previous: Mapping[str, NodeState]) -> None:
         for node, state in previous.items():
@@ -196,12 +234,15 @@ class Links(abc.ABC):
         return ""
 
     def ports(self, node: str) -> list[str]:
-        """Return the names of the ports at which other nodes reach this one."""
+        """Return the names of the ports at which other parties reach this one."""
         return []
 
     @abc.abstractmethod
-    def client_route(self, node: str, *, recorded: bool = False) -> tuple[Address, Address]:
-        """Return the node's own client port, and its `Cluster.client_address`. Raises UnsupportedError."""
+    def client_routes(self, node: str, *, recorded: bool = False) -> dict[str, tuple[Address, Address]]:
+        """Return the node's own address and the `Cluster.client_address` of each port, the main one for clients first.
+
+        Raises UnsupportedError.
+        """
 
 
 class Mechanisms(NamedTuple):

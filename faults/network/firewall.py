@@ -16,7 +16,7 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
-from faults.links import CLIENT, Route
+from faults.links import Route
 from faults.network.borrowed import ESTABLISHED, LISTEN, TcpInfo, TcpSocket, borrow_sockets
 from faults.network.sockets import keepalives_due_s
 from faults.network.toxiproxy import ToxiproxyError, ToxiproxyServer
@@ -81,8 +81,8 @@ class Firewall:
         """The packets dropped so far, as of the last `count` or `maintain`."""
         self.leaks: set[Route] = set()
         """The routes on which bytes have passed although their packets were to be dropped."""
-        self.client_inodes: set[int] = set()
-        """The sockets of client links that have been duplicated into this process."""
+        self.held_inodes: set[int] = set()
+        """The sockets that this process has held, now or earlier."""
         self._servers = servers
         self._held: dict[bytes, _End] = {}
         """The duplicated sockets, by cookie."""
@@ -246,8 +246,6 @@ class Firewall:
         is_accepting = False
         for borrowed in _sockets_of(server):
             with borrowed:
-                if source == CLIENT:
-                    self.client_inodes.add(os.fstat(borrowed.fileno()).st_ino)
                 info = borrowed.info()
                 if info.state == LISTEN:
                     route = self._filter_listener(server, borrowed)
@@ -280,6 +278,7 @@ class Firewall:
             end.socket = TcpSocket(fileno=end.socket.detach())
             end.socket.set_keepalive(None)  # Toxiproxy's own probes would reveal a dead peer.
             self._held[end.socket.cookie] = end
+            self.held_inodes.add(os.fstat(end.socket.fileno()).st_ino)
             self._count_drops(end.route, end.socket)
         if end.node in senders and not end.is_deaf:
             _deafen(end)

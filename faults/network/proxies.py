@@ -5,6 +5,9 @@ from A to B drops all packets from A to B, also those on connections that B open
 stalls A's requests and their responses. Some systems, such as etcd, also send on connections that the peer opened. For
 them (`both_ways`), a toxic on A->B affects the bytes from A to B in both proxies.
 
+Clients and applications only open connections, so the link from a node to one of them has no proxy. It carries the
+responses on their connections.
+
 The desired state is kept here, so that an unresponsive Toxiproxy can be restarted with all active faults.
 """
 
@@ -48,15 +51,17 @@ class ToxiproxyNetwork:
         drops_packets: bool = True,
     ) -> None:
         self.routes = [route for server in servers.values() for route in server.routes]
-        self.faults = ActiveFaults([route.link for route in self.routes], UP, lambda _: self._update())
-        self._servers = servers
+        self.faults = ActiveFaults(_links_of(self.routes), UP, lambda _: self._update())
+        self._servers = dict(servers)
+        self._clients = {CLIENT}
+        """The parties that only open connections."""
         self._on_restart = on_restart
         self._get_down_nodes = down
         self._both_ways = both_ways
         self._drops_packets = drops_packets
-        self._toxics = Toxics(servers)
-        self._firewall = Firewall(servers)
-        self._bytes = ByteCounter(servers)
+        self._toxics = Toxics(self._servers)
+        self._firewall = Firewall(self._servers)
+        self._bytes = ByteCounter(self._servers)
         self._connections = Counter[Route]()
         """The attempts to connect, and the open connections that a fault has closed."""
         self._by_port = {route.listen.port: route for route in self.routes}
@@ -72,6 +77,24 @@ class ToxiproxyNetwork:
         """Healed routes that keep their toxics until TCP delivers again. A removal would block, and then lose bytes."""
         self._is_applied = True
         """False after an update that must wait, or failed for lack of descriptors. The next poll repeats it."""
+
+    def add_client(self, name: str, server: ToxiproxyServer) -> None:
+        """Start the server for the routes of a new party that only opens connections, and add its links."""
+        with self.faults.lock:
+            self._servers[name] = server  # First, so that `close` stops it.
+            server.start()
+            self._toxics.add_server(server)
+            # No connection runs over these, but a partition may put two such parties on different sides.
+            to_others = [link for other in sorted(self._clients) for link in (Link(name, other), Link(other, name))]
+            self.faults.extend([*_links_of(server.routes), *to_others])
+            self._clients.add(name)
+            self.routes = [*self.routes, *server.routes]
+            self._by_port |= {route.listen.port: route for route in server.routes}
+            self._update()
+
+    @property
+    def servers(self) -> list[ToxiproxyServer]:
+        return list(self._servers.values())
 
     def close(self) -> None:
         """Stop the servers for good."""
@@ -153,9 +176,8 @@ class ToxiproxyNetwork:
                 self._bytes.count(own + reverse)
                 for route in own:
                     counts[route.link] += self._bytes.from_source[route]
-                if self._both_ways:
-                    for route in reverse:
-                        counts[route.link.reverse] += self._bytes.from_target[route]
+                for route in filter(self._carries_reverse, reverse):
+                    counts[route.link.reverse] += self._bytes.from_target[route]
             else:
                 for route in own:
                     counts[route.link] += self._connections[route]
@@ -172,9 +194,9 @@ class ToxiproxyNetwork:
         return {route.link for route in self._firewall.leaks.copy()}
 
     def has_borrowed(self, inode: int) -> bool:
-        """Return whether this socket is Toxiproxy's on a client link, although this process has had it open."""
+        """Return whether this socket is Toxiproxy's, although this process has held it open."""
         with self.faults.lock:
-            return inode in self._firewall.client_inodes
+            return inode in self._firewall.held_inodes
 
     def _routes_of(self, links: Collection[Link], port: str = "") -> list[Route]:
         return [route for route in self.routes if route.link in links and port in ("", route.port_name)]
@@ -278,11 +300,15 @@ class ToxiproxyNetwork:
             return streams
         return Streams(_hold_instead_of_blackhole(streams.up), _hold_instead_of_blackhole(streams.down))
 
+    def _carries_reverse(self, route: Route) -> bool:
+        """Return whether the bytes that the target sends on the route's connections belong to the reverse link."""
+        return self._both_ways or route.link.source in self._clients
+
     def _returning_state(self, route: Route) -> LinkState:
         """Return the state of the bytes that the route's target sends on its connections."""
         forward = self.faults.states[route.link]
         reverse = self.faults.states.get(route.link.reverse)
-        if reverse is not None and self._both_ways:
+        if reverse is not None and self._carries_reverse(route):
             return reverse
         if reverse is not None and self._drops_packets and Mode.BLACKHOLE in (forward.cut, reverse.cut):
             return BLACKHOLED if reverse.cut is Mode.BLACKHOLE else UP
@@ -350,6 +376,11 @@ class ToxiproxyNetwork:
             summary, _, _details = str(error).partition(": ")
             self._on_restart(summary)
             return request()
+
+
+def _links_of(routes: Collection[Route]) -> list[Link]:
+    """Return the links of the routes, and then those of the other direction that have no route."""
+    return list(dict.fromkeys([*(route.link for route in routes), *(route.link.reverse for route in routes)]))
 
 
 def _hold_instead_of_blackhole(state: LinkState) -> LinkState:

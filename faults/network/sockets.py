@@ -182,15 +182,25 @@ def _table_lines(protocol: str) -> Iterator[str]:
             yield from os.fsdecode(table.read_bytes()).split("\n")
 
 
-def connections(pid: int, to: Collection[Address]) -> Iterator[tuple[tuple[Address, int], int]]:
-    """Yield ((address, inode), bytes) for each open connection of a process to one of the addresses."""
-    files = _open_files([pid])
+def connections(to: Collection[Address]) -> Iterator[tuple[tuple[Address, int], int]]:
+    """Yield ((address, inode), bytes sent) for each open connection of this machine to one of the addresses."""
+    ports = {address.port for address in to}
     for message in _tcp_sockets(OPEN_STATES, WITH_TCP_INFO):
-        inode = _inode(message)
-        if f"socket:[{inode}]" in files:
+        remote_port = int.from_bytes(message[6:8])
+        if remote_port in ports:
             _, remote = _ends(message)
             for address in filter(remote.reaches, to):
-                yield (address, inode), _read_counter(message, SENT)
+                yield (address, _inode(message)), _read_counter(message, SENT)
+
+
+def socket_owners(inodes: Collection[int]) -> dict[int, list[int]]:
+    """Return the processes that have each of these sockets open, as far as this user can see them."""
+    owners: dict[int, list[int]] = {inode: [] for inode in inodes}
+    for folder in Path("/proc").glob("[0-9]*"):
+        pid = int(folder.name)
+        for inode in socket_inodes(pid).intersection(inodes):
+            owners[inode].append(pid)
+    return owners
 
 
 def _open_files(pids: Iterable[int]) -> dict[str, int]:

@@ -78,6 +78,10 @@ class Toxics:
         self._discarded = frozenset[Route]()
         """Routes that hold traffic while their target does not listen, and therefore point to the discard server."""
 
+    def add_server(self, server: ToxiproxyServer) -> None:
+        """Follow a server that has just started, and that `servers` has too."""
+        self.applied = {**self.applied, **dict.fromkeys(server.routes, CLEAR)}
+
     def may_buffer(self, route: Route) -> bool:
         """Return whether a toxic of the route may have bytes that it has not delivered yet."""
         streams = self.applied[route]
@@ -96,7 +100,7 @@ class Toxics:
         for server in self._servers.values():
             if own := [route for route in server.routes if route in routes]:
                 discarded = self._discarded.intersection(own)
-                redirected = {route: replace(route, via=server.discard_address) for route in discarded}
+                redirected = {route: replace(route, discard=server.discard_address) for route in discarded}
                 server.renew([redirected.get(route, route) for route in own])
                 self.applied |= dict.fromkeys(own, REFUSED)
 

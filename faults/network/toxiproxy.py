@@ -165,7 +165,7 @@ class ToxiproxyServer:
             {
                 "name": route.name,
                 "listen": str(route.listen),
-                "upstream": str(route.via or route.upstream),
+                "upstream": str(route.discard or route.via or route.upstream),
                 "enabled": enabled,
             }
             for route in routes

@@ -57,6 +57,8 @@ DEFAULT_OPEN_FILES = 1024
 """The usual soft limit on open files. Not higher, because some programs scan all possible descriptors at startup."""
 EXIT_CANNOT_EXECUTE = 126
 """The shell's exit status for a command that cannot be executed."""
+_KEEPERS: set[int] = set()
+"""The IDs of the keepers that this process has launched."""
 
 
 def allow_open_files(number: int) -> None:
@@ -125,12 +127,21 @@ def run_program(
         return subprocess.CompletedProcess(argv, code, output.read(), errors.read())
 
 
+def was_launched(pid: int) -> bool:
+    """Return whether the process belongs to a program that this process has launched, such as a node or Toxiproxy."""
+    try:
+        return not _KEEPERS.isdisjoint(parent.pid for parent in psutil.Process(pid).parents())
+    except psutil.Error:
+        return False
+
+
 class ManagedProcess:
     """One incarnation of a program with all its descendants. It is alive until the last of them has exited."""
 
     def __init__(self, process: Any, control: socket.socket, interceptor: SyscallInterceptor | None = None) -> None:
         self.interceptor = interceptor
         self._keeper = process
+        _KEEPERS.add(process.pid)
         self._control = control
         self._pid_lock = threading.Lock()
         self._pid: int | None = None

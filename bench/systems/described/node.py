@@ -46,6 +46,7 @@ def node_fields(node: NodePlan, peers: Mapping[str, NodePlan]) -> dict[str, str]
     number = list(peers).index(node.name) + 1
     fields = {"node": node.name, "n": str(number), "data": str(node.data), "folder": str(node.folder)}
     addresses = {**node.ports, **node.helper_ports, "public": node.proxy}
+    addresses |= {f"{name}.public": address for name, address in node.proxies.items()}
     for name, address in addresses.items():
         fields |= {name: str(address), f"{name}.host": address.host, f"{name}.port": str(address.port)}
     return fields | {"shared": str(node.shared), "role": node.role}
@@ -155,7 +156,16 @@ class DescribedNode(ProgramProcess):
         _write_missing_files({plan.folder / name: fill(text, fields) for name, text in description.files.items()})
         literal = {name: glob.escape(value) for name, value in fields.items()}
         logs = [fill(pattern, literal) for pattern in description.log.files]
-        super().__init__(argv, node=plan, stream=stream, env=self._env, folder=folder, log_files=logs)
+        super().__init__(
+            argv,
+            name=plan.name,
+            home=plan.folder,
+            interceptor=plan.interceptor(plan.dial, logs),
+            stream=stream,
+            env=self._env,
+            folder=folder,
+            log_files=logs,
+        )
 
     def _argv(self, command: str, fields: Fields) -> list[str]:
         program, *arguments = fill_command(command, fields)
@@ -193,7 +203,7 @@ class DescribedNode(ProgramProcess):
     def invoke(self, function: str, arguments: Sequence[object] = (), timeout_s: float | None = None) -> Any:
         """Call a function of the client file, as `perform` does."""
         if timeout_s is not None:
-            with self._traffic.action(self._plan.listen), contextlib.closing(self._connect(timeout_s)) as connection:
+            with self._traffic.action(self.name), contextlib.closing(self._connect(timeout_s)) as connection:
                 return connection.invoke(function, *arguments)
         return self._queries.run(function, lambda: self._query(function, arguments))
 
@@ -203,7 +213,7 @@ class DescribedNode(ProgramProcess):
         except queue.Empty:
             connection = self._connect(QUERY_TIMEOUT_S)
         try:
-            with self._traffic.action(self._plan.listen):
+            with self._traffic.action(self.name):
                 return connection.invoke(function, *arguments)
         finally:
             self._idle.put(connection)
@@ -225,7 +235,7 @@ class DescribedNode(ProgramProcess):
         body = fill_table(action.body, fields)
         url = path if "://" in path else f"http://{self._plan.listen}{path}"
         try:
-            with self._traffic.action(self._plan.listen):
+            with self._traffic.action(self.name):
                 response = self._session.requests.request(action.method, url, json=body, timeout=timeout_s)
         except OSError as error:
             raise CallError(f"{url}: {type(error).__name__}") from error

@@ -337,7 +337,8 @@ class Description(_Table, frozen=True, kw_only=True):
 
     def _node_fields(self) -> list[str]:
         """Return the template fields that have a value for each node."""
-        return [*FIELDS, *self._addresses([*self.all_ports, "public"]), *self.options]
+        public = [f"{name}.public" for name, use in self.all_ports.items() if "clients" in use]
+        return [*FIELDS, *self._addresses([*self.all_ports, "public", *public]), *self.options]
 
     def _fields_by_key(self) -> dict[str, list[str]]:
         """Return the fields that the templates under each key may use."""

@@ -143,7 +143,8 @@ class StatusReader:
             for host, port in peer.ports.values():
                 owners[host].add(peer.name)
                 owners[str(port)].add(peer.name)
-            owners[str(peer.proxy.port)].add(peer.name)
+            for public in (peer.proxy, *peer.proxies.values()):
+                owners[str(public.port)].add(peer.name)
         return {part: names.pop() for part, names in owners.items() if len(names) == 1 and part != LOCALHOST}
 
 

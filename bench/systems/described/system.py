@@ -40,14 +40,12 @@ from bench.systems.described.releases import Release
 from bench.systems.described.schema import Description, decode_inline, read
 from bench.systems.described.status import StatusReader
 from bench.systems.described.templates import fill, fill_command, settings_fields
-from bench.systems.direct_traffic import DirectTraffic
 from bench.systems.protocol import Connection, Launch, NodePlan, System
 from bench.workloads import FUNCTIONS, default_workload, served_workloads, supported_workloads
 from bench.workloads.key_value.requests import Get, Put
 from bench.workloads.own import OWN
 from faults.errors import UserError, require_known
 from faults.install.go_build import Progress, UnavailableError
-from faults.links import Address
 from faults.processes.syscall_probe import why_unavailable
 
 ACTION_TIMEOUT_S = 20.0
@@ -65,6 +63,7 @@ class DescribedSystem(System):
     """
 
     def __init__(self, description: Description, source: Path, variants: Sequence[str] = ()) -> None:
+        super().__init__(marks_actions=True)
         self.roles = description.node_roles
         self.without_clients = description.without_clients
         self.helper_ports = description.helper_ports
@@ -87,7 +86,6 @@ class DescribedSystem(System):
         self.release = self._definition.release
         self.guarantees = self._definition.guarantees
         self._is_initialised = False
-        self._traffic = DirectTraffic()
         self._nodes: dict[str, DescribedNode] = {}
         self._peers: dict[str, NodePlan] = {}
         self._releases: dict[str, Release] = {}
@@ -196,7 +194,7 @@ class DescribedSystem(System):
             for name, text in description.files.items():
                 follow_version(node.folder / name, old=fill(text, previous_fields), new=fill(text, fields))
             self._nodes[node.name] = DescribedNode(
-                description, self._definition.folder, self._definition.client, node, fields, stream, self._traffic
+                description, self._definition.folder, self._definition.client, node, fields, stream, self.traffic
             )
         except UserError as error:
             raise self._definition.error_at("command", str(error)) from None
@@ -219,6 +217,9 @@ class DescribedSystem(System):
         description = self._description.for_node(node)
         ports = dict.fromkeys((description.first_port_for("peers"), *description.ports))
         return description.first_port_for("clients"), [name for name in ports if name not in self.helper_ports]
+
+    def client_ports(self, node: str) -> Sequence[str]:
+        return [name for name, use in self._description.for_node(node).ports.items() if "clients" in use]
 
     def _begin_started_action(self, node: str) -> None:
         if "started" in self._definition.actions:
@@ -364,13 +365,9 @@ class DescribedSystem(System):
             return error.response
         return Response(Outcome.OK, result=target if isinstance(request, Transfer) else None)
 
-    def watch_direct_clients(
-        self, addresses: Collection[Address], is_relay: Callable[[int], bool]
-    ) -> Collection[Address]:
-        for name, node in list(self._nodes.items()):
-            if self._peers[name].listen in addresses:
-                node.close_idle_connections()  # Their heartbeats would look like a client.
-        return self._traffic.watch(addresses, is_relay)
+    def close_idle_connections(self, node: str) -> None:
+        if running := self._nodes.get(node):
+            running.close_idle_connections()
 
     def examples(self, node: NodePlan) -> Sequence[str]:
         templates = templates_of(self._description)

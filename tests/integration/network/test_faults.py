@@ -56,7 +56,7 @@ class ProxiedNetwork(Network):
         class ProxiedLinks(LiveLinks):
             proxies = self.proxies
 
-        links = ProxiedLinks({}, system=Mock(), timeline=Mock(), seed=0, external=Mock(messages=Counter()))
+        links = ProxiedLinks({}, {}, system=Mock(), timeline=Mock(), seed=0, external=Mock(messages=Counter()))
         backend = SimpleNamespace(
             nodes=("a", "b"),
             now_s=0.0,

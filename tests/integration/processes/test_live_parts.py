@@ -59,7 +59,9 @@ class OneNode:
         self.timeline.listeners.append(backend.timeline.record)
         membership = Membership(backend.plan, backend, joins_before_start=False)
         links = MagicMock(datagram_filters=lambda _: {})
-        return LiveProcesses(self.nodes, backend.plan, self.timeline, links, membership, backend, logging.NullHandler())
+        return LiveProcesses(
+            self.nodes, {}, MagicMock(), backend.plan, self.timeline, links, membership, backend, logging.NullHandler()
+        )
 
 
 @pytest.fixture
@@ -119,7 +121,7 @@ def test_links_drop_and_count_datagrams_only_during_a_cut(one: OneNode) -> None:
         faults = ActiveFaults([link], UP, lambda _: None)
 
     external = ExternalClients(History(), one.timeline, get_only_reads=False)
-    links = LinksWithoutProxies(one.nodes, one.system, one.timeline, seed=0, external=external)
+    links = LinksWithoutProxies(one.nodes, {}, one.system, one.timeline, seed=0, external=external)
     (drops,) = links.datagram_filters("n2").values()
     hits = links.count_hits([link], LinkState(loss=1.0))
     with links.faults.applied([link], LinkState(cut=Mode.BLACKHOLE)):

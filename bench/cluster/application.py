@@ -1,0 +1,106 @@
+"""`Application`: a program of the user's that runs beside the cluster, as a party of its network."""
+
+import re
+from collections.abc import Callable
+from typing import Any, Self
+
+from bench.core.backend import Backend
+from bench.core.errors import WaitTimeoutError
+from faults.arguments import converts_method_arguments
+from faults.errors import UserError
+from faults.kinds.base import ANY, ROLES, Seconds
+from faults.links import CLIENT
+
+NAME = re.compile(r"[a-z][a-z0-9_]{0,31}")
+RESERVED = (*ROLES, ANY, CLIENT, "all", "bench", "operator")
+"""Names that commands and reports use for something else."""
+LINES_SHOWN = 5
+"""The lines of output that an error quotes, as for a node."""
+
+WaitUntil = Callable[[Callable[[], Any], str, float | None], Any]
+
+
+@converts_method_arguments
+class Application(str):
+    """A program from `Cluster.spawn`. It is also its own name, so it can stand wherever a node's name can.
+
+        alice = cluster.spawn("alice", ["node", "worker.js", "{client:n1}"])
+        alice.wait_for_line("got the lock")
+        cluster.pause(alice)
+
+    If it exits by itself with a status other than 0, the test fails, unless the test has called `wait_for_exit`.
+    """
+
+    _backend: Backend
+    _wait_until: WaitUntil
+    _unread: int
+    """The number of the first line that no `wait_for_line` has passed."""
+
+    def __new__(cls, name: str, backend: Backend, wait_until: WaitUntil) -> Self:
+        application = super().__new__(cls, name)
+        application._backend = backend
+        application._wait_until = wait_until
+        application._unread = 0
+        return application
+
+    @property
+    def lines(self) -> list[str]:
+        """The lines that it has printed so far on its standard output and error, through all its restarts."""
+        return list(self._backend.processes.applications[self].lines())
+
+    def wait_for_line(self, pattern: str = "", *, new: bool = False, timeout_s: Seconds | None = None) -> str:
+        """Wait up to `timeout_s` for a line in which the regular expression `pattern` matches, and return the line.
+
+        The search begins after the line that the last call returned. With `new`, only lines that the program prints
+        from now on count. Raises `WaitTimeoutError`, at once if the program has exited without such a line.
+        """
+        program = self._backend.processes.applications[self]
+        try:
+            regex = re.compile(pattern)
+        except re.error as error:
+            raise UserError(f"invalid pattern {pattern!r}: {error}; escape special characters") from None
+        if new:
+            self._unread = len(program.lines())
+        what = f"{self} prints {'a new' if new else 'a'} line"
+        if pattern:
+            what += f" that matches {pattern!r}"
+
+        def has_line() -> bool:
+            has_exited = program.exit_code is not None  # First, so that its last lines are searched.
+            lines = program.lines()
+            while self._unread < len(lines):
+                self._unread += 1
+                if regex.search(lines[self._unread - 1]):
+                    return True
+            if has_exited:
+                last = "\n  ".join(lines[-LINES_SHOWN:]) or "nothing"
+                problem = f"{self} exited with status {program.exit_code} while waiting until: {what}"
+                raise WaitTimeoutError(f"{problem}; last output: {last}")
+            return False
+
+        self._wait_until(has_line, what, timeout_s)
+        return program.lines()[self._unread - 1]
+
+    def wait_for_exit(self, timeout_s: Seconds | None = None) -> int:
+        """Wait up to `timeout_s` until all its processes have ended, and return its exit status.
+
+        The status is negative for a signal, such as -9 after `Cluster.kill`.
+        """
+        program = self._backend.processes.applications[self]
+        self._wait_until(lambda: program.exit_code is not None, f"{self} exits", timeout_s)
+        program.accept_exit()
+        assert program.exit_code is not None
+        return program.exit_code
+
+
+def check_name(name: str, backend: Backend) -> None:
+    """Raise UserError unless a new application can have this name."""
+    if not NAME.fullmatch(name):
+        problem = "use up to 32 lower-case letters, digits and _, beginning with a letter"
+    elif name in (*RESERVED, *backend.nodes, *backend.roles.values()):
+        problem = "that name has a meaning already; choose another"
+    elif name in backend.processes.applications and backend.processes.exists(name):
+        problem = "it is running; kill it first, or choose another name"
+    else:
+        return
+    raise UserError(f"cannot spawn {name!r}: {problem}")

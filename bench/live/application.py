@@ -1,0 +1,190 @@
+"""A program of the user's that runs beside the nodes.
+
+As for a node, the syscall interceptor redirects its connections to links of its own, whichever of a node's addresses it
+dials. It is no member: it has records of its own in the timeline, so the roster and the checks never see it.
+"""
+
+import logging
+import os
+import re
+import shlex
+import shutil
+import signal
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+
+from bench.core.errors import NodeCrashedError
+from bench.core.timeline import ApplicationStarted, ApplicationStopped, Timeline
+from bench.live.log import last_lines
+from bench.live.program import LiveProgram
+from bench.systems.program import ProgramProcess
+from bench.systems.protocol import NodePlan
+from faults.active import ActiveFaults
+from faults.errors import UserError
+from faults.kinds.mechanisms import Launch
+from faults.links import Address
+from faults.nodes import NodeState
+from faults.processes.managed import STOP_DEADLINE_S
+from faults.syscalls.interceptor import SyscallInterceptor
+
+ADDRESS_FIELD = re.compile(r"\{(\w+)(\.host|\.port)?(?::(n\d+)|(\.\.\.))\}")
+"""``{client:n1}``, ``{client.port:n1}``, or ``{client...}`` for all nodes. Other braces stay, as those of JSON must."""
+
+
+class _Output(ProgramProcess):
+    """One incarnation, which also keeps its lines."""
+
+    def __init__(
+        self,
+        name: str,
+        launch: Launch,
+        home: Path,
+        interceptor: SyscallInterceptor,
+        log: logging.Handler,
+        lines: list[str],
+    ) -> None:
+        self._lines = lines
+        # Python buffers its output if that is a pipe, and a test would wait in vain for a line.
+        env = {**os.environ, "PYTHONUNBUFFERED": "1", **launch.env}
+        super().__init__(
+            launch.command,
+            name=name,
+            home=home,
+            interceptor=interceptor,
+            stream=log,
+            env=env,
+            folder=Path(launch.folder),
+        )
+
+    def _on_line(self, line: str) -> None:
+        self._lines.append(line)
+        super()._on_line(line)
+
+
+class LiveApplication(LiveProgram):
+    """An application through all its incarnations. Its output goes to `home` and `log`.
+
+    `new_interceptor` returns the interceptor for an incarnation. Starts and stops need the lock of `faults`.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        launch: Launch,
+        home: Path,
+        new_interceptor: Callable[[], SyscallInterceptor],
+        log: logging.Handler,
+        timeline: Timeline,
+        faults: ActiveFaults[str, NodeState],
+    ) -> None:
+        super().__init__(name, faults)
+        self._launch = launch
+        self._home = home
+        self._new_interceptor = new_interceptor
+        self._log = log
+        self._timeline = timeline
+        self._lines: list[str] = []
+        self._exit_code: int | None = None
+        self._failure = ""
+        """The description of an exit by itself with an error, until the test has seen it."""
+        self.is_finished = False
+        """Whether it must not start again, because its test is over."""
+
+    def lines(self) -> Sequence[str]:
+        if incarnation := self.incarnation:
+            incarnation.printed()  # Reads what is waiting in its pipe.
+        return self._lines
+
+    @property
+    def exit_code(self) -> int | None:
+        self.reap()
+        return self._exit_code
+
+    def accept_exit(self) -> None:
+        self._failure = ""
+
+    def check(self) -> None:
+        self.reap()
+        failure = self._failure
+        self.accept_exit()
+        if failure:
+            raise NodeCrashedError(failure)
+
+    def describe(self) -> str:
+        """Return its state and its last line, for the message of a wait that has timed out."""
+        state = self.state if self.exit_code is None else f"exited with status {self.exit_code}"
+        lines = self.lines()
+        return f"{state}; last output: {lines[-1] if lines else 'nothing'}"
+
+    def watch(self) -> None:
+        super().watch()
+        self.reap()
+
+    def start(self) -> None:
+        self._home.mkdir(parents=True, exist_ok=True)
+        self._exit_code = None
+        self._timeline.record(ApplicationStarted(self._timeline.clock(), self.name, shlex.join(self._launch.command)))
+        self.incarnation = _Output(self.name, self._launch, self._home, self._new_interceptor(), self._log, self._lines)
+
+    def reap(self) -> None:
+        """Record an exit that the bench has not caused."""
+        if self.has_exited:
+            with self._faults.lock:
+                if self.has_exited:
+                    self.kill()
+
+    def kill(self) -> None:
+        """Kill it with SIGKILL, unless it has exited by itself, and record which it was."""
+        if incarnation := self.incarnation:
+            has_exited = self.has_exited
+            incarnation.process.kill()
+            self._record_stop(by_itself=has_exited or incarnation.process.exit_code != -signal.SIGKILL)
+
+    def stop_gracefully(self) -> None:
+        self.reap()
+        if incarnation := self.incarnation:
+            incarnation.process.stop(STOP_DEADLINE_S, lambda: False)
+            self._record_stop(by_itself=False)
+
+    def _record_stop(self, *, by_itself: bool) -> None:
+        incarnation = self.incarnation
+        assert incarnation is not None
+        incarnation.drain_log()
+        code = incarnation.process.exit_code
+        assert code is not None
+        stopped = ApplicationStopped(self._timeline.clock(), self.name, code, by_itself)
+        self._timeline.record(stopped)
+        if by_itself and code:
+            self._failure = f"{self.name} {stopped.phrase}; last output: {last_lines(incarnation.printed())}"
+        self._exit_code = code
+        self.incarnation = None
+
+
+def resolve_launch(name: str, launch: Launch, nodes: Mapping[str, NodePlan]) -> Launch:
+    """Return the launch with the nodes' addresses in place of its fields, and with absolute paths. Raises UserError."""
+
+    def address(node: str, port: str, part: str | None) -> str:
+        plan = nodes.get(node)
+        if plan is None or port not in plan.ports:
+            known = f"its ports are {', '.join(plan.ports)}" if plan else f"the nodes are {', '.join(nodes)}"
+            raise UserError(f"cannot spawn {name}: {node} has no port {port!r}; {known}")
+        found: Address = plan.externals.get(port, plan.ports[port])
+        return {".host": found.host, ".port": str(found.port), None: str(found)}[part]
+
+    def replacement(field: re.Match[str]) -> str:
+        port, part, node, _ = field.groups()
+        if node:
+            return address(node, port, part)
+        having = [other for other, plan in nodes.items() if port in plan.externals]
+        return ",".join(address(other, port, part) for other in having or nodes)
+
+    folder = Path(launch.folder).absolute()
+    if not folder.is_dir():
+        raise UserError(f"cannot spawn {name}: there is no folder {folder}")
+    env = {variable: ADDRESS_FIELD.sub(replacement, value) for variable, value in launch.env.items()}
+    program, *arguments = (ADDRESS_FIELD.sub(replacement, word) for word in launch.command)
+    executable = shutil.which(folder / program if "/" in program else program, path=env.get("PATH"))
+    if executable is None:
+        advice = "give each argument as an item of its own" if " " in program else "install it, or give its path"
+        raise UserError(f"cannot spawn {name}: there is no program {program!r}; {advice}")
+    return Launch((str(Path(executable).absolute()), *arguments), env, str(folder))

@@ -1,0 +1,110 @@
+"""What nodes and applications have in common: a process that can be paused, and given a wrong clock."""
+
+import psutil
+
+from bench.live import rlimits
+from bench.systems.protocol import RunningNode
+from faults.active import ActiveFaults
+from faults.nodes import NodeState
+from faults.processes import wall_clock
+from faults.processes.managed import is_alive
+from faults.syscalls.interceptor import SyscallInterceptor
+from faults.unpatched import time
+
+CLOCK_ATTEMPTS = 5
+"""The retries before a clock jump counts as missed. An attempt can fail because its process is just calling exec."""
+CLOCK_RETRY_S = 0.02
+"""The pause before each retry."""
+
+
+class LiveProgram:
+    """A program through all its incarnations. `faults` has its active faults under its `name`."""
+
+    def __init__(self, name: str, faults: ActiveFaults[str, NodeState]) -> None:
+        self.name = name
+        self._faults = faults
+        self.incarnation: RunningNode | None = None
+        """The latest process, until it is reaped."""
+
+    @property
+    def faults(self) -> NodeState:
+        return self._faults.states[self.name]
+
+    @property
+    def pid(self) -> int | None:
+        incarnation = self.incarnation
+        return incarnation.process.pid if incarnation is not None and incarnation.process.alive else None
+
+    def pids(self) -> list[int]:
+        """Return all processes of the program."""
+        incarnation = self.incarnation
+        return incarnation.process.pids() if incarnation else []
+
+    @property
+    def interceptor(self) -> SyscallInterceptor | None:
+        incarnation = self.incarnation
+        return incarnation.process.interceptor if incarnation else None
+
+    @property
+    def state(self) -> str:
+        """One of ``running``, ``paused`` and ``down``."""
+        incarnation = self.incarnation
+        if incarnation is None or not incarnation.process.alive:
+            return "down"
+        return "paused" if incarnation.process.paused else "running"
+
+    @property
+    def has_exited(self) -> bool:
+        """Whether the process has ended but is not reaped yet."""
+        incarnation = self.incarnation
+        return incarnation is not None and not incarnation.process.alive
+
+    def watch(self) -> None:
+        """Move the clocks of new processes. Call this periodically."""
+        if self.faults.clock_offset_s:
+            with self._faults.lock:
+                self._set_clock()
+
+    def enforce_on_process(self, previous: NodeState, state: NodeState) -> None:
+        """Limit the memory, move the clock, pause or resume, as `state` requires."""
+        incarnation = self.incarnation
+        if incarnation is None or self.has_exited:
+            return
+        if state.memory_full != previous.memory_full:
+            rlimits.limit_memory(self.pids(), is_full=state.memory_full)
+        if state.clock_offset_s != previous.clock_offset_s:
+            self._set_clock()
+        if previous.paused and not state.paused:
+            incarnation.process.resume()
+        elif state.paused and not previous.paused:
+            try:
+                incarnation.process.pause()
+            except ProcessLookupError:
+                if incarnation.process.alive:
+                    raise
+
+    def _set_clock(self) -> dict[int, str]:
+        """Move the clocks of the program's processes, and return the reason for each that keeps the true time."""
+        failures = {}
+        for pid in self.pids():
+            try:
+                has_moved = wall_clock.set_offset(psutil.Process(pid), self.faults.clock_offset_s)
+                if not has_moved:
+                    failures[pid] = "it could not be stopped outside the clock's code"
+            except (OSError, psutil.Error) as error:  # It may just have exited or called exec. `watch` tries again.
+                failures[pid] = str(error)
+        return failures
+
+    def why_clock_jump_missed(self) -> str:
+        """Return why a process of the program escapes the jump of its clock, or "" if none does."""
+        with self._faults.lock:
+            failures = self._set_clock() if self.faults.clock_offset_s else {}
+            for _ in range(CLOCK_ATTEMPTS):
+                if failures:
+                    time.sleep(CLOCK_RETRY_S)
+                    failures = {pid: why for pid, why in self._set_clock().items() if pid in failures}
+        missed = next(filter(is_alive, failures), None)
+        if missed is None:
+            return ""
+        advice = "run a 64-bit program that is dumpable and not setuid"
+        return f"the clock jump did not reach a process of {self.name}: {failures[missed]}; {advice}"

@@ -1,0 +1,119 @@
+"""`client` is a party too: its links have two directions, and a process that avoids them is named."""
+
+import subprocess
+import sys
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+import requests
+
+from bench.api import CLIENT, Cluster, Link, Mode, Verdict, cuts
+from bench.cluster.scenario import Scenario
+from bench.live.backend import LiveCluster
+from bench.report.terminal import explain
+from bench.runs.runner import Run, run_scenario
+from faults.errors import UserError
+from faults.links import Address
+
+pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
+
+TWO_PORTS = """
+command = [
+    "{python} -m http.server --bind 127.0.0.1 {client.port}",
+    "{python} -m http.server --bind 127.0.0.1 {admin.port}",
+]
+ports = { client = "clients", admin = "clients", peer = "peers" }
+"""
+TALKER = """
+import socket, sys, time
+connection = socket.create_connection(("127.0.0.1", int(sys.argv[1])))
+connection.sendall(b"GET / HTTP/1.1\\r\\n")
+while True:
+    connection.sendall(b"a")
+    print(flush=True)
+    time.sleep(0.02)
+"""
+
+
+def play(body: Callable[..., None], folder: Path, *, world: str = "live", description: str = "") -> Run:
+    (folder / "system.toml").write_text(description)
+    scenario = Scenario(
+        name="client", family="client", description="it works", play=body, nodes=1 if description else 3
+    )
+    return run_scenario(scenario, runs=folder, world=world, system=str(folder) if description else "konsul")
+
+
+def responds(address: Address) -> bool:
+    try:
+        requests.get(f"http://{address}", timeout=0.5)
+    except requests.RequestException:
+        return False
+    return True
+
+
+@pytest.mark.parametrize("world", ["live", "simulated"])
+@pytest.mark.parametrize("mode", [Mode.BLACKHOLE, Mode.HOLD])
+def test_a_request_arrives_although_its_reply_is_lost(world: str, mode: Mode, tmp_path: Path) -> None:
+    def body(cluster: Cluster) -> None:
+        leader = cluster.put("x", "1")
+        client = cluster.client(leader)
+        client.get("x")  # A new connection would need the node's packets.
+        with cluster.network.cutting([Link(leader, CLIENT)], mode):
+            assert not client.put("x", "2").ok
+            assert cluster.client(cluster.others(leader)[0]).get("x").value == "2"
+
+    run = play(body, tmp_path, world=world)
+    assert run.verdict is Verdict.VALID, explain(run.stored)
+
+
+@pytest.mark.parametrize("world", ["live", "simulated"])
+def test_it_can_be_named_as_a_side(world: str, tmp_path: Path) -> None:
+    def body(cluster: Cluster) -> None:
+        leader = cluster.put("x", "1")
+        with cluster.network.partitioned([CLIENT], [leader], mode="refuse"):  # type: ignore[arg-type]
+            assert not cluster.client(leader).get("x").ok
+            assert cluster.client(cluster.others(leader)[0]).get("x").ok
+        with cluster.network.isolated(CLIENT, Mode.REFUSE):
+            assert not any(cluster.client(node).get("x").ok for node in cluster.nodes)
+
+    run = play(body, tmp_path, world=world)
+    assert run.verdict is Verdict.VALID, explain(run.stored)
+
+
+def test_its_links_cover_every_port_for_clients(tmp_path: Path) -> None:
+    def body(cluster: Cluster) -> None:
+        main = cluster.client_address("n1")
+        admin = cluster.client_address("n1", "admin")
+        assert {main, admin} == set(cluster.network.address_map().values())
+        cluster.wait_until(lambda: responds(admin), "the second port responds")
+        with cluster.network.cutting(cuts.between(CLIENT, "n1")):
+            assert (responds(main), responds(admin)) == (False, False)
+        with cluster.network.cutting([Link(CLIENT, "n1")], port="admin"):
+            assert (responds(main), responds(admin)) == (True, False)
+        with pytest.raises(UserError, match="did you mean admin"):
+            cluster.client_address("n1", "amdin")
+
+    run = play(body, tmp_path, description=TWO_PORTS)
+    verdicts = {finding.check: finding.verdict for finding in run.findings}
+    assert (verdicts["outcome"], verdicts["faults_hit"]) == (Verdict.VALID, Verdict.VALID), explain(run.stored)
+
+
+@pytest.mark.parametrize(("port", "description"), [("client", ""), ("admin", TWO_PORTS)], ids=["bundled", "described"])
+def test_another_process_that_avoids_a_faulty_link_is_named(port: str, description: str, tmp_path: Path) -> None:
+    def body(cluster: LiveCluster) -> None:
+        own = cluster.backend.processes["n1"].plan.ports[port]
+        cluster.wait_until(lambda: responds(own), "the port responds")
+        with cluster.network.cutting(cuts.between(CLIENT, "n1")):
+            assert not responds(cluster.client_address("n1"))
+            with subprocess.Popen([sys.executable, "-c", TALKER, str(own.port)], stdout=subprocess.PIPE) as talker:
+                assert talker.stdout
+                for _ in range(30):
+                    talker.stdout.readline()
+                talker.kill()
+
+    run = play(body, tmp_path, description=description)
+    (finding,) = (finding for finding in run.findings if finding.check == "faults_hit")
+    assert finding.verdict is Verdict.UNKNOWN, explain(run.stored)
+    assert "client->n1 was bypassed" in finding.reason
+    assert "-c import socket" in finding.reason

@@ -1,0 +1,204 @@
+"""A spawned program is a party of the network, with links and faults of its own, and no member."""
+
+import re
+import sys
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+import psutil
+import pytest
+
+from bench.api import CLIENT, Application, Cluster, Link, SlowDisk, Verdict, WaitTimeoutError, cuts
+from bench.cluster.scenario import Scenario
+from bench.core.timeline import Started, select
+from bench.live.backend import LiveCluster
+from bench.report.terminal import explain
+from bench.runs import store
+from bench.runs.runner import Run, run_scenario
+from faults.errors import UserError
+
+pytestmark = [pytest.mark.usefixtures("toxiproxy", "interceptor")]
+
+POLLER = """
+import sys, time, urllib.request
+opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+while True:
+    for address in sys.argv[1:]:
+        since_s = time.monotonic()
+        try:
+            opener.open(f"http://{address}/cluster/status", timeout=1)
+            result = "reached"
+        except OSError:
+            result = "missed"
+        print(result, sys.argv.index(address), f"in {time.monotonic() - since_s:.1f} s at {time.time():.0f}")
+    time.sleep(0.05)
+"""
+"""Requests the status at each address in turn, and prints the result with the address's number."""
+
+
+def poller(cluster: Cluster, name: str, *addresses: object) -> Application:
+    application = cluster.spawn(name, [sys.executable, "-c", POLLER, *map(str, addresses)])
+    application.wait_for_line("reached 1")
+    return application
+
+
+def python(cluster: Cluster, source: str, name: str = "alice") -> Application:
+    return cluster.spawn(name, [sys.executable, "-c", source])
+
+
+def play(body: Callable[[Cluster], None], folder: Path) -> Run:
+    scenario = Scenario(name="app", family="app", description="it works", play=body, nodes=3)
+    return run_scenario(scenario, runs=folder, world="live")
+
+
+def test_a_cut_of_one_application_spares_the_other_and_the_clients(cluster: Cluster) -> None:
+    alice = poller(cluster, "alice", "{client:n1}")
+    bob = poller(cluster, "bob", "{client:n1}")
+    with cluster.network.isolated(alice):
+        alice.wait_for_line("missed", new=True)
+        bob.wait_for_line("reached", new=True)
+        cluster.put("x", "1")
+    alice.wait_for_line("reached", new=True)
+    assert not any(line.startswith("missed") for line in bob.lines)
+
+
+def test_it_stays_on_its_links_at_every_address_of_a_node(cluster: LiveCluster) -> None:
+    plan = cluster.backend.processes["n1"].plan
+    alice = poller(cluster, "alice", plan.listen, plan.proxy, plan.external)
+    with cluster.network.cutting(cuts.between(alice, "n1")):
+        for number in (1, 2, 3):
+            alice.wait_for_line(f"missed {number}")
+
+
+def test_it_can_be_on_one_side_of_a_split(cluster: Cluster) -> None:
+    alice = poller(cluster, "alice", "{client:n1}", "{client:n2}")
+    bob = poller(cluster, "bob", "{client:n2}", "{client:n1}")
+    with cluster.network.partitioned([alice, "n1"], [bob, CLIENT, "n2", "n3"]):
+        for application in (alice, bob):
+            application.wait_for_line("missed 2", new=True)
+            assert application.wait_for_line().startswith("reached 1")
+        assert not cluster.client("n1").get("x").ok
+
+
+def test_its_responses_can_be_delayed_alone(cluster: Cluster) -> None:
+    alice = poller(cluster, "alice", "{client:n1}")
+    with cluster.network.delayed([Link("n1", alice)], latency_ms=300):
+        alice.wait_for_line(r"reached 1 in 0\.[3-9] s", new=True)
+
+
+def test_an_isolated_node_loses_its_applications_only_with_its_clients(cluster: Cluster) -> None:
+    alice = poller(cluster, "alice", "{client:n1}")
+    with cluster.network.isolated("n1"):
+        alice.wait_for_line(new=True)
+        assert alice.wait_for_line().startswith("reached")
+        cluster.wait_until_faults_hit()
+    with cluster.network.isolated("n1", clients=True):
+        alice.wait_for_line("missed", new=True)
+
+
+def test_it_is_paused_killed_and_started_like_a_node(cluster: Cluster) -> None:
+    alice = poller(cluster, "alice", "{client:n1}")
+    cluster.pause(alice)
+    with pytest.raises(WaitTimeoutError, match="alice: paused; last output: reached"):
+        alice.wait_for_line(new=True, timeout_s=0.3)
+    cluster.resume(alice)
+    alice.wait_for_line(new=True)
+    cluster.kill(alice)
+    assert (alice.wait_for_exit(), cluster.is_running(alice)) == (-9, False)
+    cluster.start(alice)
+    alice.wait_for_line("reached", new=True)
+    cluster.shut_down(alice)
+    assert alice.wait_for_exit() == -15
+
+
+@pytest.mark.cluster(needs=["clock_jump"])
+def test_it_gets_a_wrong_clock(cluster: Cluster) -> None:
+    alice = poller(cluster, "alice", "{client:n1}")
+    with cluster.clock_offset(alice, days=1):
+        alice.wait_for_line(new=True)
+        assert int(alice.wait_for_line().split()[-1]) > time.time() + 3600
+
+
+def test_a_wait_for_a_line_ends_at_the_exit_and_the_name_is_free_again(cluster: Cluster) -> None:
+    alice = python(cluster, "print('first'); print('second'); raise SystemExit(3)")
+    assert alice.wait_for_line("first|second") == "first"
+    assert alice.wait_for_line("first|second") == "second"
+    with pytest.raises(WaitTimeoutError, match=r"alice exited with status 3 while waiting until: .*'third'"):
+        alice.wait_for_line("third")
+    assert alice.wait_for_exit() == 3
+    assert python(cluster, "print('again')").wait_for_line() == "again"
+
+
+def test_fields_become_addresses_and_other_braces_stay(cluster: Cluster) -> None:
+    source = "import os, sys; print(*sys.argv[1:], os.environ['DB'])"
+    command = [sys.executable, "-c", source, "{client.port:n2}", '{"a": {}}']
+    alice = cluster.spawn("alice", command, env={"DB": "{client...}"})
+    everywhere = ",".join(str(cluster.client_address(node)) for node in cluster.nodes)
+    assert alice.wait_for_line() == f'{cluster.client_address("n2").port} {{"a": {{}}}} {everywhere}'
+
+
+def test_mistakes_are_refused(cluster: Cluster) -> None:
+    python(cluster, "import time; time.sleep(60)")
+    mistakes: dict[str, Callable[[], object]] = {
+        "it is running": lambda: python(cluster, ""),
+        "has a meaning already": lambda: python(cluster, "", name="n1"),
+        "lower-case letters": lambda: python(cluster, "", name="../x"),
+        "give each argument as an item": lambda: cluster.spawn("bob", "node worker.js"),
+        "has no port 'sentinel'": lambda: cluster.spawn("bob", ["true", "{sentinel:n1}"]),
+        "can only be killed": lambda: cluster.begin(SlowDisk("alice", 10)),
+        "no process of its own": lambda: cluster.kill(CLIENT),
+        "alice is no node": lambda: cluster.status("alice"),
+    }
+    for message, mistake in mistakes.items():
+        with pytest.raises(UserError, match=message):
+            mistake()
+
+
+def test_the_ending_asks_nothing_of_it_and_it_does_not_outlive_the_run(tmp_path: Path) -> None:
+    pids = []
+
+    def body(cluster: Cluster) -> None:
+        alice = python(cluster, "import os, time; print('child', os.fork() or os.getpid()); time.sleep(600)")
+        pids.append(int(alice.wait_for_line().split()[1]))
+        cluster.pause(alice)
+        cluster.kill(python(cluster, "import time; time.sleep(600)", name="bob"))
+        cluster.put("x", "1")
+
+    run = play(body, tmp_path)
+    assert run.verdict is Verdict.VALID, explain(run.stored)
+    assert {start.node for start in select(run.stored.evidence().timeline, Started)} == {"n1", "n2", "n3"}
+    assert not psutil.pid_exists(pids[0])
+    assert re.search(r"alice.* child \d+", (run.folder / store.LOG).read_text())
+
+
+def test_an_exit_with_an_error_that_the_test_has_not_seen_fails_it(tmp_path: Path) -> None:
+    def body(cluster: Cluster) -> None:
+        alice = python(cluster, "1 / 0")
+        cluster.wait_until(lambda: not cluster.is_running(alice), "alice exits")
+
+    run = play(body, tmp_path)
+    assert run.verdict is Verdict.FAILED
+    assert "alice exited with status 1" in run.decisive.reason
+    assert "ZeroDivisionError" in explain(run.stored)
+
+
+def test_a_cut_that_it_never_used_is_unknown(tmp_path: Path) -> None:
+    def body(cluster: Cluster) -> None:
+        with cluster.network.isolated(python(cluster, "import time; time.sleep(600)")):
+            cluster.put("x", "1")
+
+    run = play(body, tmp_path)
+    assert run.verdict is Verdict.UNKNOWN
+    assert "nothing was sent over alice" in run.decisive.reason
+
+
+def test_a_key_that_it_has_written_is_no_false_alarm(tmp_path: Path) -> None:
+    def body(cluster: Cluster) -> None:
+        url = f"http://{{client:{cluster.wait_for_leader()}}}/kv/order"
+        source = f"import requests; requests.put('{url}', json=dict(value='paid')).raise_for_status()"
+        assert python(cluster, source).wait_for_exit() == 0
+        assert cluster.read_newest("order") == "paid"
+
+    run = play(body, tmp_path)
+    assert run.verdict in (Verdict.VALID, Verdict.UNKNOWN), explain(run.stored)
