@@ -22,7 +22,7 @@ def init(db: Redis, fields: dict[str, str]) -> None:
     db.wait(len(sentinels) - 1, 0)  # Sentinel looks for replicas at once, and then only every 10 s.
     quorum = len(sentinels) // 2 + 1
     for sentinel in sentinels:
-        sentinel.sentinel_monitor("bench", fields["client.host"], fields["client.port"], quorum)
+        sentinel.sentinel_monitor("bench", fields["public.host"], fields["public.port"], quorum)
         sentinel.sentinel_set("bench", "down-after-milliseconds", 1000)
         sentinel.sentinel_set("bench", "failover-timeout", 3000)
 
