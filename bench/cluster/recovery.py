@@ -5,6 +5,7 @@ The recovery decides nothing. It records which step helped, and `bench.checkers.
 
 import itertools
 import random
+from collections.abc import Sequence
 
 from bench.checkers.majorities import majorities
 from bench.cluster.final_requests import POLL_S, FinalRequests, StallError, new_ending, recovery_timeout_s
@@ -26,6 +27,7 @@ from bench.core.verdict import Verdict
 from bench.core.workload import OpGenerator, Rate, Workload
 from bench.workloads import default_workload
 from faults.kinds import Crash, DamagedFile
+from faults.links import Link
 
 LONGER = 3
 """The second wait, as a multiple of the first. It tells a slow recovery from one that never comes."""
@@ -53,10 +55,22 @@ class Recovery:
         return isinstance(last, RecoveryEnded) and all(op.invoked_s < last.at_s for op in backend.history)
 
     def probe_majority(self) -> None:
-        """Write under the present faults if a majority is healthy, so that the history shows whether it serves."""
-        evidence = self._backend.evidence()
-        if any(majority.until_s >= evidence.end_s for majority in majorities(evidence)):
-            self._await_write()
+        """Write under the present faults if a majority is healthy, so that the history shows whether it serves.
+
+        A node that is cut off from that majority gets no write, because its acknowledgement would end the probe and
+        show nothing about the majority. Any other node may be the majority's leader.
+        """
+        backend = self._backend
+        evidence = backend.evidence()
+        healthy = next((found.nodes for found in majorities(evidence) if found.until_s >= evidence.end_s), ())
+        cut = backend.blockers().cut
+
+        def is_cut_off(node: str) -> bool:
+            return all(Link(node, peer) in cut and Link(peer, node) in cut for peer in healthy)
+
+        nodes = [node for node in backend.nodes if not is_cut_off(node)]
+        if backend.with_clients(nodes):
+            self._await_write(nodes)
 
     def run(self, *, precedes_restart: bool = False, escalates: bool = True) -> bool:
         """Run the whole recovery, record its result, and return whether the cluster is back in service.
@@ -143,8 +157,8 @@ class Recovery:
         stall = self._attempt()
         return "none" if stall else "restart"
 
-    def _await_write(self) -> bool:
-        """Keep a client on each node until one write is acknowledged, and return False at the deadline."""
+    def _await_write(self, nodes: Sequence[str] = ()) -> bool:
+        """Keep a client on each node (by default, all) until a write is acknowledged. Return False at the deadline."""
         backend = self._backend
         workload = self._workload
 
@@ -161,7 +175,8 @@ class Recovery:
         if not all(map(backend.supports, workload.needs)):
             return False
         deadline_s = backend.deadline_s(recovery_timeout_s(backend))
-        writers = [backend.workers([new_writer()], [node], WRITE_RATE) for node in backend.with_clients(backend.nodes)]
+        targets = backend.with_clients(nodes or backend.nodes)
+        writers = [backend.workers([new_writer()], [node], WRITE_RATE) for node in targets]
         for writer in writers:
             writer.start(at_once=True)
 
