@@ -248,7 +248,7 @@ def _summary(report: Report) -> Iterator[str]:
 
 
 def _headline(run: Run) -> str:
-    return f"{run.verdict:8} {run.name}: {run.decisive.reason}"
+    return f"{run.leading.verdict:8} {run.name}: {run.reason}"
 
 
 def _exit(out: Console, status: int) -> None:

@@ -218,6 +218,28 @@ def by_precedence(findings: Iterable[Finding]) -> list[Finding]:
     return sorted(findings, key=precedence)
 
 
+def in_report_order(findings: Iterable[Finding]) -> list[Finding]:
+    """Sort as `by_precedence` does, but put a failed assertion or wait above the violations that showed after it.
+
+    Only the bench sends requests after that failure, so the later violations are not what the test was about.
+    """
+    ordered = by_precedence(findings)
+    failure = next((finding for finding in ordered if finding.verdict is Verdict.FAILED), None)
+    if failure is None or failure.at_s is None:
+        return ordered
+    failed_s = failure.at_s
+
+    def is_later(finding: Finding) -> bool:
+        return not finding.verdict.is_violation or finding.at_s is None or finding.at_s > failed_s
+
+    return sorted(ordered, key=is_later)
+
+
+def leading_violation(findings: Iterable[Finding]) -> Finding | None:
+    """Return the violation with which a report begins, if any. It need not be the worst: see `in_report_order`."""
+    return next(iter(in_report_order(distinct_violations(findings))), None)
+
+
 def first_violation(findings: Iterable[Finding]) -> Finding | None:
     """Return the earliest of the worst violations, if any."""
     return next((finding for finding in by_precedence(findings) if finding.verdict.is_violation), None)

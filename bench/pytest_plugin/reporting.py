@@ -31,13 +31,13 @@ def replay_command(owner: pytest.Item | pytest.Module, seed: int) -> str:
     return shlex.join(["pytest", f"{file}{separator}{name}", *arguments])
 
 
-def attach(item: pytest.Item, folder: Path, finding: Finding) -> None:
-    """Add the verdict to the test's properties and, unless the run passed, the evidence to its report."""
+def attach(item: pytest.Item, folder: Path, finding: Finding, verdict: Verdict, reason: str) -> None:
+    """Add the run's verdict to the test's properties. Unless it passed, add a report that begins with `finding`."""
     earlier = dict(item.user_properties).get("cluster_verdict", Verdict.VALID)
     if not Verdict(str(earlier)).exit_status:  # A test with several clusters keeps its first failure.
-        reason = "" if finding.verdict is Verdict.VALID else finding.reason
-        item.user_properties += [("cluster_verdict", finding.verdict.value), ("cluster_reason", reason)]
-    if finding.verdict.exit_status:
+        reason = "" if verdict is Verdict.VALID else reason
+        item.user_properties += [("cluster_verdict", verdict.value), ("cluster_reason", reason)]
+    if verdict.exit_status:
         lines = _section(store.read(folder), finding)
         item.add_report_section("call", "cluster", "\n".join(lines))
 
@@ -46,7 +46,8 @@ def _section(run: store.StoredRun, finding: Finding) -> Iterator[str]:
     view = view_of(run)
     violations = [other for other in distinct_violations(view.findings) if other != finding]
     yield from terminal.finding(finding, view.evidence, terminal.system_of(run.manifest))
-    yield from terminal.findings(replace(other, details=()) for other in violations)
+    worse = [other for other in violations if other.verdict.rank < finding.verdict.rank]
+    yield from terminal.findings(other if other in worse else replace(other, details=()) for other in violations)
     bypass = bypass_reason(view.evidence)
     if bypass and bypass not in (finding.reason, *finding.notes):
         yield bypass

@@ -162,7 +162,7 @@ class ClusterRun:
             else:
                 if self._outcome.at_s is None:  # The module's run keeps its first failure.
                     self._outcome = replace(outcome, verdict=Verdict.VALID) if may_fail else outcome
-                reporting.attach(item, self._recording.folder, outcome)
+                reporting.attach(item, self._recording.folder, outcome, outcome.verdict, outcome.reason)
         if isinstance(error, UnsupportedError):
             with as_test_outcome():
                 raise error
@@ -265,7 +265,7 @@ def _fetch(config: pytest.Config, system: str | Path, world: str) -> str:
 
 def _report(item: pytest.Item, run: Run, *, may_fail: bool) -> None:
     """Fail the test on a violation, or if a part of the run crashed. A check that cannot decide only warns."""
-    reporting.attach(item, run.folder, run.decisive)
+    reporting.attach(item, run.folder, run.leading, run.verdict, run.reason)
     _report_or_discard(item.config, run)
     for finding in run.findings:
         if finding.check == REAL_PARTITIONS:
@@ -273,7 +273,7 @@ def _report(item: pytest.Item, run: Run, *, may_fail: bool) -> None:
     unknown = (found for found in run.findings if found.verdict is Verdict.UNKNOWN)
     unfinished = any(found.check == checking.OUTCOME or found.rule == checking.CRASHED for found in unknown)
     if may_fail and (run.verdict.is_violation or unfinished):
-        pytest.fail(f"{run.verdict} {run.decisive.check}: {run.decisive.reason}", pytrace=False)
+        pytest.fail(f"{run.leading.verdict} {run.leading.check}: {run.reason}", pytrace=False)
     if may_fail:
         _warn_if_unknown(run)
 

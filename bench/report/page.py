@@ -20,7 +20,15 @@ from bench.checkers.trace_rules import BY_NAME
 from bench.cluster.obligations import Duty, Row, obligations
 from bench.core import periods
 from bench.core.timeline import RoundEnded
-from bench.core.verdict import Finding, Verdict, by_precedence, distinct_violations, first_violation
+from bench.core.verdict import (
+    Finding,
+    Verdict,
+    by_precedence,
+    distinct_violations,
+    first_violation,
+    in_report_order,
+    leading_violation,
+)
 from bench.report import terminal
 from bench.report.drawing import svg
 from bench.report.run_view import RunView
@@ -59,13 +67,14 @@ def page(view: RunView) -> str:
     manifest = view.run.manifest
     findings = by_precedence(view.findings)
     inconclusive = [finding for finding in findings if finding.verdict is Verdict.UNKNOWN]
-    failures = distinct_violations(findings) or inconclusive
+    failures = in_report_order(distinct_violations(findings)) or inconclusive
+    leading = leading_violation(findings)
     rows = obligations(view.evidence)
     # The case is embedded, so that the page alone is enough to reproduce the run.
     attached = Path(f"{manifest.name}.json") if view.case else None
     return template("run.html").render(
         manifest=manifest,
-        outcome=terminal.outcome(view.run),
+        outcome=terminal.outcomes(view.run, leading),
         summary=VERDICT_SUMMARIES.get(manifest.verdict, ""),
         header=terminal.header(manifest),
         failures=[_finding_view(finding, view) for finding in failures],
@@ -83,7 +92,7 @@ def page(view: RunView) -> str:
         attached=attached,
         case_base64=base64.b64encode(view.case.to_json()).decode() if view.case else "",
         commands=dict(_next_commands(view, attached)),
-        log=terminal.log(view.run, view.evidence, first_violation(view.findings)),
+        log=terminal.log(view.run, view.evidence, leading),
     )
 
 

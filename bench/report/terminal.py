@@ -21,10 +21,10 @@ from bench.core.verdict import (
     Finding,
     Verdict,
     Visibility,
-    by_precedence,
     combined,
     distinct_violations,
-    first_violation,
+    in_report_order,
+    leading_violation,
 )
 from bench.report.causes import Explanation, black_box_causes
 from bench.report.log_excerpts import log_excerpts
@@ -57,7 +57,7 @@ def explain(run: StoredRun, *, whole: bool = False) -> str:
     everything = stored.all if stored is not None else ()
     has_failed = combined(everything).exit_status != 0
     shown = notable(everything) if has_failed and not whole else everything
-    first = first_violation(everything)
+    first = leading_violation(everything)
     if system and first and first.at_s and not whole:
         events = black_box_causes(first, evidence, first.at_s).lines()
     else:
@@ -74,7 +74,7 @@ def explain(run: StoredRun, *, whole: bool = False) -> str:
         "in a browser": [str(run.report)] if run.report.exists() else [],
         "to reproduce": [repeat] if repeat else [],
     }
-    rendered = [_section(f"{run.manifest.name}: {outcome(run)}", findings(shown, evidence, system))]
+    rendered = [_section(f"{run.manifest.name}: {outcomes(run, first)}", findings(shown, evidence, system))]
     rendered += [_section(heading, lines) for heading, lines in sections.items() if lines]
     return "\n".join(rendered)
 
@@ -172,9 +172,16 @@ def outcome(run: StoredRun) -> str:
             return str(run.manifest.verdict or "ended, without a verdict")
 
 
+def outcomes(run: StoredRun, leading: Finding | None) -> str:
+    """Return `outcome`, after the verdict of the `leading` violation if that differs, as in "FAILED, then INVALID"."""
+    if leading is None or run.manifest.verdict in (None, leading.verdict):
+        return outcome(run)
+    return f"{leading.verdict}, then {outcome(run)}"
+
+
 def findings(items: Iterable[Finding], evidence: Evidence | None = None, system: str = "") -> list[str]:
-    """Return the findings from worst to best, the events that were expected, and what was not tested."""
-    ordered = _without_repeats(by_precedence(items), system)
+    """Return the findings `in_report_order`, the events that were expected, and what was not tested."""
+    ordered = _without_repeats(in_report_order(items), system)
     lines: list[str] = []
     not_tested = []
     for item in ordered:

@@ -37,7 +37,17 @@ from bench.core.steps import Wait
 from bench.core.timeline import PortTaken, Record, Remark, ScenarioFailed, select
 from bench.core.user_code.timeouts import TimeLimitError, time_limit
 from bench.core.user_code.tracebacks import error_details, headline, line_of, user_traceback
-from bench.core.verdict import Check, Finding, Fingerprint, Verdict, Visibility, cite, combined, first_violation
+from bench.core.verdict import (
+    Check,
+    Finding,
+    Fingerprint,
+    Verdict,
+    Visibility,
+    cite,
+    combined,
+    first_violation,
+    leading_violation,
+)
 from bench.core.workload import Workload
 from bench.live.backend import LiveCluster
 from bench.rounds import Round
@@ -101,6 +111,20 @@ class Run:
         candidates = [finding for finding in self.findings if finding.verdict is self.verdict]
         bench_failures = [finding for finding in candidates if finding.check == no_bench_failure.__name__]
         return (bench_failures or candidates)[0]
+
+    @property
+    def leading(self) -> Finding:
+        """The finding with which reports begin: `decisive`, unless the test's own failure came before it."""
+        return leading_violation(self.findings) or self.decisive
+
+    @property
+    def reason(self) -> str:
+        """The reason of `leading`, followed by `decisive` if that is another finding."""
+        leading = self.leading
+        decisive = self.decisive
+        if leading is decisive:
+            return leading.reason
+        return f"{leading.reason}; then {decisive.verdict}: {decisive.reason}"
 
     @property
     def fingerprint(self) -> Fingerprint | None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 import shutil
 
@@ -149,3 +150,17 @@ def test_a_case_of_rounds_is_a_regression_test_with_the_rounds_beside_it(pyteste
     result = run(pytester, "")
     result.assert_outcomes(failed=1, passed=1)
     result.stdout.fnmatch_lines(["INVALID *", "FAILED open.case.json*"])
+
+
+def test_a_failed_assertion_stands_above_a_later_violation(pytester: pytest.Pytester) -> None:
+    tests = """
+def late(evidence):
+    return Finding("late", Verdict.INVALID, "the ending lost a write", at_s=evidence.end_s + 1)
+
+@pytest.mark.cluster(checks=[late])
+def test_it(cluster):
+    assert False, "mine"
+"""
+    result = run(pytester, tests)
+    result.stdout.fnmatch_lines(["FAILED  outcome: *mine", "INVALID late: the ending lost a write"])
+    assert re.search(r"\| INVALID \| .*mine; then INVALID", (pytester.path / "summary.md").read_text())

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import re
 import sys
 import threading
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -18,13 +19,16 @@ from bench import checkers
 from bench.cluster import Cluster
 from bench.cluster.nemesis import Nemesis
 from bench.cluster.scenario import Scenario
+from bench.commands.ci_output import reasons
 from bench.core.case import Case, Settings
 from bench.core.errors import DidNotStartError, ViolationError
 from bench.core.evidence import Evidence
-from bench.core.operations import Outcome
+from bench.core.operations import Access, Outcome
 from bench.core.schedule import AnyAction, Clients, Schedule
 from bench.core.verdict import Check, Finding, Verdict, Visibility
 from bench.core.workload import FULL_SPEED, OpGenerator, Rate
+from bench.report.page import page
+from bench.report.run_view import view_of
 from bench.report.terminal import explain
 from bench.rounds import ROUNDS
 from bench.runs import checking, runner, store
@@ -485,3 +489,43 @@ def test_violation_reports_its_visibility(tmp_path: Path) -> None:
         assert detected_by in {item.detected_by for item in result.findings if item.verdict.is_violation}
         is_shown = f"detected by {detected_by.description}" in explain(result.stored)
         assert is_shown == (result.verdict is Verdict.INVALID)
+
+
+# A scenario's own failure
+
+
+def no_writes(evidence: Evidence) -> Finding:
+    write = next(op for op in evidence.history if op.ok and op.request.access is Access.WRITE)
+    return Finding("no_writes", Verdict.INVALID, "a write succeeded", at_s=write.completed_s)
+
+
+def waiting_in_vain(before: Callable[[Cluster], object]) -> Scenario:
+    def play(cluster: Cluster) -> None:
+        cluster.wait_for_leader()
+        before(cluster)
+        cluster.wait_until(lambda: False, "my application counts", timeout_s=1)
+
+    return Scenario(name="waits", family="waits", description="", play=play, nodes=3, checks=(no_writes,))
+
+
+def test_a_failed_wait_leads_every_report_above_a_violation_of_the_ending(tmp_path: Path) -> None:
+    result = run(waiting_in_vain(lambda _: None), tmp_path)
+    heading, first, *rest = explain(result.stored).splitlines()
+    assert (result.verdict, heading) == (Verdict.INVALID, "waits: FAILED, then INVALID")
+    assert "my application counts" in first
+    assert "  INVALID no_writes: a write succeeded" in rest
+    assert result.reason.endswith("my application counts; then INVALID: a write succeeded")
+    assert reasons(result).endswith("my application counts; no_writes: a write succeeded")
+    assert re.search("(?s)<h1>.*my application counts.*</h1>.*a write succeeded", page(view_of(result.stored)))
+
+
+def test_a_violation_that_showed_before_a_failed_wait_leads(tmp_path: Path) -> None:
+    result = run(waiting_in_vain(lambda cluster: cluster.put("x", "1")), tmp_path)
+    assert explain(result.stored).splitlines()[:2] == ["waits: INVALID", "  INVALID no_writes: a write succeeded"]
+    assert result.reason == "a write succeeded"
+
+
+def test_the_probe_after_a_failed_wait_skips_a_node_that_is_cut_off(tmp_path: Path) -> None:
+    result = run(waiting_in_vain(lambda cluster: cluster.network.isolate(["n1"])), tmp_path)
+    history = result.stored.evidence().history
+    assert {op.node for op in history if op.request.describe().startswith("put probe-")} == {"n2", "n3"}
