@@ -35,6 +35,8 @@ SCRIPT = "replay.sh"
 BUILD_PATH = re.compile("(?<=[@=])/[^@,]+")
 """An absolute path in a system's name, which points to one of the user's own builds."""
 USE_CLONE = '[ -d bench ] && export PATH="$PWD/.venv/bin:$PATH" PYTHONPATH="$PWD"  # A clone needs no installation.'
+PRIVATE_KEY = re.compile(rb"-----BEGIN [A-Z ]*PRIVATE KEY-----")
+"""A description names such a file for HTTPS."""
 
 
 def export(run: StoredRun, folder: Path) -> list[str]:
@@ -144,6 +146,9 @@ def _copy(source: Path | None, folder: Path, part: Path) -> list[str]:
         return []
     lines = []
     for name, (content, is_executable) in Bundle.of(str(source)).files.items():
+        if PRIVATE_KEY.search(content):
+            lines.append(f"{part / name}: left out, because it has a private key")
+            continue
         redacted = content
         with suppress(UnicodeDecodeError):
             redacted = redact_source(content.decode(), {source.parent: "."}).encode()

@@ -50,6 +50,17 @@ def test_paths_and_tokens_are_removed(run: Run, tmp_path: Path) -> None:
     assert "`reads` is `serializable`" in text
 
 
+def test_a_private_key_that_the_description_names_is_left_out(run: Run, tmp_path: Path) -> None:
+    (tmp_path / "client.key").write_text("-----BEGIN EC PRIVATE KEY-----\nhunter2")
+    description = tmp_path / "mydb.toml"
+    description.write_text('command = "mydb"\ntls = { cert = "client.key" }')
+    store.pack(run.folder, str(description), None)
+    manifest = run.folder / store.MANIFEST
+    manifest.write_text(manifest.read_text().replace('"simulated"', '"live"'))
+    assert "client.key: left out" in export(run, tmp_path / "sent").output
+    assert "hunter2" not in all_text(tmp_path / "sent")
+
+
 def test_a_folder_with_files_is_refused(run: Run, tmp_path: Path) -> None:
     assert "not empty" in export(run, tmp_path).stderr
     assert not (tmp_path / "ISSUE.md").exists()
