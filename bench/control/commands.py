@@ -128,7 +128,7 @@ class Commands:
             "leader": status.leader if status and "leader" not in status.inferred else None,
             "commit_index": status.commit_index if status and has_progress else None,
             "applied_index": status.applied_index if status and has_progress else None,
-            "http": f"http://{address}" if self._backend.system.speaks_http else None,
+            "http": f"{self._backend.system.scheme}://{address}" if self._backend.system.speaks_http else None,
             "address": address,
             "folder": str(process.plan.folder),
         }

@@ -20,7 +20,7 @@ class WaitTimeoutError(UserError):
 
 
 class DidNotStartError(WaitTimeoutError):
-    """A node exited during startup. The message includes the end of its output."""
+    """A node exited during startup, or its setup has a mistake. After an exit, the message has its last output."""
 
 
 class NodeCrashedError(UserError):

@@ -18,7 +18,7 @@ from bench.cluster import Cluster
 from bench.core.backend import Backend, Watch, Workers, new_history_and_timeline
 from bench.core.backoff import backoff_end_s
 from bench.core.case import Plan
-from bench.core.errors import ClusterStoppedError, WaitTimeoutError
+from bench.core.errors import ClusterStoppedError, DidNotStartError, WaitTimeoutError
 from bench.core.evidence import Evidence
 from bench.core.operations import Join, Operation, Request
 from bench.core.status import NodeStatus, members_of, to_record
@@ -391,9 +391,15 @@ class LiveBackend(Backend):
             states |= {name: application.describe() for name, application in self.processes.applications.items()}
             return "".join(f"\n  {name}: {state}" for name, state in states.items())
 
+        def poll() -> T | None:
+            result = self.processes.poll(condition, what)
+            if not result and not self.has_been_ready and (mistake := self.system.why_misconfigured()):
+                raise DidNotStartError(mistake)
+            return result
+
         return_s = round(self.deadline_s(0) - self.now_s)  # The time that nodes and links still need to return.
         timeout_s = timeout_s * self.plan.settings.patience + return_s
-        return wait_until(lambda: self.processes.poll(condition, what), what, timeout_s, seen=describe_nodes)
+        return wait_until(poll, what, timeout_s, seen=describe_nodes)
 
     # The first start
 
@@ -427,7 +433,9 @@ class LiveBackend(Backend):
             return
         system = self.system
         plans = self.processes.plans
-        form_cluster(self, system.form_cluster(), lambda node: system.why_not_ready(plans[node]), self.recording.log)
+        mistake = partial(system.why_misconfigured, has_timed_out=True)
+        log = self.recording.log
+        form_cluster(self, system.form_cluster(), lambda node: system.why_not_ready(plans[node]), log, mistake)
 
 
 class LiveCluster(Cluster):

@@ -79,6 +79,8 @@ class LiveNode(LiveProgram):
             if incarnation.process.exit_code != 0 and not self._is_port_taken:
                 self._check_ports()  # A node can take seconds to listen, and another program may have been faster.
             why = DAEMON_HINT if incarnation.process.exit_code == 0 else ""
+            if not why and not self._has_been_ready() and (hint := self._system.why_exited_early(self.plan)):
+                why = f": {hint}"
             raise DidNotStartError(f"{self.name} did not start{why}; last output: {last_lines(incarnation.printed())}")
         is_ready = self.state == "running" and self._system.is_ready(self.plan)
         if is_ready and self._old_footprint:

@@ -12,8 +12,17 @@ REMARK_EVERY_S = 5.0
 """The interval between remarks on a slow start, which a search shows in its progress line."""
 
 
-def form_cluster(backend: Backend, reasons: Iterator[str], why_not_ready: Callable[[str], str], log: Path) -> None:
-    """Wait until all nodes respond, and `System.form_cluster` yields no more `reasons`. Raises WaitTimeoutError."""
+def form_cluster(
+    backend: Backend,
+    reasons: Iterator[str],
+    why_not_ready: Callable[[str], str],
+    log: Path,
+    likely_mistake: Callable[[], str] | None = None,
+) -> None:
+    """Wait until all nodes respond, and `System.form_cluster` yields no more `reasons`. Raises WaitTimeoutError.
+
+    After a timeout, `likely_mistake` may return a cause that more time would not remove.
+    """
     why = "its nodes were slow to start"
     remark_s = backend.now_s + REMARK_EVERY_S
 
@@ -36,9 +45,11 @@ def form_cluster(backend: Backend, reasons: Iterator[str], why_not_ready: Callab
         silent = next((node for node in backend.nodes if not backend.processes.responds(node)), None)
         if silent:
             why = f"{silent} has not started: {why_not_ready(silent)}"
-        if hint := backend.links.startup_hint():
-            why += f"; {hint}"
         problem = f"the cluster was not ready after {UP_DEADLINE_S * backend.plan.settings.patience:g} s: {why}"
+        if likely_mistake and (mistake := likely_mistake()):
+            raise WaitTimeoutError(f"{problem}; {mistake}") from None
+        if hint := backend.links.startup_hint():
+            problem += f"; {hint}"
         raise WaitTimeoutError(f"{problem}; see {log}, or raise --patience") from None
 
 

@@ -152,6 +152,8 @@ class System(abc.ABC):
     """The exits, log lines and outages that are by design. None if the system has no description."""
     speaks_http = False
     """Whether clients use HTTP, so that their address is shown as a URL."""
+    scheme = "http"
+    """The scheme of that URL."""
     get_only_reads = False
     """Whether clients use HTTP, and a GET request changes nothing."""
     both_ways = True
@@ -232,6 +234,17 @@ class System(abc.ABC):
 
     def why_not_ready(self, node: NodePlan) -> str:
         """Return why a running node is not ready, or "" if unknown."""
+        return ""
+
+    def why_exited_early(self, node: NodePlan) -> str:
+        """Return a likely reason why a node has just exited during the cluster's first start, or ""."""
+        return ""
+
+    def why_misconfigured(self, *, has_timed_out: bool = False) -> str:
+        """Return a mistake in the setup that will keep the cluster from starting, or "". Poll this at its first start.
+
+        With `has_timed_out`, a suspicion is enough.
+        """
         return ""
 
     def form_cluster(self) -> Iterator[str]:

@@ -14,6 +14,8 @@ from faults.network.http_client import HttpClient, HttpResponse
 from faults.unpatched import new_session
 
 if TYPE_CHECKING:
+    from ssl import SSLContext
+
     from requests import Session
 
 
@@ -37,8 +39,15 @@ class ThreadLocalSession(threading.local):
 class HttpConnection:
     """A `bench.systems.protocol.Connection` over HTTP. It follows no redirect."""
 
-    def __init__(self, address: Address, timeout_s: float, build: Build, parse: Parse) -> None:
-        self._client = HttpClient(address, timeout_s)
+    def __init__(
+        self,
+        address: Address,
+        timeout_s: float,
+        build: Build,
+        parse: Parse,
+        tls: Callable[[], SSLContext] | None = None,
+    ) -> None:
+        self._client = HttpClient(address, timeout_s, tls)
         self._build = build
         self._parse = parse
 

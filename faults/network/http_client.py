@@ -4,7 +4,8 @@ import contextlib
 import json
 import select
 import socket
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from ssl import SSLContext, SSLEOFError
 from typing import Any, NamedTuple
 from urllib.parse import quote
 
@@ -36,9 +37,13 @@ class HttpResponse(NamedTuple):
 
 
 class HttpClient:
-    """A connection that opens on demand and stays open. It never retries or follows a redirect. Not thread-safe."""
+    """A connection that opens on demand and stays open. It never retries or follows a redirect. Not thread-safe.
 
-    def __init__(self, address: Address, timeout_s: float) -> None:
+    For HTTPS, `tls` returns the context of each new connection.
+    """
+
+    def __init__(self, address: Address, timeout_s: float, tls: Callable[[], SSLContext] | None = None) -> None:
+        self._tls = tls
         self._address = address
         self._timeout_s = timeout_s
         self._socket: socket.socket | None = None
@@ -56,7 +61,8 @@ class HttpClient:
         reader = ResponseReader()
         connection = self._connect()
         try:
-            with contextlib.suppress(ConnectionError):  # A server may respond and close before it has read the body.
+            # A server may respond and close before it has read the body.
+            with contextlib.suppress(ConnectionError, SSLEOFError):
                 connection.sendall(head.encode() + body)
             return reader.read(connection, 1)[0]
         except HttpParserError as error:
@@ -73,9 +79,12 @@ class HttpClient:
                 self.close()
         connection = self._socket
         if connection is None:
+            context = self._tls() if self._tls else None
             connection = socket.create_connection(self._address, self._timeout_s)
-            self._socket = connection
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            if context:
+                connection = context.wrap_socket(connection, server_hostname=self._address.host)
+            self._socket = connection
         return connection
 
     def close(self) -> None:

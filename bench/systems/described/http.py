@@ -5,7 +5,7 @@ An ambiguous response has the outcome UNKNOWN.
 
 import shlex
 from base64 import b64decode, b64encode
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import cache, partial
 from http import HTTPStatus
 from typing import Any
@@ -19,6 +19,7 @@ from bench.core.errors import UnsupportedError
 from bench.core.operations import AdminRequest, Outcome, Request, Response
 from bench.systems.described.schema import CasRequest, Description, GetRequest, RequestSpec, to_jmespath
 from bench.systems.described.templates import fill, fill_table
+from bench.systems.described.tls import Tls
 from bench.systems.http_request import HttpRequest
 from bench.systems.protocol import Connection
 from bench.systems.sessions import HttpConnection
@@ -58,17 +59,17 @@ def build_request(description: Description, request: Request) -> HttpRequest:
     return HttpRequest(template.method, path, body, headers)
 
 
-def curl_command(description: Description, address: Address, request: Request) -> str:
+def curl_command(description: Description, address: Address, request: Request, tls_options: Sequence[str]) -> str:
     http = build_request(description, request)
     header_values, content = http.encode()
-    argv = ["curl"]
+    argv = ["curl", *tls_options]
     if http.method != "GET":
         argv += ["-X", http.method]
     for name, value in header_values.items():
         argv += ["-H", f"{name}: {value}"]
     if content:
         argv += ["-d", content.decode()]
-    argv.append(f"http://{address}{http.path}")
+    argv.append(f"{description.scheme}://{address}{http.path}")
     return shlex.join(argv)
 
 
@@ -146,6 +147,7 @@ class DescribedConnection(HttpConnection):
         timeout_s: float,
         functions: Connection | None,
         act: Callable[[AdminRequest], Response],
+        tls: Tls | None = None,
     ) -> None:
         def parse(request: Request, response: HttpResponse) -> Response:
             self.last_body = response.content if response.status_code in SUCCESSFUL else b""
@@ -153,7 +155,7 @@ class DescribedConnection(HttpConnection):
             self._has_length = has_length_header or response.status_code == HTTPStatus.NO_CONTENT
             return parse_response(description, request, response.status_code, response.content)
 
-        super().__init__(client, timeout_s, partial(build_request, description), parse)
+        super().__init__(client, timeout_s, partial(build_request, description), parse, tls.context if tls else None)
         self._description = description
         self._functions = functions
         self._act = act

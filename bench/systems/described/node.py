@@ -10,7 +10,7 @@ import shutil
 import socket
 import sys
 import threading
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -18,18 +18,20 @@ import psutil
 
 from bench.core.operations import Outcome
 from bench.systems.described.functions import CallError, ClientFile, FunctionConnection
-from bench.systems.described.http import REDIRECTIONS, SUCCESSFUL, error_in
+from bench.systems.described.http import REDIRECTIONS, SUCCESSFUL, error_in, templates_of
 from bench.systems.described.queries import Queries
-from bench.systems.described.schema import Action, Description, LeaderAction
-from bench.systems.described.templates import fill, fill_command, fill_table
+from bench.systems.described.schema import Action, Description, LeaderAction, as_list
+from bench.systems.described.templates import fields_in, fill, fill_command, fill_table
+from bench.systems.described.tls import HandshakeErrors, Tls, address_of, request_url
 from bench.systems.direct_traffic import DirectTraffic
 from bench.systems.program import ProgramProcess
 from bench.systems.protocol import NodePlan
 from bench.systems.sessions import ThreadLocalSession
 from faults.errors import UserError
 from faults.links import Address
+from faults.network.http_client import HttpResponse
 from faults.processes import supervisor
-from faults.processes.managed import run_program
+from faults.processes.managed import run_program, wipe
 from faults.unpatched import time
 
 QUERY_TIMEOUT_S = 1.0
@@ -37,6 +39,8 @@ QUERY_TIMEOUT_S = 1.0
 RETRY_S = 0.1
 """The pause between two attempts of the action `started`."""
 ADDRESS = re.compile(r"[\w.-]+:\d+")
+URL = re.compile(r"https?://[^/?]+")
+"""A URL up to its path."""
 
 Fields = Mapping[str, str]
 
@@ -120,8 +124,15 @@ def _write_missing_files(files: Mapping[Path, str]) -> None:
         file.write_text(files[file])
 
 
+class PrepareError(UserError):
+    """A command of a description's `prepare` failed or timed out."""
+
+
 class DescribedNode(ProgramProcess):
-    """One incarnation of a node, whose programs run in `folder`. Raises UserError."""
+    """One incarnation of a node, whose programs run in `folder`. Raises UserError.
+
+    Each command of the description's `prepare` may take `prepare_timeout_s`.
+    """
 
     def __init__(
         self,
@@ -132,17 +143,23 @@ class DescribedNode(ProgramProcess):
         fields: Fields,
         stream: logging.Handler,
         traffic: DirectTraffic,
+        prepare_timeout_s: float,
     ) -> None:
+        self.description = description
+        self.tls = None if description.tls is None else Tls.of(description.tls, folder, fields)
+        self.handshake_errors = HandshakeErrors()
         self._traffic = traffic
         self._folder = folder
         self._client = client
-        self._plan = plan
+        self.plan = plan
         self._fields = fields
         self._session = ThreadLocalSession()
         self._queries = Queries(QUERY_TIMEOUT_S)
         self._idle: queue.SimpleQueue[FunctionConnection] = queue.SimpleQueue()
-        self._started_sign = fill(_started_sign(description), fields)
+        self.started_sign = fill(_started_sign(description), fields)
         self._has_started = False
+        self.is_forming = True
+        """Whether the cluster's first start is still under way. Afterwards, the log is not searched for its causes."""
         self.why_unfinished = ""
         """Why the action after the start has not succeeded yet, or ""."""
         self.last_query = ""
@@ -151,9 +168,12 @@ class DescribedNode(ProgramProcess):
         self._env = {**os.environ, "PATH": search_path(fields), **env}
         commands = [self._argv(command, fields) for command in description.commands]
         argv = commands[0] if len(commands) == 1 else supervisor.command_for(commands)
+        is_new = not plan.data.exists()
         for needed in plan.data, plan.shared:
             needed.mkdir(parents=True, exist_ok=True)
         _write_missing_files({plan.folder / name: fill(text, fields) for name, text in description.files.items()})
+        if is_new:
+            self._prepare(prepare_timeout_s)
         literal = {name: glob.escape(value) for name, value in fields.items()}
         logs = [fill(pattern, literal) for pattern in description.log.files]
         super().__init__(
@@ -170,6 +190,14 @@ class DescribedNode(ProgramProcess):
     def _argv(self, command: str, fields: Fields) -> list[str]:
         program, *arguments = fill_command(command, fields)
         return [find_program(program, self._folder, fields), *arguments]
+
+    def _prepare(self, timeout_s: float) -> None:
+        for command in as_list(self.description.prepare):
+            try:
+                self._run(Action(command=command), self._fields, timeout_s)
+            except (CallError, UserError) as error:
+                wipe(self.plan.data, self.plan.folder)  # The next start must not take it for prepared.
+                raise PrepareError(f"`prepare` failed on {self.plan.name}: {error}") from error
 
     # Actions
 
@@ -198,7 +226,7 @@ class DescribedNode(ProgramProcess):
     def _connect(self, timeout_s: float) -> FunctionConnection:
         """Return a connection that bypasses the links."""
         assert self._client is not None
-        return FunctionConnection(self._client, self._plan.listen, self._fields, timeout_s)
+        return FunctionConnection(self._client, self.plan.listen, self._fields, timeout_s)
 
     def invoke(self, function: str, arguments: Sequence[object] = (), timeout_s: float | None = None) -> Any:
         """Call a function of the client file, as `perform` does."""
@@ -233,10 +261,10 @@ class DescribedNode(ProgramProcess):
     def _request(self, action: Action, fields: Fields, timeout_s: float) -> bytes:
         path = fill(action.path, fields)
         body = fill_table(action.body, fields)
-        url = path if "://" in path else f"http://{self._plan.listen}{path}"
+        url = self._url(path)
         try:
             with self._traffic.action(self.name):
-                response = self._session.requests.request(action.method, url, json=body, timeout=timeout_s)
+                response = self._send(action.method, url, body, timeout_s)
         except OSError as error:
             raise CallError(f"{url}: {type(error).__name__}") from error
         # Many systems report "no leader" with an error status.
@@ -247,25 +275,50 @@ class DescribedNode(ProgramProcess):
             raise CallError(f"{url}: {problem}")
         return response.content
 
+    def _url(self, path: str) -> str:
+        return path if "://" in path else f"{self.description.scheme}://{self.plan.listen}{path}"
+
+    def _send(self, method: str, url: str, body: object, timeout_s: float) -> HttpResponse:
+        if url.startswith("https://"):
+            return request_url(self.tls or Tls(), method, url, body, timeout_s)
+        response = self._session.requests.request(method, url, json=body, timeout=timeout_s)
+        return HttpResponse(response.status_code, response.content)
+
+    def http_endpoints(self) -> Iterator[tuple[Address, Tls | None]]:
+        """Yield the node's own addresses to which the bench sends HTTP, each with its files if that is HTTPS."""
+        description = self.description
+        paths = []
+        if self.name not in description.without_clients:
+            paths += [action.path for action in description.actions.values() if action.path]
+            paths += ["/" for _ in templates_of(description)]
+        urls = [*map(self._url, paths), self.started_sign]
+        for origin in dict.fromkeys(match[0] for match in map(URL.match, urls) if match):
+            with contextlib.suppress(UserError, OSError):  # The URL may be that of an action's target.
+                address = address_of(fill(origin, self._fields))
+                if address in self.plan.ports.values():
+                    yield address, (self.tls or Tls()) if origin.startswith("https") else None
+
     # Startup and exit
 
     def _on_line(self, line: str) -> None:
-        if self._started_sign in line and not self._is_polled:
+        if self.is_forming:
+            self.handshake_errors.scan(line)
+        if self.started_sign in line and not self._is_polled:
             self._has_started = True
         super()._on_line(line)
 
     @property
     def _is_polled(self) -> bool:
         """Whether the start is detected over the network instead of in the log."""
-        return self._started_sign.startswith("http://") or ADDRESS.fullmatch(self._started_sign) is not None
+        return bool(URL.match(self.started_sign) or ADDRESS.fullmatch(self.started_sign))
 
     def has_started(self) -> bool:
         if not self._has_started and self._is_polled:
             with contextlib.suppress(OSError, CallError):
-                if self._started_sign.startswith("http://"):
-                    self.perform(Action(path=self._started_sign))
+                if URL.match(self.started_sign):
+                    self.perform(Action(path=self.started_sign))
                 else:
-                    socket.create_connection(Address.parse(self._started_sign), timeout=QUERY_TIMEOUT_S).close()
+                    socket.create_connection(Address.parse(self.started_sign), timeout=QUERY_TIMEOUT_S).close()
                 self._has_started = True
         return self._has_started
 
@@ -289,14 +342,24 @@ class DescribedNode(ProgramProcess):
         if self._has_started:
             return self.last_query
         if not self._is_polled:
-            return f"it has not written {self._started_sign!r}"
+            return f"it has not written {self.started_sign!r}"
+        listens = ", ".join(map(str, self.listeners())) or "no address"
+        return f"nothing responds at {self.started_sign}; it listens at {listens}"
+
+    def listeners(self) -> list[Address]:
+        """Return the addresses at which the node's processes listen for TCP."""
         pids = self.process.pids()
         addresses = []
         for tcp in psutil.net_connections("tcp"):
             if tcp.pid in pids and tcp.status == psutil.CONN_LISTEN and tcp.laddr:
-                addresses.append(str(Address(*tcp.laddr)))
-        listens = ", ".join(sorted(addresses)) or "no address"
-        return f"nothing responds at {self._started_sign}; it listens at {listens}"
+                addresses.append(Address(*tcp.laddr))
+        return sorted(addresses)
+
+    def is_given(self, port: str) -> bool:
+        """Return whether the description passes this port to the node."""
+        description = self.description
+        templates = (description.command, description.prepare, description.env, description.files, description.each)
+        return not fields_in(templates).isdisjoint((port, f"{port}.port"))
 
     def close_idle_connections(self) -> None:
         with contextlib.suppress(queue.Empty):
@@ -314,6 +377,6 @@ def _started_sign(description: Description) -> str:
         return description.ready
     client_port = description.first_port_for("clients")
     peer_port = description.first_port_for("peers")
-    templates = f"{description.command}{description.env}{description.files}"
+    templates = f"{description.command}{description.prepare}{description.env}{description.files}"
     port = client_port if "{" + client_port in templates else peer_port
     return "{" + port + "}"

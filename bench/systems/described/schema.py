@@ -154,6 +154,17 @@ class StatusAction(LeaderAction, frozen=True, kw_only=True):
     snapshot_index: JsonPath = ""
 
 
+class TlsTable(_Table, frozen=True, kw_only=True):
+    """The PEM files for HTTPS to a node. The table may be empty."""
+
+    ca: str = ""
+    """The authority that signed the node's certificate. Default: any certificate is accepted."""
+    cert: str = ""
+    """The client certificate."""
+    key: str = ""
+    """Its private key, unless `cert` has that too."""
+
+
 Command = str | Annotated[list[str], msgspec.Meta(min_length=1)]
 Ports = dict[Word, Literal["clients", "peers", "clients and peers", "peers over udp", "helpers"]]
 
@@ -164,12 +175,19 @@ class Role(_Table, frozen=True, kw_only=True):
     count: int
     clients: bool = True
     """Whether clients connect to these nodes. If not, `started` is the only action that runs on them."""
+    after: str | tuple[str, ...] = ()
+    """Earlier roles that must have started before a node of this one starts."""
     command: Command = ""
+    prepare: Command = ""
     ports: Ports = {}
     env: dict[str, str] = {}
     files: dict[str, str] = {}
     each: str = ""
     ready: str = ""
+
+    @property
+    def awaited_roles(self) -> list[str]:
+        return as_list(self.after)
 
 
 class Description(_Table, frozen=True, kw_only=True):
@@ -177,6 +195,8 @@ class Description(_Table, frozen=True, kw_only=True):
 
     command: Command = ""
     """Split by shell rules, but not run by a shell. The programs of a list form one node."""
+    prepare: Command = ""
+    """Runs to its end before each start without {data}: the first, and one after a wipe. A list runs in order."""
     nodes: Annotated[int, msgspec.Meta(ge=1, le=MAX_NODES)] = 1
     """The size of the smallest cluster."""
     join_arguments: str | None = None
@@ -233,6 +253,8 @@ class Description(_Table, frozen=True, kw_only=True):
 
     client: str = ""
     """The Python file with the client's functions."""
+    tls: TlsTable | None = None
+    """Set if the client port speaks HTTPS."""
     put: PutRequest | None = None
     get: GetRequest | None = None
     cas: CasRequest | None = None
@@ -259,11 +281,13 @@ class Description(_Table, frozen=True, kw_only=True):
         given = [self.command] if self.command else [role.command for role in self.roles.values()]
         commands = []
         for command in given:
-            if isinstance(command, str):
-                commands.append(command)
-            else:
-                commands.extend(command)
+            commands += as_list(command)
         return commands or [""]
+
+    @property
+    def scheme(self) -> str:
+        """The scheme of a URL at the client port."""
+        return "http" if self.tls is None else "https"
 
     @property
     def node_roles(self) -> dict[str, str]:
@@ -282,7 +306,7 @@ class Description(_Table, frozen=True, kw_only=True):
         role = self.roles.get(self.node_roles.get(node, ""))
         if role is None:
             return self
-        texts = {key: getattr(role, key) for key in ("command", "each", "ready") if getattr(role, key)}
+        texts = {key: getattr(role, key) for key in ("command", "prepare", "each", "ready") if getattr(role, key)}
         ports = role.ports | self.ports | role.ports  # The role's come first.
         return msgspec.structs.replace(
             self, **texts, ports=ports, env=self.env | role.env, files=self.files | role.files
@@ -343,12 +367,13 @@ class Description(_Table, frozen=True, kw_only=True):
     def _fields_by_key(self) -> dict[str, list[str]]:
         """Return the fields that the templates under each key may use."""
         own = self._node_fields()
-        keys_of_nodes = ("command", "join_arguments", "env", "files", "roles", "operations", *ACTIONS)
+        keys_of_nodes = ("command", "prepare", "join_arguments", "env", "files", "roles", "operations", *ACTIONS)
         return {
             **{key: [*own, *LISTS] for key in keys_of_nodes},
             "helpers": ["shared", "release", "python", *self.options, *self._addresses(self.helper_ports)],
             "leader": [*own, *LISTS, "key"],
             "each": own,
+            "tls": own,
             "log.files": own,
             "install": ["version", "release", "python"],
             **{key: ["release", "python", *self.options] for key in ("probe", "version")},
@@ -387,6 +412,8 @@ class Description(_Table, frozen=True, kw_only=True):
         commands = [("command", command) for command in self.commands]
         commands += [(location, command) for location, command in optional.items() if command]
         commands += [("helpers", helper) for helper in self.helpers]
+        for prepare in (self.prepare, *(role.prepare for role in self.roles.values())):
+            commands += [("prepare", command) for command in as_list(prepare)]
         for location, command in commands:
             try:
                 if not shlex.split(command):
@@ -425,6 +452,11 @@ class Description(_Table, frozen=True, kw_only=True):
         for name, role in self.roles.items():
             if role.count < 1 or total_count > MAX_NODES:
                 yield f"roles.{name}.count", f"give each role a node, and all roles at most {MAX_NODES} nodes"
+            earlier = list(itertools.takewhile(name.__ne__, self.roles))
+            for awaited in sorted(set(role.awaited_roles) - set(earlier)):
+                yield f"roles.{name}.after", f"there is no role `{awaited}` above this one; list roles as they start"
+        if self.tls is not None and self.tls.key and not self.tls.cert:
+            yield "tls.key", "there is no certificate for this key; add tls.cert"
         if self.roles and not any(role.clients for role in self.roles.values()):
             yield "roles", "clients connect to no role; remove one `clients = false`"
         if self.roles and self.nodes not in (1, len(self.node_roles)):
@@ -445,6 +477,13 @@ class InlineDescription(Description, frozen=True, kw_only=True):
 
     folder: str
     """The command's working directory."""
+
+
+def as_list(value: str | Iterable[str]) -> list[str]:
+    """Return the items of a key that takes one string or several."""
+    if isinstance(value, str):
+        return [value] if value else []
+    return list(value)
 
 
 def read(file: Path) -> Description:

@@ -7,6 +7,7 @@ connect through the client link at {public}. Scenarios that need something the d
 from __future__ import annotations
 
 import contextlib
+import itertools
 import logging
 import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
@@ -18,7 +19,7 @@ from msgspec.structs import replace
 
 from bench.core.backend import UP_DEADLINE_S
 from bench.core.case import Plan
-from bench.core.errors import NoDigestError, UnsupportedError
+from bench.core.errors import DidNotStartError, NoDigestError, UnsupportedError
 from bench.core.operations import AdminRequest, Outcome, Perform, Response, TakeSnapshot, Transfer
 from bench.core.status import NodeStatus, members_of
 from bench.core.workload import Workload
@@ -26,11 +27,13 @@ from bench.systems import PICKS_WORKLOAD, versions_of
 from bench.systems.described import helpers, probes
 from bench.systems.described.capabilities import why_lacking
 from bench.systems.described.definition import Definition
+from bench.systems.described.diagnosis import Diagnosis
 from bench.systems.described.functions import CallError, FunctionConnection
 from bench.systems.described.http import DescribedConnection, curl_command, templates_of
 from bench.systems.described.node import (
     DescribedNode,
     Fields,
+    PrepareError,
     find_program,
     follow_version,
     node_fields,
@@ -40,6 +43,7 @@ from bench.systems.described.releases import Release
 from bench.systems.described.schema import Description, decode_inline, read
 from bench.systems.described.status import StatusReader
 from bench.systems.described.templates import fill, fill_command, settings_fields
+from bench.systems.described.tls import Tls
 from bench.systems.protocol import Connection, Launch, NodePlan, System
 from bench.workloads import FUNCTIONS, default_workload, served_workloads, supported_workloads
 from bench.workloads.key_value.requests import Get, Put
@@ -47,11 +51,13 @@ from bench.workloads.own import OWN
 from faults.errors import UserError, require_known
 from faults.install.go_build import Progress, UnavailableError
 from faults.processes.syscall_probe import why_unavailable
+from faults.unpatched import time
 
 ACTION_TIMEOUT_S = 20.0
 """The timeout of the action `stop`, before it is multiplied by the patience."""
 PROBE_TIMEOUT_S = 5.0
 """The timeout of one attempt of `started`, `ready` or a first request, before it is multiplied by the patience."""
+POLL_S = 0.02
 LAUNCHER = re.compile(r"(ba|da|z)?sh|env|python[\d.]*|java|node|ruby|perl|erl|dotnet")
 """Programs whose presence says nothing about the system that they run."""
 
@@ -76,6 +82,7 @@ class DescribedSystem(System):
         self.expected = description.expected
         self.nodes = len(self.roles) or description.nodes
         self.speaks_http = description.put is not None
+        self.scheme = description.scheme
         self.get_only_reads = description.put is not None and description.put.method.upper() != "GET"
         self.checksummed_files = description.checksummed_files
         self.joins_before_start = description.join_arguments is not None
@@ -110,6 +117,10 @@ class DescribedSystem(System):
     def _statuses(self) -> StatusReader:
         unqueried = {node: self.roles[node] for node in self.without_clients}
         return StatusReader(self._definition.actions, self._peers, self._nodes, unqueried)
+
+    @cached_property
+    def _diagnosis(self) -> Diagnosis:
+        return Diagnosis(self._definition, self._nodes, self._plan.settings.patience)
 
     def why_unsupported(self, need: str) -> str | None:
         if need == "workload":
@@ -180,6 +191,8 @@ class DescribedSystem(System):
         version.fetch(lambda _: None)
         self._plan = cluster
         self._peers |= peers
+        timeout_s = UP_DEADLINE_S * cluster.settings.patience
+        self._await_earlier_roles(node, timeout_s)
         first, *others = version.commands_of(node.name)
         members = cluster.members
         if self.joins_before_start and not bootstrap:
@@ -194,13 +207,50 @@ class DescribedSystem(System):
             for name, text in description.files.items():
                 follow_version(node.folder / name, old=fill(text, previous_fields), new=fill(text, fields))
             self._nodes[node.name] = DescribedNode(
-                description, self._definition.folder, self._definition.client, node, fields, stream, self.traffic
+                description,
+                self._definition.folder,
+                self._definition.client,
+                node,
+                fields,
+                stream,
+                self.traffic,
+                timeout_s,
             )
+        except PrepareError as error:
+            raise self._definition.error_at("prepare", str(error)) from None
         except UserError as error:
             raise self._definition.error_at("command", str(error)) from None
         if self._is_initialised:
+            self._nodes[node.name].is_forming = False
             self._begin_started_action(node.name)
         return self._nodes[node.name]
+
+    def _await_earlier_roles(self, node: NodePlan, timeout_s: float) -> None:
+        """Wait for the roles that the node starts `after`. Raises DidNotStartError, but only at its first start.
+
+        Later, one node of each role is enough, because a fault may keep the others from starting.
+        """
+        role = self._description.roles.get(node.role)
+        is_first_start = node.name not in self._nodes
+        deadline_s = time.monotonic() + timeout_s
+        for awaited in role.awaited_roles if role else ():
+            while starting := self._starting_nodes(awaited, needs_all=is_first_start):
+                if is_first_start and (mistake := self.why_misconfigured()):
+                    raise DidNotStartError(mistake)
+                if time.monotonic() < deadline_s:
+                    time.sleep(POLL_S)
+                elif is_first_start:
+                    why = self.why_misconfigured(has_timed_out=True) or self.why_not_ready(starting[0])
+                    raise DidNotStartError(f"{node.name} waited {timeout_s:g} s for {starting[0].name} to start: {why}")
+                else:
+                    return
+
+    def _starting_nodes(self, role: str, *, needs_all: bool) -> list[NodePlan]:
+        """Return the role's nodes that run but have not started. Without `needs_all`, return none once one has."""
+        processes = {name: node.process for name, node in self._nodes.items() if self.roles[name] == role}
+        running = [self._peers[name] for name, process in processes.items() if process.alive and not process.paused]
+        starting = [plan for plan in running if not self.is_ready(plan)]
+        return starting if needs_all or starting == running else []
 
     def commands_of(self, node: str) -> list[str]:
         return self._description.for_node(node).commands if self.roles else self.release.commands
@@ -273,7 +323,26 @@ class DescribedSystem(System):
             return self._definition.at_action("started", running.why_unfinished)
         return running.why_not_ready()
 
+    def why_exited_early(self, node: NodePlan) -> str:
+        earlier_roles = itertools.takewhile(lambda role: role != node.role, self._description.roles)
+        for role in earlier_roles:
+            if self._starting_nodes(role, needs_all=True):
+                return f'it exited before the role {role} had started; if it needs that role, add after = "{role}"'
+        return ""
+
+    def why_misconfigured(self, *, has_timed_out: bool = False) -> str:
+        if not self._nodes:
+            return ""
+        return self._diagnosis.likely_mistake() if has_timed_out else self._diagnosis.find_mistake()
+
     def form_cluster(self) -> Iterator[str]:
+        for reason in self._form_cluster():
+            self._diagnosis.last_reason = reason
+            yield reason
+        for node in list(self._nodes.values()):
+            node.is_forming = False
+
+    def _form_cluster(self) -> Iterator[str]:
         members = [node for node in self._plan.members if node not in self.without_clients]
         patience = self._plan.settings.patience
         timeout_s = PROBE_TIMEOUT_S * patience
@@ -337,7 +406,11 @@ class DescribedSystem(System):
         client = self._definition.client
         functions = FunctionConnection(client, node.proxy, self._fields(node), timeout_s) if client else None
         act = partial(self._administer, node.name, timeout_s)
-        return DescribedConnection(self._description, node.proxy, timeout_s, functions, act)
+        return DescribedConnection(self._description, node.proxy, timeout_s, functions, act, self._tls(node))
+
+    def _tls(self, node: NodePlan) -> Tls | None:
+        table = self._description.tls
+        return None if table is None else Tls.of(table, self._definition.folder, self._fields(node))
 
     def _administer(self, node: str, timeout_s: float, request: AdminRequest) -> Response:
         """Perform an operator's request with the description's action for it."""
@@ -371,8 +444,10 @@ class DescribedSystem(System):
 
     def examples(self, node: NodePlan) -> Sequence[str]:
         templates = templates_of(self._description)
+        tls = self._tls(node)
+        tls_options = tls.curl_options(node.listen, node.external.host) if tls and templates else []
         commands = [
-            curl_command(self._description, node.external, request)
+            curl_command(self._description, node.external, request, tls_options)
             for request in (Put("greeting", "hello"), Get("greeting"))
             if request.function in templates
         ]

@@ -1,0 +1,222 @@
+"""The mistakes in a setup that keep a new cluster from starting: wrong addresses and failed TLS handshakes.
+
+More time cures none of them, so the start ends early. A healthy start can show the same symptoms for a moment, so each
+must last for a while.
+"""
+
+import contextlib
+import re
+import ssl
+from collections.abc import Iterator, Mapping
+from http import HTTPStatus
+from typing import NamedTuple
+
+import psutil
+
+from bench.systems.described.definition import Definition
+from bench.systems.described.http import templates_of
+from bench.systems.described.node import DescribedNode
+from bench.systems.described.tls import HANDSHAKE_ERROR, Tls, TlsFileError, lacks_source_address
+from faults.links import LOCALHOST, Address
+from faults.network.http_client import HttpClient
+from faults.network.listening import is_listening
+from faults.unpatched import time
+
+INTERVAL_S = 2.0
+"""The time before the first examination, and between two. Most clusters start without any."""
+PROOF_S = 1.0
+"""The time for which a symptom must last if it proves the mistake."""
+SUSPICION_S = 10.0
+"""The time, times the patience, for which any other symptom must last."""
+PROBE_TIMEOUT_S = 0.5
+BUSY_SHARE = 0.2
+"""A cluster that uses this share of a core is still starting, and may yet open its ports."""
+MAX_QUOTED_CHARS = 300
+AGREE = "make both sides use TLS, with certificates that the other trusts"
+CLIENT_USES_TLS = re.compile(rb"(?i)ssl|tls|https")
+
+
+class Symptom(NamedTuple):
+    subject: tuple[str, str]
+    """The node and the kind of symptom, which stay the same while the message's details change."""
+    message: str
+    must_last_s: float
+
+
+class Diagnosis:
+    """The examiner of a cluster during its first start. `nodes` has the latest incarnations."""
+
+    def __init__(self, definition: Definition, nodes: Mapping[str, DescribedNode], patience: float) -> None:
+        self._definition = definition
+        self._nodes = nodes
+        self._suspicion_s = SUSPICION_S * max(1, patience)
+        self._examined_s = time.monotonic()
+        self._cpu_s = 0.0
+        self._since_s: dict[tuple[str, str], float] = {}
+        """The time since which each symptom has shown."""
+        self._working: set[tuple[Address, Tls | None]] = set()
+        """The HTTP endpoints that have responded, and get no further probe."""
+        self.last_reason = ""
+        """The last failure of the bench's own requests."""
+
+    def find_mistake(self) -> str:
+        """Return a mistake that has shown for long enough, or "". Call this often; it examines only when due."""
+        elapsed_s = time.monotonic() - self._examined_s
+        if elapsed_s < INTERVAL_S:
+            return ""
+        previous_cpu_s = self._cpu_s
+        self._cpu_s = sum(map(_cpu_s, self._running()))
+        symptoms = list(self._symptoms(is_busy=self._cpu_s - previous_cpu_s > BUSY_SHARE * elapsed_s))
+        now_s = time.monotonic()
+        self._examined_s = now_s
+        self._since_s = {symptom.subject: self._since_s.get(symptom.subject, now_s) for symptom in symptoms}
+        lasting = (symptom for symptom in symptoms if now_s - self._since_s[symptom.subject] >= symptom.must_last_s)
+        return next((symptom.message for symptom in lasting), "")
+
+    def likely_mistake(self) -> str:
+        """Return the first symptom however short it was, or "". This is for a start that has timed out."""
+        messages = [symptom.message for symptom in self._symptoms(is_busy=False)]
+        messages += filter(None, map(self._unexpected_tls, self._running()))
+        messages += [_failed_handshakes(node) for node in self._running() if node.handshake_errors.last_line]
+        return messages[0] if messages else ""
+
+    def _running(self) -> list[DescribedNode]:
+        return [node for node in list(self._nodes.values()) if node.process.alive]
+
+    def _symptoms(self, *, is_busy: bool) -> Iterator[Symptom]:
+        nodes = self._running()
+        for node in nodes:
+            yield from self._wrong_addresses(node, is_busy=is_busy)
+            for address, tls in node.http_endpoints():
+                yield from self._failed_probe(node, address, tls)
+        for node in nodes:
+            if node.handshake_errors.lasted_s >= self._suspicion_s:
+                yield Symptom((node.name, "log"), _failed_handshakes(node), 0.0)
+        if HANDSHAKE_ERROR.search(self.last_reason):
+            message = f"the TLS handshake with a node fails: {self.last_reason}; {AGREE}"
+            yield Symptom(("", "request"), message, self._suspicion_s)
+
+    # Addresses
+
+    def _wrong_addresses(self, node: DescribedNode, *, is_busy: bool) -> Iterator[Symptom]:
+        listeners = node.listeners()
+        ports = node.plan.ports
+        silent = {name: address for name, address in ports.items() if not is_listening(address)}
+        for name, address in silent.items():
+            if other_hosts := [listener for listener in listeners if listener.port == address.port]:
+                yield Symptom((node.name, name), self._listens_elsewhere(node, name, other_hosts), PROOF_S)
+        if is_busy:
+            return
+        assigned = {address.port for address in ports.values()}
+        unassigned = [listener for listener in listeners if listener.port not in assigned]
+        for name in self._missing_ports(node, silent):
+            if elsewhere := unassigned if node.is_given(name) else listeners:
+                message = self._listens_elsewhere(node, name, elsewhere)
+                yield Symptom((node.name, f"{name} elsewhere"), message, self._suspicion_s)
+
+    def _missing_ports(self, node: DescribedNode, silent: Mapping[str, Address]) -> Iterator[str]:
+        """Yield the `silent` ports without which the node is of no use. Some systems open others only on a leader."""
+        description = node.description
+        client_port = description.first_port_for("clients")
+        has_clients = node.name not in description.without_clients
+        if client_port in silent and has_clients and (description.client or templates_of(description)):
+            yield client_port
+        if not node.has_started():
+            yield from (name for name, address in silent.items() if str(address) in node.started_sign)
+        peer_ports = [name for name in node.plan.ports if description.ports[name] == "peers" and node.is_given(name)]
+        if set(peer_ports) <= set(silent):
+            yield from peer_ports[:1]
+
+    def _listens_elsewhere(self, node: DescribedNode, port: str, listeners: list[Address]) -> str:
+        actual = ", ".join(map(str, listeners))
+        problem = f"{node.name} listens at {actual}, and not at {{{port}}}, which is {node.plan.ports[port]}"
+        return self._definition.at("command", f"{problem}; give the program that host and port")
+
+    # Handshakes
+
+    def _failed_probe(self, node: DescribedNode, address: Address, tls: Tls | None) -> Iterator[Symptom]:
+        if (address, tls) in self._working or not is_listening(address):
+            return
+        where = f"{node.name} at {address}"
+        subject = (node.name, str(address))
+        try:
+            status = _get(address, tls)
+        except TlsFileError as error:  # An action may yet create the file.
+            message = f"{error}; correct the path, or create the file in `prepare`"
+            yield Symptom((node.name, "file"), self._definition.at("tls", message), self._suspicion_s)
+            return
+        except OSError as error:
+            problem = _why_https_fails(address, tls, error) if tls else _why_http_fails(address, error)
+        else:
+            # Many HTTPS servers respond to plain HTTP with this status.
+            problem = _why_http_fails(address) if tls is None and status == HTTPStatus.BAD_REQUEST else ""
+            if not problem:
+                self._working.add((address, tls))
+        if problem:
+            yield Symptom(subject, self._definition.at("tls", f"{where} {problem}"), PROOF_S)
+
+    def _unexpected_tls(self, node: DescribedNode) -> str:
+        """Describe a client port with TLS if the client file seems to lack it. The probe can upset other protocols."""
+        client = self._definition.client
+        if client is None or CLIENT_USES_TLS.search(client.file.read_bytes()) or not _speaks_tls(node.plan.listen):
+            return ""
+        return f"{node.name} at {node.plan.listen} speaks TLS; switch that on in `connect` of {client.file.name}"
+
+
+def _get(address: Address, tls: Tls | None) -> int:
+    """Return the status of a request for the root. Raises OSError."""
+    client = tls.client(address, PROBE_TIMEOUT_S) if tls else HttpClient(address, PROBE_TIMEOUT_S)
+    with contextlib.closing(client):
+        return client.request("GET", "/").status_code
+
+
+def _is_alert(error: OSError) -> bool:
+    """Return whether the other side has refused the handshake in TLS's own protocol."""
+    return isinstance(error, ssl.SSLError) and "ALERT" in str(error)
+
+
+def _speaks_tls(address: Address) -> bool:
+    try:
+        Tls().connect(address).close()
+    except OSError as error:
+        return _is_alert(error)
+    return True
+
+
+def _why_http_fails(address: Address, error: OSError | None = None) -> str:
+    if isinstance(error, TimeoutError) or not _speaks_tls(address):
+        return ""
+    return "speaks TLS, but the bench sends plain HTTP; add a [tls] table, and write https:// in whole URLs"
+
+
+def _why_https_fails(address: Address, tls: Tls, error: OSError) -> str:
+    if isinstance(error, ssl.SSLCertVerificationError):
+        advice = "set tls.ca to the authority that signed it, or omit tls.ca to accept any"
+        return f"has a certificate that the bench does not trust: {error.verify_message}; {advice}"
+    if _is_alert(error):
+        alert = str(getattr(error, "reason", error)).lower().replace("_", " ")
+        if tls.cert:
+            return f"refuses the TLS handshake: {alert}; set tls.cert to a client certificate that the node trusts"
+        return f"refuses the TLS handshake without a client certificate: {alert}; set tls.cert and tls.key"
+    with contextlib.suppress(OSError):
+        if not _speaks_tls(address) and _get(address, None) != HTTPStatus.BAD_REQUEST:
+            return "speaks plain HTTP, but the bench sends TLS; remove [tls] or https://, or turn on the node's TLS"
+    return ""
+
+
+def _failed_handshakes(node: DescribedNode) -> str:
+    line = node.handshake_errors.last_line
+    quoted = repr(line[:MAX_QUOTED_CHARS])
+    if lacks_source_address(line):
+        problem = f"{node.name} rejects a certificate that lacks {LOCALHOST}, the source address of all connections"
+        return f"{problem}: {quoted}; add IP:{LOCALHOST} to the names in each node's certificate"
+    return f"the TLS handshakes of {node.name} fail: {quoted}; {AGREE}"
+
+
+def _cpu_s(node: DescribedNode) -> float:
+    total_s = 0.0
+    for pid in node.process.pids():
+        with contextlib.suppress(psutil.Error):
+            times = psutil.Process(pid).cpu_times()
+            total_s += times.user + times.system + times.children_user + times.children_system
+    return total_s
