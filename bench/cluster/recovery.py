@@ -57,18 +57,19 @@ class Recovery:
     def probe_majority(self) -> None:
         """Write under the present faults if a majority is healthy, so that the history shows whether it serves.
 
-        A node that is cut off from that majority gets no write, because its acknowledgement would end the probe and
-        show nothing about the majority. Any other node may be the majority's leader.
+        A node that is paused, or cut off from that majority, gets no write: its acknowledgement would show nothing
+        about the majority. Any other node may be the majority's leader.
         """
         backend = self._backend
         evidence = backend.evidence()
         healthy = next((found.nodes for found in majorities(evidence) if found.until_s >= evidence.end_s), ())
-        cut = backend.blockers().cut
+        blockers = backend.blockers()
+        cut = blockers.cut
 
         def is_cut_off(node: str) -> bool:
             return all(Link(node, peer) in cut and Link(peer, node) in cut for peer in healthy)
 
-        nodes = [node for node in backend.nodes if not is_cut_off(node)]
+        nodes = [node for node in backend.nodes if node not in blockers.paused and not is_cut_off(node)]
         if backend.with_clients(nodes):
             self._await_write(nodes)
 

@@ -525,7 +525,12 @@ def test_a_violation_that_showed_before_a_failed_wait_leads(tmp_path: Path) -> N
     assert result.reason == "a write succeeded"
 
 
-def test_the_probe_after_a_failed_wait_skips_a_node_that_is_cut_off(tmp_path: Path) -> None:
-    result = run(waiting_in_vain(lambda cluster: cluster.network.isolate(["n1"])), tmp_path)
+@pytest.mark.parametrize(
+    "fault", [lambda cluster: cluster.network.isolate(["n1"]), lambda cluster: cluster.pause("n1")]
+)
+def test_the_probe_after_a_failed_wait_skips_a_node_that_is_out(
+    fault: Callable[[Cluster], object], tmp_path: Path
+) -> None:
+    result = run(waiting_in_vain(fault), tmp_path)
     history = result.stored.evidence().history
     assert {op.node for op in history if op.request.describe().startswith("put probe-")} == {"n2", "n3"}
