@@ -25,6 +25,8 @@ def init(db: Redis, fields: dict[str, str]) -> None:
         sentinel.sentinel_monitor("bench", fields["public.host"], fields["public.port"], quorum)
         sentinel.sentinel_set("bench", "down-after-milliseconds", 1000)
         sentinel.sentinel_set("bench", "failover-timeout", 3000)
+        if fields["timers"] == "short":  # These periods are 2 s and 10 s, and return to that when a Sentinel restarts.
+            sentinel.execute_command("SENTINEL", "DEBUG", "publish-period", 500, "info-period", 1000)
 
 
 def ready(db: Redis, fields: dict[str, str]) -> object:
