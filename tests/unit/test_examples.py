@@ -9,6 +9,7 @@ from tests.docs import PAGES, ROOT
 
 EXAMPLES = ROOT / "examples"
 SERVERS = sorted(file.parent.name for file in EXAMPLES.glob("*/system.toml"))
+LOCK_FILES = {"go.mod": "go.sum", "Cargo.toml": "Cargo.lock", "package.json": "package-lock.json"}
 
 
 @pytest.mark.parametrize("name", SERVERS)
@@ -17,9 +18,14 @@ def test_a_server_is_listed_and_reports_its_leader(name: str) -> None:
     assert find_system(str(EXAMPLES / name)).why_unsupported("leader") is None
 
 
-@pytest.mark.parametrize(("manifest", "lock"), [("go.mod", "go.sum"), ("Cargo.toml", "Cargo.lock")])
+@pytest.mark.parametrize(("manifest", "lock"), LOCK_FILES.items())
 def test_every_manifest_has_its_lock_file(manifest: str, lock: str) -> None:
     assert [file for file in EXAMPLES.glob(f"*/{manifest}") if not file.with_name(lock).exists()] == []
+
+
+def test_no_lock_file_of_npm_names_a_registry() -> None:
+    for file in EXAMPLES.glob("*/package-lock.json"):
+        assert '"resolved"' not in file.read_text(), "run: npm install --omit-lockfile-registry-resolved"
 
 
 def test_every_pom_names_the_version_of_its_plugin() -> None:
