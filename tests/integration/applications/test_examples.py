@@ -8,7 +8,7 @@ import pytest
 
 from bench.systems import find_system
 from faults.errors import UserError
-from tests.docs import ROOT
+from tests.docs import ROOT, write_files
 from tests.integration.live import run_pytest
 from tests.marks import long_except
 
@@ -79,3 +79,18 @@ def test_the_bug_fails_and_the_fix_is_valid(example: str, variant: str, tmp_path
         assert failure.startswith(f"AssertionError: {ASSERTIONS[example]}"), output
     else:
         assert (verdict, failure) == ("VALID", ""), output
+
+
+@pytest.mark.long
+def test_the_steps_of_the_guide_pass_until_they_reach_the_bug(tmp_path: Path) -> None:
+    require_example("sentinel_failover", "bug")
+    shutil.copytree(EXAMPLES / "sentinel_failover/node_modules", tmp_path / "node_modules")
+    shutil.copy(EXAMPLES / "sentinel_failover/counter.js", tmp_path)
+    write_files("docs/your-application.md", tmp_path)
+
+    results, output = results_of(tmp_path)
+
+    verdict, failure = results.pop("test_the_counter_follows_a_failover")
+    assert verdict == "FAILED", output
+    assert ASSERTIONS["sentinel_failover"] in failure, output
+    assert set(results.values()) == {("VALID", "")}, output
