@@ -9,7 +9,15 @@ from typing import NamedTuple
 from bench.checkers.fault_coverage import bypass_reason
 from bench.core.evidence import Evidence
 from bench.core.expected import Expected
-from bench.core.periods import Period, active_faults, fault_periods, last_right_s, likely_round, with_lasting_strands
+from bench.core.periods import (
+    Period,
+    active_faults,
+    cluster_fault_periods,
+    fault_periods,
+    last_right_s,
+    likely_round,
+    with_lasting_strands,
+)
 from bench.core.timeline import (
     BenchFailed,
     Evicted,
@@ -55,11 +63,17 @@ def aftermath_s(evidence: Evidence) -> float:
     return AFTERMATH_S * evidence.settings.patience
 
 
-def recent_faults(evidence: Evidence, nodes: Collection[str], since_s: float, until_s: float) -> list[RecentFault]:
-    """Return the faults of these nodes, or of all, that were active in the interval or just before. Latest first."""
+def recent_faults(
+    evidence: Evidence, nodes: Collection[str], since_s: float, until_s: float, *, with_applications: bool = False
+) -> list[RecentFault]:
+    """Return the faults of these nodes, or of all, that were active in the interval or just before. Latest first.
+
+    By default, a fault of an application or its links does not count, because it is no fault of a node.
+    """
+    periods = fault_periods(evidence.timeline) if with_applications else cluster_fault_periods(evidence)
     since_s -= aftermath_s(evidence) + evidence.restart_s
     faults = []
-    for period in with_lasting_strands(fault_periods(evidence.timeline)):
+    for period in with_lasting_strands(periods):
         is_recent = period.since_s <= until_s and since_s <= period.until_s
         concerns_nodes = not nodes or any(node in nodes for node in period.nodes)
         if period.fault and is_recent and concerns_nodes:
@@ -176,7 +190,8 @@ def _recent_fault_notes(finding: Finding, evidence: Evidence, since_s: float, at
     """Describe the active faults, the latest of each kind, and each node's latest stop."""
     nodes = finding.nodes if finding.verdict is Verdict.CRASH else ()  # Any node can cause the other results.
     began_s = at_s if finding.since_s is None else finding.since_s
-    faults = [recent for recent in recent_faults(evidence, nodes, since_s, at_s) if recent.period.until_s >= since_s]
+    recents = recent_faults(evidence, nodes, since_s, at_s, with_applications=finding.verdict is Verdict.FAILED)
+    faults = [recent for recent in recents if recent.period.until_s >= since_s]
     notes: dict[str, str] = {}  # Notes under the key of a fault's kind exclude each other.
     stopped: list[Target] = []
     for fault, period in faults:
@@ -246,7 +261,7 @@ def _event_notes(finding: Finding, evidence: Evidence, since_s: float, at_s: flo
 
 def _arose_under_hold(finding: Finding, evidence: Evidence, at_s: float) -> bool:
     since_s = causes_since_s(finding, evidence)
-    faults = [period.fault for period in fault_periods(evidence.timeline) if period.overlaps(since_s, at_s)]
+    faults = [period.fault for period in cluster_fault_periods(evidence) if period.overlaps(since_s, at_s)]
     return any(isinstance(fault, Cut) and fault.mode is Mode.HOLD for fault in faults)
 
 

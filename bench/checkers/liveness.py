@@ -25,9 +25,9 @@ from bench.core.case import Settings
 from bench.core.evidence import Evidence
 from bench.core.expected import FAULT_KINDS, Expected
 from bench.core.operations import Access, Operation
-from bench.core.periods import Period, fault_periods
+from bench.core.periods import Period, cluster_fault_periods
 from bench.core.phrases import counted, in_term
-from bench.core.timeline import ApplicationStarted, Escalation, FaultEnded, RecoveryEnded, Stall, Started, Status
+from bench.core.timeline import Escalation, FaultEnded, RecoveryEnded, Stall, Started, Status
 from bench.core.verdict import Finding, Verdict, cite, passed
 from faults.kinds import Bandwidth, ClockDrift, ClockJump, Delay, MessageFaults, PacketLoss, SlowDisk
 from faults.links import CLIENT
@@ -337,9 +337,8 @@ def _is_hung_disk(period: Period, settings: Settings) -> bool:
 def _hindrances(evidence: Evidence) -> Iterator[Period]:
     """Yield the periods of the faults under which a correct leader's responses may not reach its clients in time."""
     small = small_latencies(evidence)
-    applications = {start.node for start in evidence.records(ApplicationStarted)}
-    for period in fault_periods(evidence.timeline):
-        if period in small or _is_hung_disk(period, evidence.settings) or applications.intersection(period.nodes):
+    for period in cluster_fault_periods(evidence):
+        if period in small or _is_hung_disk(period, evidence.settings):
             continue
         if isinstance(period.fault, SLOWING) or CLIENT in period.nodes:
             yield period
@@ -445,7 +444,7 @@ def _active_throughout(since_s: float, due_s: float, evidence: Evidence) -> list
     halfway_s = (since_s + due_s) / 2  # The first request that fails may have been sent just before its fault began.
     return [
         period
-        for period in fault_periods(evidence.timeline)
+        for period in cluster_fault_periods(evidence)
         if period.since_s <= halfway_s and due_s <= period.until_s + period.delay_s and period not in small
     ]
 

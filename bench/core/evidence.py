@@ -12,7 +12,7 @@ import msgspec
 from bench.core.case import Settings
 from bench.core.expected import Expected
 from bench.core.operations import NO_RESPONSE, Operation
-from bench.core.timeline import R, Ready, Record, ScenarioEnded, select
+from bench.core.timeline import ApplicationStarted, R, Ready, Record, ScenarioEnded, select
 
 TraceRecord = Mapping[str, Any]
 """One line of the trace that a node writes itself: `at_s`, `event` and the event's own fields."""
@@ -72,6 +72,11 @@ class Evidence:
         }
         timeline = [record for record in self.timeline if record.at_s <= at_s]
         return replace(self, history=tuple(history), traces=traces, timeline=(*timeline, ScenarioEnded(at_s)))
+
+    @cached_property
+    def applications(self) -> tuple[str, ...]:
+        """The names of the programs from `Cluster.spawn`, in the order of their first starts."""
+        return tuple(dict.fromkeys(start.node for start in self.records(ApplicationStarted)))
 
     @cached_property
     def restart_s(self) -> float:

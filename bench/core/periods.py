@@ -65,6 +65,12 @@ def fault_periods(timeline: Iterable[Record]) -> list[Period]:
     return list(periods.values())
 
 
+def cluster_fault_periods(evidence: Evidence) -> list[Period]:
+    """Return the `fault_periods` except those of applications and their links, which disturb no node."""
+    applications = set(evidence.applications)
+    return [period for period in fault_periods(evidence.timeline) if applications.isdisjoint(period.nodes)]
+
+
 def with_lasting_strands(periods: Sequence[Period]) -> Iterator[Period]:
     """Yield the periods. That of a permanent strand lasts until its link is reset, because a heal does not end it."""
     resets = [period for period in periods if isinstance(period.fault, Reset)]
@@ -99,8 +105,12 @@ def _traced_stops(evidence: Evidence) -> Iterator[Stopped]:
 
 
 def disturbances(evidence: Evidence) -> list[Period]:
-    """Return the periods in which a node or link was not healthy. Faults that stop a node count while it is down."""
-    faults = [period for period in fault_periods(evidence.timeline) if not isinstance(period.fault, Stop)]
+    """Return the periods in which a party or link was not healthy. Faults that stop a node count while it is down."""
+    faults = [
+        period
+        for period in fault_periods(evidence.timeline)
+        if not isinstance(period.fault, Stop) or period.target in evidence.applications
+    ]
     return [*faults, *down_periods(evidence)]
 
 

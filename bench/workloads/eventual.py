@@ -16,7 +16,7 @@ from bench.checkers.liveness import Outage, first_unexpected, healed_s, settling
 from bench.core.backoff import backoff_end_s
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Request
-from bench.core.periods import fault_periods
+from bench.core.periods import cluster_fault_periods
 from bench.core.phrases import counted, short
 from bench.core.roster import Roster, Standing
 from bench.core.verdict import Anomaly, Finding, Verdict, passed
@@ -110,7 +110,7 @@ def _skews(evidence: Evidence) -> Spans:
     """Return the times at which a clock was wrong. A hybrid clock stays ahead until the true time catches up."""
     return [
         (period.since_s, period.until_s + max(0, period.fault.offset_s))
-        for period in fault_periods(evidence.timeline)
+        for period in cluster_fault_periods(evidence)
         if isinstance(period.fault, ClockJump)
     ]
 

@@ -15,7 +15,7 @@ from dataclasses import replace
 from bench.checkers.calls import violation
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation
-from bench.core.periods import fault_periods
+from bench.core.periods import cluster_fault_periods
 from bench.core.phrases import short
 from bench.core.timeline import Status, Stopped, UnrecordedRequest
 from bench.core.verdict import Anomaly, Finding
@@ -260,7 +260,7 @@ def _later_reads(history: KeyHistory, read: Read) -> list[Read]:
 
 def _was_kept_behind(read: Operation, write: Operation, evidence: Evidence) -> bool:
     """Return whether a fault disturbed the node of the read, or one of its links, between the write and the read."""
-    periods = (period for period in fault_periods(evidence.timeline) if read.node in period.nodes)
+    periods = (period for period in cluster_fault_periods(evidence) if read.node in period.nodes)
     return any(period.since_s < read.completed_s and write.invoked_s < period.until_s for period in periods)
 
 

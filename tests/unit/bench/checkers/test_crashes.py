@@ -11,9 +11,20 @@ from bench.checkers.logs import LogPatterns
 from bench.core.evidence import Evidence
 from bench.core.expected import Expected
 from bench.core.operations import Invoke, Leave, Operation, Outcome, Response
-from bench.core.timeline import BenchFailed, Exited, Killed, Logged, Record, ScenarioEnded, ShutDown, Started, Status
+from bench.core.timeline import (
+    ApplicationStarted,
+    BenchFailed,
+    Exited,
+    Killed,
+    Logged,
+    Record,
+    ScenarioEnded,
+    ShutDown,
+    Started,
+    Status,
+)
 from bench.core.verdict import Finding, Verdict
-from faults.kinds import Crash, DamagedFile, DiskLoss, FailedFsync, FullDisk, NoMemory, PowerLoss, Shutdown
+from faults.kinds import Crash, Cut, DamagedFile, DiskLoss, FailedFsync, FullDisk, NoMemory, PowerLoss, Shutdown
 from faults.kinds.mechanisms import Hits
 from tests.unit.bench.checkers.expectations import entries, suggested
 from tests.unit.bench.records import NODES, active, in_order
@@ -208,3 +219,10 @@ def test_exits_with_different_errors_stay_apart_and_are_expected_one_by_one(form
     ]
     lease, entry = check(exits)
     assert [finding.fingerprint for finding in check(exits, suggested(lease))] == [entry.fingerprint]
+
+
+@pytest.mark.parametrize(("party", "verdict"), [("n1", "VALID"), ("alice", "CRASH")])
+def test_a_cut_of_an_application_is_not_the_fault_that_an_entry_expects(party: str, verdict: str) -> None:
+    records = [ApplicationStarted(0, "alice", "worker"), *active(Cut(sources=(party,)), 1), Exited(2, "n2", 1)]
+    (finding,) = check(records, entries("expected = [{ exit = 1, fault = 'cut' }]"))
+    assert finding.verdict == verdict

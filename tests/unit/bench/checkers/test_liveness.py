@@ -19,6 +19,7 @@ from bench.core.expected import Expected
 from bench.core.operations import Operation, Outcome, Request, Response, Try
 from bench.core.schedule import Schedule
 from bench.core.timeline import (
+    ApplicationStarted,
     BenchFailed,
     Bypassed,
     Escalation,
@@ -444,6 +445,13 @@ def test_an_outage_that_never_ended_is_not_said_to_have_ended() -> None:
     finding = check_history(requests(), *active(Pause("n3"), 1, 25))
     assert finding.notes == ("it had not ended when the run did",)
     assert suggested(finding) == (Expected(outage="any", fault="pause"),)
+
+
+@pytest.mark.parametrize("fault", [Pause("alice"), Cut(sources=("alice",))])
+def test_an_outage_is_not_put_down_to_a_fault_of_an_application(fault: Pause | Cut) -> None:
+    finding = check_history(requests(), ApplicationStarted(0, "alice", "worker"), *active(fault, 1))
+    assert suggested(finding) == (Expected(outage="any"),)
+    assert "alice" not in f"{finding.reason} {finding.notes}"
 
 
 def test_outages_under_different_faults_stay_apart() -> None:
