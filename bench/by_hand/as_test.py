@@ -18,13 +18,14 @@ from bench.by_hand.player import RETRIED
 from bench.core import steps
 from bench.core.history import as_declared
 from bench.core.operations import Request
-from bench.core.steps import Step
+from bench.core.steps import NODE_FIELD, Step
 from bench.workloads import request_types
 from bench.workloads.key_value.requests import Delete, Freshness, Get, Put
+from faults import cuts
 from faults.errors import printable
 from faults.kinds import AnyFault, Crash, Cut, NodeFault, Pause, PowerLoss, Shutdown
 from faults.kinds.links import OnLinks
-from faults.links import Link
+from faults.links import CLIENT, Link
 
 WIDTH = 120
 INDENT = "    "
@@ -92,11 +93,14 @@ class _Writer:
         self._asserts = asserts
         self._statements: list[_Statement] = []
         self._parts: set[str] = set()
+        self._outside = {CLIENT}
+        """The parties that are no nodes."""
         self._writes: dict[str, list[_Write]] = defaultdict(list)
         self._named_writes = 0
 
     def add(self, step: Step) -> None:
-        step = renamed(step, lambda node: _Code(node) if node in self._parts else node)
+        if not isinstance(step, steps.Inject | steps.Administer):  # A fault or a request keeps only plain strings.
+            step = renamed(step, self._party)
         match step:
             case steps.Send():
                 self._add_request(step)
@@ -106,6 +110,10 @@ class _Writer:
             case steps.StartClients():
                 self._asserts = False  # They may write any key.
                 self._add(self._code_of(step), "load")
+            case steps.Spawn(name):
+                self._asserts = False
+                self._outside.add(name)
+                self._add(self._code_of(step))
             case steps.Wait(shortened_from_s=pause_s) if pause_s:
                 self._add(self._code_of(step), comment=f"by hand: {pause_s:g} s")
             case _:
@@ -129,6 +137,20 @@ class _Writer:
         self._statements.append(_Statement(code, variable, comment))
         return self._statements[-1]
 
+    def _party(self, name: str) -> str:
+        """Return the variable for a part, or else the name."""
+        return _Code(name) if name in self._parts else name
+
+    def _word(self, word: str) -> str:
+        """Return a word of a command. If it has the address of a part, it becomes an f-string."""
+        template = ""
+        position = 0
+        for field in NODE_FIELD.finditer(word):
+            if field["node"] in self._parts:
+                template += _doubled_braces(word[position : field.start("node")]) + "{" + field["node"] + "}"
+                position = field.end("node")
+        return _Code("f" + _literal(template + _doubled_braces(word[position:]))) if template else word
+
     def _code_of(self, step: Step) -> str:
         match step:
             case steps.Inject(fault):
@@ -146,9 +168,13 @@ class _Writer:
             case steps.CopyDisk(node):
                 return _call("cluster.copy_disk", node)
             case steps.Administer(_, request, True) if request.function in RETRIED:
-                return _call(f"cluster.{RETRIED[request.function].__name__}", request.arguments[0])
+                return _call(f"cluster.{RETRIED[request.function].__name__}", self._party(request.arguments[0]))
             case steps.Administer(node, request):
-                return _call(f"{_call('cluster.client', node)}.{request.function}", *filter(None, request.arguments))
+                client = _call("cluster.client", self._party(node))
+                return _call(f"{client}.{request.function}", *map(self._party, filter(None, request.arguments)))
+            case steps.Spawn(name, command, folder):
+                words = list(map(self._word, command))
+                return _call("cluster.spawn", name, words, folder=None if folder == "." else folder)
             case steps.StartClients(workload, clients, rate_per_s):
                 rate = _call("Rate", rate_per_s=rate_per_s)
                 return _call("cluster.start_clients", workload, clients=clients, rate=rate)
@@ -174,25 +200,41 @@ class _Writer:
     # Faults
 
     def _injection(self, fault: AnyFault) -> str:
-        fields = _changed_fields(fault)
-        if isinstance(fault, OnLinks) and fault.links:
-            fields["links"] = self._links(fault.links)
+        fields = self._fields_of(fault)
         if isinstance(fault, Cut) and fields.keys() <= {"links", "mode", "port"}:
             return _call("cluster.network.cut", fields.pop("links"), **fields)
         if isinstance(fault, Cut) and fields.keys() <= {"sources", "mode", "port"}:
-            side = fault.sources if len(fault.sources) > 1 else fault.sources[0]
+            side = fields["sources"] if len(fault.sources) > 1 else self._party(fault.sources[0])
             return _call("cluster.network.isolate", side, mode=fields.get("mode"), port=fields.get("port"))
         if type(fault) in VERBS and len(fields) == 1:
             return _call(f"cluster.{VERBS[type(fault)]}", *fields.values())
         nodes = [fields.pop(name) for name in fault.NAMES] if isinstance(fault, NodeFault) else []
         return _call("cluster.begin", _call(type(fault).__name__, *nodes, **fields))
 
+    def _fields_of(self, fault: AnyFault) -> dict[str, object]:
+        """Return the fields that differ from their defaults, with variables for parts."""
+        fields = _changed_fields(fault)
+        for name in fields.keys() & fault.NAMES:
+            named = getattr(fault, name)
+            fields[name] = self._party(named) if isinstance(named, str) else list(map(self._party, named))
+        if fault.on and fault.on.node:
+            fields["on"] = _call("Trigger", **(_changed_fields(fault.on) | {"node": self._party(fault.on.node)}))
+        if isinstance(fault, OnLinks) and fault.links:
+            fields["links"] = self._links([link.renamed(self._party) for link in fault.links])
+        return fields
+
     def _links(self, links: Sequence[Link]) -> _Code | None:
         if not links:
             return None
         if set(links) != {Link(link.target, link.source) for link in links}:
             return _Code(_literal([_call("Link", *link) for link in links]))
-        if len(links) == self._nodes * (self._nodes - 1):
+        parties = list(dict.fromkeys(link.source for link in links))
+        if self._outside.intersection(parties):
+            far = [party for party in parties if Link(parties[0], party) in links]
+            near = [party for party in parties if party not in far]
+            if len(links) > 2 and set(links) == cuts.split(near, far):
+                return _call("cuts.split", *sorted((near, far), key=len))
+        elif len(links) == self._nodes * (self._nodes - 1):
             return _Code("peer_links(cluster.nodes)")
         return _Code(" | ".join(_call("cuts.between", *link) for link in links if link.source > link.target))
 
@@ -285,6 +327,10 @@ def _literal(value: object) -> str:
         case msgspec.Struct():
             return _call(type(value).__name__, **_changed_fields(value))
     return repr(value)
+
+
+def _doubled_braces(text: str) -> str:
+    return text.replace("{", "{{").replace("}", "}}")
 
 
 def _changed_fields(struct: msgspec.Struct) -> dict[str, object]:

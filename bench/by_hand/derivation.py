@@ -89,7 +89,7 @@ class _Faults:
     def spare(self, node: str) -> bool:
         """Return whether the node, its clients and its links with a majority are free of faults."""
         healthy = [peer for peer in self._members if not {peer, Link(node, peer), Link(peer, node)} & self.targets]
-        return not {node, Link(CLIENT, node)} & self.targets and self._is_majority(healthy)
+        return not {node, *cuts.between(CLIENT, node)} & self.targets and self._is_majority(healthy)
 
     def _is_majority(self, nodes: Collection[str]) -> bool:
         return 2 * len(nodes) > len(self._members)
@@ -104,7 +104,7 @@ class _Derivation:
         self._stops = list(evidence.records(Stopped))
         self._reports_progress = any(status.applied_index for status in evidence.records(Status))
         self._steps: list[Step] = []
-        self._parts = Parts(_fixed_nodes(evidence, plan), self._steps.append)
+        self._parts = Parts(plan.nodes, _fixed_nodes(evidence, plan), self._steps.append)
         self._previous = Commanded(since_s, since_s)
         self._leader: str | None = None
         """The last node that got a leader's part."""
@@ -114,11 +114,16 @@ class _Derivation:
         """The nodes that differ from the others, because they have led or have had a fault of their own."""
         self._rivals: set[str] = set()
         """The singled-out nodes that could have won the last election. Next time, their parts may name the leader."""
-        self._has_clients = False
+        self._has_workload = False
+        self._has_application = False
         self._is_replicating = True
         """Whether a write may not have reached every node. A new cluster replicates its configuration."""
         self._is_recovering = False
         """Whether a fault has ended, and the cluster has not been seen to converge since."""
+
+    @property
+    def _has_clients(self) -> bool:
+        return self._has_workload or self._has_application
 
     def add(self, record: Commanded, next_s: float) -> None:
         """Add the waits before a command, and then the command. The next one began at `next_s`."""
@@ -199,6 +204,8 @@ class _Derivation:
 
     def _times_a_command(self, record: Commanded) -> bool:
         """Return whether even a short pause matters: it is all the time that a fault or a pending request gets."""
+        if self._has_application:  # It takes time to start, and to notice each fault.
+            return True
         last = self._steps[-1] if self._steps else None
         if isinstance(last, steps.Send):
             return last.how == "in the background"
@@ -208,7 +215,9 @@ class _Derivation:
 
     def _note(self, command: Command) -> None:
         if isinstance(command, steps.StartClients | steps.StopClients):
-            self._has_clients = isinstance(command, steps.StartClients)
+            self._has_workload = isinstance(command, steps.StartClients)
+        if isinstance(command, steps.Spawn):
+            self._has_application = True
         has_written = isinstance(command, steps.Send) and command.was_served and _is_write(command)
         if has_written or isinstance(command, steps.StopClients | steps.Administer):
             self._is_replicating = True
@@ -244,7 +253,12 @@ def _is_write(command: Command) -> bool:
 
 
 def _isolated_side(links: Collection[Link], nodes: Sequence[str]) -> tuple[str, ...]:
-    """Return the smaller side if these are exactly the links between two sides of the cluster, or else nothing."""
+    """Return the smaller side if these are exactly the links between two sides of the cluster, or else nothing.
+
+    Parties outside the cluster are a side if all nodes are the other.
+    """
+    if outside := sorted({link.source for link in links}.difference(nodes)):
+        return tuple(outside) if set(links) == cuts.split(outside, nodes) else ()
     far = tuple(node for node in nodes if Link(nodes[0], node) in links)
     near = tuple(node for node in nodes if node not in far)
     return min(near, far, key=len) if set(links) == cuts.split(near, far) else ()

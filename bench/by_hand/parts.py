@@ -1,21 +1,24 @@
 """The parts of nodes, such as "the old leader", which replace their names because another node will win next time."""
 
+import re
 from collections.abc import Callable, Collection
+from functools import partial
 
 from msgspec.structs import replace
 
 from bench.core import steps
-from bench.core.steps import AwaitLeader, PickFollower, Step
+from bench.core.steps import NODE_FIELD, AwaitLeader, PickFollower, Step
 
 
 class Parts:
     """The part of each node at one point of a run. The `fixed` nodes have no equal, and keep their names.
 
     A follower gets its part when a step first mentions it. Until then it is as good as any other. `add_step` receives
-    the steps that assign parts, which are numbered until `with_plain_parts`.
+    the steps that assign parts, which are numbered until `with_plain_parts`. Only `nodes` get parts, no applications.
     """
 
-    def __init__(self, fixed: Collection[str], add_step: Callable[[Step], None]) -> None:
+    def __init__(self, nodes: Collection[str], fixed: Collection[str], add_step: Callable[[Step], None]) -> None:
+        self._nodes = nodes
         self._fixed = fixed
         self._add_step = add_step
         self._parts: dict[str, str] = {}
@@ -24,7 +27,7 @@ class Parts:
 
     def of(self, node: str) -> str:
         """Return the node's part, after assigning one if necessary."""
-        if node not in self._parts and node not in self._fixed:
+        if node in self._nodes and node not in self._parts and node not in self._fixed:
             self._followers += 1
             part = f"follower_{self._followers}"
             self._add_step(PickFollower(part, (*self._parts.values(), *self._fixed)))
@@ -68,6 +71,9 @@ def renamed(step: Step, rename: Callable[[str], str]) -> Step:
             return replace(step, node=step.node and rename(step.node), links=links)
         case steps.Administer():
             return replace(step, node=rename(step.node), request=step.request.renamed(rename))
+        case steps.Spawn():
+            words = (NODE_FIELD.sub(partial(_renamed_field, rename), word) for word in step.command)
+            return replace(step, command=tuple(words))
         case AwaitLeader():
             return replace(step, other_than=step.other_than and rename(step.other_than))
         case PickFollower():
@@ -75,3 +81,7 @@ def renamed(step: Step, rename: Callable[[str], str]) -> Step:
         case steps.StartClients() | steps.StopClients() | steps.AwaitConvergence() | steps.Wait():
             return step
     return replace(step, node=rename(step.node))
+
+
+def _renamed_field(rename: Callable[[str], str], field: re.Match[str]) -> str:
+    return f"{{{field['port']}:{rename(field['node'])}}}"

@@ -11,6 +11,7 @@ from bench.core.steps import Step
 from bench.core.workload import Rate
 from bench.workloads import request_types
 from bench.workloads.key_value.requests import Get, Put
+from faults.errors import UserError
 from faults.kinds import FAULTS, Fault
 
 RETRIED: dict[str, Callable[[Cluster, str], None]] = {
@@ -52,6 +53,8 @@ def _play(cluster: Cluster, step: Step) -> None:
             cluster.heal(node, FAULTS[only] if only else Fault)
         case steps.Restart(node, wipe, older, without):
             cluster.restart(node, wipe=wipe, older=older, without=without)
+        case steps.Spawn(name):  # The steps may be somebody else's.
+            raise UserError(f"refusing to start the application {name}: steps run no command; use `show --as-test`")
         case steps.SetVersion(node, system):
             cluster.set_version(node, system)
         case steps.CopyDisk(node):

@@ -6,6 +6,7 @@ from typing import Any, Self
 
 from bench.core.backend import Backend
 from bench.core.errors import WaitTimeoutError
+from bench.core.steps import PART
 from faults.arguments import converts_method_arguments
 from faults.errors import UserError
 from faults.kinds.base import ANY, ROLES, Seconds
@@ -97,7 +98,7 @@ def check_name(name: str, backend: Backend) -> None:
     """Raise UserError unless a new application can have this name."""
     if not NAME.fullmatch(name):
         problem = "use up to 32 lower-case letters, digits and _, beginning with a letter"
-    elif name in (*RESERVED, *backend.nodes, *backend.roles.values()):
+    elif name in (*RESERVED, *backend.nodes, *backend.roles.values()) or re.fullmatch(PART, name):
         problem = "that name has a meaning already; choose another"
     elif name in backend.processes.applications and backend.processes.exists(name):
         problem = "it is running; kill it first, or choose another name"

@@ -14,7 +14,7 @@ import msgspec
 from bench.core.encodings import decode
 from bench.core.operations import AdminRequest
 from bench.core.schedule import MAX_NODES, AnyAction, Schedule
-from bench.core.steps import Inject, Step
+from bench.core.steps import Inject, Spawn, Step
 from faults.arguments import convert_fields
 from faults.disk.data_loss import DiskModel
 from faults.errors import UserError
@@ -269,6 +269,11 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
         injected = [step.fault for step in self.steps if isinstance(step, Inject)]
         faults = (*self.schedule.faults, *injected)
         return tuple(dict.fromkeys(need for fault in faults for need in fault.all_needs))
+
+    @property
+    def applications(self) -> tuple[str, ...]:
+        """The applications that its steps start. With any, the case can become a test, but cannot be replayed."""
+        return tuple(dict.fromkeys(step.name for step in self.steps if isinstance(step, Spawn)))
 
     def on(self, system: str | None) -> Case:
         """Return a copy for another system. None keeps the current one."""

@@ -4,6 +4,7 @@ The timeline has each command with the names of its nodes. A case has the comman
 most nodes by their parts, such as ``old_leader``. `AwaitLeader` and `PickFollower` assign those parts.
 """
 
+import re
 from typing import Annotated, Literal
 
 import msgspec
@@ -14,8 +15,11 @@ from faults.kinds import FAULTS, AnyFault
 from faults.kinds.base import Name, Seconds
 from faults.links import Link
 
-Part = Annotated[str, msgspec.Meta(pattern="^(old_|new_)?(leader|follower)(_[0-9]+)?\\Z")]
+PART = "(?:old_|new_)?(?:leader|follower)(?:_[0-9]+)?"
+Part = Annotated[str, msgspec.Meta(pattern=f"^{PART}\\Z")]
 """The name of a node's part, which is also a variable in a generated test."""
+NODE_FIELD = re.compile(rf"\{{(?P<port>\w+(?:\.host|\.port)?):(?P<node>n\d+|{PART})\}}")
+"""A field for one node's address in the command of a `Spawn`, such as ``{client:n1}`` or ``{client.port:leader}``."""
 
 
 class _Step(msgspec.Struct, frozen=True, tag_field="step", tag=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -88,7 +92,15 @@ class StopClients(_Step, frozen=True):
     pass
 
 
-Command = Inject | Heal | Restart | SetVersion | CopyDisk | Send | Administer | StartClients | StopClients
+class Spawn(_Step, frozen=True):
+    """The start of an application, without its environment. A case is data, so only a generated test runs this."""
+
+    name: Name
+    command: tuple[str, ...]
+    folder: str = "."
+
+
+Command = Inject | Heal | Restart | SetVersion | CopyDisk | Send | Administer | StartClients | StopClients | Spawn
 
 
 # Waits and parts

@@ -3,9 +3,12 @@
 import math
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from bench.by_hand.as_test import write_test
 from bench.by_hand.derivation import derive_steps
 from bench.core.case import PROFILES, Case, Settings
+from bench.core.steps import Spawn, Step
 from bench.core.timeline import UnrecordedRequest
 from bench.core.verdict import Finding, Verdict, first_violation
 from bench.runs import checking, store
@@ -20,6 +23,10 @@ from faults.errors import UserError
 CHECKED = "When the test ends, the cluster is healed and its whole history is checked."
 INCOMPLETE = (
     "Another client, such as curl, also sent requests. The bench did not record them, so they are missing here."
+)
+WITH_APPLICATIONS = (
+    "An application gets the environment of pytest; pass what else it needs as `env`. "
+    "Requests of other clients, such as curl, are missing here."
 )
 
 
@@ -79,16 +86,25 @@ def as_test(run: StoredRun) -> str:
     about = [f"Recorded by hand on {manifest.system_title}, on {manifest.began:%Y-%m-%d}."]
     if violation:
         about.append(f"That run's result was {violation.verdict}: {violation.reason}.")
-    if any(run.evidence().records(UnrecordedRequest)):
+    if case.applications:
+        about.append(WITH_APPLICATIONS)
+    elif any(run.evidence().records(UnrecordedRequest)):
         about.append(INCOMPLETE)
     return write_test(
-        case.steps,
+        list(map(_from_working_folder, case.steps)),
         name=_test_name(violation),
         about=[*about, CHECKED],
         marker=_marker(case, manifest),
         nodes=len(case.plan.nodes),
         asserts=checking.name_of(linearizable) in manifest.checks,
     )
+
+
+def _from_working_folder(step: Step) -> Step:
+    """Return the step with an application's folder as a relative path, if that is within the working folder."""
+    if isinstance(step, Spawn) and Path(step.folder).is_relative_to(Path.cwd()):
+        return replace(step, folder=str(Path(step.folder).relative_to(Path.cwd())))
+    return step
 
 
 def _test_name(violation: Finding | None) -> str:

@@ -2,6 +2,7 @@
 
 from pathlib import Path
 
+from bench import PROGRAM
 from bench.core.case import Case
 from bench.core.steps import SetVersion
 from bench.core.verdict import Visibility
@@ -24,6 +25,9 @@ def load(file: Path, system: str | None = None) -> Case:
 
 def _trusted(case: Case, file: Path, system: str | None) -> Case:
     """Return the case on `system`. Raises UserError if it would run code that is neither shipped nor in `system`."""
+    if case.applications:
+        problem = f"refusing to start the application {case.applications[0]}: a case is data, and runs no command"
+        raise UserError(f"{file}: {problem}; write it as a test, and read that first: {PROGRAM} show RUN --as-test")
     named = versions_of(system) if system else []
     for step in case.steps:
         if isinstance(step, SetVersion) and not (is_shipped(step.system) or step.system in named):

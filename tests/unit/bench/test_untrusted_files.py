@@ -16,14 +16,20 @@ import pytest
 from click.testing import CliRunner, Result
 
 from bench import PROGRAM
+from bench.by_hand.player import play_steps
 from bench.commands.main import cli
 from bench.core.case import Case
+from bench.core.steps import Spawn
 from bench.runs import case_file, store
 from bench.scenarios.known_bugs import BUGS
+from bench.simulated.backend import SimulatedCluster
 from bench.systems import command_system_name
+from faults.errors import UserError
 from tests.docs import ROOT
+from tests.integration.live import run_pytest
 
 CASE = Case.from_json(BUGS["startup_read"].case_file.read_bytes())
+WITH_COMMAND = Case(steps=(Spawn("alice", ("./program",)),))
 REFUSED = [
     "notes.py",
     ".py",
@@ -93,6 +99,30 @@ def test_a_case_cannot_name_a_path_a_command_or_an_option(command: str, system: 
 )
 def test_a_case_may_name_a_shipped_system_and_its_releases(system: str) -> None:
     assert case_file.load(write_case(system)).system == system
+
+
+@pytest.mark.parametrize("command", ["replay", "shrink"])
+@pytest.mark.parametrize("options", [[], ["--system", "konsul"]])
+def test_a_case_or_a_run_cannot_start_an_application(command: str, options: list[str]) -> None:
+    run = forged_run()
+    for file in (Path("sent.case.json"), run / store.CASE):
+        file.write_bytes(WITH_COMMAND.to_json())
+    for source in ("sent.case.json", run):
+        result = bench(command, source, *options)
+        (line,) = result.output.splitlines()
+        assert (result.exit_code, "--as-test" in line) == (2, True)
+    assert 'cluster.spawn("alice", ["./program"])' in bench("show", run, "--as-test").output
+
+
+def test_pytest_starts_no_application_of_a_case() -> None:
+    Path("sent.case.json").write_bytes(WITH_COMMAND.to_json())
+    assert "--as-test" in run_pytest(Path.cwd(), "sent.case.json")
+    assert not Path("executed").exists()
+
+
+def test_the_player_starts_no_application_however_its_case_was_loaded() -> None:
+    with SimulatedCluster(WITH_COMMAND.plan) as cluster, pytest.raises(UserError, match="--as-test"):
+        play_steps(cluster, WITH_COMMAND.steps)
 
 
 def test_the_users_system_replaces_that_of_the_case() -> None:

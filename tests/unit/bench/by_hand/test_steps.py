@@ -5,10 +5,11 @@ import inspect
 import runpy
 from collections.abc import Callable
 from pathlib import Path
+from unittest.mock import MagicMock
 
 import pytest
 
-from bench.api import Cluster, Crash, Cut, Delay, Get, Pause, Put, cuts
+from bench.api import CLIENT, Cluster, Crash, Cut, Delay, Get, Link, Pause, Put, cuts
 from bench.by_hand.as_test import write_steps, write_test
 from bench.by_hand.derivation import derive_steps
 from bench.by_hand.player import play_steps
@@ -211,3 +212,42 @@ def test_a_case_cannot_bring_code_in_a_step(step: str, tmp_path: Path) -> None:
     (tmp_path / "case.json").write_text(f'{{"system": "etcd", "steps": [{step}]}}')
     with pytest.raises(UserError):
         case_file.load(tmp_path / "case.json")
+
+
+def test_an_application_keeps_its_name_and_follows_the_part_of_its_node() -> None:
+    with SimulatedCluster(plan(3)) as cluster:
+        person = Person(cluster)
+        leader = person.leader
+        unplugged = cuts.split([leader], [*person.followers, "alice", CLIENT])
+        for command in (
+            steps.Spawn("alice", ("worker", f'{{"url": "{{client:{leader}}}"}}', "{client...}")),
+            steps.Inject(Cut(links=tuple(sorted(cuts.isolate("alice", cluster.nodes))))),
+            steps.Inject(Pause("alice")),
+            steps.Inject(Delay(links=tuple(sorted(cuts.isolate(CLIENT, cluster.nodes))), latency_ms=5)),
+            steps.Inject(Cut(links=(Link(leader, CLIENT),))),
+            steps.Inject(Cut(links=tuple(sorted(unplugged)))),
+        ):
+            with recording_commands(cluster) as commands:
+                commands.append(command)
+            person.pause(0.2)
+        lines = write_steps(derive_steps(cluster.backend.evidence(), cluster.plan, shown_s=0), 3)
+    assert lines[lines.index('cluster.pause("alice")') + 1] == "cluster.wait(0.2)"
+    *commands_written, last = (line for line in lines if not line.startswith(("cluster.wait", "follower")))
+    assert commands_written == [
+        "leader = cluster.wait_for_leader()",
+        """cluster.spawn("alice", ["worker", f'{{"url": "{{client:{leader}}}"}}', "{client...}"])""",
+        'cluster.network.isolate("alice")',
+        'cluster.pause("alice")',
+        'cluster.begin(Delay(sources=["client"], latency_ms=5))',
+        'cluster.network.cut([Link(leader, "client")])',
+    ]
+    assert last == 'cluster.network.cut(cuts.split([leader], ["alice", "client", follower_1, follower_2]))'
+
+
+@pytest.mark.parametrize("text", ["{__import__('os')}", '"{exit()}', "\\", "}{"])
+def test_no_word_of_a_command_becomes_code(text: str) -> None:
+    spawn = steps.Spawn("alice", (f"{text}{{client:leader}}{text}",))
+    cluster = MagicMock()
+    cluster.wait_for_leader.return_value = "n2"
+    exec("\n".join(write_steps([steps.AwaitLeader("leader"), spawn], 3)), {"cluster": cluster})
+    cluster.spawn.assert_called_once_with("alice", [f"{text}{{client:n2}}{text}"])
