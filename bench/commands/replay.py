@@ -239,7 +239,8 @@ def print_run(out: Console, run: Run, case: Case | None) -> None:
         lines.append("the violation showed in the ending, after the last round")
     if view.explanation is not None:
         lines.append(terminal.explanation(view.explanation))
-    if is_live and first.verdict in (Verdict.CRASH, Verdict.OUTAGE):
+    may_be_application = first.verdict is Verdict.FAILED and view.evidence.applications
+    if may_be_application or (is_live and first.verdict in (Verdict.CRASH, Verdict.OUTAGE)):
         lines += terminal.log(stored, view.evidence, first)
     lines.append(f"evidence and report.html\n  {stored.folder}")
     if stored.manifest.digest:

@@ -115,6 +115,8 @@ CLAUSES: Mapping[str, str] = {
 """Clauses appended to a phrase, keyed by the optional field that enables them."""
 KINDS: Mapping[type[Record], Kind] = {
     timeline.Stopped: Kind.DOWN,
+    timeline.ApplicationStarted: Kind.UP,
+    timeline.ApplicationStopped: Kind.DOWN,
     timeline.VersionSet: Kind.FAULT,
     timeline.Triggered: Kind.FAULT,
     timeline.UnsyncedDataLost: Kind.FAULT,
@@ -280,15 +282,16 @@ def of_states(traces: Mapping[str, Iterable[TraceRecord]], records: Iterable[Rec
 
 
 def of_faults(records: Iterable[Record]) -> Iterator[Event]:
-    """Yield the faults on nodes, and the net changes of links, until the scenario ends or fails."""
+    """Yield the faults on nodes and applications, and the net changes of links, until the scenario ends or fails."""
     ends = timeline.ScenarioEnded | timeline.ScenarioFailed
     records = list(itertools.takewhile(lambda record: not isinstance(record, ends), records))
     yield from (event for event in of_timeline(records) if event.kind is not Kind.OTHER)
+    outside = {CLIENT, *(start.node for start in select(records, timeline.ApplicationStarted))}
     active: dict[Link, dict[int, type[LinkFault]]] = defaultdict(dict)
     changes = (record for record in records if isinstance(record, FaultBegan | FaultEnded))
     for at_s, group in itertools.groupby(changes, key=lambda record: record.at_s):
         for (words, kind), links in _update_links(active, group).items():
-            for nodes, peers in _by_node(links):
+            for nodes, peers in _by_party(links, outside):
                 yield Event(at_s, nodes, f"{words} {peers}", kind)
 
 
@@ -330,8 +333,8 @@ def _update_links(
     was_cut = set()
     changed: dict[tuple[str, Kind], set[Link]] = defaultdict(set)
     for record in records:
-        peer_links = [target for target in record.targets if isinstance(target, Link) and CLIENT not in target]
-        for link in peer_links:
+        links = [target for target in record.targets if isinstance(target, Link)]
+        for link in links:
             before.setdefault(link, set(active[link].values()))
             if isinstance(record, FaultBegan) and isinstance(record.fault, LinkFault):
                 if _is_irreversible(record.fault):
@@ -352,6 +355,20 @@ def _update_links(
         elif earlier and not now:
             changed["regained healthy links", Kind.HEALED].add(link)
     return dict(sorted(changed.items()))
+
+
+def _by_party(links: set[Link], outside: Collection[str]) -> Iterator[tuple[tuple[str, ...], str]]:
+    """Do what `_by_node` does, but name a link of a party from `outside` the cluster as that party's, not a node's."""
+    yield from _by_node({link for link in links if set(link).isdisjoint(outside)})
+    remaining = {link for link in links if not set(link).isdisjoint(outside)}
+    for party in sorted(outside):
+        reached = {link.target for link in remaining if link.source == party}
+        reaching = {link.source for link in remaining if link.target == party}
+        groups = (reached & reaching, reached - reaching, reaching - reached)
+        for direction, others in zip(DIRECTIONS, groups, strict=True):
+            if others:
+                yield (party,), f"{direction} {listed(sorted(others))}"
+        remaining = {link for link in remaining if party not in link}
 
 
 def _by_node(links: set[Link]) -> Iterator[tuple[tuple[str, ...], str]]:

@@ -281,11 +281,15 @@ class ApplicationStarted(NodeRecord, frozen=True):
 class ApplicationStopped(NodeRecord, frozen=True):
     exit_code: int
     by_itself: bool
+    is_final: bool = False
+    """Whether the bench has killed it because its test or round was over, which is no fault."""
 
     @property
     def phrase(self) -> str:
         if self.by_itself:
             return f"exited with status {self.exit_code}"
+        if self.is_final:
+            return "was ended with its test"
         return "was killed" if self.exit_code == -9 else "was shut down"
 
 

@@ -23,6 +23,7 @@ from bench.core.phrases import counted, describe_request, times
 from bench.core.timeline import Logged
 from bench.core.verdict import Finding, Verdict
 from faults.kinds import Pause
+from faults.links import CLIENT
 
 WIDTH = 100
 """The columns at which an explanation wraps."""
@@ -84,7 +85,10 @@ def select_causes(finding: Finding, evidence: Evidence, events: Iterable[Event],
     if finding.verdict is Verdict.CRASH:  # The violation is that exit.
         before = [event for event in before if event.kind is not Kind.DOWN or event.at_s != at_s]
     before.sort(key=lambda event: (round(event.at_s, DECIMALS), ORDER.get(event.kind, 0)))
-    selected = _with_faults(before, [*_relevant(finding, before), violation])
+    kept = [*_relevant(finding, before), violation]
+    # The user's own assertion is often about a client, whose faults concern no term or index.
+    outside = {CLIENT, *evidence.applications} if finding.verdict is Verdict.FAILED else set()
+    selected = _with_faults(before, kept, outside)
     return Explanation(finding, (*_merged(selected), violation))
 
 
@@ -132,8 +136,8 @@ def _relevant(finding: Finding, events: Sequence[Event]) -> Iterator[Event]:
             yield event
 
 
-def _with_faults(events: Sequence[Event], kept: Sequence[Event]) -> Iterator[Event]:
-    """Yield the kept events, and each node's faults between its first and last kept event.
+def _with_faults(events: Sequence[Event], kept: Sequence[Event], outside: set[str]) -> Iterator[Event]:
+    """Yield the kept events, those of `outside` parties, and each node's faults between its first and last one.
 
     For a leader, that period extends until its successor is elected.
     """
@@ -158,7 +162,8 @@ def _with_faults(events: Sequence[Event], kept: Sequence[Event]) -> Iterator[Eve
     until_s[leader] = violation.at_s
     for event in events:
         involved = any(since_s[node] <= event.at_s <= until_s[node] for node in event.who if node in since_s)
-        if id(event) in kept_ids or (involved and event.kind in (*FAULT_STARTS, *FAULT_ENDS)):
+        is_kept = id(event) in kept_ids or outside.intersection(event.who)
+        if is_kept or (involved and event.kind in (*FAULT_STARTS, *FAULT_ENDS)):
             yield event
 
 

@@ -63,6 +63,7 @@ def chart_of(
     pins = [Pin(finding.at_s, finding.reason) for finding in violations if finding.at_s is not None]
     to_s = _end_s(evidence, pins) if now_s is None else now_s
     upper = [node_lanes.lane(node, evidence, from_s, to_s) for node in members]
+    upper += [node_lanes.application_lane(name, evidence, to_s) for name in evidence.applications]
     upper += sorted(node_lanes.fault_lanes(evidence, from_s, to_s), key=lambda lane: -_last_active_s(lane, pins))
     instants = _key_instants(pins, upper)
 
@@ -143,7 +144,7 @@ def _idle_periods(
     """Yield the long periods without an acknowledged operation, and without a change of a node or link."""
     busy_s = [0.0, to_s, *(pin.at_s for pin in pins), *(op.completed_s for op in evidence.history if op.ok)]
     for lane in lanes:
-        if lane.group in (Group.NODES, Group.FAULTS, Group.EVIDENCE):
+        if lane.group in (Group.NODES, Group.APPLICATIONS, Group.FAULTS, Group.EVIDENCE):
             busy_s += [at_s for span in lane.spans for at_s in (span.from_s, span.to_s)]
             busy_s += [mark.at_s for mark in lane.marks]
     for since_s, until_s in itertools.pairwise(sorted(at_s for at_s in busy_s if at_s <= to_s)):

@@ -63,6 +63,7 @@ class LaneStyle(NamedTuple):
 LANE_STYLES = {
     Group.ROUNDS: LaneStyle("rounds", 18),
     Group.NODES: LaneStyle("nodes", 36),
+    Group.APPLICATIONS: LaneStyle("applications", 36),
     Group.FAULTS: LaneStyle("faults", 16),
     Group.EVIDENCE: LaneStyle("operations that show the violation", 28, LINE_HEIGHT),
     Group.SCENARIO: LaneStyle("scenario operations", 28, LINE_HEIGHT),
@@ -75,6 +76,7 @@ LEGEND_TEXTS = {
     "follower": "follower",
     "candidate": "candidate",
     "role": "another role, or none",
+    "running": "running",
     "down": "down",
     "exited": "exited by itself",
     "ok": "acknowledged",
@@ -113,6 +115,8 @@ FREE = ' data-free=""'
 HIDDEN = ' display="none"'
 BELOW_ROLE = ("pause", "fault", "cut")
 """Faults during which a node keeps its role. They are drawn below the role."""
+PROGRAMS = (Group.NODES, Group.APPLICATIONS)
+"""The lanes with two rows: a role or a state, and faults."""
 
 
 def _axis(chart: Chart) -> Iterator[tuple[float, float]]:
@@ -182,7 +186,7 @@ class _Drawing:
         for lane, top in self.lanes:
             _, height, above = LANE_STYLES[lane.group]
             if lane.name:
-                middle = top + (ROLE_BASELINE if lane.group is Group.NODES else height // 2 + 4)
+                middle = top + (ROLE_BASELINE if lane.group in PROGRAMS else height // 2 + 4)
                 yield f'<text class="name" x="{LEFT - 8}" y="{middle}">{_text(lane.name)}</text>'
             for level in lane.levels:
                 y = top + height - level.height * (height - above) + 3
@@ -237,7 +241,7 @@ class _Drawing:
         for fault in faults:
             yield self._rect(Span(fault.from_s, fault.to_s, "band", fault.text), self.top, height)
         for lane, top in self.lanes:
-            if lane.group is Group.NODES:
+            if lane.group in PROGRAMS:
                 yield from self._node_lane(lane, top)
             else:
                 yield from self._plain_lane(lane, top)
@@ -354,7 +358,7 @@ class _Drawing:
         for span in lane.spans:
             if not span.label:
                 continue
-            if lane.group is not Group.NODES:
+            if lane.group not in PROGRAMS:
                 baseline = LABEL_BASELINE
             elif span.kind in BELOW_ROLE:
                 baseline = FAULT_BASELINE

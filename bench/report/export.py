@@ -2,6 +2,7 @@
 
 import ast
 import re
+from collections.abc import Collection
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -34,6 +35,8 @@ OWN = Path("own")
 SCRIPT = "replay.sh"
 BUILD_PATH = re.compile("(?<=[@=])/[^@,]+")
 """An absolute path in a system's name, which points to one of the user's own builds."""
+WITH_COMMAND = re.compile('"event":"ApplicationStarted"|"step":"Spawn"')
+"""The records of the timeline that have an application's command."""
 USE_CLONE = '[ -d bench ] && export PATH="$PWD/.venv/bin:$PATH" PYTHONPATH="$PWD"  # A clone needs no installation.'
 PRIVATE_KEY = re.compile(rb"-----BEGIN [A-Z ]*PRIVATE KEY-----")
 """A description names such a file for HTTPS."""
@@ -48,7 +51,10 @@ def export(run: StoredRun, folder: Path) -> list[str]:
         raise UserError(f"cannot export {run.id}: it has no result yet; {advice}")
     run, case = _smallest(run)
     manifest = run.manifest
-    view = view_of(run)
+    if case and case.applications:
+        problem = f"a replay cannot start its application {case.applications[0]}"
+        raise UserError(f"cannot export {run.id}: {problem}; send the test from: {PROGRAM} show {run.id} --as-test")
+    view = replace(view_of(run), with_applications=False)
     finding = first_violation(view.findings)
     if finding is None:
         raise UserError(f"cannot export {run.id}: it has no violation; choose another from: {PROGRAM} runs")
@@ -110,8 +116,15 @@ def _texts(view: RunView, issue: str, command: str) -> dict[str, str]:
     if view.case:
         texts[store.CASE] = view.case.to_json().decode()
     for file in (store.LOG, store.HISTORY, store.TIMELINE):
-        texts[f"logs/{file}"] = _read(view.run.folder / file)
+        texts[f"logs/{file}"] = _without_applications(_read(view.run.folder / file), view.evidence.applications)
     return texts
+
+
+def _without_applications(text: str, names: Collection[str]) -> str:
+    """Remove the lines with an application's output or command, in which no rule could find all secrets."""
+    prefixes = tuple(f"{name} " for name in names)
+    kept = (line for line in text.split("\n") if not (line.startswith(prefixes) or WITH_COMMAND.search(line)))
+    return "\n".join(kept)
 
 
 def _smallest(run: StoredRun) -> tuple[StoredRun, Case | None]:
@@ -191,5 +204,5 @@ def _issue(view: RunView, finding: Finding, system: schema.Description | None, o
         until_s=finding.at_s or view.evidence.end_s,
         rounds=list(view.evidence.records(RoundEnded)),
         events=sorted(events, key=lambda event: event.at_s),
-        log=terminal.log(view.run, view.evidence, finding),
+        log=terminal.log(view.run, view.evidence, finding, with_applications=False),
     )

@@ -18,8 +18,8 @@ CORNER = "from/to"
 
 
 def groups_of(nodes: Sequence[str], cut: Collection[Link]) -> tuple[tuple[str, ...], ...]:
-    """Return the sides of the partition, or () if the cuts are not exactly a partition. Ignores client links."""
-    between = {link for link in cut if link.source != CLIENT}
+    """Return the sides of the partition, or () if the cuts are not exactly a partition. Ignores other parties."""
+    between = {link for link in cut if set(link).issubset(nodes)}
     remaining = list(nodes)
     groups = []
     while remaining:
@@ -48,9 +48,15 @@ def link_label(state: LinkState, *, bypassed: bool = False) -> list[str]:
 
 
 def summarize_links(nodes: Sequence[str], faulty: Mapping[Link, Sequence[str]], width: int) -> Iterator[str]:
-    """Yield the partition, if any, and a matrix of the rest. `faulty` has the `link_label` of each faulty link."""
+    """Yield the partition, if any, and a matrix of the rest. `faulty` has the `link_label` of each faulty link.
+
+    Applications and `CLIENT` appear only if one of their links is faulty.
+    """
+    applications = {party for link in faulty for party in link} - {*nodes, CLIENT}
+    outside = [*sorted(applications), CLIENT]
     cuts = {link: labels[0] for link, labels in faulty.items() if labels[0] in CUT_LABELS.values()}
-    groups = groups_of(nodes, cuts)
+    cut_off = [party for party in outside if any(party in link for link in cuts)]
+    groups = groups_of([*nodes, *cut_off], cuts) or groups_of(nodes, cuts)
     partition = split(*groups)
     modes = sorted({cuts[link] for link in partition})
     if groups:
@@ -60,18 +66,19 @@ def summarize_links(nodes: Sequence[str], faulty: Mapping[Link, Sequence[str]], 
     # Omit cuts that the partition line describes fully.
     covered = partition if len(modes) == 1 else ()
     rest = {link: labels[1:] if link in covered else labels for link, labels in faulty.items()}
-    yield from _matrix(nodes, {link: "+".join(labels) for link, labels in rest.items() if labels}, width)
+    cells = {link: "+".join(labels) for link, labels in rest.items() if labels}
+    yield from _matrix([*nodes, *outside], cells, width)
 
 
-def _matrix(nodes: Sequence[str], cells: Mapping[Link, str], width: int) -> Iterator[str]:
+def _matrix(parties: Sequence[str], cells: Mapping[Link, str], width: int) -> Iterator[str]:
     """Yield a matrix with senders as rows and receivers as columns. Columns beyond `width` continue below."""
-    rows = [name for name in (*nodes, CLIENT) if any(link.source == name for link in cells)]
+    rows = [name for name in parties if any(link.source == name for link in cells)]
     margin = _padded([CORNER, *rows])
     remaining = []
-    for node in nodes:
-        if any(link.target == node for link in cells):
-            column = [SELF if row == node else cells.get(Link(row, node), UP) for row in rows]
-            remaining.append(_padded([node, *column]))
+    for party in parties:
+        if any(link.target == party for link in cells):
+            column = [SELF if row == party else cells.get(Link(row, party), UP) for row in rows]
+            remaining.append(_padded([party, *column]))
     while remaining:
         right_edges = itertools.accumulate(len(GAP + column[0]) for column in remaining)
         fits = max(1, sum(len(margin[0]) + edge <= width for edge in right_edges))

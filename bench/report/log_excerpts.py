@@ -1,9 +1,9 @@
-"""The lines of a run's log that bear on a finding: a panic with its stack, or what its nodes logged last."""
+"""The lines of a run's log that bear on a finding: a panic with its stack, or what was logged last."""
 
 import math
 import re
 from collections import deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from bench.checkers.crashes import LATE_LINES_S
@@ -16,8 +16,11 @@ from bench.runs.store import StoredRun
 LINES = 18
 """The length of an excerpt without a panic. Several nodes share it."""
 MIN_LINES_PER_NODE = 4
+APPLICATION_LINES = 10
 MAX_NODES = 3
 """Only the first nodes of a finding get an excerpt."""
+LATE_OUTPUT_S = 0.1
+"""A line gets its time when the bench reads it, which can be this long after it was printed."""
 STACK_LINES = 24
 """The length of an excerpt with a panic and its stack."""
 LINES_BEFORE_PANIC = 3
@@ -42,11 +45,32 @@ class Line(NamedTuple):
         return f"{self.at_s:9.4f}  {self.text[:MAX_CHARS]}"
 
 
-def log_excerpts(run: StoredRun, evidence: Evidence, finding: Finding | None) -> dict[str, list[str]]:
+def log_excerpts(
+    run: StoredRun, evidence: Evidence, finding: Finding | None, *, with_applications: bool = True
+) -> dict[str, list[str]]:
     """Return lines by their heading. They end at the finding, or else before the bench stops the nodes."""
     until_s = evidence.end_s if finding is None or finding.at_s is None else finding.at_s
-    nodes = finding.nodes[:MAX_NODES] if finding and finding.nodes else run.manifest.plan.nodes
     log = list(_parse(run))
+    of_nodes = _node_excerpts(log, run, evidence, finding, until_s)
+    of_applications = _application_excerpts(log, evidence, until_s) if with_applications else {}
+    if finding and finding.verdict is Verdict.FAILED:  # The user's own assertion is about the user's own programs.
+        return of_applications | of_nodes
+    return of_nodes | of_applications
+
+
+def _application_excerpts(log: Sequence[Line], evidence: Evidence, until_s: float) -> dict[str, list[str]]:
+    """Return each application's last lines as it printed them. Unlike a node's, they may differ only in a number."""
+    excerpts = {}
+    for name in evidence.applications:
+        if lines := [line for line in log if line.node == name and line.at_s <= until_s + LATE_OUTPUT_S]:
+            excerpts[f"the last lines of {name}"] = list(map(str, lines[-APPLICATION_LINES:]))
+    return excerpts
+
+
+def _node_excerpts(
+    log: Sequence[Line], run: StoredRun, evidence: Evidence, finding: Finding | None, until_s: float
+) -> dict[str, list[str]]:
+    nodes = finding.nodes[:MAX_NODES] if finding and finding.nodes else run.manifest.plan.nodes
     if finding and finding.verdict is Verdict.CRASH:
         own = _lines_of_process(log, nodes[0], until_s, evidence)
         return {f"the log of {nodes[0]} at its crash": _around_panic(own)} if own else {}

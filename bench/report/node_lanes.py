@@ -1,5 +1,6 @@
-"""The node and fault lanes of a run's diagram: roles, terms, votes, commits and faults. Pure."""
+"""The node, application and fault lanes of a run's diagram: roles, terms, votes, commits and faults. Pure."""
 
+import itertools
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -11,9 +12,9 @@ from bench.core.events import phrase
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.periods import describe_state, disturbances, fault_periods
 from bench.core.status import UNKNOWN_ROLE
-from bench.core.timeline import Exited, ShutDown, Status, VersionSet
+from bench.core.timeline import ApplicationStarted, ApplicationStopped, Exited, ShutDown, Status, VersionSet
 from bench.report.shapes import Group, Lane, Mark, Message, Span, Step
-from faults.kinds import Cut, Fault, Pause, Target
+from faults.kinds import Cut, Fault, Pause, Stop, Target
 
 COMMIT_BUCKETS = 400
 """The most steps that a node's commit index is drawn with, however many commits it traced."""
@@ -74,6 +75,44 @@ def _layers(spans: Iterable[Span]) -> list[list[Span]]:
         else:
             free.append(span)
     return layers
+
+
+# Applications
+
+
+def application_lane(name: str, evidence: Evidence, to_s: float) -> Lane:
+    """Build an application's lane: when it ran and how it ended, above the faults of its process and its links."""
+    spans = (*_application_states(name, evidence, to_s), *_application_faults(name, evidence, to_s))
+    return Lane(group=Group.APPLICATIONS, name=name, spans=spans)
+
+
+def _application_states(name: str, evidence: Evidence, to_s: float) -> Iterator[Span]:
+    records = (record for record in evidence.timeline if isinstance(record, ApplicationStarted | ApplicationStopped))
+    own = [record for record in records if record.node == name and record.at_s < to_s]
+    ends_s = [*(record.at_s for record in own), to_s][1:]
+    for record, until_s in zip(own, ends_s, strict=True):
+        if isinstance(record, ApplicationStarted):
+            style = "running"
+            label = "running"
+        else:
+            style = "exited" if record.by_itself and record.exit_code else "down"
+            label = record.phrase
+        yield Span(record.at_s, until_s, style, f"{name} {record.phrase} at {record.at_s:.4f}", label)
+
+
+def _application_faults(name: str, evidence: Evidence, to_s: float) -> Iterator[Span]:
+    """Yield a span for each stretch with the same faults, the latest first in its label. They share one row."""
+    own = (period for period in fault_periods(evidence.timeline) if name in period.nodes)
+    periods = [period for period in own if not isinstance(period.fault, Stop)]
+    changes_s = {min(at_s, to_s) for period in periods for at_s in (period.since_s, period.until_s)}
+    for since_s, until_s in itertools.pairwise(sorted(changes_s)):
+        active = [period for period in reversed(periods) if period.since_s <= since_s < period.until_s]
+        targets: dict[str, list[Target]] = defaultdict(list)
+        for period in active:
+            targets[period.state].insert(0, period.target)
+        if active:
+            text = "; ".join(describe_state(hit, state) for state, hit in targets.items())
+            yield Span(since_s, until_s, FAULT_STYLES.get(type(active[0].fault), "fault"), text, ", ".join(targets))
 
 
 # Nodes

@@ -71,7 +71,7 @@ def page(view: RunView) -> str:
     leading = leading_violation(findings)
     rows = obligations(view.evidence)
     # The case is embedded, so that the page alone is enough to reproduce the run.
-    attached = Path(f"{manifest.name}.json") if view.case else None
+    attached = Path(f"{manifest.name}.json") if view.case and not view.case.applications else None
     return template("run.html").render(
         manifest=manifest,
         outcome=terminal.outcomes(view.run, leading),
@@ -92,7 +92,7 @@ def page(view: RunView) -> str:
         attached=attached,
         case_base64=base64.b64encode(view.case.to_json()).decode() if view.case else "",
         commands=dict(_next_commands(view, attached)),
-        log=terminal.log(view.run, view.evidence, leading),
+        log=terminal.log(view.run, view.evidence, leading, with_applications=view.with_applications),
     )
 
 
@@ -108,7 +108,7 @@ def _next_commands(view: RunView, attached: Path | None) -> Iterator[tuple[str, 
     run = view.run
     manifest = run.manifest
     repeat = terminal.replay_command_for(attached, manifest) if attached else terminal.repeat_command(run)
-    if repeat:
+    if repeat and not (view.case and view.case.applications):
         yield "to reproduce", repeat
     if run.state is RunState.ENDED and manifest.verdict is None:
         yield "to check the run", terminal.command("check", run.folder)

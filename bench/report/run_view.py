@@ -35,6 +35,8 @@ class RunView:
     explanation: Explanation | None
     """The explanation of the first violation."""
     chart: Chart
+    with_applications: bool = True
+    """Whether the report quotes the output of applications. That of an export does not."""
 
 
 def view_of(run: StoredRun) -> RunView:

@@ -59,6 +59,7 @@ class Group(StrEnum):
 
     ROUNDS = "rounds"
     NODES = "nodes"
+    APPLICATIONS = "applications"
     EVIDENCE = "evidence"
     FAULTS = "faults"
     SCENARIO = "scenario"

@@ -16,7 +16,7 @@ from bench.core.case import Case
 from bench.core.evidence import Evidence
 from bench.core.periods import active_faults
 from bench.core.phrases import counted, times
-from bench.core.timeline import RoundEnded
+from bench.core.timeline import ApplicationStopped, RoundEnded
 from bench.core.verdict import (
     Finding,
     Verdict,
@@ -94,9 +94,10 @@ def system_of(manifest: Manifest) -> str:
     return "" if manifest.plan.system == BUILT_IN else manifest.system_title
 
 
-def log(run: StoredRun, evidence: Evidence, finding: Finding | None) -> list[str]:
+def log(run: StoredRun, evidence: Evidence, finding: Finding | None, *, with_applications: bool = True) -> list[str]:
     """Return a section for each excerpt of the log that bears on the finding."""
-    return [_section(heading, lines) for heading, lines in log_excerpts(run, evidence, finding).items()]
+    excerpts = log_excerpts(run, evidence, finding, with_applications=with_applications)
+    return [_section(heading, lines) for heading, lines in excerpts.items()]
 
 
 def header(manifest: Manifest) -> list[str]:
@@ -237,7 +238,9 @@ def repeat_command(run: StoredRun) -> str:
     match manifest.kind:
         case RunKind.SCENARIO:
             return _run_command(manifest)
-        case RunKind.UP if (run.folder / CASE).exists():
+        case RunKind.UP if case := run.case():
+            if case.applications:  # A replay starts no command.
+                return command("show", run.folder, "--as-test")
             return replay_command_for(run.folder / CASE, manifest)
         case RunKind.CASE:
             return replay_command_for(run.folder / CASE, manifest)
@@ -327,9 +330,18 @@ def result_by_hand(run: StoredRun) -> list[str]:
         lines = findings(notable(stored.all), system=system_of(run.manifest))
     fallback = [found for found in stored.offline if found.check == REAL_PARTITIONS]
     lines += findings([*stored.online, *fallback])
+    lines += _failed_applications(run)
     if (run.folder / CASE).exists():
         lines += ["to keep these steps as a test:", f"  {PROGRAM} show {run.id} --as-test > test_by_hand.py"]
     return lines
+
+
+def _failed_applications(run: StoredRun) -> list[str]:
+    """Return a line for each application's last exit with an error. No check covers that, but a test fails."""
+    case = run.case()
+    stops = run.evidence().records(ApplicationStopped) if case and case.applications else ()
+    failures = {stop.node: stop for stop in stops if stop.by_itself and stop.exit_code}
+    return [f"note: {name} {stop.phrase} at {stop.at_s:.1f} s, which fails a test" for name, stop in failures.items()]
 
 
 def storage_summary(run: StoredRun) -> str:

@@ -138,7 +138,11 @@ def test_all_leaders_that_wrote_the_index_are_shown() -> None:
 def test_equal_events_and_link_cuts_are_merged() -> None:
     isolated = cut(1.0, names=["n1->n3", "n3->n1", "n2->n3", "n3->n2", "client->n3"])
     events = of_faults([*isolated, *cut(2.0, names=["n1->n2"]), ScenarioEnded(3.0)])
-    assert list(map(str, events)) == ["n3 lost the links with n1 and n2", "n1 lost the links to n2"]
+    assert list(map(str, events)) == [
+        "n3 lost the links with n1 and n2",
+        "client lost the links to n3",
+        "n1 lost the links to n2",
+    ]
     saves = [Event(2.0 + index, (node,), "was there", Kind.LOG_WRITE, (), (7,)) for index, node in enumerate(NODES)]
     assert lines_of(violation(indexes=(7,)), also=saves) == ["n1, n2 and n3 were there"]
 

@@ -1,0 +1,107 @@
+"""Applications and both directions of client links, in what people read."""
+
+import xml.etree.ElementTree as ET
+from collections.abc import Collection
+from pathlib import Path
+
+import pytest
+
+from bench.checkers.circumstances import with_notes
+from bench.core.evidence import Evidence
+from bench.core.periods import active_faults
+from bench.core.timeline import ApplicationStarted, ApplicationStopped, ScenarioEnded
+from bench.core.verdict import Finding, Verdict
+from bench.report.causes import black_box_causes, select_causes
+from bench.report.chart import chart_of
+from bench.report.drawing import svg
+from bench.report.link_matrix import summarize_links
+from bench.report.log_excerpts import log_excerpts
+from bench.report.shapes import Group
+from bench.runs.runner import run_scenario
+from bench.runs.store import LOG
+from bench.scenarios import SCENARIOS
+from faults import cuts
+from faults.kinds import Crash, Cut, Pause
+from faults.links import CLIENT, Link
+from tests.unit.bench.records import NODES, active, in_order, links
+
+TIMELINE = in_order(
+    ApplicationStarted(1, "worker", "./worker"),
+    *active(Pause("worker"), 1.5, 2),
+    *active(Cut(links=links("n1->worker", "worker->n1")), 2.5, 3),
+    *active(Pause("worker"), 2.8, 3.1),
+    *active(Cut(links=links("n2->client")), 3.2),
+    *active(Crash("worker"), 3.5, 4),
+    ApplicationStopped(3.5, "worker", -9, by_itself=False),
+    ApplicationStarted(4, "worker", "./worker"),
+    ApplicationStopped(4.5, "worker", 3, by_itself=True),
+    ScenarioEnded(6),
+)
+EVIDENCE = Evidence((), {}, TIMELINE)
+FAILED = Finding("test", Verdict.FAILED, "assert 2 == 1", 5)
+
+
+def test_an_application_has_a_lane_with_its_states_and_faults() -> None:
+    chart = chart_of(EVIDENCE, NODES)
+    (lane,) = (lane for lane in chart.lanes if lane.group is Group.APPLICATIONS)
+    assert [(span.from_s, span.to_s, span.kind) for span in lane.spans] == [
+        (1, 3.5, "running"),
+        (3.5, 4, "down"),
+        (4, 4.5, "running"),
+        (4.5, 6, "exited"),
+        (1.5, 2, "pause"),
+        (2.5, 2.8, "cut"),
+        (2.8, 3, "pause"),
+        (3, 3.1, "pause"),
+    ]
+    assert {"applications", "worker", "exited with status 3"} <= set(ET.fromstring(svg(chart)).itertext())
+
+
+def test_the_explanation_of_a_failed_test_has_the_events_of_applications_and_clients() -> None:
+    for explanation in (black_box_causes(FAILED, EVIDENCE, 5), select_causes(FAILED, EVIDENCE, (), 5)):
+        assert list(map(str, explanation.events[:-1])) == [
+            "worker started",
+            "worker was paused",
+            "worker was no longer paused",
+            "worker lost the links with n1",
+            "worker was paused",
+            "worker regained the links with n1",
+            "worker was no longer paused",
+            "client lost the links from n2",
+            "worker was killed",
+            "worker started",
+            "worker exited with status 3",
+        ]
+
+
+def test_a_killed_application_is_an_active_fault() -> None:
+    assert "since 3.5000 worker is killed" in active_faults(EVIDENCE, 3.7)
+
+
+@pytest.mark.parametrize("verdict", [Verdict.FAILED, Verdict.CRASH, Verdict.OUTAGE])
+def test_only_a_failed_test_gets_notes_on_the_faults_of_an_application(verdict: Verdict) -> None:
+    notes = with_notes(Finding("test", verdict, "", 2.7, nodes=("n1",)), EVIDENCE).notes
+    assert any("worker" in note for note in notes) == (verdict is Verdict.FAILED)
+
+
+def test_the_last_lines_of_an_application_lead_the_log_of_a_failed_test(tmp_path: Path) -> None:
+    run = run_scenario(SCENARIOS["three_nodes"], runs=tmp_path, world="simulated").stored
+    lines = [("n1", 1, "ready"), ("worker", 2, "count 1"), ("worker", 3, "count 2"), ("worker", 5.9, "too late")]
+    (run.folder / LOG).write_text("".join(f"{name} {at_s:9.4f} INFO    log: {text}\n" for name, at_s, text in lines))
+    first, _ = log_excerpts(run, EVIDENCE, FAILED).items()
+    assert first == ("the last lines of worker", ["   2.0000  count 1", "   3.0000  count 2"])
+
+
+@pytest.mark.parametrize(
+    ("cut", "summary"),
+    [
+        (cuts.split(["alice", "n1"], [CLIENT, "n2", "n3"]), ["partition: {n1 alice} | {n2 n3 client}"]),
+        (cuts.isolate("alice", NODES), ["partition: {n1 n2 n3} | {alice}"]),
+        (
+            cuts.isolate("n1", NODES) | set(links("n2->client", "alice->n3")),
+            ["partition: {n1} | {n2 n3}", "from/to  n3   client", "n2       .    cut", "alice    cut  ."],
+        ),
+    ],
+)
+def test_the_link_summary_has_the_parties_with_faulty_links(cut: Collection[Link], summary: list[str]) -> None:
+    assert list(summarize_links(NODES, {link: ["cut"] for link in cut}, 80)) == summary
