@@ -607,7 +607,7 @@ class Cluster:
         name: str,
         command: Sequence[str | Address | PurePath | int],
         *,
-        env: Mapping[str, str | Address | PurePath | int] | None = None,
+        env: Mapping[str, str | Address | PurePath | int | None] | None = None,
         folder: str | PurePath = ".",
     ) -> Application:
         """Start a program of yours as the party `name`, with links of its own, and return it without waiting.
@@ -619,6 +619,7 @@ class Cluster:
         `command` runs without a shell in `folder`, with the variables `env` besides your own. In both, ``{client:n1}``
         stands for the address of that port of that node, ``{client.port:n1}`` for its number, and ``{client...}`` for
         the addresses of all nodes, with commas. The program stays on its links whichever addresses it discovers.
+        A variable whose value is None is unset.
 
         It can be cut off, delayed, paused, killed, started again and given a wrong clock like a node. It is no member,
         and the ending kills it. Raises UserError if the name is in use, or the program does not exist.
@@ -630,8 +631,10 @@ class Cluster:
         if name in self.backend.processes.applications:
             self.backend.processes.applications[name].check()
             self.injector.finish_applications(name)
-        variables = {variable: str(value) for variable, value in (env or {}).items()}
-        self.backend.processes.spawn(name, Launch(tuple(map(str, command)), variables, str(folder)))
+        env = env or {}
+        variables = {variable: str(value) for variable, value in env.items() if value is not None}
+        unset = env.keys() - variables.keys()
+        self.backend.processes.spawn(name, Launch(tuple(map(str, command)), variables, str(folder), unset))
         return Application(name, self.backend, self.wait_until)
 
     def record(

@@ -213,6 +213,8 @@ class Injector:
         named = [trigger.node] if trigger.node else list(fault.named())
         watched = set(backend.nodes if ANY in named or not named else map(nodes.__getitem__, named))
 
+        if isinstance(fault, LinkFault) and not watched.isdisjoint(backend.nodes):
+            watched.intersection_update(backend.nodes)  # The other end of a link may be an application.
         if outside := sorted(watched.difference(backend.nodes)):
             raise UserError(f"cannot wait for an event of {outside[0]}: only nodes have triggers; use wait_for_line")
         if isinstance(fault, Cut):  # A misspelt port must not wait for the trigger.

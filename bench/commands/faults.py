@@ -1,13 +1,15 @@
 """Commands that inject and heal faults of processes, links and disks."""
 
 from collections.abc import Mapping, Sequence
+from contextlib import nullcontext
 from typing import Any
 
 import click
 import msgspec
 
 from bench.commands.options import Milliseconds, cluster_command, mode_option
-from bench.control.client import send_command
+from bench.control import handover
+from bench.control.client import find, send_command
 from bench.core.phrases import counted
 from bench.systems import absolute_name
 from faults import cuts
@@ -56,7 +58,7 @@ port_option = click.option(
     metavar="NAME",
     multiple=True,
     callback=_one_port,
-    help="Cut only the other nodes' connections to this port of the description.",
+    help="Cut only the connections to this port of the description.",
 )
 
 
@@ -114,7 +116,7 @@ def _heal_node(cluster: str, node: str, kind: type[Fault]) -> str:
 @click.argument("nodes", nargs=-1, required=True)
 @click.option("--during-fsync", is_flag=True, help="Kill the node during its next fsync.")
 def kill_command(nodes: tuple[str, ...], during_fsync: bool, name: str) -> None:
-    """Kill NODES (names, leader, follower or all) with SIGKILL."""
+    """Kill NODES (names, leader, follower, all, or applications) with SIGKILL."""
     for node in _nodes_that_are_up(name, nodes):
         _inject(name, Crash(node, during_fsync))
 
@@ -155,7 +157,7 @@ def pause_command(nodes: tuple[str, ...], name: str) -> None:
 @cluster_command("resume")
 @click.argument("nodes", nargs=-1)
 def resume_command(nodes: tuple[str, ...], name: str) -> None:
-    """Resume NODES, or all paused nodes, with SIGCONT."""
+    """Resume NODES, or all paused nodes and applications, with SIGCONT."""
     if nodes in ((), (ALL,)):
         _resume(name, None)
     else:
@@ -193,7 +195,8 @@ def restart_command(
         system = absolute_name(system)
         fetch_programs(system)
     for node in _resolved(name, nodes):
-        response = send_command(name, "restart", system=system, node=node, wipe=wipe, older=older, without=without)
+        with handover.offered(find(name).pid, "version", system) if system else nullcontext():
+            response = send_command(name, "restart", system=system, node=node, wipe=wipe, older=older, without=without)
         for event in response["triggered"]:
             click.echo(f"a fault began when {event}")
         if response["is_running"]:
@@ -280,15 +283,24 @@ def clock_command(node: str, offset: int, name: str) -> None:
 
 @cluster_command("isolate leader --mode hold", mode_option, port_option, *TRIGGERS)
 @click.argument("nodes", nargs=-1, required=True)
-def isolate_command(nodes: tuple[str, ...], mode: str, port: str, name: str) -> None:
-    """Cut NODES, as one group, off from all other nodes; clients still reach them."""
-    _inject(name, Cut(**_sides(name, [",".join(nodes)]), mode=Mode(mode), port=port))
+@click.option("--clients", is_flag=True, help="Also cut them off from clients and applications, as if unplugged.")
+def isolate_command(nodes: tuple[str, ...], clients: bool, mode: str, port: str, name: str) -> None:
+    """Cut NODES, as one group, off from all other nodes; clients still reach them.
+
+    NODES may also name applications and `client`.
+    """
+    group = ",".join(nodes)
+    sides = _from_all_parties(name, group) if clients else _sides(name, [group])
+    _inject(name, Cut(**sides, mode=Mode(mode), port=port))
 
 
 @cluster_command("split n1,n2 n3", mode_option, port_option, *TRIGGERS)
 @click.argument("groups", nargs=-1, required=True)
 def split_command(groups: tuple[str, ...], mode: str, port: str, name: str) -> None:
-    """Cut GROUPS of nodes (n1,n2 n3) off from one another. A node in no group still reaches all."""
+    """Cut GROUPS of nodes (n1,n2 n3) off from one another. A node in no group still reaches all.
+
+    A group may have applications and `client`, as in: split alice,n1 client,n2,n3
+    """
     if len(groups) < 2:
         raise click.UsageError("a split has at least two groups, such as: n1,n2 n3")
     try:
@@ -307,8 +319,9 @@ sides_argument = click.argument("sides", nargs=-1, required=True, metavar="A [B]
 def cut_command(sides: tuple[str, ...], one_way: bool, mode: str, port: str, name: str) -> None:
     """Cut the links between A and B, or between A and all other nodes.
 
-    A side is a node, a group such as n1,n2, `all`, or `client`, which means all client connections. A new cut replaces
-    an earlier one of the same link and port. Cuts and delays are independent, and can be healed separately.
+    A side is a node, an application, a group such as n1,n2, `all` for all nodes, or `client` for all other clients.
+    `cut n1 client --one-way` loses the responses of n1. A new cut replaces an earlier one of the same link and port.
+    Cuts and delays are independent, and can be healed separately.
     """
     _inject(name, Cut(**_sides(name, sides, both_ways=not one_way), mode=Mode(mode), port=port))
 
@@ -343,7 +356,7 @@ def reset_command(sides: tuple[str, ...], name: str) -> None:
 def delay_command(sides: tuple[str, ...], latency: int, jitter: int, name: str) -> None:
     """Add LATENCY to each direction between A and B, or between A and all other nodes.
 
-    A side is a node, a group such as n1,n2, `all` or `client`. This replaces an earlier delay on those links.
+    The sides are as for `cut`. This replaces an earlier delay on those links.
     """
     if jitter > latency:
         raise click.UsageError(f"a jitter of {jitter} ms is more than the latency of {latency} ms")
@@ -388,7 +401,7 @@ def heal_command(sides: tuple[str, ...], only: str | None, name: str) -> None:
     if len(sides) > 1:
         links = _links_between(name, sides)
     elif sides and sides[0] != ALL:
-        links = _links_between(name, [sides[0], f"{ALL},{CLIENT}"])
+        links = _links_between(name, [sides[0], ",".join(_all_parties(name))])
     kind = HEALABLE[only].__name__ if only else None
     response = send_command(name, "heal", links=links, only=kind)
     lines = []
@@ -445,9 +458,27 @@ def _sides(cluster: str, sides: Sequence[str], *, both_ways: bool = True) -> dic
     """Return the fields of a fault on the links between two sides, or between one side and all other nodes."""
     if len(sides) > 1:
         return {"links": _links_between(cluster, sides, both_ways=both_ways)}
-    if {ALL, CLIENT}.isdisjoint(_names(sides[0])):
-        return {"sources": _names(sides[0]), "both_ways": both_ways}
-    return {"links": _links_between(cluster, [sides[0], ALL], both_ways=both_ways)}
+    names = _names(sides[0])
+    if ALL in names or names == [CLIENT]:  # With these links, a trigger watches the nodes at their other ends.
+        return {"links": _links_between(cluster, [sides[0], ALL], both_ways=both_ways)}
+    return {"sources": names, "both_ways": both_ways}
+
+
+def _from_all_parties(cluster: str, group: str) -> dict[str, Any]:
+    """Return the fields of a fault on the links between a group and all other nodes, applications and clients."""
+    near = _resolved(cluster, [group])
+    far = [party for party in _all_parties(cluster) if party not in near]
+    if ANY in near or not far:
+        raise UserError(f"cannot isolate {group} with --clients: name the nodes, and leave some party outside")
+    meta = click.get_current_context().meta
+    if "trigger" in meta and len(near) == 1:  # Otherwise the trigger would also watch the far side.
+        meta["trigger"] = msgspec.structs.replace(meta["trigger"], node=near[0])
+    return {"links": tuple(sorted(cuts.split(near, far)))}
+
+
+def _all_parties(cluster: str) -> list[str]:
+    names = send_command(cluster, "nodes")
+    return [*names["all"], *names["applications"], CLIENT]
 
 
 def _links_between(cluster: str, sides: Sequence[str], *, both_ways: bool = True) -> tuple[Link, ...]:

@@ -50,6 +50,7 @@ GROUPS = {
         "get": ("clients", "Read a key."),
         "put": ("clients", "Write a key."),
         "delete": ("clients", "Delete a key."),
+        "spawn": ("spawn", "Start a program of yours, with links of its own."),
         "workload": ("clients", "Start or stop background clients."),
         "member": ("clients", "Add or remove a node, transfer leadership, take a snapshot."),
     },

@@ -1,5 +1,6 @@
 """Terminal output: wrapped lines and the cluster status table."""
 
+from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
@@ -103,9 +104,11 @@ NUMERIC_COLUMNS = ("pid", "term", "commit", "applied")
 
 
 def cluster_table(status: Mapping[str, Any], *, with_events: bool = False) -> RenderableType:
-    """Render a row per node, then node faults, link faults, firing alerts and, optionally, recent events."""
+    """Render a row per node, then further addresses, applications, faults, alerts and, optionally, recent events."""
     rows = status["nodes"]
     parts: list[RenderableType] = [_node_table(rows)]
+    parts += _other_addresses(rows)
+    parts += map(_application_line, status.get("applications", ()))
     parts += [Text(f"{row['node']} runs {row['version']}") for row in rows if row.get("version")]
     for row in rows:
         parts += [f"{row['node']} is {fault}" for fault in row.get("faults", ())]
@@ -117,6 +120,21 @@ def cluster_table(status: Mapping[str, Any], *, with_events: bool = False) -> Re
     if with_events:
         parts += [_event_line(*event) for event in status["events"][-EVENTS_SHOWN:]]
     return Group(*parts)
+
+
+def _other_addresses(rows: Iterable[Mapping[str, Any]]) -> list[Text]:
+    """Return a line for each further port for clients, with its address on each node."""
+    by_port: dict[str, list[str]] = defaultdict(list)
+    for row in rows:
+        for port, address in row.get("other_addresses", {}).items():
+            by_port[port].append(f"{row['node']} {address}")
+    return [Text(f"port {port}: {', '.join(addresses)}") for port, addresses in by_port.items()]
+
+
+def _application_line(row: Mapping[str, Any]) -> Text:
+    state = Text(row["state"], ROLE_COLOURS.get(row["state"], ""))
+    detail = f"pid {row['pid']}" if row["pid"] else f"exit status {row['exit_code']}"
+    return Text.assemble(f"application {row['name']}: ", state, ", ".join([f" ({detail})", *row["faults"]]))
 
 
 def _node_table(rows: Iterable[Mapping[str, Any]]) -> Table:

@@ -14,6 +14,7 @@ from bench.commands.output import cluster_table, console, watch
 from bench.control import registry
 from bench.control.client import find, send_command
 from faults.errors import UserError
+from faults.links import CLIENT
 
 POLL_S = 0.2
 """The pause between two updates of `status --watch` or `logs --follow`."""
@@ -25,7 +26,7 @@ POLL_S = 0.2
 @click.option("--leader", "view", flag_value="leader", help="Print only the leader's name.")
 @click.option("--json", "view", flag_value="json", help="Print JSON.")
 def status_command(view: str | None, name: str) -> None:
-    """Show every node and every faulty link."""
+    """Show every node, every application and every faulty link."""
     entry = find(name)
     match view:
         case "watch":
@@ -58,7 +59,9 @@ def _statuses(name: str, entry: registry.RegistryEntry) -> Iterator[dict[str, An
 @click.option("-f", "--follow", is_flag=True, help="Keep printing new lines.")
 @click.argument("node", required=False)
 def logs_command(follow: bool, node: str | None, name: str) -> None:
-    """Print the logs of all nodes in one stream, or those of NODE."""
+    """Print the logs of all nodes and applications in one stream, or those of NODE, which may be an application."""
+    if node == CLIENT:
+        raise UserError(f"{CLIENT} has no log; start your program with: spawn NAME -- COMMAND")
     prefix = ""
     if node:
         resolved = send_command(name, "resolve", node=node)["node"]

@@ -303,7 +303,7 @@ def _print_instructions(cluster: LiveCluster, name: str, leader: str, seconds: f
     for example in cluster.backend.system.examples(cluster.backend.processes[leader].plan):
         out.print(f"  {example}", soft_wrap=True)
     target = "leader" if cluster.supports("leader") else leader
-    print_lines(out, "from another terminal (also: split, cut, delay, limit, heal, member, status --open, check, down)")
+    print_lines(out, "from another terminal (also: split, cut, delay, heal, spawn, member, status --open, check, down)")
     print_lines(out, f"  {PROGRAM} kill {target}{name_suffix(name)}")
     out.print(f"logs and data: {cluster.backend.recording.folder}", soft_wrap=True)
 

@@ -27,7 +27,7 @@ def find(cluster: str) -> RegistryEntry:
     return entry
 
 
-def send_command(cluster: str, command: str, **arguments: object) -> dict[str, Any]:
+def send_command(cluster: str, command: str, /, **arguments: object) -> dict[str, Any]:
     """Send a command to a running cluster and return its result. Prints warnings to stderr. Raises UserError."""
     entry = find(cluster)
     headers = {"Authorization": f"Bearer {entry.token}", "Content-Type": "application/json"}

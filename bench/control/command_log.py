@@ -1,7 +1,9 @@
 """The record of the commands that a person gives, from which `bench.by_hand` derives a test."""
 
 import contextlib
-from collections.abc import Iterator
+import re
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping
 
 from msgspec.structs import replace
 
@@ -9,6 +11,9 @@ from bench.cluster import Cluster
 from bench.core.status import elected_leader, have_converged
 from bench.core.steps import Command
 from bench.core.timeline import Commanded
+from bench.systems.protocol import NodePlan
+
+ADDRESS_OR_PORT = re.compile(r"(?<![\w.])(?:\d+\.\d+\.\d+\.\d+:)?\d+(?![\w.])")
 
 
 @contextlib.contextmanager
@@ -26,6 +31,18 @@ def recording_commands(cluster: Cluster) -> Iterator[list[Command]]:
 def record_last_state(cluster: Cluster) -> None:
     """Record the state that has come about since the last command."""
     cluster.timeline.record(_state(cluster))
+
+
+def with_fields(words: Iterable[str], plans: Mapping[str, NodePlan]) -> tuple[str, ...]:
+    """Return a command with fields such as ``{client:n1}`` for the nodes' addresses and ports, which can change."""
+    fields: dict[str, set[str]] = defaultdict(set)
+    for node, plan in plans.items():
+        for addresses in (plan.ports, plan.proxies, plan.externals):
+            for port, address in addresses.items():
+                fields[str(address)].add(f"{{{port}:{node}}}")
+                fields[str(address.port)].add(f"{{{port}.port:{node}}}")
+    unique = {text: meanings.pop() for text, meanings in fields.items() if len(meanings) == 1}  # A fixed port stays.
+    return tuple(ADDRESS_OR_PORT.sub(lambda found: unique.get(found[0], found[0]), word) for word in words)
 
 
 def _state(cluster: Cluster) -> Commanded:

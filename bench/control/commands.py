@@ -1,13 +1,15 @@
 """The commands of the control API, used by the command line and the dashboard."""
 
 import inspect
+import os
 from collections.abc import Callable, Iterable, Sequence
 from typing import Annotated, Any, Literal
 
 import msgspec
 
+from bench.control import handover
 from bench.control.background import BackgroundWorkload
-from bench.control.command_log import recording_commands
+from bench.control.command_log import recording_commands, with_fields
 from bench.control.event_feed import EventFeed
 from bench.core import phrases, steps
 from bench.core.operations import AdminRequest, Invoke, Join, Leave, Operation, Outcome, TakeSnapshot, Transfer
@@ -16,11 +18,13 @@ from bench.core.status import NodeStatus, leader_among, members_of
 from bench.core.timeline import FaultEnded, FileDamaged, Triggered, UnsyncedDataLost, select
 from bench.live.backend import LiveCluster
 from bench.report.link_matrix import groups_of, link_label
+from bench.systems import is_shipped, versions_of
 from bench.workloads.key_value.requests import Delete, Freshness, Get, Put, not_served
 from faults.errors import require_known
 from faults.kinds import (
     FAULTS,
     AnyFault,
+    ClockJump,
     DamagedFile,
     FailedFsync,
     Fault,
@@ -33,11 +37,11 @@ from faults.kinds import (
     Target,
 )
 from faults.kinds.links import OnLinks
-from faults.links import UP, Link
+from faults.links import CLIENT, UP, Link
 
 NAMES = (
     *("status", "resolve", "nodes", "get", "put", "delete", "workload", "member", "down"),
-    *("inject", "heal", "restart", "resume", "copy-disk"),
+    *("inject", "heal", "restart", "resume", "copy-disk", "spawn"),
 )
 """The commands. Each is a method of `Commands`, with "_" for "-"."""
 STATUS_EVENTS = 50
@@ -73,7 +77,7 @@ class Commands:
         return msgspec.defstruct(name, fields, kw_only=True, forbid_unknown_fields=True), perform
 
     def status(self, *, scan_bypasses: bool = True) -> dict[str, Any]:
-        """Return the state of nodes, links, alerts and background activity. `scan_bypasses` makes it slower."""
+        """Return the state of parties, links, alerts and background activity. `scan_bypasses` makes it slower."""
         cluster = self._cluster
         links = self._backend.links
         statuses = cluster.statuses()
@@ -89,6 +93,7 @@ class Commands:
         firing = prometheus.poll_alerts() if prometheus else []
         return {
             "nodes": rows,
+            "applications": list(map(self._application_row, self._backend.processes.applications)),
             "leader": leader.name if leader else None,
             "reports_leader": cluster.supports("leader"),
             "links": {str(link): text for link, text in descriptions.items() if text != str(UP)},
@@ -116,6 +121,7 @@ class Commands:
         has_progress = cluster.supports("applied_index")
         version = process.plan.version
         address = str(process.plan.external)
+        others = {port: str(other) for port, other in process.plan.externals.items() if str(other) != address}
         return {
             "node": node,
             "pid": process.pid,
@@ -130,8 +136,33 @@ class Commands:
             "applied_index": status.applied_index if status and has_progress else None,
             "http": f"{self._backend.system.scheme}://{address}" if self._backend.system.speaks_http else None,
             "address": address,
+            "other_addresses": others,
             "folder": str(process.plan.folder),
         }
+
+    def _application_row(self, name: str) -> dict[str, Any]:
+        application = self._backend.processes.applications[name]
+        faults = [injection.fault for injection in self._cluster.injector.active(name)]
+        return {
+            "name": name,
+            "pid": application.pid,
+            "state": application.state,
+            "exit_code": application.exit_code,
+            "faults": [fault.state for fault in faults if not isinstance(fault, Pause | Stop)],
+        }
+
+    def spawn(self, name: str) -> dict[str, Any]:
+        """Start the application whose command, environment and folder the command line has handed over."""
+        launch = handover.take(f"spawn-{name}")
+        processes = self._backend.processes
+        if earlier := processes.applications.get(name):
+            earlier.reap()
+            earlier.accept_exit()  # Only a test fails because of it.
+        env = dict.fromkeys(os.environ) | launch["env"]  # The caller's replaces that of `up`.
+        with recording_commands(self._cluster) as commands:
+            self._cluster.spawn(name, launch["command"], env=env, folder=launch["folder"])
+            commands.append(steps.Spawn(name, with_fields(launch["command"], processes.plans), launch["folder"]))
+        return self._application_row(name)
 
     def workload(
         self,
@@ -151,23 +182,32 @@ class Commands:
         return self._workload.state()
 
     def resolve(self, node: str) -> dict[str, Any]:
-        return {"node": self._cluster.resolve(node)}
+        return {"node": self._cluster.injector.resolve(node)}
+
+    def _resolve_program(self, name: str) -> str:
+        if name == CLIENT:
+            raise ValueError(f"{CLIENT} has links, but no process; start your program with: spawn NAME -- COMMAND")
+        return self._cluster.injector.resolve(name)
+
+    def _programs(self) -> list[str]:
+        return [*self._cluster.nodes, *self._backend.processes.applications]
 
     def nodes(self) -> dict[str, Any]:
-        down = [node for node in self._cluster.nodes if not self._backend.processes.exists(node)]
-        return {"all": self._cluster.nodes, "down": down}
+        processes = self._backend.processes
+        down = [name for name in self._programs() if not processes.exists(name)]
+        return {"all": self._cluster.nodes, "applications": list(processes.applications), "down": down}
 
     def inject(self, fault: AnyFault) -> dict[str, Any]:
         """Begin a fault, and return its nodes or links. After a power loss, `losses` has each node's lost data."""
         cluster = self._cluster
         first_record = len(cluster.timeline)
         if isinstance(fault, NodeFault) and not (fault.on or fault.OUTLASTS_RESTART or isinstance(fault, DamagedFile)):
-            for node in map(cluster.resolve, fault.named()):
+            for node in map(self._resolve_program, fault.named()):
                 if not self._backend.processes.exists(node):
                     raise ValueError(f"{node} is down; start it with: restart {node}")
         with recording_commands(cluster) as commands:
             if fault.on:
-                fault = fault.renamed(cluster.resolve)
+                fault = fault.renamed(cluster.injector.resolve)
             targets = cluster.begin(fault)
             commands.append(steps.Inject(_on_targets(fault, targets)))
         records = cluster.timeline[first_record:]
@@ -179,9 +219,9 @@ class Commands:
         return {"targets": list(map(str, targets)), "losses": losses, "damaged": damaged, "affected": affected}
 
     def resume(self, node: str | None = None) -> dict[str, Any]:
-        """End the pause of a node, or of all nodes."""
-        paused = self._backend.blockers().paused
-        nodes = paused if node is None else [self._cluster.resolve(node)]
+        """End the pause of a node or an application, or of all."""
+        paused = [name for name in self._programs() if self._backend.processes.faults.states[name].paused]
+        nodes = paused if node is None else [self._resolve_program(node)]
         if not nodes:
             raise ValueError("cannot resume: no node is paused")
         if nodes[0] not in paused:
@@ -196,7 +236,9 @@ class Commands:
         cluster = self._cluster
         if system is not None and (wipe or older or without):
             raise ValueError("cannot change the version and the disk at once; restart twice")
-        node = cluster.resolve(node)
+        if system is not None and not (is_shipped(system) or system in versions_of(cluster.plan.system)):
+            system = str(handover.take("version"))
+        node = self._resolve_program(node)
         with recording_commands(cluster) as commands:
             if system is not None:
                 cluster.set_version(node, system)
@@ -286,7 +328,7 @@ class Commands:
         cluster = self._cluster
         kind = FAULTS[require_known("fault", only, FAULTS)] if only else Fault
         if node is not None:
-            node = cluster.resolve(node)
+            node = self._resolve_program(node) if kind is ClockJump else cluster.resolve(node)
             with recording_commands(cluster) as commands:
                 cluster.heal(node, kind)
                 commands.append(steps.Heal(node, only=only))
@@ -320,8 +362,8 @@ class Commands:
         return links
 
     def down(self, by: str = "a control API client") -> dict[str, Any]:
-        """Request shutdown, and return the nodes that will stop."""
-        stopping = [node for node in self._cluster.nodes if self._backend.processes.exists(node)]
+        """Request shutdown, and return the nodes and applications that will stop."""
+        stopping = [name for name in self._programs() if self._backend.processes.exists(name)]
         self._on_down(by)
         return {"nodes": stopping, "folder": str(self._backend.recording.folder)}
 

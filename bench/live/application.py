@@ -45,7 +45,8 @@ class _Output(ProgramProcess):
     ) -> None:
         self._lines = lines
         # Python buffers its output if that is a pipe, and a test would wait in vain for a line.
-        env = {**os.environ, "PYTHONUNBUFFERED": "1", **launch.env}
+        inherited = {variable: value for variable, value in os.environ.items() if variable not in launch.unset}
+        env = {**inherited, "PYTHONUNBUFFERED": "1", **launch.env}
         super().__init__(
             launch.command,
             name=name,
@@ -152,7 +153,7 @@ class LiveApplication(LiveProgram):
         incarnation.drain_log()
         code = incarnation.process.exit_code
         assert code is not None
-        stopped = ApplicationStopped(self._timeline.clock(), self.name, code, by_itself)
+        stopped = ApplicationStopped(self._timeline.clock(), self.name, code, by_itself, self.is_finished)
         self._timeline.record(stopped)
         if by_itself and code:
             self._failure = f"{self.name} {stopped.phrase}; last output: {last_lines(incarnation.printed())}"
@@ -187,4 +188,4 @@ def resolve_launch(name: str, launch: Launch, nodes: Mapping[str, NodePlan]) -> 
     if executable is None:
         advice = "give each argument as an item of its own" if " " in program else "install it, or give its path"
         raise UserError(f"cannot spawn {name}: there is no program {program!r}; {advice}")
-    return Launch((str(Path(executable).absolute()), *arguments), env, str(folder))
+    return Launch((str(Path(executable).absolute()), *arguments), env, str(folder), launch.unset)

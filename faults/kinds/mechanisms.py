@@ -31,6 +31,8 @@ class Launch(NamedTuple):
     command: tuple[str, ...]
     env: Mapping[str, str]
     folder: str
+    unset: Collection[str] = ()
+    """The variables of the bench's own environment that it does not get."""
 
 
 class RunningApplication(Protocol):

@@ -160,7 +160,7 @@ def test_commands_take_one_node_groups_and_all(terminal: Terminal) -> None:
     assert bench(terminal, "delay leader 2ms").count("->") == 4
     assert bench(terminal, "delay n1,n2 n3 8ms") == "delayed by 8 ms: n1->n3, n2->n3, n3->n1, n3->n2"
     assert bench(terminal, "delay all 10ms").count("->") == 6
-    assert bench(terminal, "cut client n1").endswith(": client->n1")
+    assert bench(terminal, "cut client n1").endswith(": client->n1, n1->client")
     bench(terminal, "heal n1")
     assert terminal.status()["links"] == {"n2->n3": "10ms", "n3->n2": "10ms"}
 

@@ -286,14 +286,13 @@ def test_faults_are_injected_and_healed_from_another_terminal(up: Terminal) -> N
     assert up.run("delay", "n1", "n2", "200ms", "--jitter", "20ms").returncode == 0
     assert up.status()["links"] == {"n1->n2": "200ms±20ms", "n2->n1": "200ms±20ms"}
     assert up.run("delay", "n1", "n2", "20ms").returncode == 0
-    back_to_clients = up.run("cut", "n1", "client", "--one-way")
-    assert (back_to_clients.returncode, "links lead from client" in back_to_clients.stderr) == (2, True)
+    assert up.run("cut", "n3", "client", "--one-way").stdout == "cut (blackhole): n3->client\n"
     assert up.run("cut", "n1", "n2", "--one-way", "--mode", "hold").returncode == 0
     assert up.run("cut", "client", "n3", "--mode", "refuse").returncode == 0
     lines = up.run("heal", "n1", "n2", "--only", "delay").stdout.splitlines()
     assert (lines[0], lines[-1]) == ("healed: n1->n2, n2->n1", "still on n1->n2: cut (hold)")
-    assert up.status()["links"] == {"n1->n2": "cut (hold)", "client->n3": "cut (refuse)"}
-    assert up.run("heal", "client", "n3").stdout.splitlines()[0] == "healed: client->n3"
+    assert up.status()["links"] == {"n1->n2": "cut (hold)", "client->n3": "cut (refuse)", "n3->client": "cut (refuse)"}
+    assert up.run("heal", "client", "n3").stdout.splitlines()[0] == "healed: client->n3, n3->client"
     assert up.run("heal", "n2", "n3").stdout.startswith("nothing to heal there;")
     assert up.run("heal").stdout.splitlines()[0] == "healed: n1->n2"
     assert "Leader in term" in up.run("logs").stdout

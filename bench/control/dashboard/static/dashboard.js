@@ -33,6 +33,7 @@ async function command(name, args = {}) {
 
 let cluster = null, last = 0;
 const names = () => cluster.nodes.map((row) => row.node);
+const parties = () => [...names(), ...cluster.applications.map((row) => row.name), "client"];
 const groups = () => (cluster.groups.length ? cluster.groups : [names()]);
 const linkFaults = (from, to) => (cluster.link_labels[`${from}->${to}`] ?? []).join(" ");
 const role = (row) => row.role ?? (row.state === "running" ? "no response" : row.state);
@@ -43,11 +44,13 @@ function show(newer) {
   if (workload && workload !== cluster?.clients.workload) $("#workload select").value = workload;
   cluster = newer;
   if (first) build();
+  if ($("#matrix tbody").rows.length !== parties().length) buildParties();
   $("#leader").textContent = headline();
   document.title = `${$("#leader").textContent} · Raft bench`;
   showActivity(cluster.clients);
   showAlerts(cluster);
   cluster.nodes.forEach(showNode);
+  cluster.applications.forEach(showApplication);
   for (const button of $("#matrix").querySelectorAll("button")) showLink(button);
   showMap();
   cluster.events.forEach(appendEvent);
@@ -74,16 +77,28 @@ function build() {
   }
   $("#lines").classList.toggle("many", names().length > MAX_LABELLED_NODES);
   $("#lines").classList.toggle("dense", names().length > 5);
-  $("#matrix thead").append(tableRow("th", ["from/to", ...names()]));
-  for (const from of [...names(), "client"]) {
-    const buttons = names().map((to) => (from === to ? "" : linked(create("button", { title: `${from} to ${to}` }), from, to)));
-    $("#matrix tbody").append(tableRow("td", [create("b", { textContent: from }), ...buttons]));
-    if (from === "client") continue;
+  for (const from of names()) {
     $("#lines").append(...names().filter((to) => to !== from).map((to) => linked(shape("g", {}, shape("title", {}),
       shape("path", { class: "hit" }), shape("path", { class: "shaft" }), shape("text", {})), from, to)));
   }
   $("main").inert = false;
   showMessage("");
+}
+
+/** Create the link table, and the elements for new applications. Runs again after each `spawn`. */
+function buildParties() {
+  const rows = $("#applications tbody");
+  for (const { name } of cluster.applications.slice(rows.rows.length)) {
+    rows.append($("#application").content.cloneNode(true));
+    $("#source").append(new Option(name));
+  }
+  $("#applications").hidden = !rows.rows.length;
+  // Only nodes accept connections, so nothing passes between two other parties.
+  const carriesTraffic = (from, to) => from !== to && (names().includes(from) || names().includes(to));
+  const cell = (from, to) => (carriesTraffic(from, to) ? linked(create("button", { title: `${from} to ${to}` }), from, to) : "");
+  $("#matrix thead").replaceChildren(tableRow("th", ["from/to", ...parties()]));
+  $("#matrix tbody").replaceChildren(...parties().map((from) =>
+    tableRow("td", [create("b", { textContent: from }), ...parties().map((to) => cell(from, to))])));
 }
 
 function tableRow(tag, parts) {
@@ -133,12 +148,26 @@ function showViolation(violation) {
 }
 
 function showNode(row, index) {
-  const tr = $("#nodes tbody").rows[index], [kill, pause] = tr.querySelectorAll("button");
+  const tr = $("#nodes tbody").rows[index];
   tr.dataset.node = row.node;
   tr.className = nodeClass(row);
   [row.node, [role(row), ...row.faults].join(", "), row.term, row.commit_index, row.applied_index].forEach((value, column) => {
     tr.cells[column].textContent = value ?? "–";
   });
+  showButtons(tr, row);
+}
+
+function showApplication(row, index) {
+  const tr = $("#applications tbody").rows[index];
+  const state = row.exit_code === null ? row.state : `down, exit status ${row.exit_code}`;
+  tr.dataset.node = row.name;
+  tr.cells[0].textContent = row.name;
+  tr.cells[1].textContent = [state, ...row.faults].join(", ");
+  showButtons(tr, row);
+}
+
+function showButtons(tr, row) {
+  const [kill, pause] = tr.querySelectorAll("button");
   kill.textContent = row.state === "down" ? "restart" : "kill";
   pause.textContent = row.state === "paused" ? "resume" : "pause";
   pause.disabled = row.state === "down";
@@ -246,7 +275,7 @@ function filterLog() {
 const OTHER_FAULTS = { delay: { fault: "Delay", latency_ms: 200 }, limit: { fault: "Bandwidth", rate_kib_s: 16 } };
 const NODE_FAULTS = { kill: "Crash", pause: "Pause" };
 const inject = (fault) => command("inject", { fault });
-const between = (a, b) => (a === "client" ? [[a, b]] : [[a, b], [b, a]]);
+const between = (a, b) => [[a, b], [b, a]];
 
 function clickLink({ target }) {
   const { from: a, to: b } = target.closest("[data-from]")?.dataset ?? {}, fault = $("#fault").value;
@@ -254,6 +283,13 @@ function clickLink({ target }) {
   const isOneWay = $("#one-way").checked && !(fault in OTHER_FAULTS);
   if (linkFaults(a, b)) command("heal", { links: between(a, b) });
   else inject({ ...(OTHER_FAULTS[fault] ?? { fault: "Cut", mode: fault }), links: isOneWay ? [[a, b]] : between(a, b) });
+}
+
+function clickProgram({ target }) {
+  if (!target.matches("button")) return;
+  const action = target.textContent, node = target.closest("tr").dataset.node;
+  if (action in NODE_FAULTS) inject({ fault: NODE_FAULTS[action], node });
+  else command(action, { node });
 }
 
 /** Partition the cluster into these groups, and heal the cuts within each group. */
@@ -318,12 +354,8 @@ $("#stop-workload").addEventListener("click", () => command("workload"));
 $("#source").addEventListener("change", filterLog);
 $("#log").addEventListener("scroll", onScroll);
 new ResizeObserver(scrollToNewest).observe($("#log"));
-$("#nodes").addEventListener("click", ({ target }) => {
-  if (!target.matches("button")) return;
-  const action = target.textContent, node = target.closest("tr").dataset.node;
-  if (action in NODE_FAULTS) inject({ fault: NODE_FAULTS[action], node });
-  else command(action, { node });
-});
+$("#nodes").addEventListener("click", clickProgram);
+$("#applications").addEventListener("click", clickProgram);
 onSubmit("#split", ({ groups }) => partition(groups.trim().split(/\s+/).map((group) => group.split(","))));
 onSubmit("#request", sendRequest);
 onSubmit("#workload", ({ workload, clients, rate_per_s }) =>

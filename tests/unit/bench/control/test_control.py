@@ -6,6 +6,7 @@ import contextlib
 import errno
 import os
 import threading
+from pathlib import Path
 from typing import Any
 from unittest.mock import MagicMock
 
@@ -16,12 +17,13 @@ from click.testing import CliRunner
 from flask.testing import FlaskClient
 
 from bench.commands.main import cli
-from bench.control import registry
+from bench.control import handover, registry
 from bench.control.api import LoopbackServer, control_app
 from bench.control.client import send_command
 from bench.control.commands import Command, Commands
 from bench.core.case import plan
 from bench.simulated.backend import SimulatedCluster
+from faults.errors import UserError
 from faults.kinds import Cut, Delay
 from faults.links import Link, Mode
 from faults.network.http_client import HttpClient, HttpResponse
@@ -169,7 +171,7 @@ def simulated_commands() -> tuple[Commands, Any]:
     return Commands(cluster, lambda _: None), cluster
 
 
-def send(commands: Commands, name: str, **arguments: object) -> dict[str, Any]:
+def send(commands: Commands, name: str, /, **arguments: object) -> dict[str, Any]:
     kind, perform = commands.table[name]
     return perform(msgspec.json.decode(msgspec.json.encode(arguments), type=kind))
 
@@ -180,6 +182,9 @@ def send(commands: Commands, name: str, **arguments: object) -> dict[str, Any]:
         (["n1", "n2"], {Link("n1", "n2"), Link("n2", "n1")}),
         (["n1", "n2", "--one-way"], {Link("n1", "n2")}),
         (["client", "n2", "--one-way"], {Link("client", "n2")}),
+        (["n2", "client", "--one-way"], {Link("n2", "client")}),
+        (["client", "n2"], {Link("client", "n2"), Link("n2", "client")}),
+        (["n1,n2,client", "--one-way"], {Link("n1", "n3"), Link("n2", "n3"), Link("client", "n3")}),
     ],
 )
 def test_one_way_cut_affects_only_source_to_target(
@@ -205,7 +210,7 @@ def test_response_includes_only_new_warnings() -> None:
     commands, cluster = simulated_commands()
     cluster.backend.warnings.append("long ago")
     assert send(commands, "resolve", node="n1") == {"node": "n1", "warnings": []}
-    cluster.resolve = lambda node: cluster.backend.warnings.append("it had to be started again") or node
+    cluster.injector.resolve = lambda node: cluster.backend.warnings.append("it had to be started again") or node
     assert send(commands, "resolve", node="n1") == {"node": "n1", "warnings": ["it had to be started again"]}
 
 
@@ -233,3 +238,43 @@ def test_the_server_stops_cleanly_if_its_loop_is_already_awake(monkeypatch: pyte
         patched.setattr(os, "write", write_after_another_wakeup)
         server.stop()
     assert not loop.is_alive()
+
+
+@pytest.fixture
+def handovers(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    monkeypatch.setenv(registry.STATE_DIR_VARIABLE, str(tmp_path))
+    (tmp_path / "clusters").mkdir()
+    return tmp_path / "clusters"
+
+
+@pytest.mark.usefixtures("handovers")
+def test_the_token_alone_runs_no_code() -> None:
+    commands, _ = simulated_commands()
+    with pytest.raises(UserError, match="the token is not enough"):
+        send(commands, "spawn", name="alice")
+    with pytest.raises(UserError, match="the token is not enough"):
+        send(commands, "restart", node="n1", system="./notes.py")
+    with pytest.raises(UserError, match="invalid name"):
+        send(commands, "spawn", name="../../uploaded")
+    with pytest.raises(msgspec.ValidationError, match="unknown field `command`"):
+        send(commands, "spawn", name="alice", command=["touch", "executed"])
+
+
+def test_a_handover_is_private_and_taken_once(handovers: Path) -> None:
+    with handover.offered(os.getpid(), "key", {"NAME": "\udcff"}):
+        (file,) = handovers.iterdir()
+        assert file.stat().st_mode & 0o777 == 0o600
+        assert handover.take("key") == {"NAME": "\udcff"}
+        assert not file.exists()
+
+
+@pytest.mark.parametrize("is_link", [False, True])
+def test_a_handover_that_others_could_have_written_is_refused(handovers: Path, is_link: bool) -> None:
+    with handover.offered(os.getpid(), "key", "touch executed"):
+        (file,) = handovers.iterdir()
+        if is_link:
+            file.symlink_to(file.rename(handovers.parent / "uploaded"))
+        else:
+            file.chmod(0o620)
+        with pytest.raises(UserError, match="refusing key"):
+            handover.take("key")

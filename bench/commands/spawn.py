@@ -1,0 +1,33 @@
+"""The `spawn` command."""
+
+import os
+from pathlib import Path
+
+import click
+
+from bench import PROGRAM
+from bench.commands.options import cluster_command, name_suffix
+from bench.control import handover
+from bench.control.client import find, send_command
+from faults.errors import UserError
+
+
+@cluster_command("spawn alice -- node worker.js {client:n1}")
+@click.argument("application", metavar="NAME")
+@click.argument("command", nargs=-1, required=True, metavar="-- COMMAND...")
+def spawn_command(application: str, command: tuple[str, ...], name: str) -> None:
+    """Start a program of yours as the application NAME, with links of its own.
+
+    It runs in this folder with this environment, until `down`. In COMMAND and in variables, {client:n1} stands for the
+    address of that port of that node, {client.port:n1} for its number, and {client...} for all nodes' addresses.
+
+    Faults of links take NAME like a node. So do kill, stop, restart, pause, resume, clock and logs.
+    """
+    folder = str(Path.cwd())
+    for word in (*command, folder):
+        if word.encode(errors="replace").decode() != word:  # The run stores it as JSON.
+            raise UserError(f"cannot spawn {application}: {word!r} is not UTF-8; start it from a script")
+    launch = {"command": command, "env": dict(os.environ), "folder": folder}
+    with handover.offered(find(name).pid, f"spawn-{application}", launch):
+        send_command(name, "spawn", name=application)
+    click.echo(f"{application} is started; see its output with: {PROGRAM} logs -f {application}{name_suffix(name)}")
