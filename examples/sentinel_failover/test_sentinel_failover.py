@@ -22,5 +22,5 @@ def test_the_counter_follows_a_failover(cluster: Cluster, variant: str) -> None:
     with cluster.network.isolated(old, clients=True):  # As if its cable were pulled: no connection is closed.
         new = cluster.wait_for_leader(other_than=old)
         before = len(counter.lines)
-        counts_again = cluster.wait(8, until=lambda: any("counted" in line for line in counter.lines[before:]))
-        assert counts_again, f"the counter still waits for {old}, 8 s after {new} has taken over"
+        counts_again = cluster.wait(6, until=lambda: any("counted" in line for line in counter.lines[before:]))
+        assert counts_again, f"the counter still waits for {old}, 6 s after {new} has taken over"
