@@ -13,7 +13,7 @@ ROOT = Path(__file__).resolve().parents[3]
 OWN_PACKAGES = (ROOT / "bench", ROOT / "faults", ROOT / "node")
 SCENARIOS_FOLDER = ROOT / "bench" / "scenarios"
 """Built-in scenarios count as user code."""
-SCENARIO_HELPERS = ("files.py", "registry.py", "steps.py")
+SCENARIO_HELPERS = "steps.py"
 """Hidden, because the useful frame is the scenario's line that called them."""
 GLUE_FILES = (contextlib.__file__, "<string>")
 """Frames of context managers and generated dataclass methods."""
@@ -83,5 +83,5 @@ def _is_user_frame(frame: traceback.FrameSummary) -> bool:
         return False
     file = Path(frame.filename).resolve()
     if SCENARIOS_FOLDER in file.parents:
-        return file.name not in SCENARIO_HELPERS
+        return file.name != SCENARIO_HELPERS
     return not any(package in file.parents for package in OWN_PACKAGES)
