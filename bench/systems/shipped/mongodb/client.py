@@ -31,7 +31,8 @@ def transact(mongo: MongoClient, steps: list[tuple[str, str, int]]) -> object:
 
 
 def init(mongo: MongoClient, fields: dict[str, str]) -> None:
-    members = [{"_id": number, "host": host} for number, host in enumerate(fields["members"].split(","))]
+    hosts = [fields[f"{fields['advertise']}:{node}"] for node in fields["nodes"].split(",")]
+    members = [{"_id": number, "host": host} for number, host in enumerate(hosts)]
     settings = {
         "electionTimeoutMillis": 1000,
         "heartbeatIntervalMillis": 300,
@@ -59,22 +60,23 @@ def members(mongo: MongoClient) -> object:
     return mongo.admin.command("hello").get("hosts", [])
 
 
-def reconfigure(mongo: MongoClient, target: dict[str, str], *, is_member: bool) -> None:
+def reconfigure(mongo: MongoClient, target: dict[str, str], fields: dict[str, str], *, is_member: bool) -> None:
+    host = target[fields["advertise"]]
     config = mongo.admin.command("replSetGetConfig")["config"]
-    config["members"] = [member for member in config["members"] if member["host"] != target["client"]]
+    config["members"] = [member for member in config["members"] if member["host"] != host]
     if is_member:
-        config["members"].append({"_id": int(target["n"]) - 1, "host": target["client"]})
+        config["members"].append({"_id": int(target["n"]) - 1, "host": host})
     mongo.admin.command("replSetReconfig", config | {"version": config["version"] + 1})
 
 
-def join(mongo: MongoClient, target: dict[str, str]) -> None:
-    reconfigure(mongo, target, is_member=True)
+def join(mongo: MongoClient, target: dict[str, str], fields: dict[str, str]) -> None:
+    reconfigure(mongo, target, fields, is_member=True)
 
 
-def leave(mongo: MongoClient, target: dict[str, str]) -> None:
-    if leader(mongo) == target["client"]:  # A primary cannot remove itself. Its successor gets the retry.
+def leave(mongo: MongoClient, target: dict[str, str], fields: dict[str, str]) -> None:
+    if leader(mongo) == target[fields["advertise"]]:  # A primary cannot remove itself. Its successor gets the retry.
         mongo.admin.command("replSetStepDown", 10, secondaryCatchUpPeriodSecs=1)
-    reconfigure(mongo, target, is_member=False)
+    reconfigure(mongo, target, fields, is_member=False)
 
 
 def transfer(mongo: MongoClient, target: dict[str, str]) -> None:
