@@ -28,7 +28,7 @@ def get(db: Connection, key: str, linearizable: bool) -> object:
 def ready(db: Connection, fields: dict[str, str]) -> bool:
     if leader(db):
         db.execute("CREATE TABLE IF NOT EXISTS kv (k text PRIMARY KEY, v text)")
-    return "streaming" in requests.get(f"http://{fields['peer']}/cluster", timeout=1).text
+    return "streaming" in requests.get(f"http://{fields['rest']}/cluster", timeout=1).text
 
 
 def leader(db: Connection) -> bool:

@@ -20,7 +20,7 @@ def init(db: Valkey, fields: dict[str, str]) -> None:
     db.config_rewrite()
     db.wait(1, 0)  # Sentinel looks for replicas at once, and then only every 10 s.
     for sentinel in map(Valkey.from_url, fields["members...:sentinel"].split()):
-        sentinel.sentinel_monitor("bench", fields["client.host"], fields["client.port"], 2)
+        sentinel.sentinel_monitor("bench", fields["public.host"], fields["public.port"], 2)
         sentinel.sentinel_set("bench", "down-after-milliseconds", 1000)
         sentinel.sentinel_set("bench", "failover-timeout", 3000)
 
