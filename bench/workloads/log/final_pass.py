@@ -104,7 +104,7 @@ def acknowledged_entries_survive(evidence: Evidence) -> Finding:
     """Check that the final pass returns every acknowledged entry. Reports UNKNOWN if no node has caught up."""
     appends = acknowledged_appends(evidence.history)
     markers = _markers(evidence)
-    if len(markers) == len(appends):
+    if not appends:
         return Finding(CHECK, Verdict.UNKNOWN, "no entry was acknowledged, so nothing was checked")
     unread = Finding(CHECK, Verdict.UNKNOWN, "the final reads did not reach the end of the log")
     if not markers:
@@ -117,7 +117,7 @@ def acknowledged_entries_survive(evidence: Evidence) -> Finding:
             return _loss(lost, final.marker, final.last_reads[node])
     if not caught_up or any(final.missing(node) for node in caught_up):
         return unread
-    count = counted(len(appends) - len(markers), "acknowledged entry", "acknowledged entries")
+    count = counted(len(appends), "acknowledged entry", "acknowledged entries")
     return Finding(CHECK, Verdict.VALID, f"{count}, each read back from {listed(caught_up)}")
 
 

@@ -145,7 +145,7 @@ def test_explanation_has_the_entry_its_acknowledgement_and_each_reader() -> None
 @pytest.mark.parametrize(
     ("steps", "reason"),
     [
-        ([append("a", UNKNOWN), append("end-1"), read(0, A, END)], "no entry was acknowledged"),
+        ([append("a", UNKNOWN), append("end-1", UNKNOWN), read(0, A, END)], "no entry was acknowledged"),
         ([append("a", 1), read(0, A)], "did not reach the end"),
         ([append("a", 1), append("end-1"), read(9, END), read(10)], "did not reach the end"),
         ([append("a", 1), append("end-1"), read(0, A, END), read(10), append("b")], "did not reach the end"),
@@ -154,6 +154,12 @@ def test_explanation_has_the_entry_its_acknowledgement_and_each_reader() -> None
 def test_log_that_was_not_read_to_its_end_is_unknown(steps: list[Step], reason: str) -> None:
     finding = acknowledged_entries_survive(Evidence(tuple(history_of(steps)), {}, ()))
     assert (finding.verdict, reason in finding.reason) == (Verdict.UNKNOWN, True)
+
+
+def test_the_entry_of_the_ending_is_checked_if_only_an_application_has_appended_others() -> None:
+    history = history_of([append("end-1"), read(0, A, END)])
+    finding = acknowledged_entries_survive(Evidence(tuple(history), {}, ()))
+    assert (finding.verdict, finding.reason) == (Verdict.VALID, "1 acknowledged entry, each read back from n2")
 
 
 def test_a_node_that_stays_behind_must_be_read_again() -> None:
