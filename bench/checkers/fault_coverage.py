@@ -29,10 +29,10 @@ from bench.core.timeline import (
     VersionSet,
 )
 from bench.core.verdict import Finding, Verdict
-from faults.kinds import Fault, LinkFault, MessageFaults, Reset, Target
+from faults.kinds import Cut, Fault, LinkFault, MessageFaults, Reset, Target
 from faults.kinds.base import NODE, combined_hits
 from faults.kinds.mechanisms import Hits
-from faults.links import CLIENT, Link
+from faults.links import CLIENT, Link, Mode
 from faults.phrases import describe_links, listed
 
 MAX_LOSSES_SHOWN = 3
@@ -43,6 +43,7 @@ REAL_PARTITIONS = "real partitions"
 """The `check` of the finding for a run whose cuts dropped no packets."""
 NOT_REACHED = "not reached"
 """The `rule` of the finding for a round that never reached its state."""
+UNCOUNTED_REFUSALS = "; the bench cannot count what it refuses to your own driver, so connect before the cut"
 
 
 def faults_hit(evidence: Evidence) -> Finding:
@@ -279,6 +280,9 @@ def _with_attempts(hits: Hits | None, attempts: int, began: FaultBegan) -> Hits:
     if hits.amount + attempts:
         return Hits(hits.amount + attempts, hits.unit, by_chance=True)
     missed = f"nothing was sent over {faulty} while it was {began.fault.state}, from {began.at_s:.4f}"
+    is_refusal = isinstance(began.fault, Cut) and began.fault.mode is Mode.REFUSE
+    if is_refusal and any(isinstance(link, Link) and link.source == CLIENT for link in began.targets):
+        missed += UNCOUNTED_REFUSALS
     return Hits(0, hits.unit, missed, by_chance=True)
 
 

@@ -117,3 +117,14 @@ def test_another_process_that_avoids_a_faulty_link_is_named(port: str, descripti
     assert finding.verdict is Verdict.UNKNOWN, explain(run.stored)
     assert "client->n1 was bypassed" in finding.reason
     assert "-c import socket" in finding.reason
+
+
+def test_a_refusal_that_the_bench_cannot_count_is_unknown_with_advice(tmp_path: Path) -> None:
+    def body(cluster: Cluster) -> None:
+        with cluster.network.cutting(cuts.between(CLIENT, "n1"), Mode.REFUSE):
+            assert not responds(cluster.client_address("n1"))
+
+    run = play(body, tmp_path, description=TWO_PORTS)
+    (finding,) = (finding for finding in run.findings if finding.check == "faults_hit")
+    assert finding.verdict is Verdict.UNKNOWN
+    assert "connect before the cut" in finding.reason
