@@ -60,7 +60,7 @@ class ProxiedNetwork(Network):
         backend = SimpleNamespace(
             nodes=("a", "b"),
             now_s=0.0,
-            processes=None,
+            processes=SimpleNamespace(applications={}),
             disks=None,
             links=links,
             timeline=SimpleNamespace(record=self.timeline.append),
@@ -71,7 +71,8 @@ class ProxiedNetwork(Network):
         super().__init__(cast("Backend", backend), self.injector)
 
     def state(self) -> Mapping[Link, LinkState]:
-        return self.proxies.state()
+        routed = {route.link for route in self.proxies.routes}
+        return {link: state for link, state in self.proxies.state().items() if link in routed}
 
     def delay(self, links: Collection[Link], latency_ms: int, jitter_ms: int = 0) -> None:
         self.injector.begin(Delay(links=tuple(links), latency_ms=latency_ms, jitter_ms=jitter_ms))
@@ -551,7 +552,7 @@ def test_hold_hides_that_the_node_is_down(proxy: EchoProxy, first: str) -> None:
 
 
 def test_unknown_node_error_lists_the_known_nodes(proxy: EchoProxy) -> None:
-    with pytest.raises(ValueError, match="there is no link a->z; links lead from client or a node to another of a, b"):
+    with pytest.raises(ValueError, match="there is no link a->z; a link leads from one of a, b, client to another"):
         proxy.network.cut([Link("a", "z")])
 
 

@@ -49,8 +49,8 @@ def test_one_way_cuts_one_direction() -> None:
     assert one_way(["n1"], ["n2", "n3"]) == {Link("n1", "n2"), Link("n1", "n3")}
 
 
-def test_client_link_has_one_direction() -> None:
-    assert between(CLIENT, "n1") == between("n1", CLIENT) == {Link(CLIENT, "n1")}
+def test_client_link_has_two_directions() -> None:
+    assert between(CLIENT, "n1") == between("n1", CLIENT) == {Link(CLIENT, "n1"), Link("n1", CLIENT)}
 
 
 def test_a_node_cannot_be_cut_off_from_itself() -> None:

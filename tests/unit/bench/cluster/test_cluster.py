@@ -88,12 +88,12 @@ def test_wait_until_faults_hit_requires_traffic() -> None:
             assert all(cluster.injector.hits([link]) for link in used)
 
 
-@pytest.mark.parametrize("source", ["n2", CLIENT])
-def test_wait_until_faults_hit_requires_a_faulty_peer_link(source: str) -> None:
+@pytest.mark.parametrize("links", [[Link("n2", "n1")], None])
+def test_wait_until_faults_hit_requires_a_faulty_link(links: list[Link] | None) -> None:
     with SimulatedCluster(plan(3, seed=1)) as cluster:
         cluster.wait_for_leader()
         with cluster.network.cutting([Link(CLIENT, "n1")]), pytest.raises(ValueError, match="no link between nodes"):
-            cluster.wait_until_faults_hit([Link(source, "n1")])
+            cluster.wait_until_faults_hit(links)
 
 
 def test_clock_rate_is_restored_after_drift() -> None:

@@ -395,7 +395,7 @@ def test_cut_client_link_drops_the_response_to_a_committed_write() -> None:
     completed: list[object] = []
     world.call(0, leader, Put("x", "1"), completed.append)
     pass_time(world, 0.0015)
-    with cutting(world.network, [Link(CLIENT, leader)]):
+    with cutting(world.network, [Link(leader, CLIENT)]):
         pass_time(world, 10.0)
     (written,) = world.history
     assert (written.outcome, written.reason) == (Outcome.UNKNOWN, "ReadTimeout")
