@@ -66,9 +66,10 @@ class ExternalClients:
         """Return the sockets from the relays to the nodes."""
         return set[int]().union(*(relay.inodes for relay in self._relays))
 
-    def may_be_unrecorded_write(self, request: bytes) -> bool:
+    def may_be_unrecorded_write(self, link: Link, request: bytes) -> bool:
         is_read = self._get_only_reads and HTTP_READ.fullmatch(request)
-        return not is_read and not self._history.open_blocks
+        is_recorded = link.source == CLIENT and self._history.open_blocks
+        return not is_read and not is_recorded
 
     def is_conclusive(self, link: Link, first_chunk: bytes, chunk: bytes) -> bool:
         """Return False if the request may still take effect, or if its client may continue where no relay sees it."""
@@ -96,7 +97,7 @@ class _Connection:
         if self._response:
             self._request = None
             self._response = b""
-        if self._request is None and self._clients.may_be_unrecorded_write(chunk):
+        if self._request is None and self._clients.may_be_unrecorded_write(self._link, chunk):
             self._request = next(self._clients.numbers)
             self._timeline.record(UnrecordedRequest(self._timeline.clock(), self._link.target, self._request))
 

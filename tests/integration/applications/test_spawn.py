@@ -193,11 +193,13 @@ def test_a_cut_that_it_never_used_is_unknown(tmp_path: Path) -> None:
     assert "nothing was sent over alice" in run.decisive.reason
 
 
-def test_a_key_that_it_has_written_is_no_false_alarm(tmp_path: Path) -> None:
+def test_a_key_that_it_has_written_is_no_false_alarm_even_while_the_test_records(tmp_path: Path) -> None:
     def body(cluster: Cluster) -> None:
         url = f"http://{{client:{cluster.wait_for_leader()}}}/kv/order"
         source = f"import requests; requests.put('{url}', json=dict(value='paid')).raise_for_status()"
-        assert python(cluster, source).wait_for_exit() == 0
+        with cluster.record("put", "other", "1", node="n1") as operation:
+            assert python(cluster, source).wait_for_exit() == 0
+            operation.fail("it was never sent")
         assert cluster.read_newest("order") == "paid"
 
     run = play(body, tmp_path)
