@@ -621,20 +621,18 @@ class Cluster:
         the addresses of all nodes, with commas. The program stays on its links whichever addresses it discovers.
         A variable whose value is None is unset.
 
-        It can be cut off, delayed, paused, killed, started again and given a wrong clock like a node. It is no member,
-        and the ending kills it. Raises UserError if the name is in use, or the program does not exist.
+        It can be cut off, delayed, paused, killed, started again and given a wrong clock like a node. It begins with
+        the cuts that `CLIENT` has, so that it cannot reach an unplugged node. It is no member, and the ending kills it.
+        Raises UserError if the name is in use, or the program does not exist.
         """
         self.backend.require("applications")
         check_name(name, self.backend)
         if not command:
             raise UserError(f"cannot spawn {name}: the command is empty; give the program and its arguments")
-        if name in self.backend.processes.applications:
-            self.backend.processes.applications[name].check()
-            self.injector.finish_applications(name)
         env = env or {}
         variables = {variable: str(value) for variable, value in env.items() if value is not None}
         unset = env.keys() - variables.keys()
-        self.backend.processes.spawn(name, Launch(tuple(map(str, command)), variables, str(folder), unset))
+        self.injector.spawn(name, Launch(tuple(map(str, command)), variables, str(folder), unset))
         return Application(name, self.backend, self.wait_until)
 
     def record(

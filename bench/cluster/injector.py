@@ -21,9 +21,9 @@ from bench.core.timeline import FaultArmed, FaultBegan, FaultEnded, ScenarioEnde
 from faults.disk.file_calls import FileCall
 from faults.errors import UserError
 from faults.keep_on_failure import KeepOnFailure
-from faults.kinds import AnyFault, Cut, DamagedFile, Fault, LinkFault, Stop, Target, Trigger
-from faults.kinds.base import ANY, ROLES, Handle
-from faults.kinds.mechanisms import Hits, Mechanisms
+from faults.kinds import AnyFault, ClockJump, Cut, DamagedFile, Fault, LinkFault, Stop, Target, Trigger
+from faults.kinds.base import ANY, ROLES, Handle, combined_hits
+from faults.kinds.mechanisms import Hits, Launch, Mechanisms
 from faults.links import CLIENT, Link, peer_links
 from faults.phrases import listed
 
@@ -148,9 +148,44 @@ class Injector:
         roster = backend.roster()
         return [node for node in backend.nodes if roster.get(node) is not Standing.REMOVED]
 
-    def finish_applications(self, *names: str) -> None:
-        """Kill these applications, or else all, for good, and end the faults of their processes."""
-        for name in names or self._backend.processes.applications:
+    def spawn(self, name: str, launch: Launch) -> None:
+        """Start an application. A new name gets the cuts of `CLIENT`, and an old one keeps its links and its clock."""
+        processes = self._backend.processes
+        is_new = name not in processes.applications
+        if not is_new:
+            processes.applications[name].check()
+            processes.finish_application(name)
+            self.heal([name], lambda fault: not isinstance(fault, ClockJump))
+        processes.add_application(name, launch)
+        if is_new:
+            for injection in self.active():
+                self._extend_client_cut(injection, name)
+        processes.start(name)
+
+    def _extend_client_cut(self, injection: Injection, application: str) -> None:
+        """Make a cut between `CLIENT` and nodes also separate the application from these nodes."""
+        backend = self._backend
+        fault = injection.fault
+        if not isinstance(fault, Cut):
+            return
+        added = []
+        for node in backend.nodes:
+            if Link(CLIENT, node) in injection.targets:
+                added.append(Link(application, node))
+            if Link(node, CLIENT) in injection.targets:
+                added.append(Link(node, application))
+        if not added:
+            return
+        backend.timeline.record(FaultBegan(backend.now_s, injection.number, fault, tuple(added), {}))
+        old = injection.handle
+        new = fault.begin(Mechanisms(backend.processes, backend.disks, backend.links), added)
+        # Either handle removes the cut from any link, but each counts only the hits on its own.
+        injection.handle = Handle(old.end, lambda links: combined_hits((old.hits(links), new.hits(links))))
+        injection.targets += tuple(added)
+
+    def finish_applications(self) -> None:
+        """Kill all applications for good, and end the faults of their processes."""
+        for name in self._backend.processes.applications:
             self._backend.processes.finish_application(name)
             self.heal([name], lambda _: True)
 

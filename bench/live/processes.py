@@ -177,12 +177,11 @@ class LiveProcesses(Processes):
     def applications(self) -> Mapping[str, LiveApplication]:
         return self._applications.copy()
 
-    def spawn(self, name: str, launch: Launch) -> None:
+    def add_application(self, name: str, launch: Launch) -> None:
         application = self._new_application(name, launch)
         with self.faults.lock:
             self.faults.extend([name])
             self._applications[name] = application
-            self._start_application(application)
 
     def _start_application(self, application: LiveApplication) -> None:
         with self.faults.lock:

@@ -66,8 +66,8 @@ class Processes(abc.ABC):
         """The user's programs by name. They can be killed, shut down, paused and started like nodes."""
         return {}
 
-    def spawn(self, name: str, launch: Launch) -> None:
-        """Start an application with links of its own. It replaces an earlier one of that name. Raises UserError."""
+    def add_application(self, name: str, launch: Launch) -> None:
+        """Add an application with its links, for `start`. It replaces an earlier one of that name. Raises UserError."""
         raise NotImplementedError
 
     def finish_application(self, name: str) -> None:

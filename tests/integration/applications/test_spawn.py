@@ -97,6 +97,17 @@ def test_an_isolated_node_loses_its_applications_only_with_its_clients(cluster: 
         alice.wait_for_line("missed", new=True)
 
 
+def test_it_cannot_reach_a_node_that_was_unplugged_before_its_start(tmp_path: Path) -> None:
+    def body(cluster: Cluster) -> None:
+        with cluster.network.isolated("n1", clients=True):
+            alice = poller(cluster, "alice", "{client:n2}", "{client:n1}")
+            assert alice.wait_for_line().startswith("missed 2")
+        alice.wait_for_line("reached 2")
+
+    run = play(body, tmp_path)
+    assert run.verdict is Verdict.VALID, explain(run.stored)
+
+
 def test_it_is_paused_killed_and_started_like_a_node(cluster: Cluster) -> None:
     alice = poller(cluster, "alice", "{client:n1}")
     cluster.pause(alice)
