@@ -24,7 +24,9 @@ from faults.errors import UserError
 from faults.kinds.mechanisms import Launch
 from faults.links import Address
 from faults.nodes import NodeState
+from faults.processes import keeper, proc
 from faults.processes.managed import STOP_DEADLINE_S
+from faults.syscalls import seccomp
 from faults.syscalls.interceptor import SyscallInterceptor
 
 ADDRESS_FIELD = re.compile(r"\{(\w+)(\.host|\.port)?(?::(n\d+)|(\.\.\.))\}")
@@ -90,6 +92,7 @@ class LiveApplication(LiveProgram):
         """The description of an exit by itself with an error, until the test has seen it."""
         self.is_finished = False
         """Whether it must not start again, because its test is over."""
+        self._has_stopped_at_exec = False
 
     def lines(self) -> Sequence[str]:
         if incarnation := self.incarnation:
@@ -118,14 +121,32 @@ class LiveApplication(LiveProgram):
         return f"{state}; last output: {lines[-1] if lines else 'nothing'}"
 
     def watch(self) -> None:
+        """Move the clocks of new processes, let those that wait for that continue, and notice an exit."""
+        stopped = [pid for pid in self.pids() if proc.state(pid) == proc.STOPPED] if self._has_stopped_at_exec else []
         super().watch()
+        if stopped:
+            with self._faults.lock:
+                if not self.faults.paused:
+                    keeper.send_signal(stopped, signal.SIGCONT)
         self.reap()
+
+    def enforce_on_process(self, previous: NodeState, state: NodeState) -> None:
+        if interceptor := self.interceptor:
+            self._stop_at_exec_if_needed(interceptor)
+        super().enforce_on_process(previous, state)
+
+    def _stop_at_exec_if_needed(self, interceptor: SyscallInterceptor) -> None:
+        """An exec resets the clock, and a short job could be done before the next `watch`."""
+        interceptor.stops_after_exec = bool(self.faults.clock_offset_s) and seccomp.can_stop_after_call()
+        self._has_stopped_at_exec |= interceptor.stops_after_exec
 
     def start(self) -> None:
         self._home.mkdir(parents=True, exist_ok=True)
         self._exit_code = None
         self._timeline.record(ApplicationStarted(self._timeline.clock(), self.name, shlex.join(self._launch.command)))
-        self.incarnation = _Output(self.name, self._launch, self._home, self._new_interceptor(), self._log, self._lines)
+        interceptor = self._new_interceptor()
+        self._stop_at_exec_if_needed(interceptor)
+        self.incarnation = _Output(self.name, self._launch, self._home, interceptor, self._log, self._lines)
 
     def reap(self) -> None:
         """Record an exit that the bench has not caused."""

@@ -11,6 +11,7 @@ Selected system calls block (`faults.syscalls.seccomp`) until a bench thread, on
 * These and all other calls that make data durable are reported to `faults.disk.power_loss`.
 * A process can be stopped at a call that changes its files (`breakpoints`).
 * On request, calls that need disk space fail with ENOSPC (`full_disk`).
+* On request, a process stops before the first instruction of each program that it executes.
 
 This needs no root, container, LD_PRELOAD or ptrace, and covers the program's threads and children.
 
@@ -50,6 +51,7 @@ from faults.syscalls.syscall_files import FSYNC_CALLS, SyncRecorder, read_memory
 from faults.unpatched import time
 
 ADDRESSED_CALLS = ("connect", "sendto", "sendmsg", "sendmmsg")
+EXEC_CALLS = ("execve", "execveat")
 MAX_SOCKADDR_BYTES = 110
 """sizeof(struct sockaddr_un)."""
 MESSAGE_HEADER = struct.Struct("=QI52x")
@@ -102,6 +104,8 @@ class SyscallInterceptor:
         """Extra latency of each fsync."""
         self.fails_next = False
         """Whether the next fsync fails with EIO."""
+        self.stops_after_exec = False
+        """Whether each exec ends with SIGSTOP. That needs `seccomp.can_stop_after_call`, and a caller that resumes."""
         self.admits: Callable[[int], bool] = lambda port: True
         """Called with the port of each TCP connection, after redirection, before it proceeds. False refuses it."""
         self.install_error: str | None = None
@@ -170,7 +174,11 @@ class SyscallInterceptor:
             if is_closed or has_hung_up:
                 return
             call = seccomp.receive(listener) if ready else None
-            if call is not None:
+            if call is not None and call.name in EXEC_CALLS:
+                if self.stops_after_exec:
+                    seccomp.stop_thread(call.thread)
+                seccomp.respond(listener, call)
+            elif call is not None:
                 point = self._breakpoint_of(call)
                 if point is not None:
                     self._held[call.thread] = (point, call)

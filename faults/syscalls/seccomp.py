@@ -50,6 +50,8 @@ CALLS: Mapping[str, tuple[int, int | None]] = {
     "symlink": (88, None),
     "symlinkat": (266, 36),
     "io_uring_setup": (425, 425),
+    "execve": (59, 221),
+    "execveat": (322, 281),
 }
 """The intercepted calls, with their numbers on x86_64 and aarch64."""
 ALLOCATING_CALLS: Mapping[str, tuple[int, int | None]] = {

@@ -131,6 +131,16 @@ def test_it_gets_a_wrong_clock(cluster: Cluster) -> None:
         assert int(alice.wait_for_line().split()[-1]) > time.time() + 3600
 
 
+@pytest.mark.cluster(needs=["clock_jump", "after_file_calls"])
+def test_a_wrong_clock_holds_from_the_first_instruction_of_each_program(cluster: Cluster) -> None:
+    alice = cluster.spawn("alice", ["true"])
+    alice.wait_for_exit()
+    with cluster.clock_offset(alice, days=1):
+        alice = cluster.spawn("alice", ["sh", "-c", "date +%s; date +%s; exec date +%s"])
+        assert alice.wait_for_exit() == 0
+    assert [int(line) > time.time() + 3600 for line in alice.lines] == [True, True, True]
+
+
 def test_a_wait_for_a_line_ends_at_the_exit_and_the_name_is_free_again(cluster: Cluster) -> None:
     alice = python(cluster, "print('first'); print('second'); raise SystemExit(3)")
     assert alice.wait_for_line("first|second") == "first"
