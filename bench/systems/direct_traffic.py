@@ -2,7 +2,7 @@
 
 The kernel lists the connections of all processes. Those of the programs that the bench has launched are no clients.
 The bench's own actions bypass the link too, from the process of the test. So a connection of that process counts only
-if it was not opened during an action on that node, and has sent more between such actions than during them.
+if it was not opened during an action on that node, and has carried more between such actions than during them.
 
 A connection that opens and closes between two samples, which are 50 ms apart, goes unseen.
 """
@@ -45,12 +45,12 @@ class DirectTraffic:
         self._actions = Counter[str]()
         """The number of actions in progress on each node."""
         self._opened_by_actions: set[Connection] = set()
-        self._sent: dict[Connection, int] = {}
-        """The bytes that each connection had sent at the last sample."""
+        self._carried: dict[Connection, int] = {}
+        """The bytes that each connection had carried at the last sample."""
         self._excess = Counter[Connection]()
-        """The bytes that each connection has sent between actions; in this process, minus those during actions."""
+        """The bytes that each connection has carried between actions; in this process, minus those during actions."""
         self._clients: dict[Connection, str] = {}
-        """The process of each connection that has sent between actions, or "" if that is no client."""
+        """The process of each connection that has carried between actions, or "" if that is no client."""
 
     def watch(self, nodes: Mapping[Address, str], is_relay: Callable[[int], bool]) -> dict[Address, str]:
         """Watch these addresses of nodes from now on. Return those of the previous call that a process has used.
@@ -61,7 +61,7 @@ class DirectTraffic:
             self._sample()
             used = {connection: self._clients[connection] for connection in self._excess if self._is_used(connection)}
             self._nodes = nodes
-            self._sent = {Connection(*ends): sent for ends, sent in connections(nodes)} if nodes else {}
+            self._carried = {Connection(*ends): count for ends, count in connections(nodes)} if nodes else {}
             self._excess.clear()
         return {connection.address: client for connection, client in used.items() if not is_relay(connection.inode)}
 
@@ -95,18 +95,18 @@ class DirectTraffic:
         if not self._nodes:
             return
         unidentified = []
-        for ends, sent in connections(self._nodes):
+        for ends, carried in connections(self._nodes):
             connection = Connection(*ends)
-            new_bytes = sent - self._sent.get(connection, 0)
+            new_bytes = carried - self._carried.get(connection, 0)
             if not self._actions[self._nodes[connection.address]]:
                 self._excess[connection] += new_bytes
                 if new_bytes and connection not in self._clients:
                     unidentified.append(connection)
             elif self._clients.get(connection, THIS_PROCESS) == THIS_PROCESS:
                 self._excess[connection] -= new_bytes
-                if connection not in self._sent:
+                if connection not in self._carried:
                     self._opened_by_actions.add(connection)
-            self._sent[connection] = sent
+            self._carried[connection] = carried
         if unidentified:
             self._identify(unidentified)
 
@@ -115,7 +115,7 @@ class DirectTraffic:
         for connection in unidentified:
             client = _describe_client(owners[connection.inode])
             self._clients[connection] = client
-            if client != THIS_PROCESS:  # What it has sent during actions was not theirs.
+            if client != THIS_PROCESS:  # What it has carried during actions was not theirs.
                 self._excess[connection] = max(self._excess[connection], 1)
 
 

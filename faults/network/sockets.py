@@ -183,14 +183,14 @@ def _table_lines(protocol: str) -> Iterator[str]:
 
 
 def connections(to: Collection[Address]) -> Iterator[tuple[tuple[Address, int], int]]:
-    """Yield ((address, inode), bytes sent) for each open connection of this machine to one of the addresses."""
+    """Yield ((address, inode), bytes in both directions) for each open connection to one of the addresses."""
     ports = {address.port for address in to}
     for message in _tcp_sockets(OPEN_STATES, WITH_TCP_INFO):
         remote_port = int.from_bytes(message[6:8])
         if remote_port in ports:
             _, remote = _ends(message)
             for address in filter(remote.reaches, to):
-                yield (address, _inode(message)), _read_counter(message, SENT)
+                yield (address, _inode(message)), _read_counter(message, SENT) + _read_counter(message, RECEIVED)
 
 
 def socket_owners(inodes: Collection[int]) -> dict[int, list[int]]:

@@ -34,6 +34,20 @@ while True:
     print(flush=True)
     time.sleep(0.02)
 """
+PUBLISHER = """
+command = '''{python} -c 'import contextlib, socket, sys, time
+server = socket.create_server(("127.0.0.1", {client.port}))
+while True:
+    with server.accept()[0] as peer, contextlib.suppress(OSError):
+        while peer.send(b"news"):
+            time.sleep(0.02)' '''
+"""
+SUBSCRIBER = """
+import socket, sys
+connection = socket.create_connection(("127.0.0.1", int(sys.argv[1])))
+while connection.recv(100):
+    print()
+"""
 
 
 def play(body: Callable[..., None], folder: Path, *, world: str = "live", description: str = "") -> Run:
@@ -128,3 +142,19 @@ def test_a_refusal_that_the_bench_cannot_count_is_unknown_with_advice(tmp_path: 
     (finding,) = (finding for finding in run.findings if finding.check == "faults_hit")
     assert finding.verdict is Verdict.UNKNOWN
     assert "connect before the cut" in finding.reason
+
+
+def test_a_subscriber_that_only_receives_past_its_link_is_named(tmp_path: Path) -> None:
+    def body(cluster: LiveCluster) -> None:
+        own = cluster.backend.processes["n1"].plan.listen
+        command = [sys.executable, "-uc", SUBSCRIBER, str(own.port)]
+        with subprocess.Popen(command, stdout=subprocess.PIPE) as subscriber:
+            assert subscriber.stdout is not None
+            subscriber.stdout.readline()
+            with cluster.network.isolated(CLIENT):
+                cluster.wait(0.3)
+            subscriber.kill()
+
+    run = play(body, tmp_path, description=PUBLISHER)
+    (finding,) = (finding for finding in run.findings if finding.check == "faults_hit")
+    assert "client->n1 was bypassed" in finding.reason
