@@ -24,7 +24,7 @@ from faults.keep_on_failure import KeepOnFailure
 from faults.kinds import AnyFault, ClockJump, Cut, DamagedFile, Fault, LinkFault, Stop, Target, Trigger
 from faults.kinds.base import ANY, ROLES, Handle, combined_hits
 from faults.kinds.mechanisms import Hits, Launch, Mechanisms
-from faults.links import CLIENT, Link, peer_links
+from faults.links import CLIENT, Link
 from faults.phrases import listed
 
 MAX_CALLS_SHOWN = 12
@@ -253,7 +253,8 @@ class Injector:
         if outside := sorted(watched.difference(backend.nodes)):
             raise UserError(f"cannot wait for an event of {outside[0]}: only nodes have triggers; use wait_for_line")
         if isinstance(fault, Cut):  # A misspelt port must not wait for the trigger.
-            fault.check(Mechanisms(backend.processes, backend.disks, backend.links), peer_links(backend.nodes))
+            links = list(backend.links.faults.states)
+            fault.check(Mechanisms(backend.processes, backend.disks, backend.links), links)
 
         def accepts(node: str, event: FileCall | str) -> bool:
             if isinstance(event, FileCall) and len(seen_calls) < MAX_CALLS_SHOWN:

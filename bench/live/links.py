@@ -139,6 +139,9 @@ class LiveLinks(Links):
         _, peer_ports = self._system.ports_of(node)
         return list(peer_ports)
 
+    def ports_on(self, link: Link) -> list[str]:
+        return [route.port_name for route in self.proxies.routes if route.link in (link, link.reverse)]
+
     def startup_hint(self) -> str:
         attempts = self.proxies.traffic(self.faults.states, "connection").total()
         if attempts < MANY_CONNECTIONS:

@@ -131,7 +131,7 @@ class Cut(OnLinks, frozen=True, kw_only=True):
     def check(self, cluster: Mechanisms, targets: Sequence[Link]) -> None:
         if not self.port:
             return
-        ports = {port for link in targets for end in link for port in cluster.links.ports(end)}
+        ports = {port for link in targets for port in cluster.links.ports_on(link)}
         require_known("port", self.port, sorted(ports))
 
 

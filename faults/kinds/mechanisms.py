@@ -236,7 +236,11 @@ class Links(abc.ABC):
         return ""
 
     def ports(self, node: str) -> list[str]:
-        """Return the names of the ports at which other parties reach this one."""
+        """Return the names of the ports at which other nodes reach this one."""
+        return []
+
+    def ports_on(self, link: Link) -> list[str]:
+        """Return the names of the ports to which the connections between the link's ends lead."""
         return []
 
     @abc.abstractmethod

@@ -164,7 +164,9 @@ class ToxiproxyNetwork:
         The `unit` is ``packet`` for dropped packets, ``byte`` for bytes that entered a proxy, or ``connection``.
         """
         own = self._routes_of(links, port)
-        reverse = [] if port else self._routes_of([link.reverse for link in links])
+        reverse = self._routes_of([link.reverse for link in links], port)
+        if port:  # Between nodes, the cut of a port concerns only the connections that the link's source opens.
+            reverse = [route for route in reverse if route.link.source in self._clients]
         counts = Counter[Link]()
         with self.faults.lock:
             if unit == "packet":
@@ -308,7 +310,9 @@ class ToxiproxyNetwork:
         """Return the state of the bytes that the route's target sends on its connections."""
         forward = self.faults.states[route.link]
         reverse = self.faults.states.get(route.link.reverse)
-        if reverse is not None and self._carries_reverse(route):
+        if reverse is not None and route.link.source in self._clients:
+            return reverse.on_port(route.port_name)
+        if reverse is not None and self._both_ways:
             return reverse
         if reverse is not None and self._drops_packets and Mode.BLACKHOLE in (forward.cut, reverse.cut):
             return BLACKHOLED if reverse.cut is Mode.BLACKHOLE else UP

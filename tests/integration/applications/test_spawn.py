@@ -87,6 +87,13 @@ def test_its_responses_can_be_delayed_alone(cluster: Cluster) -> None:
         alice.wait_for_line(r"reached 1 in 0\.[3-9] s", new=True)
 
 
+def test_its_responses_from_one_port_can_be_cut(cluster: Cluster) -> None:
+    alice = poller(cluster, "alice", "{client:n1}")
+    with cluster.network.cutting([Link("n1", alice)], port="client"):
+        alice.wait_for_line("missed", new=True)
+        assert cluster.has_hit([Link("n1", alice)])
+
+
 def test_an_isolated_node_loses_its_applications_only_with_its_clients(cluster: Cluster) -> None:
     alice = poller(cluster, "alice", "{client:n1}")
     with cluster.network.isolated("n1"):

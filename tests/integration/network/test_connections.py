@@ -147,8 +147,8 @@ def test_a_port_that_the_link_lacks_is_refused_and_nothing_is_cut(tmp_path: Path
     def play(cluster: Cluster) -> None:
         with pytest.raises(UserError, match=r"bluk.*bulk"):
             cluster.network.cut(PEERS, port="bluk")
-        with pytest.raises(UserError, match=r"bluk.*bulk"):
-            cluster.network.cut(CLIENTS, port="bluk")
+        with pytest.raises(UserError, match=r"bulk.*client"):
+            cluster.network.cut(CLIENTS, port="bulk")
         assert call(cluster.client_address("n1"), "passes", "bulk") == "passes"
 
     run = run_messengers(play, tmp_path)
