@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Callable
-from typing import Any, Self
+from typing import Protocol, Self
 
 from bench.core.backend import Backend
 from bench.core.errors import WaitTimeoutError
@@ -18,7 +18,13 @@ RESERVED = (*ROLES, ANY, CLIENT, "all", "bench", "operator")
 LINES_SHOWN = 5
 """The lines of output that an error quotes, as for a node."""
 
-WaitUntil = Callable[[Callable[[], Any], str, float | None], Any]
+
+class Waits(Protocol):
+    """The waits of a `Cluster`."""
+
+    def wait(self, seconds: float, until: Callable[[], bool | None] | None = None) -> bool | None: ...
+
+    def wait_until(self, condition: Callable[[], bool | None], what: str) -> bool: ...
 
 
 @converts_method_arguments
@@ -30,17 +36,18 @@ class Application(str):
         cluster.pause(alice)
 
     If it exits by itself with a status other than 0, the test fails, unless the test has called `wait_for_exit`.
+    A `timeout_s` is exact, because it is often the subject of the test. Without it, a wait is as `Cluster.wait_until`.
     """
 
     _backend: Backend
-    _wait_until: WaitUntil
+    _waits: Waits
     _unread: int
-    """The number of the first line that no `wait_for_line` has passed."""
+    """The number of the line after the one that `wait_for_line` has returned last."""
 
-    def __new__(cls, name: str, backend: Backend, wait_until: WaitUntil) -> Self:
+    def __new__(cls, name: str, backend: Backend, waits: Waits) -> Self:
         application = super().__new__(cls, name)
         application._backend = backend
-        application._wait_until = wait_until
+        application._waits = waits
         application._unread = 0
         return application
 
@@ -66,12 +73,15 @@ class Application(str):
         if pattern:
             what += f" that matches {pattern!r}"
 
+        searched = self._unread
+
         def has_line() -> bool:
+            nonlocal searched
             has_exited = program.exit_code is not None  # First, so that its last lines are searched.
             lines = program.lines()
-            while self._unread < len(lines):
-                self._unread += 1
-                if regex.search(lines[self._unread - 1]):
+            while searched < len(lines):
+                searched += 1
+                if regex.search(lines[searched - 1]):
                     return True
             if has_exited:
                 last = "\n  ".join(lines[-LINES_SHOWN:]) or "nothing"
@@ -79,19 +89,27 @@ class Application(str):
                 raise WaitTimeoutError(f"{problem}; last output: {last}")
             return False
 
-        self._wait_until(has_line, what, timeout_s)
-        return program.lines()[self._unread - 1]
+        self._wait(has_line, what, timeout_s)
+        self._unread = searched
+        return program.lines()[searched - 1]
 
     def wait_for_exit(self, timeout_s: Seconds | None = None) -> int:
-        """Wait up to `timeout_s` until all its processes have ended, and return its exit status.
+        """Wait up to `timeout_s` until the program has exited, and return its exit status.
 
         The status is negative for a signal, such as -9 after `Cluster.kill`.
         """
         program = self._backend.processes.applications[self]
-        self._wait_until(lambda: program.exit_code is not None, f"{self} exits", timeout_s)
+        self._wait(lambda: program.exit_code is not None, f"{self} exits", timeout_s)
         program.accept_exit()
         assert program.exit_code is not None
         return program.exit_code
+
+    def _wait(self, condition: Callable[[], bool], what: str, timeout_s: float | None) -> None:
+        if timeout_s is None:
+            self._waits.wait_until(condition, what)
+        elif not (self._waits.wait(timeout_s, until=condition) or condition()):
+            state = self._backend.processes.applications[self].describe()
+            raise WaitTimeoutError(f"timed out after {timeout_s:g} s waiting until: {what}", f"\n  {self}: {state}")
 
 
 def check_name(name: str, backend: Backend) -> None:

@@ -633,7 +633,7 @@ class Cluster:
         variables = {variable: str(value) for variable, value in env.items() if value is not None}
         unset = env.keys() - variables.keys()
         self.injector.spawn(name, Launch(tuple(map(str, command)), variables, str(folder), unset))
-        return Application(name, self.backend, self.wait_until)
+        return Application(name, self.backend, self)
 
     def record(
         self, function: str, *arguments: Any, node: str, access: Access = Access.WRITE
@@ -700,7 +700,8 @@ class Cluster:
             cluster.wait_until(lambda: cluster.caught_up("n3"), "n3 has caught up")
 
         After `timeout_s`, raise a `WaitTimeoutError` with `what` and the nodes' statuses. The time counts from when
-        restarted nodes should be up. A node's crash ends the wait with NodeCrashedError, except in a round, which
+        restarted nodes should be up, and the patience of the system and of the run multiplies it. For an exact limit,
+        assert the result of `wait`. A node's crash ends the wait with NodeCrashedError, except in a round, which
         restarts the node.
         """
         self.injector.keep_on_failure.run_deferred()

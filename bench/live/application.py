@@ -115,7 +115,6 @@ class LiveApplication(LiveProgram):
             raise NodeCrashedError(failure)
 
     def describe(self) -> str:
-        """Return its state and its last line, for the message of a wait that has timed out."""
         state = self.state if self.exit_code is None else f"exited with status {self.exit_code}"
         lines = self.lines()
         return f"{state}; last output: {lines[-1] if lines else 'nothing'}"

@@ -45,6 +45,9 @@ class RunningApplication(Protocol):
     def lines(self) -> Sequence[str]:
         """Return the lines that it has printed. The sequence grows."""
 
+    def describe(self) -> str:
+        """Return its state and its last line, for the message of a wait that has timed out."""
+
     def accept_exit(self) -> None:
         """Keep `check` from raising for its exits so far."""
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from bench.api import CLIENT, Application, Cluster, Link, SlowDisk, Verdict, WaitTimeoutError, cuts
+from bench.api import CLIENT, Application, Cluster, Link, Settings, SlowDisk, Verdict, WaitTimeoutError, cuts
 from bench.cluster.scenario import Scenario
 from bench.core.timeline import Started, select
 from bench.live.backend import LiveCluster
@@ -156,6 +156,15 @@ def test_a_wait_for_a_line_ends_at_the_exit_and_the_name_is_free_again(cluster: 
         alice.wait_for_line("third")
     assert alice.wait_for_exit() == 3
     assert python(cluster, "print('again')").wait_for_line() == "again"
+
+
+@pytest.mark.cluster(settings=Settings(patience=100))
+def test_a_timeout_is_exact_and_uses_up_no_line(cluster: Cluster) -> None:
+    alice = python(cluster, "import time; print('first'); print('second'); time.sleep(600)")
+    alice.wait_for_line("first")
+    with pytest.raises(WaitTimeoutError, match=r"timed out after 0\.2 s"):
+        alice.wait_for_line("third", timeout_s=0.2)
+    assert alice.wait_for_line() == "second"
 
 
 def test_fields_become_addresses_and_other_braces_stay(cluster: Cluster) -> None:
