@@ -617,7 +617,7 @@ class Cluster:
                 alice.wait_for_line("lost the lock")
 
         `command` runs without a shell in `folder`, with the variables `env` besides your own. In both, ``{client:n1}``
-        stands for the address of that port of that node, ``{client.port:n1}`` for its number, and ``{client...}`` for
+        stands for the address of that port of that node, ``{client.port:n1}`` for its number, and ``{client:all}`` for
         the addresses of all nodes, with commas. The program stays on its links whichever addresses it discovers.
         A variable whose value is None is unset.
 

@@ -19,7 +19,7 @@ def spawn_command(application: str, command: tuple[str, ...], name: str) -> None
     """Start a program of yours as the application NAME, with links of its own.
 
     It runs in this folder with this environment, until `down`. In COMMAND and in variables, {client:n1} stands for the
-    address of that port of that node, {client.port:n1} for its number, and {client...} for all nodes' addresses.
+    address of that port of that node, {client.port:n1} for its number, and {client:all} for all nodes' addresses.
 
     Faults of links take NAME like a node. So do kill, stop, restart, pause, resume, clock and logs.
     """

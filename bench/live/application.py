@@ -29,8 +29,10 @@ from faults.processes.managed import STOP_DEADLINE_S
 from faults.syscalls import seccomp
 from faults.syscalls.interceptor import SyscallInterceptor
 
-ADDRESS_FIELD = re.compile(r"\{(\w+)(\.host|\.port)?(?::(n\d+)|(\.\.\.))\}")
-"""``{client:n1}``, ``{client.port:n1}``, or ``{client...}`` for all nodes. Other braces stay, as those of JSON must."""
+ADDRESS_FIELD = re.compile(r"\{(\w+)(\.host|\.port)?:(n\d+|all)\}")
+"""``{client:n1}``, ``{client.port:n1}``, or ``{client:all}`` for all nodes. Other braces stay, as JSON's must."""
+FIELD_LIKE = re.compile(r"\{(\w+)[.:][\w.:]+\}")
+"""A mistyped field if it begins with the name of a port, as ``{client:leader}`` does."""
 
 
 class _Output(ProgramProcess):
@@ -193,19 +195,38 @@ def resolve_launch(name: str, launch: Launch, nodes: Mapping[str, NodePlan]) -> 
         return {".host": found.host, ".port": str(found.port), None: str(found)}[part]
 
     def replacement(field: re.Match[str]) -> str:
-        port, part, node, _ = field.groups()
-        if node:
+        port, part, node = field.groups()
+        if node != "all":
             return address(node, port, part)
         having = [other for other, plan in nodes.items() if port in plan.externals]
         return ",".join(address(other, port, part) for other in having or nodes)
 
+    def fill(text: str) -> str:
+        filled = ADDRESS_FIELD.sub(replacement, text)
+        for field in FIELD_LIKE.finditer(filled):
+            if any(field[1] in plan.ports for plan in nodes.values()):
+                forms = f"{{{field[1]}:n1}}, {{{field[1]}.port:n1}} or {{{field[1]}:all}}"
+                raise UserError(f"cannot spawn {name}: {field[0]} is no address; write it as {forms}")
+        return filled
+
     folder = Path(launch.folder).absolute()
     if not folder.is_dir():
         raise UserError(f"cannot spawn {name}: there is no folder {folder}")
-    env = {variable: ADDRESS_FIELD.sub(replacement, value) for variable, value in launch.env.items()}
-    program, *arguments = (ADDRESS_FIELD.sub(replacement, word) for word in launch.command)
-    executable = shutil.which(folder / program if "/" in program else program, path=env.get("PATH"))
-    if executable is None:
-        advice = "give each argument as an item of its own" if " " in program else "install it, or give its path"
-        raise UserError(f"cannot spawn {name}: there is no program {program!r}; {advice}")
-    return Launch((str(Path(executable).absolute()), *arguments), env, str(folder), launch.unset)
+    env = {variable: fill(value) for variable, value in launch.env.items()}
+    program, *arguments = map(fill, launch.command)
+    if any("\0" in text for text in (program, *arguments, *env, *env.values())) or any("=" in key for key in env):
+        raise UserError(f"cannot spawn {name}: no text may have a NUL, and no variable's name an =; remove it")
+    return Launch((_find_program(name, program, folder, env), *arguments), env, str(folder), launch.unset)
+
+
+def _find_program(name: str, program: str, folder: Path, env: Mapping[str, str]) -> str:
+    """Return the absolute path of the application's program. Raises UserError."""
+    if executable := shutil.which(folder / program if "/" in program else program, path=env.get("PATH")):
+        return str(Path(executable).absolute())
+    if (folder / program).is_file():
+        problem = f"{program!r} is not executable, or not on the PATH; put its interpreter first"
+    elif " " in program:
+        problem = f"there is no program {program!r}; give each argument as an item of its own"
+    else:
+        problem = f"there is no program {program!r}; install it, or give its path"
+    raise UserError(f"cannot spawn {name}: {problem}")

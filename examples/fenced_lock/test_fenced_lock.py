@@ -13,11 +13,11 @@ WORKER = Path(__file__).with_name("worker.py")
 @pytest.mark.cluster(system="zookeeper")
 @pytest.mark.parametrize("variant", ["bug", "fixed"])
 def test_only_the_holder_of_the_lock_writes(cluster: Cluster, variant: str) -> None:
-    alice = cluster.spawn("alice", [sys.executable, WORKER, "alice", "{client...}", variant])
+    alice = cluster.spawn("alice", [sys.executable, WORKER, "alice", "{client:all}", variant])
     alice.wait_for_line("has the lock")
     cluster.pause(alice)
 
-    bob = cluster.spawn("bob", [sys.executable, WORKER, "bob", "{client...}", variant])
+    bob = cluster.spawn("bob", [sys.executable, WORKER, "bob", "{client:all}", variant])
     bob.wait_for_line("wrote the report")  # ZooKeeper has ended alice's session, and given bob the lock.
 
     cluster.resume(alice)

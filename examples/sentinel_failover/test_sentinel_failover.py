@@ -16,7 +16,7 @@ COUNTER = Path(__file__).with_name("counter.js")
 @pytest.mark.parametrize("variant", ["bug", "fixed"])
 def test_the_counter_follows_a_failover(cluster: Cluster, variant: str) -> None:
     old = cluster.wait_for_leader()
-    counter = cluster.spawn("counter", ["node", COUNTER, "{sentinel...}", variant])
+    counter = cluster.spawn("counter", ["node", COUNTER, "{sentinel:all}", variant])
     counter.wait_for_line("counted")
 
     with cluster.network.isolated(old, clients=True):  # As if its cable were pulled: no connection is closed.

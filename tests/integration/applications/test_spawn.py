@@ -170,7 +170,7 @@ def test_a_timeout_is_exact_and_uses_up_no_line(cluster: Cluster) -> None:
 def test_fields_become_addresses_and_other_braces_stay(cluster: Cluster) -> None:
     source = "import os, sys; print(*sys.argv[1:], os.environ['DB'])"
     command = [sys.executable, "-c", source, "{client.port:n2}", '{"a": {}}']
-    alice = cluster.spawn("alice", command, env={"DB": "{client...}"})
+    alice = cluster.spawn("alice", command, env={"DB": "{client:all}"})
     everywhere = ",".join(str(cluster.client_address(node)) for node in cluster.nodes)
     assert alice.wait_for_line() == f'{cluster.client_address("n2").port} {{"a": {{}}}} {everywhere}'
 
@@ -183,6 +183,9 @@ def test_mistakes_are_refused(cluster: Cluster) -> None:
         "lower-case letters": lambda: python(cluster, "", name="../x"),
         "give each argument as an item": lambda: cluster.spawn("bob", "node worker.js"),
         "has no port 'sentinel'": lambda: cluster.spawn("bob", ["true", "{sentinel:n1}"]),
+        "is no address; write it as": lambda: cluster.spawn("bob", ["true", "{client:leader}"]),
+        "put its interpreter first": lambda: cluster.spawn("bob", [__file__]),
+        "no text may have a NUL": lambda: cluster.spawn("bob", ["true"], env={"A=B": "C"}),
         "can only be killed": lambda: cluster.begin(SlowDisk("alice", 10)),
         "no process of its own": lambda: cluster.kill(CLIENT),
         "alice is no node": lambda: cluster.status("alice"),

@@ -220,7 +220,7 @@ def test_an_application_keeps_its_name_and_follows_the_part_of_its_node() -> Non
         leader = person.leader
         unplugged = cuts.split([leader], [*person.followers, "alice", CLIENT])
         for command in (
-            steps.Spawn("alice", ("worker", f'{{"url": "{{client:{leader}}}"}}', "{client...}")),
+            steps.Spawn("alice", ("worker", f'{{"url": "{{client:{leader}}}"}}', "{client:all}")),
             steps.Inject(Cut(links=tuple(sorted(cuts.isolate("alice", cluster.nodes))))),
             steps.Inject(Pause("alice")),
             steps.Inject(Delay(links=tuple(sorted(cuts.isolate(CLIENT, cluster.nodes))), latency_ms=5)),
@@ -235,7 +235,7 @@ def test_an_application_keeps_its_name_and_follows_the_part_of_its_node() -> Non
     *commands_written, last = (line for line in lines if not line.startswith(("cluster.wait", "follower")))
     assert commands_written == [
         "leader = cluster.wait_for_leader()",
-        """cluster.spawn("alice", ["worker", f'{{"url": "{{client:{leader}}}"}}', "{client...}"])""",
+        """cluster.spawn("alice", ["worker", f'{{"url": "{{client:{leader}}}"}}', "{client:all}"])""",
         'cluster.network.isolate("alice")',
         'cluster.pause("alice")',
         'cluster.begin(Delay(sources=["client"], latency_ms=5))',
