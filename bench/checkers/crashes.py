@@ -9,7 +9,14 @@ from dataclasses import replace
 from typing import Literal, NamedTuple
 
 from bench.checkers.circumstances import aftermath_s, is_announced, recent_faults, with_suggestion
-from bench.checkers.logs import ERROR, MAX_SHOWN_CHARS, MEMORY_BUGS, LogPatterns, error_pattern, readable
+from bench.checkers.logs import (
+    MAX_LAST_LINES,
+    MEMORY_BUGS,
+    LogPatterns,
+    error_pattern,
+    last_error,
+    message_of,
+)
 from bench.core.evidence import Evidence
 from bench.core.expected import FAULT_KINDS, Expected
 from bench.core.periods import Period, fault_periods
@@ -28,14 +35,10 @@ BUG_STATUSES = (None, -7, -11, SHELL_OFFSET + 7, SHELL_OFFSET + 11)
 GO_BUGS = r"(?<!fatal )runtime error: |fatal error: (concurrent|sync: |stack overflow|all goroutines)"
 BUG_LINES = re.compile(rf"{MEMORY_BUGS}|{GO_BUGS}|SIGSEGV|SIGBUS|Segmentation fault")
 """Go and the JVM catch those signals, and exit with another status."""
-MAX_LAST_LINES = 5
-"""The lines at the end of a process's output that may explain its exit. Earlier errors did not stop it."""
 MAX_DETAILS_OF_REPEATS = 10
 """The lines that later crashes of the same kind may add to the first one's finding."""
 LATE_LINES_S = 1.0
 """The last lines of a process may reach the bench this long after its exit."""
-CAUSE = re.compile(r"Caused by: |[\w.]+(Error|Exception)(: |$)")
-"""The innermost exception of Java or Python says more than the errors that follow it."""
 
 
 class _Summary(NamedTuple):
@@ -208,7 +211,7 @@ def _declared(event: Exit | Logged, evidence: Evidence) -> str:
 
 def _has_logged(entry: Expected, exited: Exit, evidence: Evidence) -> bool:
     """Return whether the entry's line is the error that names the exit, or has announced it."""
-    error = LogPatterns().search(_last_error(exited), [entry.log])
+    error = LogPatterns().search(_error_of(exited), [entry.log])
     if error and error.expected:
         return True
     return is_announced(entry, evidence, [exited.node], exited.at_s, exited.at_s + LATE_LINES_S)
@@ -247,7 +250,7 @@ def _crash(events: list[Logged | Exit], evidence: Evidence) -> Finding:
 
 def _summarize_panics(panics: list[Logged], exited: Exit | None) -> _Summary:
     """Describe a crash by its first panic."""
-    first, *others = [_message(panic.line) for panic in panics]
+    first, *others = [message_of(panic.line) for panic in panics]
     phrase = f"logged: {first}"
     if exited is not None:
         _, how = _describe(exited)
@@ -262,29 +265,21 @@ def _summarize_exit(exited: Exit) -> _Summary:
     kind, phrase = _describe(exited)
     if _status(exited) is None:  # The phrase already has the exception of a simulated node.
         return _Summary(kind, phrase)
-    if error := _last_error(exited):
+    if error := _error_of(exited):
         pattern = error_pattern(error)
-        return _Summary(f"{kind}, {_as_name(pattern)}", f"{phrase} after it logged: {_message(error)}", pattern=pattern)
+        phrase += f" after it logged: {message_of(error)}"
+        return _Summary(f"{kind}, {_as_name(pattern)}", phrase, pattern=pattern)
     output = exited.printed.splitlines()[-MAX_LAST_LINES:]
-    return _Summary(kind, phrase, tuple(f"last output: {_message(line.strip())}" for line in output))
+    return _Summary(kind, phrase, tuple(f"last output: {message_of(line.strip())}" for line in output))
 
 
-def _last_error(exited: Exit) -> str:
-    """Return the line of the process's last output that best explains its exit, or ""."""
-    if _status(exited) == "hang":  # A process that still runs logs unrelated errors.
-        return ""
-    output = [line.strip() for line in exited.printed.splitlines()]
-    errors = [line for line in output[-MAX_LAST_LINES:] if ERROR.search(_message(line))]
-    errors += [line for line in output if CAUSE.match(_message(line))]
-    return errors[-1] if errors else ""
+def _error_of(exited: Exit) -> str:
+    """Return the line that best explains the exit, or "". A process that hangs logs unrelated errors."""
+    return "" if _status(exited) == "hang" else last_error(exited.printed)
 
 
 def _as_name(pattern: str) -> str:
     return pattern.replace(".*", "#").replace("\\", "").strip()
-
-
-def _message(line: str) -> str:
-    return readable(line).partition("\n")[0][:MAX_SHOWN_CHARS]
 
 
 def _describe(exited: Exit) -> tuple[str, str]:

@@ -35,6 +35,10 @@ KEYWORDS = re.compile(
 )
 """Every built-in pattern contains one of these. Looking for them is far faster than the patterns."""
 ERROR = re.compile(r"(?i)\b(fatal|cannot|failed|\w*error|\w*exception)\b")
+CAUSE = re.compile(r"Caused by: |[\w.]+(Error|Exception)(: |$)")
+"""The innermost exception of Java or Python says more than the errors that follow it."""
+MAX_LAST_LINES = 5
+"""The lines at the end of a process's output that may explain its exit. Earlier errors did not stop it."""
 PATH = re.compile(r"(?<!\w)/[^\s\"':,]+")
 COLOUR = re.compile(r"(\x1b|\\u001[bB]|\\x1b)\[[\d;]*[mK]")
 MESSAGE_FIELD = re.compile(r'\b(?:msg|message)"?[:=] ?"(.+?)(?:"(?:, ?"|}| \w+=)|"?$)', re.MULTILINE)
@@ -126,6 +130,19 @@ def readable(line: str) -> str:
         others = " ".join(f"{name}={value}" for name, value in fields.items())
         message += f" [{others}]"
     return _unescaped(f"{message}\n{stack}".strip())
+
+
+def message_of(line: str) -> str:
+    """Return the beginning of a line as text, without its stack trace."""
+    return readable(line).partition("\n")[0][:MAX_SHOWN_CHARS]
+
+
+def last_error(output: str) -> str:
+    """Return the line near the end of a program's output that best explains its exit, or ""."""
+    lines = [line.strip() for line in output.splitlines()]
+    errors = [line for line in lines[-MAX_LAST_LINES:] if ERROR.search(message_of(line))]
+    errors += [line for line in lines if CAUSE.match(message_of(line))]
+    return errors[-1] if errors else ""
 
 
 def error_pattern(line: str) -> str:

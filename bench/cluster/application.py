@@ -1,9 +1,10 @@
 """`Application`: a program of the user's that runs beside the cluster, as a party of its network."""
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Protocol, Self
 
+from bench.checkers.logs import last_error
 from bench.core.backend import Backend
 from bench.core.errors import WaitTimeoutError
 from bench.core.steps import PART
@@ -15,8 +16,8 @@ from faults.links import CLIENT
 NAME = re.compile(r"[a-z][a-z0-9_]{0,31}")
 RESERVED = (*ROLES, ANY, CLIENT, "all", "bench", "operator")
 """Names that commands and reports use for something else."""
-LINES_SHOWN = 5
-"""The lines of output that an error quotes, as for a node."""
+LINES_SHOWN = 20
+"""The lines of output that an error quotes: enough for most stack traces."""
 
 
 class Waits(Protocol):
@@ -84,9 +85,8 @@ class Application(str):
                 if regex.search(lines[searched - 1]):
                     return True
             if has_exited:
-                last = "\n  ".join(lines[-LINES_SHOWN:]) or "nothing"
                 problem = f"{self} exited with status {program.exit_code} while waiting until: {what}"
-                raise WaitTimeoutError(f"{problem}; last output: {last}")
+                raise WaitTimeoutError(f"{problem}; {last_words(lines)}")
             return False
 
         self._wait(has_line, what, timeout_s)
@@ -110,6 +110,14 @@ class Application(str):
         elif not (self._waits.wait(timeout_s, until=condition) or condition()):
             state = self._backend.processes.applications[self].describe()
             raise WaitTimeoutError(f"timed out after {timeout_s:g} s waiting until: {what}", f"\n  {self}: {state}")
+
+
+def last_words(lines: Sequence[str]) -> str:
+    """Describe the output of a program that has exited: first the line that best explains that, then its last lines."""
+    if not lines:
+        return "it printed nothing"
+    last = "\n  ".join(lines[-LINES_SHOWN:])
+    return f"it printed: {last_error(last) or lines[-1]}\nlast output:\n  {last}"
 
 
 def check_name(name: str, backend: Backend) -> None:

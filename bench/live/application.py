@@ -13,9 +13,9 @@ import signal
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
+from bench.cluster.application import last_words
 from bench.core.errors import NodeCrashedError
 from bench.core.timeline import ApplicationStarted, ApplicationStopped, Timeline
-from bench.live.log import last_lines
 from bench.live.program import LiveProgram
 from bench.systems.program import ProgramProcess
 from bench.systems.protocol import NodePlan
@@ -178,7 +178,7 @@ class LiveApplication(LiveProgram):
         stopped = ApplicationStopped(self._timeline.clock(), self.name, code, by_itself, self.is_finished)
         self._timeline.record(stopped)
         if by_itself and code:
-            self._failure = f"{self.name} {stopped.phrase}; last output: {last_lines(incarnation.printed())}"
+            self._failure = f"{self.name} {stopped.phrase}; {last_words(self._lines)}"
         self._exit_code = code
         self.incarnation = None
 

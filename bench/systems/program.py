@@ -61,7 +61,7 @@ class ProgramProcess:
         self._pipe_lock = threading.Lock()
         self.name = name
         self._stream = stream
-        self._log(f"runs as: {shlex.join(argv)}")
+        self._log(f"runs as: {shlex.join(argv)}".replace("\n", "\\n"))
         self._pipe, self._writer, pipe_path = _open_pipe()
         self._idle_s = 0.0 if log_files else IDLE_S
         self.process: ManagedProcess = launch_program(

@@ -219,8 +219,7 @@ def test_an_exit_with_an_error_that_the_test_has_not_seen_fails_it(tmp_path: Pat
 
     run = play(body, tmp_path)
     assert run.verdict is Verdict.FAILED
-    assert "alice exited with status 1" in run.decisive.reason
-    assert "ZeroDivisionError" in explain(run.stored)
+    assert "alice exited with status 1; it printed: ZeroDivisionError" in run.decisive.reason
 
 
 def test_a_cut_that_it_never_used_is_unknown(tmp_path: Path) -> None:
