@@ -219,6 +219,10 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
         check = partial(run.after_test, item, error)
         checked = pytest.CallInfo.from_call(check, call.when, reraise=(KeyboardInterrupt, pytest.exit.Exception))
         call.excinfo = checked.excinfo or call.excinfo
+    if error and _runs_of(item):
+        from bench.core.user_code.tracebacks import drop_own_frames
+
+        drop_own_frames(error)
 
 
 def pytest_terminal_summary(terminalreporter: Any) -> None:

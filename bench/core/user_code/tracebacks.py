@@ -8,6 +8,7 @@ import traceback
 from pathlib import Path
 
 from bench.core.errors import WaitTimeoutError
+from faults.errors import UserError
 
 ROOT = Path(__file__).resolve().parents[3]
 OWN_PACKAGES = (ROOT / "bench", ROOT / "faults", ROOT / "node")
@@ -62,7 +63,7 @@ def _source_lines(error: BaseException) -> list[str]:
 
 
 def _user_frames(error: BaseException) -> list[traceback.FrameSummary]:
-    frames = [frame for frame in traceback.extract_tb(error.__traceback__) if _is_user_frame(frame)]
+    frames = [frame for frame in traceback.extract_tb(error.__traceback__) if _is_user_file(frame.filename)]
     return [frame for frame in frames if LIBRARIES.isdisjoint(Path(frame.filename).resolve().parents)]
 
 
@@ -73,15 +74,28 @@ def user_traceback(error: BaseException) -> str:
     while pending:
         link = pending.pop()
         if link is not None:
-            link.stack = traceback.StackSummary.from_list([frame for frame in link.stack if _is_user_frame(frame)])
+            frames = [frame for frame in link.stack if _is_user_file(frame.filename)]
+            link.stack = traceback.StackSummary.from_list(frames)
             pending += [link.__cause__, link.__context__, *(link.exceptions or ())]
     return _escape_surrogates("".join(summary.format()).rstrip())
 
 
-def _is_user_frame(frame: traceback.FrameSummary) -> bool:
-    if frame.filename in GLUE_FILES or frame.filename.startswith("<frozen "):
+def drop_own_frames(error: BaseException) -> None:
+    """End the traceback of a timeout or a mistake at the user's last frame. Another error may be a bug of the bench."""
+    last_user_entry = None
+    entry = error.__traceback__
+    while entry is not None:
+        if _is_user_file(entry.tb_frame.f_code.co_filename):
+            last_user_entry = entry
+        entry = entry.tb_next
+    if last_user_entry is not None and isinstance(error, UserError):
+        last_user_entry.tb_next = None
+
+
+def _is_user_file(filename: str) -> bool:
+    if filename in GLUE_FILES or filename.startswith("<frozen "):
         return False
-    file = Path(frame.filename).resolve()
+    file = Path(filename).resolve()
     if SCENARIOS_FOLDER in file.parents:
         return file.name != SCENARIO_HELPERS
     return not any(package in file.parents for package in OWN_PACKAGES)

@@ -164,3 +164,9 @@ def test_it(cluster):
     result = run(pytester, tests)
     result.stdout.fnmatch_lines(["FAILED  outcome: *mine", "INVALID late: the ending lost a write"])
     assert re.search(r"\| INVALID \| .*mine; then INVALID", (pytester.path / "summary.md").read_text())
+
+
+def test_the_traceback_of_a_timeout_ends_in_the_test(pytester: pytest.Pytester) -> None:
+    result = run(pytester, "def test_it(cluster):\n    cluster.wait_until(lambda: False, 'it rains', 1)\n")
+    result.stdout.fnmatch_lines([">*cluster.wait_until(*", "E*timed out after 1 s waiting until: it rains*"])
+    result.stdout.no_fnmatch_line("*bench/cluster/cluster.py*")
