@@ -199,7 +199,7 @@ def test_the_ending_asks_nothing_of_it_and_it_does_not_outlive_the_run(tmp_path:
     pids = []
 
     def body(cluster: Cluster) -> None:
-        alice = python(cluster, "import os, time; print('child', os.fork() or os.getpid()); time.sleep(600)")
+        alice = python(cluster, "import os, time; child = os.fork(); child and print('child', child); time.sleep(600)")
         pids.append(int(alice.wait_for_line().split()[1]))
         cluster.pause(alice)
         cluster.kill(python(cluster, "import time; time.sleep(600)", name="bob"))
