@@ -20,6 +20,7 @@ from bench.core.phrases import short
 from bench.core.timeline import Status, Stopped, UnrecordedRequest
 from bench.core.verdict import Anomaly, Finding
 from bench.workloads.key_value.histories import Effect, KeyHistory, Read
+from bench.workloads.key_value.requests import MISMATCH, Cas
 from faults.phrases import listed
 
 LAG_S = 1.0
@@ -86,7 +87,19 @@ class _WrongRead:
         if refused is None:
             return None
         clause = f", which {refused.node} had refused ({refused.reason})"
+        if refused.reason == MISMATCH and self._condition_held(refused):
+            clause += " although only its own effect can have broken its condition"
+            return self._finding(Anomaly.DUPLICATE_WRITE, clause, refused)
         return self._finding(Anomaly.FAILED_WRITE_APPLIED, clause, refused)
+
+    def _condition_held(self, write: Operation) -> bool:
+        """Return whether the write expected the index of the key's last write, and no write came before its effect."""
+        if not isinstance(write.request, Cas):
+            return False
+        until_s = min(write.completed_s, self._op.completed_s)
+        effects = [effect for same_value in self._history.effects.values() for effect in same_value]
+        indexes = [effect.log_index for effect in effects if effect.write.invoked_s < until_s]
+        return None not in indexes and max(filter(None, indexes), default=0) == write.request.expected_index
 
     def as_corrupt_read(self) -> Finding:
         """No client has tried to write the value."""
@@ -126,6 +139,9 @@ class _WrongRead:
         index = self._op.modify_index
         if source is None or not index or source.log_index in (None, index):
             return None
+        if index < (source.log_index or 0) and self._op.completed_s < source.write.completed_s:
+            clause = f" with index {index}, before {source.write.node} acknowledged it with index {source.log_index}"
+            return self._finding(Anomaly.DUPLICATE_WRITE, clause, source.write)
         return self._finding(Anomaly.CHANGED_INDEX, f" with index {index}, not {source.log_index}", source.write)
 
     def _only_source(self) -> Effect | None:

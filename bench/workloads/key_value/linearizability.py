@@ -42,11 +42,16 @@ def linearizable(evidence: Evidence) -> Finding:
 
 
 def _with_anomaly(finding: Finding, evidence: Evidence) -> Finding | None:
-    """Return the violation under the name of its anomaly, if it showed at a read whose anomaly has one."""
+    """Return the violation under the name of its anomaly, if it showed at a read whose anomaly has one.
+
+    If it showed at the refusal of a write, a read of that write's value names it.
+    """
     histories = key_histories(evidence)
     for key in finding.objects:
+        writes = histories[key].writes
+        refused = {value for write, value in writes if value and not write.ok and write.completed_s == finding.at_s}
         for read in histories[key].reads:
-            if read.operation.completed_s != finding.at_s:
+            if read.operation.completed_s != finding.at_s and read.value not in refused:
                 continue
             if named := name_wrong_read(CHECK, evidence, histories[key], read):
                 return replace(finding, reason=named.reason, anomaly=named.anomaly)

@@ -4,14 +4,16 @@ A stale read returns any earlier state, and a batch read sees that state at a si
 `monotonic_reads`, the state never goes back within one incarnation of a node.
 
 The value that a read returns bounds the log index it was served at: from the index of that value's write until the
-next acknowledged write of the key. A value that was written twice gives no bound. Neither does a missing key, if it may
-have been deleted.
+next acknowledged write of the key. Without indexes, the times of these two writes are the bounds. A value that was
+written twice gives no bound. Neither does a missing key, if it may have been deleted.
 """
 
 import bisect
+import itertools
 import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
+from functools import cache
 from typing import NamedTuple
 
 from bench.checkers.calls import violation
@@ -19,21 +21,23 @@ from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation
 from bench.core.phrases import counted, short
 from bench.core.verdict import Anomaly, Finding, Verdict, passed
-from bench.workloads.key_value.histories import KeyHistory, Replicas, key_histories
+from bench.workloads.key_value.anomalies import name_wrong_read
+from bench.workloads.key_value.histories import KeyHistory, Read, Replicas, key_histories
 from bench.workloads.key_value.requests import Cas, Get, GetAll
+from faults.phrases import listed
 
 
 class Span(NamedTuple):
-    """The inclusive range of log indexes at which a key may have had a value."""
+    """The inclusive range of log indexes, or else of times, at which a key may have had a value."""
 
-    first: int
+    first: float
     last: float
     overwritten_s: float = 0.0
     """When the write after `last` was invoked. It bounds no earlier read: after a data loss it may reuse an index."""
 
 
 UNBOUNDED = Span(0, math.inf)
-WITH_INDEX = "returned a value whose write has an index"
+WITH_BOUND = "returned a value that was written only once"
 
 
 class BoundedRead(NamedTuple):
@@ -41,9 +45,9 @@ class BoundedRead(NamedTuple):
 
     operation: Operation
     spans: Mapping[str, Span]
-    first: int
+    first: float
     last: float
-    """`first` and `last` bound the indexes at which all keys had their values."""
+    """`first` and `last` bound the indexes or times at which all keys had their values."""
 
 
 def stale_reads_were_written(evidence: Evidence) -> Finding:
@@ -59,7 +63,10 @@ def stale_reads_were_written(evidence: Evidence) -> Finding:
     for history, read in reads:
         sources = [effect.write for effect in history.effects.get(read.value, ())]
         if read.value is not None and not any(write.invoked_s <= read.completed_s for write in sources):
-            return _unwritten_value(check, history.key, read, sources)
+            stale = Read(read, read.value, is_fresh=False)
+            was_refused = not sources and any(value == read.value for _, value in history.writes)
+            named = name_wrong_read(check, evidence, history, stale) if was_refused else None
+            return named or _unwritten_value(check, history.key, read, sources)
         if len(sources) != 1 or not isinstance(sources[0].request, Cas):
             continue
         write = sources[0]
@@ -110,12 +117,12 @@ def reads_never_go_back(evidence: Evidence) -> Finding:
             earlier = next(by_completion, None)
         former = newest.get(replicas.incarnation(read.operation))
         if former is not None and read.last < former.first:
-            reason = f"{read.operation.node} returned a value written at index {former.first}, then one last valid "
-            reason += f"at index {read.last:g}"
+            reason = f"{read.operation.node} returned a value written {_at(former.first, evidence)}, "
+            reason += f"then one last valid {_at(read.last, evidence)}"
             finding = violation(check, reason, former.operation, read.operation).named(Anomaly.NON_MONOTONIC_READ)
             return replace(finding, is_secondary=True)
     count = sum(read.first > 0 for read in reads)
-    return passed(check, count, f"{counted(count, 'read')}, monotonic on each node", f"no read {WITH_INDEX}")
+    return passed(check, count, f"{counted(count, 'read')}, monotonic on each node", f"no read {WITH_BOUND}")
 
 
 def batch_reads_are_atomic(evidence: Evidence) -> Finding:
@@ -126,26 +133,56 @@ def batch_reads_are_atomic(evidence: Evidence) -> Finding:
         if read.first > read.last:
             newer = max(read.spans, key=lambda key: read.spans[key].first)
             older = min(read.spans, key=lambda key: read.spans[key].last)
-            reason = f"{read.operation.node} returned {newer} as written at index {read.first}, but {older} as "
-            reason += f"last valid at index {read.last:g}"
-            return violation(check, reason, read.operation).named(Anomaly.FRACTURED_READ)
+            reason = f"{read.operation.node} returned {newer} as written {_at(read.first, evidence)}, "
+            reason += f"but {older} as last valid {_at(read.last, evidence)}"
+            finding = violation(check, reason, read.operation)
+            return _as_skipped_write(finding, read, older, evidence) or finding.named(Anomaly.FRACTURED_READ)
     count = sum(read.first > 0 and len(read.spans) > 1 for read in reads)
-    return passed(check, count, f"{counted(count, 'read')} of several keys, all atomic", f"no batch read {WITH_INDEX}")
+    return passed(check, count, f"{counted(count, 'read')} of several keys, all atomic", f"no batch read {WITH_BOUND}")
+
+
+def _as_skipped_write(finding: Finding, read: BoundedRead, key: str, evidence: Evidence) -> Finding | None:
+    """Rename a fractured read if its node lacks a write of the key, and has not just read it at another instant.
+
+    The node has then shown a later state before the read began. The replicas differ if another one has that write.
+    """
+    op = read.operation
+    replicas = Replicas(evidence)
+    reads = _bounded_reads(evidence, Get, GetAll)
+    stale = [other for other in reads if other.operation.request.access is Access.STALE_READ]
+    own = (other for other in stale if replicas.incarnation(other.operation) == replicas.incarnation(op))
+    if not any(other.operation.completed_s < op.invoked_s and other.first > read.last for other in own):
+        return None
+    nearby = (other for other in stale if other.operation.node != op.node and key in other.spans)
+    having = sorted({other.operation.node for other in nearby if other.spans[key].first > read.spans[key].first})
+    if not having:
+        return replace(finding.named(Anomaly.FRACTURED_READ), is_secondary=True)  # The write may be lost everywhere.
+    reason = f"{finding.reason}; so it has skipped a write, unlike {listed(having)}"
+    return replace(finding, reason=reason).named(Anomaly.DIVERGED_REPLICAS)
+
+
+def _has_indexes(evidence: Evidence) -> bool:
+    return any(op.modify_index for op in evidence.history if op.ok and op.request.access is Access.WRITE)
+
+
+def _at(bound: float, evidence: Evidence) -> str:
+    return f"at index {bound:.0f}" if _has_indexes(evidence) else f"at {bound:.4f}"
 
 
 def _bounded_reads(evidence: Evidence, *kinds: type[Get | GetAll]) -> Iterator[BoundedRead]:
-    spans = {key: _spans(history) for key, history in key_histories(evidence).items() if history.reads}
+    spans_of = cache(_spans_in_log if _has_indexes(evidence) else _spans_in_time)
+    histories = key_histories(evidence)
     for read in evidence.history:
         if read.ok and isinstance(read.request, kinds):
             values = {read.request.key: read.value} if isinstance(read.request, Get) else read.values
-            bounds = {key: spans[key].get(values.get(key), UNBOUNDED) for key in read.request.objects}
+            bounds = {key: spans_of(histories[key]).get(values.get(key), UNBOUNDED) for key in read.request.objects}
             first = max((span.first for span in bounds.values()), default=0)
             overwritten = (span for span in bounds.values() if span.overwritten_s <= read.completed_s)
             last = min((span.last for span in overwritten), default=math.inf)
             yield BoundedRead(read, bounds, first, last)
 
 
-def _spans(history: KeyHistory) -> dict[str | None, Span]:
+def _spans_in_log(history: KeyHistory) -> dict[str | None, Span]:
     """Return the span of each value that has bounds. None stands for the missing key."""
     if not history.has_growing_indexes():
         return {}
@@ -167,4 +204,23 @@ def _spans(history: KeyHistory) -> dict[str | None, Span]:
         index, *others = {effect.log_index for effect in effects}
         if value is not None and index is not None and not others:
             spans[value] = span_from(index)
+    return spans
+
+
+def _spans_in_time(history: KeyHistory) -> dict[str | None, Span]:
+    """Return spans from the invocation of a value's write until the first acknowledgement of one invoked after it."""
+    writes = sorted((effect.write for effect in history.acknowledged), key=lambda write: write.invoked_s)
+    completions_s = (write.completed_s for write in reversed(writes))
+    first_completed_s = list(itertools.accumulate(completions_s, min, initial=math.inf))[::-1]
+
+    def replaced_s(written_s: float) -> float:
+        return first_completed_s[bisect.bisect_right(writes, written_s, key=lambda write: write.invoked_s)]
+
+    spans: dict[str | None, Span] = {}
+    if None not in history.effects:  # The key was never deleted.
+        spans[None] = Span(0, replaced_s(-math.inf))
+    for value, (effect, *others) in history.effects.items():
+        if value is not None and not others:
+            last_s = replaced_s(effect.write.completed_s) if effect.acknowledged else math.inf
+            spans[value] = Span(effect.write.invoked_s, last_s)
     return spans

@@ -542,7 +542,7 @@ def test_stale_read_must_return_an_earlier_write() -> None:
     assert check_stale(PUT, done(2, Put("k", "b"), 6), got(3, "a", old), got(3, None, old)).verdict is Verdict.VALID
     assert check_stale(unknown(1, Put("k", "b")), got(3, "b", old)).verdict is Verdict.VALID
     assert "which no client wrote" in check_stale(PUT, got(3, "b", old)).reason
-    assert "which no client wrote" in check_stale(refused(1, Put("k", "b"), None, "no leader"), got(3, "b", old)).reason
+    assert "which n1 had refused" in check_stale(refused(1, Put("k", "b"), None, "no leader"), got(3, "b", old)).reason
     late = check_stale(got(3, "b", old), done(4, Put("k", "b"), 6))
     assert (late.verdict, late.at_s) == (Verdict.INVALID, 3.5)
     assert "was not written until 4.0000" in late.reason

@@ -23,7 +23,7 @@ from bench.core.timeline import (
 from bench.core.verdict import Finding, distinct_violations
 from bench.runs.checking import NODE_CHECKS, check_all
 from bench.workloads.key_value import CLIENTS
-from bench.workloads.key_value.requests import Delete, Freshness, Get, Put
+from bench.workloads.key_value.requests import Cas, Delete, Freshness, Get, Put
 from faults.disk.data_loss import DataLoss
 from faults.kinds import Cut, Pause, SlowDisk
 from faults.links import Link
@@ -50,6 +50,30 @@ HISTORIES = {
         fresh_read(2, "old"),
         NEW,
         fresh_read(31, "old"),
+    ],
+    "write took effect twice: n1 returned 'new' for k at 3.1000, which n1 had refused (cas mismatch) although": [
+        done(1, Put("k", "old"), 4),
+        at(2, Cas("k", "new", 4), Response(Outcome.FAILED, "cas mismatch"), node="n1"),
+        at(3, Get("k", Freshness.LINEARIZABLE), Response(Outcome.OK, result="new", modify_index=5), node="n1"),
+    ],
+    "write took effect twice: n1 returned 'old' for k at 2.1000 with index 4, before n1 acknowledged it with index 7": [
+        replace(done(1, Put("k", "old"), 7), completed_s=3, client=1),
+        at(2, Get("k", Freshness.LINEARIZABLE), Response(Outcome.OK, result="old", modify_index=4), node="n1"),
+    ],
+    "write took effect twice: n1 returned 'first' for k": [
+        at(2, Cas("k", "first", 0), Response(Outcome.FAILED, "cas mismatch"), node="n1"),
+        at(3, Get("k", Freshness.LINEARIZABLE), Response(Outcome.OK, result="first", modify_index=5), node="n1"),
+        done(4, Put("k", "second"), 6),
+    ],
+    "failed write took effect: n3": [
+        OLD,
+        at(2, Put("k", "no"), Response(Outcome.FAILED, "409")),
+        at(3, Get("k"), Response(Outcome.OK, result="no"), node="n3"),
+    ],
+    "failed write took effect: n1": [
+        done(1, Put("k", "old"), 4),
+        at(2, Cas("k", "new", 3), Response(Outcome.FAILED, "cas mismatch"), node="n1"),
+        at(3, Get("k", Freshness.LINEARIZABLE), Response(Outcome.OK, result="new", modify_index=5), node="n1"),
     ],
     "failed write took effect: n2": [OLD, at(2, Put("k", "no"), Response(Outcome.FAILED, "409")), fresh_read(3, "no")],
     "write changed its index: n1": [

@@ -257,3 +257,43 @@ def test_lease_read_proves_a_duplicate_only_with_bounded_drift() -> None:
 def test_a_stale_read_must_not_show_a_cas_that_lost(rival: list[Operation], is_wrong: bool) -> None:
     history = [operation(1, Cas("k", "x", 0), LOST), read(2, "k", "x", "n2"), *rival]
     assert (violation_in(as_evidence(history)) is not None) is is_wrong
+
+
+# The comparison of replicas
+
+
+def three_writes(*, has_indexes: bool) -> list[Operation]:
+    requests = Put("k", "old"), Put("k", "new"), Put("x", "later")
+    return [
+        operation(index, request, Response(Outcome.OK, modify_index=index if has_indexes else None))
+        for index, request in enumerate(requests, 1)
+    ]
+
+
+@pytest.mark.parametrize("has_indexes", [True, False])
+def test_a_replica_that_has_skipped_a_write_differs_from_the_others(*, has_indexes: bool) -> None:
+    reads = [read(4, "x", "later", "n2"), read_all(5, {"x": "later", "k": "old"}, "n2")]
+    reads.append(read_all(6, {"x": "later", "k": "new"}, "n1"))
+    finding = batch_reads_are_atomic(as_evidence([*three_writes(has_indexes=has_indexes), *reads]))
+    assert finding.reason.startswith("replicas differ: n2 returned x")
+    assert finding.reason.endswith("so it has skipped a write, unlike n1")
+
+
+@pytest.mark.parametrize("has_indexes", [True, False])
+def test_a_replica_that_is_only_late_does_not_differ(*, has_indexes: bool) -> None:
+    reads = [read(4, "x", None, "n2"), read_all(5, {"x": None, "k": "old"}, "n2")]
+    evidence = as_evidence([*three_writes(has_indexes=has_indexes), *reads])
+    assert {check(evidence).verdict for check in CHECKS} == {Verdict.VALID}
+
+
+def test_without_indexes_single_reads_show_a_skipped_write_too() -> None:
+    reads = [read(4, "x", "later", "n2"), read(5, "k", "old", "n2")]
+    finding = reads_never_go_back(as_evidence([*three_writes(has_indexes=False), *reads]))
+    assert "n2 returned a value written at 3.0000, then one last valid at 2.1000" in finding.reason
+
+
+def test_without_indexes_writes_that_overlap_may_be_in_either_order() -> None:
+    *earlier, later = three_writes(has_indexes=False)
+    overlapping = msgspec.structs.replace(later, invoked_s=2.05, client=1)
+    evidence = as_evidence([*earlier, overlapping, read_all(5, {"x": "later", "k": "old"})])
+    assert batch_reads_are_atomic(evidence).verdict is Verdict.VALID
