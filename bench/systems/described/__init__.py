@@ -6,5 +6,6 @@ docs/your-database.md is the manual, and `bench/systems/shipped` has examples.
 * `capabilities`: what each key or function enables. `probes`: the checks of a new cluster.
 * `system`: the adapter. `node`: one running node. `status`: its queries. `releases`: a version's programs.
 * `http`, `functions`: the two kinds of client. `queries`: requests to a node that may hang.
+  `threads`: the threads in which both wait.
 * `helpers`: the programs that run once per cluster.
 """

@@ -7,16 +7,16 @@ or a timeout, the connection is closed and the next call opens a new one.
 import asyncio
 import inspect
 import logging
-import threading
 import traceback
-from collections.abc import Callable, Mapping
-from concurrent.futures import Future, wait
+from collections.abc import Mapping
+from concurrent.futures import Future
 from functools import cache
 from pathlib import Path
 from typing import Any
 
 from bench.core.errors import UnsupportedError
 from bench.core.operations import Outcome, Request, Response
+from bench.systems.described.threads import in_thread
 from bench.workloads.own import own_workload
 from faults.errors import UserCodeError, UserError
 from faults.links import Address
@@ -143,11 +143,12 @@ class FunctionConnection:
     def _result(self, function: str, call: Future[Any], outcome: Outcome) -> Any:
         """Wait for the result. If there is none, raise a CallError with this outcome."""
         client = self._client
-        finished, _ = wait([call], self._timeout_s)
-        if not finished:
+        try:
+            error = call.exception(self._timeout_s)
+        except TimeoutError:
             self.close()
-            raise CallError(f"{client.locate(function)}: {function} timed out after {self._timeout_s:g} s", outcome)
-        error = call.exception()
+            reason = f"{client.locate(function)}: {function} timed out after {self._timeout_s:g} s"
+            raise CallError(reason, outcome) from None
         if error is None:
             return call.result()
         reason = client.describe(error, function)
@@ -171,21 +172,6 @@ class FunctionConnection:
         for method in ("stop", "close"):
             if hasattr(type(connection), method):
                 _awaited(getattr(connection, method)())
-
-
-def in_thread(function: Callable[[], object]) -> Future[Any]:
-    """Run the function in a daemon thread. An executor's thread would block the exit of the bench if it hung."""
-    future: Future[Any] = Future()
-
-    def run(future: Future[Any]) -> None:
-        try:
-            future.set_result(function())
-        except BaseException as error:  # noqa: BLE001
-            future.set_exception(error)
-            del future  # The traceback has this frame. A cycle would keep the connection, and its threads, alive.
-
-    threading.Thread(target=run, args=[future], name="client function", daemon=True).start()
-    return future
 
 
 def _awaited(result: object) -> object:

@@ -39,6 +39,7 @@ QUERY_TIMEOUT_S = 1.0
 RETRY_S = 0.1
 """The pause between two attempts of the action `started`."""
 ADDRESS = re.compile(r"[\w.-]+:\d+")
+LOCAL_URL = re.compile(r"http://(?P<address>127[.\d]+:\d+)(?P<path>/[^#]*)")
 URL = re.compile(r"https?://[^/?]+")
 """A URL up to its path."""
 
@@ -281,6 +282,11 @@ class DescribedNode(ProgramProcess):
     def _send(self, method: str, url: str, body: object, timeout_s: float) -> HttpResponse:
         if url.startswith("https://"):
             return request_url(self.tls or Tls(), method, url, body, timeout_s)
+        if method == "GET" and body is None and (local := LOCAL_URL.fullmatch(url)):
+            # Statuses are polled, and `requests` takes ten times the CPU time.
+            quick = self._session.client(Address.parse(local["address"]), timeout_s).request(method, local["path"])
+            if quick.status_code not in REDIRECTIONS:
+                return quick
         response = self._session.requests.request(method, url, json=body, timeout=timeout_s)
         return HttpResponse(response.status_code, response.content)
 

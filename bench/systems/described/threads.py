@@ -1,0 +1,52 @@
+"""Daemon threads for calls that may never return. An executor's thread would block the exit of the bench if it hung.
+
+Starting a thread costs about as much as a request, so an idle one waits a moment for the next call.
+"""
+
+import threading
+from collections.abc import Callable
+from concurrent.futures import Future
+from queue import Empty, SimpleQueue
+from typing import Any
+
+IDLE_S = 0.5
+"""The time after which an idle thread ends. Under load, the next call comes far sooner."""
+
+_Call = tuple[Callable[[], object], Future[Any]]
+_idle: list[SimpleQueue[_Call]] = []
+"""The inbox of each idle thread. A caller that removes one must send it a call."""
+
+
+def in_thread(function: Callable[[], object]) -> Future[Any]:
+    """Run the function in a daemon thread that has no other call."""
+    future: Future[Any] = Future()
+    try:
+        inbox = _idle.pop()
+    except IndexError:
+        inbox = SimpleQueue()
+        threading.Thread(target=_serve, args=[inbox], name="client function", daemon=True).start()
+    inbox.put((function, future))
+    return future
+
+
+def _serve(inbox: SimpleQueue[_Call]) -> None:
+    _run(*inbox.get())
+    while True:
+        _idle.append(inbox)
+        try:
+            _run(*inbox.get(timeout=IDLE_S))
+        except Empty:
+            try:
+                _idle.remove(inbox)
+            except ValueError:  # A caller has just taken this thread.
+                _run(*inbox.get())
+            else:
+                return
+
+
+def _run(function: Callable[[], object], future: Future[Any]) -> None:
+    try:
+        future.set_result(function())
+    except BaseException as error:  # noqa: BLE001
+        future.set_exception(error)
+        del future  # The traceback has this frame. A cycle would keep the connection, and its threads, alive.
