@@ -192,11 +192,12 @@ class TrackedFile:
         size = os.fstat(self.descriptor).st_size
         changed = []
         for base in sorted(self._chunks.keys() | data_spans(self.descriptor, size).keys()):
-            new = os.pread(self.descriptor, CHUNK_BYTES, base).ljust(CHUNK_BYTES, b"\0")
-            old = self._synced(base, CHUNK_BYTES)
+            length = min(CHUNK_BYTES, round_up(max(size - base, len(self._chunks.get(base, b""))), SECTOR_BYTES))
+            new = os.pread(self.descriptor, length, base).ljust(length, b"\0")
+            old = self._synced(base, length)
             if new == old:
                 continue
-            for start in range(0, CHUNK_BYTES, SECTOR_BYTES):
+            for start in range(0, length, SECTOR_BYTES):
                 if new[start : start + SECTOR_BYTES] != old[start : start + SECTOR_BYTES]:
                     changed.append(base + start)
         return changed

@@ -188,7 +188,7 @@ class ToxiproxyNetwork:
     def count_bytes(self) -> None:
         """Count the bytes that toxics have met so far. Call this before connections close, as before a kill."""
         with self.faults.lock:
-            if routes := self._buffering(self.routes):
+            if routes := self._toxics.buffering():
                 self._bytes.count(routes)
 
     def leaks(self) -> set[Link]:
@@ -221,7 +221,7 @@ class ToxiproxyNetwork:
         with self.faults.lock:
             self.sync_with_nodes()
             self._firewall.maintain()
-            self._bytes.count_if_due(self._buffering(self.routes))
+            self._bytes.count_if_due(self._toxics.buffering())
 
     def sync_with_nodes(self) -> None:
         """Close links to dead nodes, reopen links to nodes that listen again, and restart Toxiproxy if it died.
@@ -273,6 +273,9 @@ class ToxiproxyNetwork:
         was_down = self._down
         was_closed = self._closed
         self._down = frozenset(self._get_down_nodes())
+        if not (self._down or was_down or was_closed):
+            self._booting = frozenset()
+            return False
         self._ended |= self._down - was_down
         self._closed = frozenset(
             route

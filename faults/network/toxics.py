@@ -87,6 +87,10 @@ class Toxics:
         streams = self.applied[route]
         return streams != CLEAR and not is_refused(streams)
 
+    def buffering(self) -> list[Route]:
+        """Return all routes that `may_buffer`."""
+        return [route for route, streams in self.applied.items() if streams != CLEAR and not is_refused(streams)]
+
     def deviations(self) -> dict[Link, LinkState]:
         """Read the proxies back, and return the state of those to which Toxiproxy has failed to apply a change."""
         actual: dict[Route, LinkState] = {}

@@ -7,6 +7,7 @@ more writes, which a faulty recovery loses. The process stays stopped until it g
 import os
 import threading
 from collections.abc import Callable
+from functools import lru_cache
 from pathlib import Path
 
 from faults.disk.file_calls import FileCall
@@ -68,7 +69,7 @@ class FileWatcher:
     def __init__(self, data: Path) -> None:
         self.on_call: Callable[[FileCall], Breakpoint | None] | None = None
         """Runs in the interceptor's thread before each call, and returns a breakpoint to stop at it."""
-        self._data = data.resolve()
+        self._data = str(data.resolve())
 
     def breakpoint_at(self, call: Call) -> Breakpoint | None:
         on_call = self.on_call  # Another thread may change it.
@@ -78,7 +79,13 @@ class FileWatcher:
             kind, paths = kind_and_paths(call)
         except (OSError, OverflowError):  # The caller is gone, or the kernel will reject the arguments.
             return None
-        if not any(path.is_relative_to(self._data) for path in paths):
+        relative = tuple(_relative(str(path), self._data) for path in paths)
+        if all(f"{name}/".startswith("../") for name in relative):
             return None
-        relative = tuple(os.path.relpath(path, self._data) for path in paths)
         return on_call(FileCall(kind, relative))
+
+
+@lru_cache(maxsize=1024)
+def _relative(path: str, folder: str) -> str:
+    """Return `path` relative to `folder`. Most calls are syncs of the same few files, and this is slow."""
+    return os.path.relpath(path, folder)

@@ -204,7 +204,7 @@ def kind_and_paths(call: Call) -> tuple[str, list[Path]]:
         first_path, _ = files[0]
         return "sync", [first_path.resolve()]
     if call.name in BY_DESCRIPTOR:
-        return BY_DESCRIPTOR[call.name], [descriptor_path(call, call.arguments[0]).resolve()]
+        return BY_DESCRIPTOR[call.name], [descriptor_path(call, call.arguments[0]).readlink()]
     if call.name in BY_NAME:
         return _kind_and_named_paths(call)
     return "", []
