@@ -6,6 +6,7 @@ The checks also run between rounds, but only to end the case early. The run's ve
 """
 
 import contextlib
+import itertools
 import math
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -42,6 +43,8 @@ MAX_WRITES = 20_000
 """A longer history takes too long to check."""
 MIN_ROUNDS = 14
 """Otherwise a system with a quick start and slow elections would play little but first and last rounds."""
+LAST_ROUND_S = 5.0
+"""The time before the end of a search at which a case turns to its last round, which is about a round's length."""
 TRIES_ALONE = 3
 """A round can lose a race on a correct system, but rarely three times."""
 WARM_UP_WRITES = 3
@@ -62,6 +65,14 @@ class NeverServedError(UserError):
     """A new cluster that acknowledged no write, so that no round can begin and nothing needs an ending."""
 
 
+RoundOrder = Callable[[Case, Callable[[], bool]], Iterator[PlannedRound]]
+"""Yields rounds of the case, each once the last has ended. Its second argument says whether there is time for more."""
+
+
+def _as_listed(case: Case, has_time: Callable[[], bool]) -> Iterator[PlannedRound]:
+    return itertools.takewhile(lambda planned: planned is case.rounds[0] or has_time(), case.rounds)
+
+
 @dataclass(frozen=True)
 class Budget:
     """The limits and the memory of a search. Its cases play only as many of their rounds as are worth a start."""
@@ -72,6 +83,7 @@ class Budget:
     """The round and the crash point of each fault that earlier cases have placed at one."""
     progress: Path | None = None
     """A folder with a file for each running case, which names its present round."""
+    order: RoundOrder = _as_listed
 
 
 def outage_proof_s(settings: Settings) -> float:
@@ -172,19 +184,24 @@ class RoundRunner:
     def _within(self, budget: Budget, case: Case) -> Iterator[PlannedRound]:
         """Yield rounds until the start and the ending have become a small share of the time, and then the last one.
 
-        The end of the search stops all rounds but the first.
+        A case goes on if the search has too little time left for another. Its end stops all rounds but the first.
         """
         for name, point in budget.points:
             self._experience.crash_points[name][point] += 1
         # The ending kills all nodes, and waits for their start, their election and the final reads.
         ending_s = 1 + self._start_s + 2 * self._election_s + self._clients.final_reads_s
-        until_s = (self._start_s + ending_s) / OVERHEAD_SHARE - ending_s
-        for number, planned in enumerate(case.rounds, 1):
-            has_time = number <= MIN_ROUNDS or self._cluster.now_s < until_s
+        worthwhile_s = (self._start_s + ending_s) / OVERHEAD_SHARE
+        played = 0
+
+        def has_time() -> bool:
+            left_s = budget.ends_at - time.time()
+            is_short = played < MIN_ROUNDS or self._cluster.now_s < worthwhile_s - ending_s
             has_room = len(self._cluster.history.writes) < MAX_WRITES
-            is_last = number == len(case.rounds)
-            if (has_time and has_room) or is_last:
-                yield planned
+            return (is_short or left_s < worthwhile_s) and has_room and left_s > LAST_ROUND_S
+
+        for planned in budget.order(case, has_time):
+            yield planned
+            played += 1
             if time.time() >= budget.ends_at:
                 return
 

@@ -1,7 +1,7 @@
 """The search for failing cases: seed -> random case -> violation -> minimal case.
 
 * `cases` generates the case of each seed: a random schedule in the simulator, and rounds on real processes.
-  `selection` chooses the rounds that apply.
+  `selection` chooses the rounds that apply, and `order` the one that a case plays next.
 * `worlds` runs one case, simulated or live, and returns its `case_result`.
 * `explore` runs many `seeds` on many workers, and adds each case to the `search_result`, which is stored and merged.
   `summary` says what a live search has tested.

@@ -14,7 +14,8 @@ from bench.live.capabilities import unsupported_here
 from bench.rounds import Round
 from bench.runs.scenario_files import check_unsupported
 from bench.scenarios.random_schedules import generate
-from bench.search.selection import RoundSpec, fitting, plan_rounds
+from bench.search.order import plan_rounds
+from bench.search.selection import RoundSpec, fitting
 from bench.systems import BUILT_IN, find_system
 from bench.workloads import default_workload, supported_workloads
 from faults.disk.data_loss import DiskModel
@@ -33,7 +34,7 @@ SIMULATED_NODES = 5
 SIZES = (3, 3, 5, 3, 3, 4, 3)
 """The sizes of live clusters, which seeds take in turn."""
 FULL_DISK_EVERY = 4
-"""A disk that can fill up slows every write. So few clusters have one, and they play its rounds more often."""
+"""A disk that can fill up slows every write. So few clusters have one."""
 WRITERS = (6, 6, 12, 32)
 """Choices for `LoadSize.writers`."""
 VALUE_BYTES = (0, 600, 5000)
@@ -107,9 +108,7 @@ class SearchSpace(NamedTuple):
         rng = random.Random(f"{seed}/life")  # Another text would give every seed another case.
         size = self.sizes[seed % len(self.sizes)]
         rounds = fitting(self.rounds, size)
-        if seed % FULL_DISK_EVERY == FULL_DISK_EVERY - 1:
-            rounds = [_favouring_full_disks(spec) for spec in rounds]
-        else:
+        if seed % FULL_DISK_EVERY != FULL_DISK_EVERY - 1:
             rounds = fitting(rounds, size, ["full_disk"]) or rounds
         return Case(
             system=self.system,
@@ -137,10 +136,6 @@ class SearchSpace(NamedTuple):
             timeout_s = rng.choice((0.3, 0.4, 0.5))
             drawn |= {"heartbeat_timeout_s": timeout_s, "leader_lease_timeout_s": timeout_s / 2}
         return Settings(**drawn, client_timeout_s=rng.choice((2.0, 4.0)))
-
-
-def _favouring_full_disks(spec: RoundSpec) -> RoundSpec:
-    return spec._replace(weight=FULL_DISK_EVERY * spec.weight) if "full_disk" in spec.needs else spec
 
 
 def settings_of(seed: int) -> Settings:

@@ -61,7 +61,7 @@ def dask_workers(address: str, world: World, report: Callable[[str], None]) -> I
         _check_scheduler(client)
         executor = _CompatibleWorkers(client, report)
         try:
-            yield Workers(executor, lambda: executor.poll() * world.TASKS_PER_WORKER, _scratch)
+            yield Workers(executor, lambda _: executor.poll() * world.TASKS_PER_WORKER, _scratch)
         except KilledWorker as error:
             raise UserError("several workers died on the same seeds; see their logs, then add --resume") from error
 

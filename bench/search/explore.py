@@ -17,6 +17,7 @@ from bench.runs.runner import Run
 from bench.search.case_result import CaseResult, RunCase
 from bench.search.cases import SearchSpace
 from bench.search.dask_cluster import dask_workers, why_incompatible
+from bench.search.order import Order
 from bench.search.pool import POLL_S, Workers
 from bench.search.reductions import size
 from bench.search.remote import RemoteRunner, receive
@@ -161,7 +162,7 @@ class Search:
         # In order, the first violation is that of the lowest failing seed, however many workers there are.
         in_order = self.world.IS_DETERMINISTIC and not self.keep_going
         while waiting or running:
-            capacity = workers.capacity()
+            capacity = workers.capacity(len(running))
             while waiting and len(running) < capacity:
                 chunk = self._next_chunk(waiting, capacity)
                 waiting = difference(waiting, ranges_of(chunk))
@@ -180,10 +181,11 @@ class Search:
                 files = [budget.progress / str(chunk[0]) for chunk in running.values()]
                 self.playing = [file.read_text() for file in files if file.exists()]
             yield results
-            if time.monotonic() > deadline_s:
+            left_s = deadline_s - time.monotonic()
+            if left_s < self._overhead_s():  # A new case would play hardly a round, and keep the search waiting.
                 waiting = ()
-                if not capacity:  # No worker is left to finish the cases in flight.
-                    return
+            if left_s < 0 and not capacity:  # No worker is left to finish the cases in flight.
+                return
 
     def _next_chunk(self, waiting: Ranges, capacity: int) -> range:
         """Return seeds for `CHUNK_CPU_S`, or a single one if their CPU time is unknown, as that of live cases is.
@@ -207,11 +209,23 @@ class Search:
             return self.world.run
         rounds = [ended.round for run in self.runs(decided=True) for ended in run.coverage.rounds]
         points = tuple((planned.name, planned.point) for planned in rounds if planned.point)
-        world = replace(self.world, budget=replace(budget, points=points))
+        world = replace(self.world, budget=replace(budget, points=points, order=self._order(budget)))
         if not workers.scratch:
             return world.run
         own_rounds = world.round_file.read_bytes() if world.round_file else b""
         return RemoteRunner(world, self._bundle, self.space.without, workers.scratch, own_rounds)
+
+    def _order(self, budget: Budget) -> Order:
+        if budget.progress:
+            return Order(self.space.rounds, log=budget.progress / "played")
+        rounds = [ended for played in self.played if played.run for ended in played.run.coverage.rounds]
+        earlier = tuple((ended.round.name, ended.at_s - ended.since_s) for ended in rounds)
+        return Order(self.space.rounds, earlier=earlier)
+
+    def _overhead_s(self) -> float:
+        """Return the mean time of a live case's start and ending so far, or 0."""
+        times_ms = [played.run.coverage.milliseconds for played in self.played if played.run]
+        return sum(parts["starts"] + parts["endings"] for parts in times_ms) / 1000 / max(1, len(times_ms))
 
     def stored_failure(self, kind: str) -> CaseResult | None:
         """Return the smallest of `failed` with this kind of violation, if any."""

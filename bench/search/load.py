@@ -57,19 +57,19 @@ class ClusterCount:
         self._last_minute = 0.0
         measure()  # Starts the first window.
 
-    def __call__(self) -> int:
+    def __call__(self, running: int) -> int:
         if self._clock() >= self._measured_s + WINDOW_S:
-            self._follow_load()
+            self._follow_load(running)
         return self._count
 
-    def _follow_load(self) -> None:
-        # An average, because every start is a burst, and a dropped cluster runs on until its case ends.
+    def _follow_load(self, running: int) -> None:
+        # An average, because every start is a burst.
         self._busy = (self._busy + self._measure()) / 2
         self._measured_s = self._clock()
         # A cluster is idle while its round waits for a timeout, so a short lull leaves no room for another.
         self._last_minute += (self._busy - self._last_minute) * WINDOW_S / 60
         if self._busy > BUSY:
-            self._count = max(1, self._count - 1)
+            self._count = max(1, running - 1)  # A dropped cluster runs on until its case ends, and counts until then.
         elif max(self._busy, self._last_minute) < IDLE:
             self._count = min(self._count + 1, self._most)
         else:

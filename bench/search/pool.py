@@ -9,6 +9,7 @@ from typing import Any, NamedTuple, TypeVar
 
 from bench.core.case import Case
 from faults.errors import UserError
+from faults.processes.signals import postponed
 
 T = TypeVar("T")
 
@@ -20,8 +21,8 @@ class Workers(NamedTuple):
     """An executor for cases, on this machine or on a Dask cluster."""
 
     executor: Executor
-    capacity: Callable[[], int]
-    """Returns the number of tasks to keep in flight. It may change, as when workers come and go."""
+    capacity: Callable[[int], int]
+    """Returns the number of tasks to keep in flight, given the number that are. It changes as workers come and go."""
     scratch: Callable[[], str] | None = None
     """For workers that may lack this machine's files: a function that returns their folder for temporary ones."""
 
@@ -30,7 +31,7 @@ class Workers(NamedTuple):
         submitted = (self.executor.submit(run, case) for case in cases)
         running: list[Future[T]] = []
         while True:
-            free = max(0, self.capacity() - len(running))
+            free = max(0, self.capacity(len(running)) - len(running))
             running += itertools.islice(submitted, free)
             if not running:
                 return
@@ -47,11 +48,11 @@ class _InProcess(Executor):
         return future
 
 
-THIS_PROCESS = Workers(_InProcess(), lambda: 1)
+THIS_PROCESS = Workers(_InProcess(), lambda _: 1)
 
 
 @contextmanager
-def processes(jobs: int, initializer: Callable[[], None], capacity: Callable[[], int]) -> Iterator[Workers]:
+def processes(jobs: int, initializer: Callable[[], None], capacity: Callable[[int], int]) -> Iterator[Workers]:
     """Start a process pool. Leaving the block terminates its workers. Raises UserError if one dies earlier."""
     earlier_children = set(multiprocessing.active_children())
     with ProcessPoolExecutor(jobs, multiprocessing.get_context("spawn"), initializer) as pool:
@@ -61,5 +62,8 @@ def processes(jobs: int, initializer: Callable[[], None], capacity: Callable[[],
             advice = "if memory ran out, use fewer --jobs; if a client's C library aborted, give the client a `close`"
             raise UserError(f"a worker process died; {advice}") from error
         finally:
-            for worker in set(multiprocessing.active_children()) - earlier_children:
-                worker.terminate()
+            # After a Ctrl-C during the shutdown, idle workers would never end, and the exit would wait for them.
+            with postponed():
+                for worker in set(multiprocessing.active_children()) - earlier_children:
+                    worker.terminate()
+                pool.shutdown()

@@ -1,13 +1,10 @@
-"""The rounds of a live search: those that the system supports and the user wants, and their order in each case."""
+"""The rounds of a live search: those that the system supports and the user wants."""
 
-import random
-from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from bench import PROGRAM
 from bench.cluster.scenario import find
-from bench.core.case import PlannedRound
 from bench.core.expected import FAULT_KINDS
 from bench.rounds import Round
 from faults.errors import UserError, require_known
@@ -16,14 +13,6 @@ FAULTS = (*FAULT_KINDS, "upgrades", "join", "leave", "transfer", "snapshot", "pe
 """The names for --faults: the kinds of faults, and the operators' requests."""
 CHECKSUM_ROUNDS = ["damaged_file[flip]", "damaged_file[zero]"]
 """The damage that checksums promise to detect. A truncated log looks like a shorter one."""
-PARTS = 8
-"""The parts of the ring in `plan_rounds`. This many neighbouring seeds play every round between them."""
-STRIDE = 5
-"""The step from one part to the next. It shares no factor with `PARTS`, so a case reaches every part."""
-PASSES = 3
-"""The passes around the ring, so that a case does not run out of rounds."""
-WEIGHT_JITTER = 3
-"""The most that chance adds to a round's weight when a part is sorted, so that the order differs between seeds."""
 
 
 class RoundSpec(NamedTuple):
@@ -34,6 +23,10 @@ class RoundSpec(NamedTuple):
     place: str
     minimum: int
     needs: tuple[str, ...]
+
+    @property
+    def family(self) -> str:
+        return self.name.partition("[")[0]
 
 
 def faults_left_out(names: Sequence[str]) -> frozenset[str]:
@@ -74,30 +67,3 @@ def fitting(rounds: Iterable[RoundSpec], size: int, without: Collection[str] = (
     if size % 2 == 0:
         lacking.add("odd_size")
     return [spec for spec in rounds if spec.minimum <= size and lacking.isdisjoint(spec.needs)]
-
-
-def plan_rounds(seed: int, rounds: Sequence[RoundSpec]) -> tuple[PlannedRound, ...]:
-    """Return more rounds than a case will have time for.
-
-    The rounds stand in a ring, each as often as its weight and evenly spaced. Neighbouring seeds share a ring, and
-    each begins with another part of it, so that together they play every round. A case then skips to distant parts.
-    """
-    group, own_part = divmod(seed, PARTS)
-    rng = random.Random(f"{seed}/rounds")
-    # The rounds for common bugs tend to come first.
-    heaviest_first = sorted(rounds, key=lambda spec: -spec.weight - WEIGHT_JITTER * rng.random())
-    parts: dict[tuple[str, int], list[str]] = defaultdict(list)
-    for spec in heaviest_first:
-        offset = random.Random(f"{group}/{spec.name}").random()
-        for number in range(spec.weight):
-            part = int(PARTS * (offset + number / spec.weight)) % PARTS
-            parts[spec.place, part].append(spec.name)
-    order = [(own_part + STRIDE * step) % PARTS for step in range(PARTS)]
-
-    def names_at(place: str) -> list[str]:
-        return [name for part in order for name in parts[place, part]]
-
-    ring = names_at("any")
-    first = parts["first", own_part] if ring else list(dict.fromkeys(names_at("first")))
-    names = first + ring * PASSES + names_at("last")[:1]
-    return tuple(PlannedRound(name, rng.randrange(10**6)) for name in names)

@@ -124,7 +124,7 @@ class Simulated(World):
         jobs = self.worker_count
         if jobs == 1:
             return nullcontext(THIS_PROCESS)
-        return processes(jobs, die_with_parent, lambda: jobs * tasks_per_worker)
+        return processes(jobs, die_with_parent, lambda _: jobs * tasks_per_worker)
 
     def reproduce(self, case: Case) -> Iterator[CaseResult]:
         yield CaseResult.of(case, self.record(case))
@@ -164,7 +164,7 @@ class Live(World):
     def workers(self, tasks_per_worker: int = 1) -> AbstractContextManager[Workers]:
         # Each cluster needs a process of its own, because a time limit can only interrupt a main thread.
         jobs = self.jobs or most_clusters()
-        capacity = (lambda: jobs) if self.jobs else ClusterCount(jobs)
+        capacity = (lambda _: jobs) if self.jobs else ClusterCount(jobs)
         return processes(jobs, _start_live_worker, capacity)
 
     def reproduce(self, case: Case) -> Iterator[CaseResult]:

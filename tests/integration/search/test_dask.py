@@ -65,7 +65,7 @@ def test_search_survives_a_lost_worker_and_skips_one_with_other_sources(
     reports: list[str] = []
     search, expected = (Search(SEARCH, Simulated(tmp_path / runs), ((0, 29),), keep_going=True) for runs in "ab")
     with dask_workers(address, search.world, reports.append) as workers:
-        wait_until(lambda: workers.capacity() and "install the same version" in str(reports), "both workers", 60)
+        wait_until(lambda: workers.capacity(0) and "install the same version" in str(reports), "both workers", 60)
         results = search.run(workers)
         first.send_signal(signal.SIGSTOP)
         assert not next(results)

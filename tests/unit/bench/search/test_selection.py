@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable
+from functools import partial
+from itertools import islice
 from pathlib import Path
 
 import pytest
@@ -13,6 +15,7 @@ from bench.core.verdict import Verdict
 from bench.rounds import ROUNDS
 from bench.search.cases import SearchSpace
 from bench.search.load import WINDOW_S, ClusterCount
+from bench.search.order import Order
 from bench.search.search_result import BASIC_FAULTS, SearchResult
 from bench.search.seeds import ranges_of
 from bench.search.selection import FAULTS, faults_left_out, select_rounds
@@ -53,26 +56,51 @@ def test_the_seed_decides_the_rounds_and_their_order() -> None:
     )
 
 
-@pytest.mark.parametrize("first_seed", [0, 1234])
-def test_ten_short_searches_play_every_round_that_applies(first_seed: int) -> None:
-    """Each search has eight cases, with time for fifteen rounds and the last one."""
+def searched(space: SearchSpace, first_seed: int, log: Path, cases: int = 7) -> list[list[str]]:
+    """Return the rounds that each case of a search plays, if it has time for fourteen and its last one."""
+    order = Order(space.rounds, log)
+    played = []
+    for seed in range(first_seed, first_seed + cases):
+        names: list[str] = []
+        for planned in order(space.case_of(seed), partial(has_time, names)):
+            names.append(planned.name)
+        played.append(names)
+    return played
+
+
+def has_time(played: list[str]) -> bool:
+    return len(played) < 14
+
+
+@pytest.mark.parametrize("first_seed", [0, 100, 1234])
+def test_a_short_search_plays_every_family_that_applies(first_seed: int, tmp_path: Path) -> None:
     space = space_of()
-    cases = [space.case_of(first_seed + 1000 * search + seed) for search in range(10) for seed in range(8)]
-    played = {planned.name for case in cases for planned in (*case.rounds[:15], case.rounds[-1])}
-    applicable = {name for name, known in ROUNDS.items() if known.weight and space.without.isdisjoint(known.needs)}
+    played = {ROUNDS[name].family for case in searched(space, first_seed, tmp_path / "log") for name in case}
+    applicable = {known.family for known in ROUNDS.values() if known.weight and space.without.isdisjoint(known.needs)}
     assert played == applicable - {"forgotten_connections"}  # etcd's description lists it as unsupported.
 
 
-@pytest.mark.parametrize("first_seed", [0, 1234])
-def test_the_first_cases_of_a_search_play_most_rounds(first_seed: int) -> None:
-    space = space_of()
-    played = {planned.name for seed in range(6) for planned in space.case_of(first_seed + seed).rounds[:15]}
-    assert len(played) > len(space.rounds) / 2
+@pytest.mark.parametrize("first_seed", [0, 100, 1234])
+def test_every_fault_comes_early_and_every_family_before_a_third_play(first_seed: int, tmp_path: Path) -> None:
+    space = space_of(nodes=5, faults="-full_disk")
+    cases = searched(space, first_seed, tmp_path / "log", cases=12)
+    early_needs = {need for case in cases[:3] for name in case for need in ROUNDS[name].needs}
+    assert early_needs >= {need for spec in space.rounds for need in spec.needs if need in FAULTS}
+    names = [name for case in cases for name in case if ROUNDS[name].place == "any"]
+    third_play = next(place for place, name in enumerate(names) if names[:place].count(name) == 2)
+    assert {ROUNDS[name].family for name in names[:third_play]} == {ROUNDS[name].family for name in names}
 
 
-def test_a_round_that_harms_the_cluster_for_good_comes_last() -> None:
-    for case in map(space_of().case_of, range(20)):
-        assert "last" not in {ROUNDS[planned.name].place for planned in case.rounds[:-1]}
+def test_a_slow_round_is_played_less_often_on_another_machine_too() -> None:
+    space = space_of()._replace(rounds=tuple(spec for spec in space_of().rounds if spec.family == "failed_fsync"))
+    order = Order(space.rounds, earlier=(("failed_fsync[leader]", 100.0),))
+    names = [planned.name for planned in islice(order(space.case_of(0), lambda: True), 10)]
+    assert names == ["failed_fsync[follower]"] * 10
+
+
+def test_rounds_for_a_new_cluster_come_first_and_those_that_harm_it_for_good_last(tmp_path: Path) -> None:
+    for case in searched(space_of(), 0, tmp_path / "log"):
+        assert [ROUNDS[name].place for name in case[1:]] == ["any"] * (len(case) - 2) + ["last"]
 
 
 def test_sizes_and_loads_vary_unless_the_size_is_given() -> None:
@@ -184,16 +212,26 @@ def test_clusters_are_added_until_the_cores_are_nearly_busy(share_per_cluster: f
     now_s, count = 0.0, 0
     capacity = ClusterCount(8, lambda: min(1.0, count * share_per_cluster), lambda: now_s)
     for _ in range(20):
-        count, now_s = capacity(), now_s + WINDOW_S
+        count, now_s = capacity(count), now_s + WINDOW_S
     assert count == expected
 
 
+def test_an_overload_drops_one_cluster_and_waits_for_its_case_to_end() -> None:
+    now_s = 0.0
+    capacity = ClusterCount(8, lambda: 1.0, lambda: now_s)
+    for _ in range(20):
+        now_s += WINDOW_S
+        count = capacity(3)
+    assert count == 2
+
+
 def test_a_short_lull_on_a_busy_machine_adds_no_cluster() -> None:
-    now_s, share, counts = 0.0, 0.0, []
+    now_s, share = 0.0, 0.0
+    counts: list[int] = []
     capacity = ClusterCount(8, lambda: share, lambda: now_s)
     for measured in [0.9] * 40 + [0.5] * 20:
         now_s, share = now_s + WINDOW_S, measured
-        counts.append(capacity())
+        counts.append(capacity(counts[-1] if counts else 0))
     assert counts[0] == counts[44] < counts[-1]
 
 

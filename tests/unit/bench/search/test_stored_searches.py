@@ -210,7 +210,7 @@ def test_other_options_or_sources_start_another_search(tmp_path: Path, monkeypat
 
 def test_shard_that_ran_nothing_does_not_pass_on_other_seeds(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     assert bench(tmp_path, f"{EXPLORE} --seeds 2 --shard 1/2").exit_code == 0
-    monkeypatch.setattr("bench.search.worlds.THIS_PROCESS", THIS_PROCESS._replace(capacity=lambda: 0))
+    monkeypatch.setattr("bench.search.worlds.THIS_PROCESS", THIS_PROCESS._replace(capacity=lambda _: 0))
     monkeypatch.setattr("bench.search.explore.POLL_S", 0)
     result = bench(tmp_path, f"{EXPLORE} --seeds 2 --shard 2/2 --for 1ms")
     assert (result.exit_code, "none of the seeds was run" in result.output) == (2, True)

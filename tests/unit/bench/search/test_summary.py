@@ -57,7 +57,7 @@ def play(search: Search, cases: list[list[Finding] | None], coverage: Coverage =
         return future
 
     executor = cast("Executor", SimpleNamespace(submit=submit))
-    list(search.run(Workers(executor, lambda: len(cases)), limit_s=0))
+    list(search.run(Workers(executor, lambda _: len(cases)), limit_s=0))
     return summary_text(search, seconds=1)
 
 
