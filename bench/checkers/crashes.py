@@ -9,6 +9,7 @@ from dataclasses import replace
 from typing import Literal, NamedTuple
 
 from bench.checkers.circumstances import aftermath_s, is_announced, recent_faults, with_suggestion
+from bench.checkers.leaks import leak_notes
 from bench.checkers.logs import (
     MAX_LAST_LINES,
     MEMORY_BUGS,
@@ -73,7 +74,7 @@ def crashes(evidence: Evidence) -> list[Finding]:
         reason = f"no crash in {counted(starts, 'process', 'processes')}"
         findings.append(passed(CHECK, starts, reason, "no node was started"))
     first, *others = findings
-    return [replace(first, expected=tuple(expected)), *others]
+    return [replace(first, expected=tuple(expected), notes=(*first.notes, *leak_notes(evidence))), *others]
 
 
 def is_crash(exited: Exit, evidence: Evidence) -> bool:

@@ -2,22 +2,21 @@
 
 Each node has a fast writer and reader whose timeout follows the measured latency, so that they notice a change at once.
 A slow writer, reader and client of the workload have the full timeout, so that their requests outlast a short fault.
-
-A writer overwrites one key, which keeps the final reads short. It *retires* that key, and takes a new one, wherever a
-write is most at risk: at its first failure, and if it was the last to succeed before a fault began or ended.
+`bench.cluster.keys` says what the writers write.
 """
 
 import contextlib
-import itertools
 import random
 import statistics
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from contextlib import AbstractContextManager
+from typing import NamedTuple
 
 from bench.cluster.cluster import Cluster
+from bench.cluster.keys import Keys
 from bench.core.backend import Workers
 from bench.core.case import LoadSize
-from bench.core.operations import Operation, Outcome
-from bench.core.timeline import FaultBegan, FaultEnded, Record
+from bench.core.operations import TakeSnapshot
 from bench.core.workload import FULL_SPEED, OpGenerator, Rate, Workload, until_done
 from faults.arguments import converts_method_arguments
 
@@ -35,10 +34,9 @@ TIMEOUT_LATENCIES = 8
 """The timeout of the fast clients, in median latencies. A healthy node rarely takes that long."""
 LATENCY_SAMPLE = 100
 """The number of recent writes that give the median latency: those of the last few seconds."""
-LARGE_SHARE = 0.1
-"""The share of large values, which is small so that logs and snapshots stay quick to copy."""
-REWRITE_SHARE = 0.04
-"""The share of deletions and compare-and-sets. Each retires its key, and so adds a final read."""
+COMPARED_IN_BATCH = 40
+COMPARED_ONE_BY_ONE = 8
+"""The recent keys by which replicas are compared, with and without a read of several keys. Each costs check time."""
 RECENT_READS = 16
 OLDER_READS = 4
 """The keys of this round, and of earlier ones, that `review` samples. The ending reads all."""
@@ -98,9 +96,17 @@ class Load:
         self._clients.review(self._since_s)
         self._clients.read_newest(map(self._cluster.resolve, nodes))
 
+    def compare_replicas(self) -> None:
+        """Compare the running nodes' own copies of this round's writes, by digests or by stale reads.
+
+        This follows every round. Call it earlier if a snapshot could repair a node before the round ends.
+        """
+        self._clients.compare_replicas(self._since_s)
+
     def compact(self, times: float = 1.3, until: Callable[[], object] | None = None) -> None:
         """Write at full speed, enough for this many compactions of the log, or `until` a condition is truthy.
 
+        A system that compacts on request gets that request on each running node whenever a compaction is due.
         It writes for at most 30 s. Raises `WaitTimeoutError` if the writes stop.
         """
         cluster = self._cluster
@@ -116,8 +122,13 @@ class Load:
             cluster.wait_until(lambda: len(writes) > count or (until and until()), "the log is compacted")
 
         with self.flooded(48 if interval > LONG_INTERVAL else 8):
+            due = len(writes) + interval
             while not is_done():
                 await_write_after(len(writes))
+                if len(writes) >= due and cluster.supports("snapshot"):
+                    due += interval
+                    for node in filter(cluster.is_running, self.nodes):
+                        cluster.send(node, TakeSnapshot())
 
     @contextlib.contextmanager
     def flooded(self, writers: int, value_bytes: int = 0) -> Iterator[None]:
@@ -138,37 +149,43 @@ class Load:
         finally:
             workers.stop()
 
-    @contextlib.contextmanager
-    def slowed(self) -> Iterator[None]:
+    def slowed(self) -> AbstractContextManager[None]:
         """Leave only the slow clients during the block. Each sends about one request a second."""
-        self._clients.stop_fast()
-        try:
-            yield
-        finally:
-            self._clients.follow_latency()
+        return self._clients.mixed(self._clients.mix._replace(fast=False))
 
-    @contextlib.contextmanager
-    def paused(self) -> Iterator[None]:
+    def paused(self) -> AbstractContextManager[None]:
         """Send no new request during the block. Requests in flight still complete."""
-        self._clients.stop()
-        try:
-            yield
-        finally:
-            self._clients.start_slow()
-            self._clients.follow_latency()
+        return self._clients.mixed(self._clients.mix._replace(fast=False, slow=False))
 
-    @contextlib.contextmanager
-    def only_reading(self) -> Iterator[None]:
-        """Make the writers read during the block, if the workload can read a key."""
-        self._clients.only_reads = True
-        try:
-            yield
-        finally:
-            self._clients.only_reads = False
+    def only_reading(self, nodes: Collection[str] = ()) -> AbstractContextManager[None]:
+        """Send no new write to these nodes (default: all) during the block, if the workload can read a key.
+
+        A write that cannot commit blocks the reads of some nodes, and so hides their stale results.
+        """
+        read_only = frozenset(map(self._cluster.resolve, nodes or self.nodes))
+        return self._clients.mixed(self._clients.mix._replace(read_only=read_only))
+
+
+class Mix(NamedTuple):
+    """The kinds of background clients that run."""
+
+    slow: bool = True
+    fast: bool = True
+    read_only: frozenset[str] = frozenset()
+    """The nodes that get no writes."""
+
+
+class _Group(NamedTuple):
+    """Clients that start and stop together. Those of several nodes move on to the next one when they fail."""
+
+    is_fast: bool
+    writes: bool
+    nodes: tuple[str, ...]
+    is_roaming: bool = False
 
 
 class BackgroundClients:
-    """The clients behind the `Load` of each round, and the keys that they have written."""
+    """The clients behind the `Load` of each round. None runs before `restart`."""
 
     def __init__(self, cluster: Cluster, workload: Workload, size: LoadSize) -> None:
         backend = cluster.backend
@@ -176,43 +193,48 @@ class BackgroundClients:
         self._workload = workload
         self._size = size
         self._rng = random.Random(f"{backend.plan.seed}/load")
-        self._numbers = itertools.count()
+        self._keys = Keys(backend, workload, self._rng, size.value_bytes)
         self._reader = next(backend.client_numbers)
         """The client for single requests. Its connections stay open, because a minority may refuse new ones."""
         self._latency_s = 0.0
-        self._newest = "key-0"
-        """The key of the last acknowledged write."""
-        self._newest_by_node: dict[str, str] = {}
-        self._retired_s: dict[str, float] = {}
+        self._is_measured = False
+        """Whether the latency is known, which the fast clients need."""
         self._to_review: dict[str, Iterator[str]] = {}
-        self._slow: list[Workers] = []
-        self._fast: list[Workers] = []
+        self._running: dict[_Group, Workers] = {}
+        self.mix = Mix()
         self.nodes = backend.with_clients(backend.nodes)
         self.timeout_s = backend.plan.settings.client_timeout_s
-        self.only_reads = False
         self.all_serve = False
-        backend.timeline.listeners.append(self._retire_at_fault)
 
     @property
     def final_reads_s(self) -> float:
         """An estimate of the time for reading every key on every node, with about four reads in flight."""
-        return self._latency_s * len(self._retired_s) * len(self.nodes) / 4
+        return self._latency_s * len(self._keys.retired_s) * len(self.nodes) / 4
 
     # Starting and stopping
 
     def start(self, clients: list[OpGenerator], nodes: Sequence[str], rate: Rate, timeout_s: float = 0) -> Workers:
         """Start clients on these nodes. With `timeout_s` they are fast ones, which begin at different times."""
-        workers = self._backend.workers(map(self._reading_on_demand, clients), nodes, rate, timeout_s)
+        workers = self._backend.workers(clients, nodes, rate, timeout_s)
         workers.start(at_once=not timeout_s)
         return workers
 
-    def start_slow(self) -> None:
-        for node in self.nodes:
-            clients = [self.workload_client(), self.writer(), self._reader_on(node)]
-            self._slow.append(self.start(clients, [node], SLOW_RATE))
-        if not self._workload.read:  # Only the workload's own clients can then read.
-            clients = [self.workload_client() for _ in self.nodes]
-            self._slow.append(self.start(clients, self.nodes, WORKLOAD_RATE))
+    def restart(self) -> None:
+        """Replace all clients, which an ending may have stopped."""
+        self._stop(lambda _: True)
+        self._follow_mix()
+
+    @contextlib.contextmanager
+    def mixed(self, mix: Mix) -> Iterator[None]:
+        """Run these kinds of clients until the block ends."""
+        previous = self.mix
+        self.mix = mix
+        self._follow_mix()
+        try:
+            yield
+        finally:
+            self.mix = previous
+            self._follow_mix()
 
     def follow_latency(self) -> None:
         """Start the fast clients, or replace them if the latency has changed. Short timeouts add to an overload."""
@@ -220,69 +242,105 @@ class BackgroundClients:
         self._latency_s = statistics.median(write.completed_s - write.invoked_s for write in recent)
         timeout_s = max(MIN_TIMEOUT_S, TIMEOUT_LATENCIES * self._latency_s)
         timeout_s = min(timeout_s, self._backend.plan.settings.client_timeout_s)
-        if self._fast and 0.5 < timeout_s / self.timeout_s < 2:
+        if self._is_measured and 0.5 < timeout_s / self.timeout_s < 2:
             return
-        self.stop_fast()
+        self._is_measured = True
+        self._stop(lambda group: group.is_fast)
         self.timeout_s = timeout_s
         self._backend.client_timeouts_s[self._reader] = 2 * timeout_s
-        self._start_fast()
+        self._follow_mix()
 
-    def _start_fast(self) -> None:
-        """Start a writer and a reader on each node, and writers that move on to another node when they fail."""
+    def _stop(self, selects: Callable[[_Group], bool]) -> None:
+        for group in list(filter(selects, self._running)):
+            self._running.pop(group).stop()
+
+    def _follow_mix(self) -> None:
+        wanted = list(self._groups())
+        self._stop(lambda group: group not in wanted)
+        for group in wanted:
+            if group not in self._running:
+                self._running[group] = self._start_fast(group) if group.is_fast else self._start_slow(group)
+
+    def _groups(self) -> Iterator[_Group]:
+        """Yield a writer and a reader of each speed for each node, and the clients that move between the nodes."""
+        can_read = self._workload.read is not None
+        writable = tuple(node for node in self.nodes if node not in self.mix.read_only or not can_read)
+        has_fast = self.mix.fast and self._is_measured
+        for is_fast, runs in ((False, self.mix.slow), (True, has_fast)):
+            if not runs:
+                continue
+            yield from (_Group(is_fast, writes=True, nodes=(node,)) for node in writable)
+            if can_read:
+                yield from (_Group(is_fast, writes=False, nodes=(node,)) for node in self.nodes)
+            if writable and (is_fast or not can_read):
+                yield _Group(is_fast, writes=True, nodes=writable, is_roaming=True)
+
+    def _start_slow(self, group: _Group) -> Workers:
+        if group.is_roaming:  # Only the workload's own clients can read.
+            return self.start([self.workload_client() for _ in group.nodes], group.nodes, WORKLOAD_RATE)
+        clients = [self.workload_client(), self.writer()] if group.writes else [self._reader_on(*group.nodes)]
+        return self.start(clients, group.nodes, SLOW_RATE)
+
+    def _start_fast(self, group: _Group) -> Workers:
         node_count = len(self.nodes)
         # A workload without a read of one key must read every write at the end, so it writes less.
         writes_per_s = WRITES_PER_S if self._workload.read else WRITES_PER_S / 2
-        # The readers pause for longer if the system is slow, but never for longer than the writers.
-        read_pause_s = max(node_count / READS_PER_S, min(node_count / WRITES_PER_S, 2 * self._latency_s))
-        roaming = [self.writer() for _ in range(self._size.writers - node_count)]
-        self._fast.append(self.start(roaming, self.nodes, Rate(2 * len(roaming) / writes_per_s), self.timeout_s))
-        for node in self.nodes:
-            write_rate = Rate(1.5 * node_count / writes_per_s)
-            self._fast.append(self.start([self.writer()], [node], write_rate, self.timeout_s))
-            self._fast.append(self.start([self._reader_on(node)], [node], Rate(read_pause_s), self.timeout_s))
-
-    def stop_fast(self) -> None:
-        while self._fast:
-            self._fast.pop().stop()
-
-    def stop(self) -> None:
-        self.stop_fast()
-        while self._slow:
-            self._slow.pop().stop()
+        if group.is_roaming:
+            clients = [self.writer() for _ in range(self._size.writers - node_count)]
+            pause_s = 2 * len(clients) / writes_per_s
+        elif group.writes:
+            clients = [self.writer()]
+            pause_s = 1.5 * node_count / writes_per_s
+        else:
+            clients = [self._reader_on(*group.nodes)]
+            # The readers pause for longer if the system is slow, but never for longer than the writers.
+            pause_s = max(node_count / READS_PER_S, min(node_count / WRITES_PER_S, 2 * self._latency_s))
+        return self.start(clients, group.nodes, Rate(pause_s), self.timeout_s)
 
     # Single requests
 
     def overwrite(self, node: str, keys: Iterable[str]) -> None:
         """Read each key on the node, write it once more, and retire it."""
-        read = self._workload.read
-        write = self._workload.write
-        if read is None or write is None:
-            return
-        for key in keys:
-            self._backend.call(self._reader, node, read(key))
-            self._backend.call(self._reader, node, write(key, self._text(0)))
-            self._retired_s[key] = self._backend.now_s
+        if read := self._workload.read:
+            for key in keys:
+                self._backend.call(self._reader, node, read(key))
+                self._backend.call(self._reader, node, self._keys.overwrite(key))
 
     def read_newest(self, nodes: Iterable[str]) -> None:
         """Read the newest write on each of these nodes that is running."""
         for node in self._backend.with_clients(filter(self._backend.processes.is_running, nodes)):
             if self._workload.read:
-                self._backend.call(self._reader, node, self._workload.read(self._newest))
+                self._backend.call(self._reader, node, self._workload.read(self._keys.newest))
+
+    def compare_replicas(self, since_s: float) -> None:
+        """Record each node's digest, and read the keys written since then from its own copy.
+
+        The newest key comes first. A node that has it and lacks an older write has skipped that, and is not just late.
+        """
+        backend = self._backend
+        backend.poll_statuses(at_once=True)
+        read_copy = self._workload.read_copy
+        if read_copy is None:
+            return
+        with self._keys.at_rest(since_s) as keys:
+            reads = [read_copy([key]) for key in keys[:COMPARED_ONE_BY_ONE]]
+            batch = read_copy(keys[:COMPARED_IN_BATCH])
+            if len(keys) > 1 and backend.supports(batch.function):
+                reads = [reads[0], batch]
+            for node in filter(backend.processes.is_running, self.nodes):
+                for read in reads:
+                    if not backend.call(self._reader, node, read).ok:
+                        break
 
     def review(self, since_s: float) -> None:
         """Make the readers of each node also read some keys that were retired since then, and a few older ones."""
-        retired_s = self._retired_s.copy()
+        retired_s = self._keys.retired_s.copy()
         recent = [key for key, at_s in retired_s.items() if at_s >= since_s]
         keys = [*self._sample(recent, RECENT_READS), *self._sample(list(retired_s), OLDER_READS)]
         self._to_review = {node: iter(keys) for node in self.nodes}
 
     def _sample(self, keys: list[str], most: int) -> list[str]:
         return self._rng.sample(keys, min(most, len(keys)))
-
-    def _retire_at_fault(self, record: Record) -> None:
-        if isinstance(record, FaultBegan | FaultEnded):
-            keys = list(self._newest_by_node.values())  # A copy, because the writers' threads add to it.
-            self._retired_s.update(dict.fromkeys(keys, record.at_s))
 
     # Generators
 
@@ -291,61 +349,14 @@ class BackgroundClients:
         return self._workload.generator(number, random.Random(f"{self._backend.plan.seed}/client/{number}"))
 
     def writer(self, value_bytes: int = 0) -> OpGenerator:
-        """Yield writes of one key after the other, or the workload's own requests if it has no single write."""
-        write = self._workload.write
-        if write is None:
-            yield from self.workload_client()
-            return
-        while True:
-            key = self._new_key()
-            last = yield write(key, self._text(value_bytes))
-            while not last.ok:
-                if last.outcome is Outcome.FAILED and not self._backend.supports("one_leader"):
-                    key = self._new_key()  # The node may never serve the shard of the refused key.
-                last = yield write(key, self._text(value_bytes))
-            yield from self._overwrite_until_retired(key, last, value_bytes)
-            self._retired_s[key] = self._backend.now_s
-
-    def _overwrite_until_retired(self, key: str, last: Operation, value_bytes: int) -> OpGenerator:
-        assert self._workload.write is not None
-        while last.ok and key not in self._retired_s:
-            self._newest = key
-            self._newest_by_node[last.node] = key
-            text = self._text(value_bytes)
-            rewrites = [
-                request for request in self._workload.rewrites(last, text) if self._backend.supports(request.function)
-            ]
-            if rewrites and self._rng.random() < REWRITE_SHARE:
-                yield self._rng.choice(rewrites)
-                return
-            last = yield self._workload.write(key, text)
+        """Return the requests of a writer of `Keys`, or the workload's own if it has no single write."""
+        return self._keys.writer(value_bytes) if self._workload.write else self.workload_client()
 
     def _reader_on(self, node: str) -> OpGenerator:
         """Yield reads of the newest write, and after each that succeeds one of the keys to review."""
         while read := self._workload.read:
-            newest = yield read(self._newest)
+            newest = yield read(self._keys.newest)
             if not newest.ok:
                 continue
             if key := next(self._to_review.get(node, iter(())), None):
                 yield read(key)
-
-    def _reading_on_demand(self, client: OpGenerator) -> OpGenerator:
-        """Yield the client's requests, but reads in their place while `only_reads` is set."""
-        try:
-            request = next(client)
-            while True:
-                while self.only_reads and self._workload.read:
-                    yield self._workload.read(self._newest)
-                operation = yield request
-                request = client.send(operation)
-        except StopIteration:
-            return
-
-    def _new_key(self) -> str:
-        return f"key-{next(self._numbers)}"
-
-    def _text(self, value_bytes: int) -> str:
-        """Return a unique text. Its padding is random, so that it does not compress."""
-        if not value_bytes and self._rng.random() < LARGE_SHARE:
-            value_bytes = self._size.value_bytes
-        return f"{next(self._numbers)}.{self._rng.randbytes(value_bytes // 2).hex()}"

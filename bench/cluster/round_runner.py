@@ -1,6 +1,6 @@
 """The runner of a case's rounds on one cluster.
 
-    start the load -> for each round: play, heal, wait for service, read -> ending -> restart all nodes -> ending
+    start the load -> for each round: play, heal, wait for service, compare -> ending -> restart all nodes -> ending
 
 The checks also run between rounds, but only to end the case early. The run's verdict comes from its stored evidence.
 """
@@ -112,14 +112,15 @@ class RoundRunner:
         cluster.default_timeout_s = outage_proof_s(settings) / settings.patience  # Each wait multiplies it again.
         expected = self._backend.evidence().expected or ()
         cluster.outage_logs = {entry.log for entry in expected if entry.outage == "any" and not entry.fault}
-        cluster.after_recovery = self._restart_load
+        cluster.after_recovery = self._clients.restart
         self._backend.links.scans_rarely = True
         self._start_load()
+        self._backend.processes.count_resources()
 
     def _start_load(self) -> None:
         clients = self._clients
         writes = self._cluster.history.writes
-        clients.start_slow()
+        clients.restart()
         try:
             self._cluster.wait_until(lambda: writes, "the new cluster acknowledges a write")
             clients.follow_latency()
@@ -132,11 +133,6 @@ class RoundRunner:
                 raise UserError(problem) from None
             raise NeverServedError(f"the cluster never started: {problem}") from None
         clients.all_serve = {write.node for write in writes} == set(clients.nodes)
-
-    def _restart_load(self) -> None:
-        self._clients.stop()
-        self._clients.start_slow()
-        self._clients.follow_latency()
 
     def _describe_start(self) -> str:
         """Return the most common error of the writes so far, and each node's status."""
@@ -310,6 +306,9 @@ class RoundRunner:
         self._clients.review(since_s)
         if missing := sorted({*backend.processes.reap(), *self._cluster.others(*members)}):
             self.why_not_serving = f"after {name}, the cluster may lack {listed(missing)}"
+            return
+        backend.processes.count_resources()
+        self._clients.compare_replicas(since_s)
 
     def _wait_until_back(self, nodes: Sequence[str]) -> None:
         """Wait until each node serves, or follows a leader if only leaders serve, or has exited for good."""

@@ -23,6 +23,8 @@ from bench.search.summary import crash_points, not_tested, round_rows, total_cov
 
 MAX_UNDECIDED_SHOWN = 3
 """The UNKNOWN cases whose reason the summary repeats. Each has already had its own line."""
+MAX_NOTES_SHOWN = 3
+"""A leak shows in most cases, and their notes differ only in the figures."""
 INDENT = " " * 8
 """The width of the column of verdicts."""
 
@@ -79,6 +81,9 @@ def summary_as_json(search: Search, seconds: float) -> dict[str, object]:
         "why_undecided": {run.folder.name: run.decisive.reason for run in search.runs(decided=False)},
         "interrupted": count(search.interrupted),
         "acknowledged": coverage.acknowledged,
+        "writes": coverage.writes,
+        "verified_writes": coverage.verified_writes,
+        "notes": coverage.notes,
         "points_tried": points_tried,
         "points_seen": points_seen,
         "longest_outage": coverage.longest_outage,
@@ -145,6 +150,10 @@ def _totals(search: Search, seconds: float) -> Iterator[str]:
     points_tried, points_seen = crash_points(search)
     points = f"; {points_tried} of {counted(points_seen, 'crash point')} tried" if points_seen else ""
     yield f"{counted(coverage.acknowledged, 'operation')} acknowledged{points}"
+    if coverage.writes:
+        share = coverage.verified_writes / coverage.writes
+        yield f"{share:.0%} of {counted(coverage.writes, 'write')} verified, by a later read or by a condition"
+    yield from (f"note: {note}" for note in coverage.notes[:MAX_NOTES_SHOWN])
     yield from terminal.expected(dict(coverage.expected.most_common()))
 
 

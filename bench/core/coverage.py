@@ -53,6 +53,12 @@ class Coverage:
     """The result of each of the `rounds`."""
     write_gaps_ms: Counter[str] = field(default_factory=Counter)
     """The longest time without an acknowledged write, by the name of the round, whatever its faults."""
+    writes: int = 0
+    """The acknowledged writes of keys. Other workloads read every write at the end, and count none here."""
+    verified_writes: int = 0
+    """Those of the `writes` whose loss would have shown."""
+    notes: tuple[str, ...] = ()
+    """Observations without a verdict, such as a node whose descriptors only grow."""
 
     @property
     def reached(self) -> list[PlannedRound]:
@@ -71,6 +77,9 @@ class Coverage:
             self.expected + other.expected,
             self.results + other.results,
             self.write_gaps_ms | other.write_gaps_ms,
+            self.writes + other.writes,
+            self.verified_writes + other.verified_writes,
+            self.notes + other.notes,
         )
 
 

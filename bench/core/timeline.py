@@ -489,6 +489,13 @@ class Overloaded(Record, frozen=True):
     load_per_core: float
 
 
+class ResourcesCounted(NodeRecord, frozen=True):
+    """The open file descriptors and the threads of all of a node's processes, between two rounds."""
+
+    descriptors: int
+    threads: int
+
+
 class PortTaken(NodeRecord, frozen=True):
     """The start of a node while another `program` listened on its port."""
 

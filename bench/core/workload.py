@@ -83,10 +83,15 @@ class Workload:
     """Whether a read removes what it returns, as from a queue."""
     write: Callable[[str, str], Request] | None = None
     """Returns a write, given an unused name and a text. Without it, the load of rounds runs `generator`."""
-    rewrites: Callable[[Operation, str], Sequence[Request]] = lambda *_: ()
-    """Returns other kinds of requests that overwrite an acknowledged `write`, given its operation and a new text."""
+    rewrite: Callable[[str, str | None, Operation | None], Request] | None = None
+    """Returns a write that takes effect only if the name's last write is a certain one.
+
+    It is given the name, a text or None for a deletion, and that last write or None for an absent name.
+    """
     read: Callable[[str], Request] | None = None
     """Returns a fresh read, given the name of a `write`. Its result is the text."""
+    read_copy: Callable[[Sequence[str]], Request] | None = None
+    """Returns a read of one or several names from the node's own copy, which may be stale."""
     despite_other_clients: Callable[[Check, Evidence], Finding | None] = lambda *_: None
     """Runs one of the checks so that it reports only a violation that no unrecorded write can explain."""
     request_types: tuple[type[Request], ...] = ()

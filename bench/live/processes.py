@@ -8,11 +8,13 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import replace
 from typing import Literal, TypeVar
 
+import psutil
+
 from bench.checkers.crashes import is_crash
 from bench.core.backend import Backend, Watch
 from bench.core.case import Plan
 from bench.core.errors import ClusterStoppedError, NodeCrashedError
-from bench.core.timeline import Exited, HeldBack, Timeline, VersionSet
+from bench.core.timeline import Exited, HeldBack, ResourcesCounted, Timeline, VersionSet
 from bench.live.application import LiveApplication
 from bench.live.links import LiveLinks
 from bench.live.log import last_lines
@@ -233,6 +235,14 @@ class LiveProcesses(Processes):
             pause_all_but_helpers(programs)
         else:
             pause_all(programs)
+
+    def count_resources(self) -> None:
+        for name, node in self._nodes.items():
+            with contextlib.suppress(psutil.Error):  # One of its processes has just exited.
+                if processes := [psutil.Process(pid) for pid in node.pids()]:
+                    descriptors = sum(process.num_fds() for process in processes)
+                    threads = sum(process.num_threads() for process in processes)
+                    self._timeline.record(ResourcesCounted(self._backend.now_s, name, descriptors, threads))
 
     def why_clock_jump_missed(self, node: str) -> str:
         return self._program(node).why_clock_jump_missed()

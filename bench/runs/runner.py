@@ -61,6 +61,7 @@ from bench.simulated.backend import SimulatedCluster, observer_for
 from bench.systems import BUILT_IN, find_system
 from bench.systems.protocol import System
 from bench.workloads import find_workload, needs_of
+from bench.workloads.key_value.durability import acknowledged_writes_survive, count_verified
 from faults.disk.data_loss import DiskModel
 from faults.errors import DISK_FULL_ERRNOS, UserError
 from faults.install.download import find_server
@@ -409,6 +410,9 @@ def conclude(
 
     expected = Counter(rule for finding in checked for rule in finding.expected)
     coverage = replace(coverage_of(evidence), expected=expected)
+    if coverage.rounds and acknowledged_writes_survive in scenario.checks:
+        verified, writes = count_verified(evidence)
+        coverage = replace(coverage, writes=writes, verified_writes=verified)
     return replace(run, coverage=coverage)
 
 

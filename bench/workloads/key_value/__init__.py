@@ -8,6 +8,7 @@
 * `histories`: the history by key. `history_formats`: the files of Jepsen and Porcupine.
 """
 
+from collections.abc import Sequence
 from functools import partial
 
 from bench.core.operations import Operation
@@ -21,6 +22,7 @@ from bench.workloads.key_value.requests import (
     Delete,
     Freshness,
     Get,
+    GetAll,
     Put,
 )
 from bench.workloads.key_value.unrecorded import check_certain_part
@@ -36,19 +38,22 @@ CLIENTS = (acknowledged_writes_survive, *CONSISTENCY)
 """Consistency plus durability, which needs the keys to be read back."""
 
 
-def _rewrites(write: Operation, text: str) -> list[Cas | Delete]:
-    (key,) = write.request.objects
-    if write.modify_index:
-        return [Delete(key), Cas(key, text, write.modify_index)]
-    return [Delete(key)]
+def _rewrite(key: str, text: str | None, last: Operation | None) -> Cas | Delete:
+    index = last.modify_index if last else None
+    return Delete(key, index) if text is None else Cas(key, text, index or 0)
+
+
+def _read_copy(keys: Sequence[str]) -> Get | GetAll:
+    return Get(keys[0]) if len(keys) == 1 else GetAll(tuple(keys))
 
 
 _workload = partial(
     Workload,
     unread=unread_keys,
     write=Put,
-    rewrites=_rewrites,
+    rewrite=_rewrite,
     read=lambda key: Get(key, Freshness.LINEARIZABLE),
+    read_copy=_read_copy,
     checks=CONSISTENCY,
     final_checks=(acknowledged_writes_survive,),
     despite_other_clients=check_certain_part,

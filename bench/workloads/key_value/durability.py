@@ -23,7 +23,7 @@ from bench.core.timeline import Commanded, Converged, FaultBegan, RecoveryEnded,
 from bench.core.verdict import Anomaly, Finding, Verdict, by_precedence
 from bench.workloads.key_value.anomalies import name_wrong_read
 from bench.workloads.key_value.histories import Effect, KeyHistory, Read, Replicas, key_histories
-from bench.workloads.key_value.requests import Freshness, Get, GetAll, WriteRequest
+from bench.workloads.key_value.requests import Cas, Delete, Freshness, Get, GetAll, WriteRequest
 from faults.phrases import listed
 
 CHECK = "acknowledged_writes_survive"
@@ -61,6 +61,27 @@ def _readers(history: KeyHistory, replicas: Replicas) -> set[str]:
     last_s = max(effect.write.completed_s for effect in history.acknowledged)
     fresh_s = _fresh_s(history, replicas)
     return {read.operation.node for read, at_s in zip(history.reads, fresh_s, strict=True) if at_s >= last_s}
+
+
+def count_verified(evidence: Evidence) -> tuple[int, int]:
+    """Return the number of acknowledged writes whose loss would have shown, and the number of all.
+
+    Such a write met the condition of the next one, or a fresh read returned it when it was no longer the newest write.
+    """
+    histories = key_histories(evidence).values()
+    replicas = Replicas(evidence)
+    acknowledged_s = sorted(effect.write.completed_s for history in histories for effect in history.acknowledged)
+    verified = 0
+    for history in histories:
+        requests = [effect.write.request for effect in history.acknowledged]
+        expected = {request.expected_index for request in requests if isinstance(request, Cas | Delete)} - {None}
+        reads = sorted(zip(_fresh_s(history, replicas), history.reads, strict=True), key=lambda pair: pair[0])
+        last_read_s = {read.value: fresh_s for fresh_s, read in reads}
+        for effect in history.acknowledged:
+            written_by_then = bisect.bisect_right(acknowledged_s, last_read_s.get(effect.value, -math.inf))
+            was_read = written_by_then > bisect.bisect_right(acknowledged_s, effect.write.completed_s)
+            verified += was_read or effect.log_index in expected
+    return verified, len(acknowledged_s)
 
 
 def unread_keys(evidence: Evidence, nodes: Collection[str], since_s: float) -> Sequence[Request]:

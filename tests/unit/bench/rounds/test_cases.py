@@ -24,7 +24,7 @@ from bench.runs.runner import Run, run_case
 from bench.search.selection import FAULTS
 from bench.simulated.backend import SimulatedCluster
 from bench.workloads import WORKLOADS
-from bench.workloads.key_value.requests import Cas, Delete, Get, Put
+from bench.workloads.key_value.requests import Cas, Delete, Get, GetAll, Put
 from faults.errors import UserError
 from faults.links import peer_links
 from tests.marks import long_except
@@ -135,7 +135,7 @@ def test_a_passing_case_plays_every_repetition_even_after_a_missed_state(played:
 def test_the_load_reaches_every_node_and_also_deletes_and_compares(tmp_path: Path) -> None:
     played = play(case_of("busy"), tmp_path)
     load = [op for op in played.stored.evidence().history if op.invoked_s < played.coverage.rounds[-1].at_s]
-    assert {type(op.request) for op in load if op.ok} == {Put, Get, Delete, Cas}
+    assert {type(op.request) for op in load if op.ok} == {Put, Get, Delete, Cas, GetAll}
     for kind in Put, Get:
         assert {op.node for op in load if isinstance(op.request, kind)} == {"n1", "n2", "n3"}
 
