@@ -1,6 +1,6 @@
 """Rounds that test whether an acknowledged write was really committed, and took effect once."""
 
-from bench.api import Cluster, DiskLoss, FailedFsync, PowerLoss, RoundContext, SlowDisk, cuts, fault_round
+from bench.api import Cluster, DiskLoss, FailedFsync, Link, PowerLoss, RoundContext, SlowDisk, cuts, fault_round
 from bench.rounds.observations import open_writes, requests_to
 
 HARMS = {
@@ -113,6 +113,27 @@ def lost_response(cluster: Cluster, context: RoundContext) -> None:
     context.observe("the old leader leaves writes without a result", bool(left_open))
     context.partition()
     cluster.wait(min(2 * context.election_s, 10))  # The time for a hidden retry.
+
+
+@fault_round(needs=["cut", "reset", "packet_drops", "leader"], sources="rqlite#1624", weight=3)
+def lost_forwarded_response(cluster: Cluster, context: RoundContext) -> None:
+    """Send a burst through a follower, and lose the leader's responses. A follower must not send it again."""
+    load = context.load
+    for _ in range(2):
+        sides = context.divide()
+        follower = sides.followers[0]
+        load.burst(follower, 8)  # No connection opens during a cut in one direction, so these must be open already.
+        cluster.wait(load.timeout_s / 2)
+        with cluster.network.cutting([Link(sides.leader, follower)]):
+            cut_s = cluster.now_s
+            keys = load.burst(follower, 8)
+            cluster.wait(load.timeout_s / 2)
+            is_open = any(op.completed_s > cluster.now_s for op in requests_to(cluster, [follower], cut_s))
+            context.observe("the follower has open requests when its connections are reset", is_open)
+            load.overwrite(sides.leader, keys[:4])
+            cluster.network.reset(cuts.between(sides.leader, follower))
+        cluster.wait_for_writes(10)
+        load.overwrite(sides.leader, keys)
 
 
 @fault_round(needs=["cut", "crash", "disk_loss"], sources="NuRaft#185, nats-server#7038, braft#292", weight=0)

@@ -214,7 +214,7 @@ def fall_behind(cluster: Cluster, context: RoundContext, node: str) -> Compactio
     compaction = Compaction(cluster, context, others)
     context.load.compact(TWO_COMPACTIONS)
     compaction.observe()
-    if context.chance(0.25):  # Some systems keep compacted entries in memory.
+    if context.chance(0.25, "crash", "restart"):  # Some systems keep compacted entries in memory.
         cluster.kill(others)
         cluster.start(others, wait=False)
         cluster.wait_for_writes()

@@ -1,6 +1,7 @@
 """Rounds in which logs differ, and nodes must truncate them or catch up."""
 
 from bench.api import Cluster, Link, Mode, RoundContext, Sides, cuts, fault_round
+from bench.rounds.crash_points import fall_behind
 from bench.rounds.elections import cut_at_vote, wait_for_victory
 from bench.rounds.observations import Compaction, has_tail
 
@@ -130,3 +131,25 @@ def overtaking_snapshots(cluster: Cluster, context: RoundContext) -> None:
     context.partition()
     context.let_lead(node)
     second.observe_on(node)
+
+
+@fault_round(needs=["cut", "bandwidth", "reset"], weight=2)
+def broken_snapshot(cluster: Cluster, context: RoundContext) -> None:
+    """Send a snapshot over a slow link, and break it off twice: by a reset, and often by the loss of its sender."""
+    sides = context.divide()
+    node = sides.shared[0]
+    context.load.burst(sides.leader, 8, value_bytes=LARGE_VALUE)  # A small snapshot would arrive before the break.
+    compaction = fall_behind(cluster, context, node)
+    links = cuts.isolate(node, cluster.nodes)
+    with cluster.network.limited(links, rate_kib_s=32):
+        context.partition()
+        cluster.wait(context.election_s, until=lambda: cluster.has_hit(links))
+        cluster.wait(context.election_s / 2)
+        cluster.network.reset(links)
+        cluster.wait(context.election_s / 2)
+        if context.chance(0.5, "crash", "restart"):
+            context.crash(context.choose_leader(), restart=True)
+        cluster.network.reset(links)
+    cluster.wait_for_writes()
+    context.let_lead(node)
+    compaction.observe_on(node)

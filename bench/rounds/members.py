@@ -1,6 +1,19 @@
 """Rounds in which an operator changes, restarts or upgrades the members."""
 
-from bench.api import Cluster, Crash, Join, Leave, Mode, Perform, RoundContext, Shutdown, fault_round
+from bench.api import (
+    Cluster,
+    Crash,
+    DiskLoss,
+    Join,
+    Leave,
+    Mode,
+    Perform,
+    RoundContext,
+    Shutdown,
+    Transfer,
+    fault_round,
+)
+from bench.rounds.connections import wait_until_it_takes_part
 from bench.rounds.observations import Compaction, unrefused_requests
 
 
@@ -56,6 +69,52 @@ def removed_and_back(cluster: Cluster, context: RoundContext) -> None:
         request_until_done(cluster, context, Join(node), node)
     context.partition()
     cluster.wait_for_writes(20)
+
+
+@fault_round(
+    needs=["cut", "join", "leave", "crash", "disk_loss"],
+    each={"member": ["leader", "follower"]},
+)
+def replaced_member(cluster: Cluster, context: RoundContext, member: str) -> None:
+    """Let the leader remove a follower or itself, add that node again with an empty disk, and let it lead."""
+    sides = context.divide()
+    node = sides.leader if member == "leader" else sides.followers[0]
+    others = cluster.others(node)
+    cluster.remove_member(node)
+    cluster.wait_for_writes(10, on=others)
+    context.observe("the others acknowledge writes after the removal")
+    if cluster.supports("running_spares"):  # Otherwise the join wipes the node.
+        cluster.begin(DiskLoss(node))
+        cluster.start(node, wait=False)
+        # A node that cannot start outside the cluster must stay removed, or its exit would count as a member's.
+        cluster.wait_until(lambda: cluster.status(node), f"the empty {node} responds")
+    request_until_done(cluster, context, Join(node), node)
+    wait_until_it_takes_part(cluster, context, node)
+    context.let_lead(node)
+
+
+@fault_round(
+    needs=lambda target: ["transfer", "cut"] if target == "cut_off" else ["transfer"],
+    each={"target": ["healthy", "cut_off"]},
+    sources=lambda target: "hashicorp/raft#493" if target == "cut_off" else "",
+    weight=2,
+)
+def leadership_transfer(cluster: Cluster, context: RoundContext, target: str) -> None:
+    """Transfer the leadership under load. If the target is cut off, the others must go on serving."""
+    sides = context.divide()
+    old = sides.leader
+    new = sides.followers[0]
+    if target == "cut_off":
+        context.partition(new)
+    response = cluster.send(old, Transfer(new))
+    if target == "cut_off":
+        cluster.wait(context.election_s, until=response)
+        context.observe("the leader takes the transfer", bool(unrefused_requests(cluster, old, context.began_s)))
+    else:
+        has_taken_over = cluster.wait(3 * context.election_s, until=lambda: cluster.leads(new))
+        context.observe("the target takes over", bool(has_taken_over))
+    context.load.read_on(old)
+    cluster.wait_for_writes(10)
 
 
 @fault_round(needs=lambda stop: [stop], each={"stop": ["crash", "shutdown"]})

@@ -6,6 +6,9 @@ from collections.abc import Collection
 from bench.api import Bandwidth, ClockJump, Cluster, Delay, Mode, Pause, RoundContext, SlowDisk, fault_round, peer_links
 from bench.rounds.observations import reads_on, status_of
 
+DAY_S = 86_400
+"""A jump of a clock that outlasts most leases, sessions and expiry times."""
+
 
 @fault_round(
     needs=lambda fault: ["cut", fault],
@@ -17,21 +20,38 @@ def old_leader_reads(cluster: Cluster, context: RoundContext, fault: str) -> Non
     """Cut the leader off, write under its successor, and read on the old one at once."""
     old = context.choose_leader()
     others = cluster.others(old)
-    with contextlib.ExitStack() as without_writes:
-        if context.chance(0.5):  # A leader must confirm its office again, even at the same commit index.
-            without_writes.enter_context(context.load.only_reading())
-        cluster.wait(min(context.load.timeout_s, 0.3))
-        context.load.read_on(old)  # Some clients cannot connect to a node without a majority.
-        if context.chance(0.25, "clock_jump"):
-            cluster.begin(ClockJump(old, -30))
+    is_quiet = context.chance(0.7)  # A leader must confirm its office again, even at the same commit index.
+    with context.load.only_reading(old) if is_quiet else contextlib.nullcontext():
         context.mode = Mode.BLACKHOLE  # A refused connection would warn the leader.
-        context.partition(old)
-    if fault == "pause":
-        cluster.begin(Pause(old))
-    elif context.chance(0.3, "crash", "restart"):  # Restarted followers may vote before the lease is over.
-        context.crash(others, restart=True)
-    cluster.wait_for_writes(2, on=others)
-    read_on_replaced_leader(cluster, context, old)
+        with context.load.only_reading() if is_quiet else contextlib.nullcontext():
+            cluster.wait(min(context.load.timeout_s, 0.3))
+            context.load.read_on(old)  # Some clients cannot connect to a node without a majority.
+            if context.chance(0.25, "clock_jump"):
+                cluster.begin(ClockJump(old, -30))
+            context.partition(old)
+        if fault == "pause":
+            cluster.begin(Pause(old))
+        elif context.chance(0.3, "crash", "restart"):  # Restarted followers may vote before the lease is over.
+            context.crash(others, restart=True)
+        cluster.wait_for_writes(2, on=others)
+        read_on_replaced_leader(cluster, context, old)
+
+
+@fault_round(needs=["cut", "leader", "one_leader"], weight=3)
+def idle_failover(cluster: Cluster, context: RoundContext) -> None:
+    """Replace the leader of an idle cluster, and read on all nodes before and after the successor's first write."""
+    old = context.choose_leader()
+    others = cluster.others(old)
+    with context.load.only_reading(old):
+        with context.load.paused():
+            cluster.wait(context.election_s / 2)
+            context.mode = Mode.BLACKHOLE
+            context.partition(old)
+            new = context.choose_leader(others)
+            context.observe("a leader is elected while no client sends a request")
+            context.load.read_on([new, *cluster.others(new, old)])
+        cluster.wait_for_writes(1, on=others)
+        read_on_replaced_leader(cluster, context, old)
 
 
 @fault_round(needs=["delay", "pause", "leader"], sources="etcd#20418")
@@ -137,7 +157,13 @@ def wait_until_back(cluster: Cluster, context: RoundContext, node: str) -> None:
 
 @fault_round(needs=["clock_jump", "cut"], sources="redis#6416, Dragonboat's silent node", weight=2)
 def clock_jumps(cluster: Cluster, context: RoundContext) -> None:
-    """Move a node's wall clock, cut the node off, set the clock right, and make the majority depend on that node."""
+    """Write with wrong wall clocks. Then cut a node with one off, set it right, and make the majority depend on it."""
+    sides = context.divide()
+    for node in (*sides.followers[:1], sides.leader):
+        for offset_s in (DAY_S, -DAY_S):
+            with cluster.inject(ClockJump(node, offset_s)):
+                cluster.wait(context.election_s / 2, until=cluster.written(5))
+            context.load.compare_replicas()
     node = context.rng.choice((context.choose_leader(), *context.load.nodes))
     direction = context.rng.choice((1, 1, 1, -1))
     distance_s = context.rng.choice((120, 3600, 10**7))
@@ -146,6 +172,7 @@ def clock_jumps(cluster: Cluster, context: RoundContext) -> None:
         has_written = cluster.written(1)
         cluster.wait(context.election_s, until=cluster.written(20))
         context.observe("a write is acknowledged while the clock is wrong", has_written())
+        context.load.compare_replicas()  # After the cut, a snapshot may repair the node.
         context.partition(node)
         cluster.wait(2 * context.election_s)
     context.partition()

@@ -28,20 +28,24 @@ class Control(NamedTuple):
     nodes: int = 3
     pre_votes: str = "no"
     workload: str = "keys"
+    forwards: str = "no"
 
 
 CONTROLS = {
     "contention": Control("concurrent_puts_mix", workload="plain"),
     "old_leader_reads[cut]": Control("unconfirmed_read"),
+    "idle_failover": Control("idle_leader_is_sure"),
     "late_heartbeats": Control("any_response_confirms"),
     "two_halves": Control("half_is_a_quorum", nodes=4),
     "new_leader_reads": Control("early_read"),
     "full_restart": Control("deleted_key_returns"),
     "lost_response": Control("hidden_retry"),
+    "lost_forwarded_response": Control("forwards_again", forwards="yes"),
     "clock_jumps": Control("orders_by_wall_clock", Verdict.OUTAGE),
     "tail_meets_snapshot": Control("tail_outlives_snapshot"),
     "staggered_return": Control("catch_up_leaves_hole", nodes=5),
     "overtaking_snapshots": Control("old_snapshot_installed", pre_votes="yes"),
+    "broken_snapshot": Control("snapshot_sent_once", Verdict.OUTAGE, pre_votes="yes"),
     "two_votes": Control("vote_is_lost", pre_votes="yes"),
     "unsynced_vote": Control("vote_is_not_synced", pre_votes="yes"),
     "leader_syncs_last": Control("leader_does_not_sync"),
@@ -50,6 +54,7 @@ CONTROLS = {
     "leader_without_majority": Control("deaf_leader_stays", Verdict.OUTAGE, nodes=4, pre_votes="yes"),
     "minority_dies": Control("quorum_too_large", Verdict.OUTAGE, nodes=5),
     "removed_and_back": Control("removal_is_permanent", Verdict.OUTAGE, pre_votes="yes"),
+    "replaced_member[follower]": Control("remembers_progress", Verdict.OUTAGE, pre_votes="yes"),
     "rolling_upgrade": Control("new_format"),
     "interrupted_operation": Control("defragments_in_place", Verdict.CRASH),
     "torn_write": Control("torn_tail_is_fatal", Verdict.CRASH),
@@ -67,7 +72,8 @@ NAMES = long_except({"old_leader_reads[cut]"}, CONTROLS)
 
 
 def play(name: str, bug: str, seed: int, runs: Path) -> Run:
-    control, system = CONTROLS[name], f"{TOY}@bug={bug}@pre_votes={CONTROLS[name].pre_votes}"
+    control = CONTROLS[name]
+    system = f"{TOY}@bug={bug}@pre_votes={control.pre_votes}@forwards={control.forwards}"
     count = TURNS if ROUNDS[name].place == "any" and control.verdict is not Verdict.OUTAGE else 1
     case = Case(
         system=f"{system},{system}@format=2" if "upgrades" in ROUNDS[name].needs else system,

@@ -1,7 +1,7 @@
 """A small Raft with keys and snapshots, for the controls of the rounds. It is correct unless --bug is one of `BUGS`.
 
-Messages go one way, as lines of JSON over one connection per peer. Only the leader serves. There is no lease, and
-pre-votes are optional: in the bundled node, these two mask several of the bugs.
+Messages go one way, as lines of JSON over one connection per peer. Only the leader serves, unless followers
+forward. There is no lease, and pre-votes are optional: in the bundled node, these two mask several of the bugs.
 """
 
 from __future__ import annotations
@@ -35,6 +35,10 @@ BUGS = {
     "any_response_confirms": "confirms a read by responses to earlier heartbeats",
     "removal_is_permanent": "sends nothing to a member that was once removed",
     "unconfirmed_read": "serves a read without confirming its leadership",
+    "idle_leader_is_sure": "confirms its leadership for a read only while a write is pending",
+    "forwards_again": "forwards a write again if the leader's response does not come",
+    "remembers_progress": "never sends a member the entries that it has once acknowledged, even after its removal",
+    "snapshot_sent_once": "sends a peer no second snapshot until it has acknowledged the first",
     "early_read": "serves a read before the first commit of its term",
     "hidden_retry": "passes its pending writes to the next leader",
     "deleted_key_returns": "skips the deletions when it replays its log",
@@ -57,6 +61,7 @@ BUGS = {
 }
 TICK_S, STALL_S, DEFRAGMENTATION_S = 0.03, 0.5, 0.5
 ELECTION_TICKS, STEP_DOWN_TICKS = 10, 40
+FORWARD_S = 0.6
 COMPACTS_AFTER, BATCH = 100, 20
 NO_OP = ["get", ""]
 
@@ -178,10 +183,13 @@ class Storage:
 class Node:
     """The protocol. `tick`, `receive` and `serve` take the lock, and the other methods need it."""
 
-    def __init__(self, name: str, peers: list[str], disk: Storage, *, pre_votes: bool) -> None:
+    def __init__(self, name: str, peers: list[str], disk: Storage, *, pre_votes: bool, forwards: bool) -> None:
         self.name, self.disk, self.bug, self.lock = name, disk, disk.bug, threading.Lock()
         self.outboxes = {peer: queue.Queue[bytes]() for peer in peers}
         self.uses_pre_votes = pre_votes
+        self.forwards = forwards
+        self.forwarded: dict[float, Future[Json]] = {}
+        self.awaits_snapshot = set[str]()
         self.keys, self.commit, self.leader = dict(disk.keys), disk.base, ""
         self.now, self.heard, self.read_number = 0, -ELECTION_TICKS, 0
         self.pre_votes, self.votes, self.holes = set[str](), set[str](), set[int]()
@@ -299,6 +307,8 @@ class Node:
     # The leader
 
     def serve(self, command: list[str]) -> Json:
+        if self.forwards and command[0] == "put" and self.leader not in ("", self.name):
+            return self.forward(command)
         response = Future[Json]()
         with self.lock:
             if command == ["status"]:
@@ -316,13 +326,40 @@ class Node:
             if command[0] != "get":
                 self.propose(command)
                 self.writes[self.disk.last] = command, response
-            elif self.bug == ("unconfirmed_read" if self.has_committed() else "early_read"):
+            elif self.bug == ("unconfirmed_read" if self.has_committed() else "early_read") or self.is_sure():
                 return {"result": self.keys.get(command[1])}
             else:
                 self.read_number += 1
                 self.reads.append((self.read_number, command[1], response))
                 self.replicate(*self.peers)
         return response.result()
+
+    def is_sure(self) -> bool:
+        return self.bug == "idle_leader_is_sure" and self.has_committed() and self.commit == self.disk.last
+
+    def forward(self, command: list[str]) -> Json:
+        number = random.random()
+        response = self.forwarded[number] = Future()
+        for _ in range(2 if self.bug == "forwards_again" else 1):
+            leader = self.leader
+            if leader is not None and leader in self.outboxes:
+                self.send(leader, "forward", command=command, number=number)
+            with contextlib.suppress(TimeoutError):
+                return response.result(FORWARD_S)
+        return {"error": "no response"}
+
+    def on_forward(self, message: Json, peer: str) -> None:
+        if self.leads:
+            response = Future[Json]()
+            response.add_done_callback(
+                lambda _: self.send(peer, "forwarded", number=message["number"], response=response.result())
+            )
+            self.propose(message["command"])
+            self.writes[self.disk.last] = message["command"], response
+
+    def on_forwarded(self, message: Json, _: str) -> None:
+        if response := self.forwarded.pop(message["number"], None):
+            response.set_result(message["response"])
 
     def has_committed(self) -> bool:
         return self.disk.term_at(self.commit) == self.disk.term
@@ -341,7 +378,9 @@ class Node:
             if self.sent[peer] < disk.base and self.bug == "index_outlives_rename":  # No append follows, as in etcd.
                 self.send(peer, "snapshot", base=[self.commit, disk.term_at(self.commit)], keys=self.keys)
                 self.sent[peer] = self.commit
-            elif self.sent[peer] < disk.base:
+            elif self.sent[peer] < disk.base and peer not in self.awaits_snapshot:
+                if self.bug == "snapshot_sent_once":
+                    self.awaits_snapshot.add(peer)
                 self.send(peer, "snapshot", base=[disk.base, disk.base_term], keys=disk.keys)
             after = max(self.sent[peer], disk.base)
             batch = enumerate(disk.entries[after - disk.base :][:BATCH], after + 1)
@@ -357,7 +396,8 @@ class Node:
             self.confirmed[peer] = self.read_number
         if message["ok"]:
             self.match[peer] = max(self.match[peer], message["index"])
-        else:
+            self.awaits_snapshot.discard(peer)
+        elif self.bug != "remembers_progress" or message["last"] >= self.match[peer]:
             self.sent[peer] = min(self.sent[peer], message["index"])
         if self.disk.term_at(index := self.majority(self.disk.last, self.match)) == self.disk.term:
             self.apply(index)
@@ -371,13 +411,13 @@ class Node:
     def on_append(self, message: Json, peer: str) -> None:
         disk, (after, term), entries = self.disk, message["previous"], message["entries"]
         if message["term"] < disk.term:
-            self.send(peer, "ack", ok=False, index=self.commit, read=0)
+            self.send(peer, "ack", ok=False, index=self.commit, last=disk.last, read=0)
             return
         self.follow(peer)
         self.reset_timer()
         self.heard, end = self.now, after + len(entries)
         if not self.has(after, term):
-            self.send(peer, "ack", ok=False, index=self.commit, read=message["read"])
+            self.send(peer, "ack", ok=False, index=self.commit, last=disk.last, read=message["read"])
             return
         while entries and self.has(after + 1, entries[0][0]):
             after, entries = after + 1, entries[1:]
@@ -453,12 +493,13 @@ def listen(address: str, respond: Callable[[Any], Json | None]) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    for name in ("client", "peer", "peers", "data", "version", "pre_votes"):
+    for name in ("client", "peer", "peers", "data", "version", "pre_votes", "forwards"):
         parser.add_argument(name)
     parser.add_argument("--bug", choices=["none", *BUGS], default="none")
     options = parser.parse_args()
     disk = Storage(Path(options.data), options.bug, options.version)
-    node = Node(options.peer, options.peers.split(","), disk, pre_votes=options.pre_votes == "yes")
+    peers = options.peers.split(",")
+    node = Node(options.peer, peers, disk, pre_votes=options.pre_votes == "yes", forwards=options.forwards == "yes")
     listen(options.peer, node.receive)
     listen(options.client, node.serve)
     for link in node.outboxes.items():
