@@ -231,9 +231,11 @@ class DescribedSystem(System):
         Later, one node of each role is enough, because a fault may keep the others from starting.
         """
         role = self._description.roles.get(node.role)
+        if role is None:
+            return
         is_first_start = node.name not in self._nodes
         deadline_s = time.monotonic() + timeout_s
-        for awaited in role.awaited_roles if role else ():
+        for awaited in role.awaited_roles:
             while starting := self._starting_nodes(awaited, needs_all=is_first_start):
                 if is_first_start and (mistake := self.why_misconfigured()):
                     raise DidNotStartError(mistake)
