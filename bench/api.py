@@ -12,7 +12,7 @@ A pytest test needs no import, because the fixture `cluster` is a `Cluster`. Sta
 * Errors: `UserError`, and its subclass `WaitTimeoutError`.
 * Your own checks: functions from `Evidence` to a `Finding` with a `Verdict`, or `linearizable_as` with your model.
 
-docs/scenarios.md is the guide.
+docs/guides/scenarios.md is the guide.
 """
 
 from bench.checkers.models import ILLEGAL

@@ -48,7 +48,7 @@ T = TypeVar("T", threading.ExceptHookArgs, "sys.UnraisableHookArgs")
 USAGE = """usage: python -m node
 
 One Raft server that speaks Konsul's configuration, endpoints and metrics. It takes no arguments: everything is set in
-KONSUL_* variables, listed in docs/node.md. To start a single-node cluster on the first free port from 8500:
+KONSUL_* variables, listed in docs/reference/node.md. To start a single-node cluster on the first free port from 8500:
 
     KONSUL_RAFT_ENABLED=true KONSUL_RAFT_NODE_ID=node1 KONSUL_RAFT_ADVERTISE_ADDR=127.0.0.1:7001 \\
         KONSUL_RAFT_BOOTSTRAP=true python -m node"""

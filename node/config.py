@@ -1,7 +1,8 @@
 """Parsing of KONSUL_* environment variables into a `Config`.
 
-Names and meanings follow Konsul; docs/node.md lists them along with our additions. Durations use Go's syntax ("1s",
-"1m30s", "250ms"). An empty variable counts as unset. Every error names the variable and the rule it breaks.
+Names and meanings follow Konsul; docs/reference/node.md lists them along with our additions. Durations use Go's
+syntax ("1s", "1m30s", "250ms"). An empty variable counts as unset. Every error names the variable and the rule it
+breaks.
 """
 
 from __future__ import annotations

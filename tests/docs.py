@@ -3,7 +3,7 @@
 * `file: NAME`: the block is written to this file before the page's commands run.
 * `run`: each `$` command is run, and must print the lines below it. Numbers and spacing may differ.
 * `live`: the same, with a cluster of three running.
-* `tutorial`: shell commands in a copy of docs/tutorial. Only the first four words of each line must match.
+* `tutorial`: shell commands in a copy of docs/tutorials/quorumdb. Only the first four words of each line must match.
 """
 
 from __future__ import annotations

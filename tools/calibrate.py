@@ -1,6 +1,7 @@
 """Measure how soon `explore` finds known problems, and that their safe twins pass.
 
-Prints the table of docs/finding-bugs.md. Run it on quiet cores, in the environment of .ci/databases. It takes hours.
+Prints the table of docs/guides/finding-bugs.md. Run it on quiet cores, in the environment of .ci/databases.
+It takes hours.
 """
 
 import argparse

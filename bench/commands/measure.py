@@ -36,7 +36,7 @@ def measure_command(
     """Measure failover, start, latency and throughput.
 
     Each sample comes from a live cluster of three nodes. Samples alternate between systems. Ctrl-C prints the
-    results so far. docs/performance.md defines the measurements.
+    results so far. docs/reference/performance.md defines the measurements.
     """
     if names and "failover" not in names and "election" not in names:
         refuse("is for failover and election; measure one of them, or leave the option out", "--fault")

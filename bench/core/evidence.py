@@ -17,7 +17,7 @@ from bench.core.timeline import ApplicationStarted, R, Ready, Record, ScenarioEn
 TraceRecord = Mapping[str, Any]
 """One line of the trace that a node writes itself: `at_s`, `event` and the event's own fields."""
 BUNDLED_GUARANTEES: Mapping[str, str] = {"deletes": "strict", "monotonic_reads": "all"}
-"""The claims of the bundled node. docs/contract.md explains them."""
+"""The claims of the bundled node. docs/reference/contract.md explains them."""
 
 
 @dataclass(frozen=True)

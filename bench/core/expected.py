@@ -1,4 +1,7 @@
-"""The entries of a description's `expected`: exits, log lines and outages that are by design (docs/results.md)."""
+"""The entries of a description's `expected`: exits, log lines and outages that are by design.
+
+docs/reference/results.md has examples.
+"""
 
 import json
 import re

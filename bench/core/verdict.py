@@ -14,7 +14,7 @@ from faults.arguments import convert_fields
 
 
 class Verdict(StrEnum):
-    """The result of a check or a run. A run has the worst verdict of its findings (docs/results.md).
+    """The result of a check or a run. A run has the worst verdict of its findings (docs/reference/results.md).
 
     The members are listed from worst to best. Compare them by `rank`: ``<`` compares their names as strings.
     """

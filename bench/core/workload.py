@@ -38,7 +38,7 @@ Unread = Callable[[Evidence, Collection[str], float], Sequence[Request]]
 
 @dataclass(frozen=True, kw_only=True)
 class Workload:
-    """The requests that clients send to a system, and the checks of its responses (docs/workloads.md).
+    """The requests that clients send to a system, and the checks of its responses (docs/guides/workloads.md).
 
     Clients run `generator` while faults are injected. After the last fault, the ending sends a `write` and the reads
     of `unread`. The checks then examine the evidence. All arguments are keywords; the first five are required. Raises

@@ -146,7 +146,7 @@ class LiveLinks(Links):
         attempts = self.proxies.traffic(self.faults.states, "connection").total()
         if attempts < MANY_CONNECTIONS:
             return ""
-        limit = "a request that ends with a half-close loses its response in Toxiproxy (docs/limits.md)"
+        limit = "a request that ends with a half-close loses its response in Toxiproxy (docs/reference/limits.md)"
         return f"the nodes dialled each other {attempts} times, and {limit}"
 
     def reset(self, links: Collection[Link]) -> int:

@@ -1,4 +1,4 @@
-"""Clusters as pytest fixtures. docs/pytest.md is the manual.
+"""Clusters as pytest fixtures. docs/guides/pytest.md is the manual.
 
 * `plugin`: the fixtures and hooks. `options`: their configuration.
 * `runs`: starts and checks the clusters of a test. `reporting`: shows the results.

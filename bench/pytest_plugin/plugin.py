@@ -1,4 +1,4 @@
-"""The pytest plugin: options, fixtures and hooks. docs/pytest.md is the manual.
+"""The pytest plugin: options, fixtures and hooks. docs/guides/pytest.md is the manual.
 
 Pytest loads this module in every project that has the bench installed. It imports the rest of the bench only if the
 project sets one of the options or has a test that uses a cluster.

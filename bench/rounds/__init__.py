@@ -1,7 +1,7 @@
 """The built-in rounds: short functions that bring a running cluster into a state in which published bugs have shown.
 
-A round injects faults and waits for states, and the checks of every run decide (docs/rounds.md). The rounds use only
-`bench.api`, so any of them can be copied into a file of your own.
+A round injects faults and waits for states, and the checks of every run decide (docs/guides/rounds.md). The rounds use
+only `bench.api`, so any of them can be copied into a file of your own.
 
 Each module has the rounds of one topic. `observations` has the signs that a round has reached its state.
 """

@@ -1,4 +1,4 @@
-"""The run of a cluster that `up` started: its result, its case and its test (docs/by-hand.md)."""
+"""The run of a cluster that `up` started: its result, its case and its test (docs/tutorials/by-hand.md)."""
 
 import math
 from pathlib import Path

@@ -53,7 +53,7 @@ def dask_workers(address: str, world: World, report: Callable[[str], None]) -> I
             connection = _local_cluster(world.worker_count) if address == LOCAL else Client(address)
             client = stack.enter_context(connection)
         except (OSError, ValueError, TypeError, RuntimeError) as error:
-            raise UserError(f"cannot use --dask {address}: {error}; docs/long-searches.md shows the setup") from error
+            raise UserError(f"cannot use --dask {address}: {error}; see docs/guides/long-searches.md") from error
         url = urlsplit(client.scheduler.address)
         if url.scheme not in ("tls", "wss") and url.hostname not in LOOPBACK:
             report(f"warning: anyone who reaches {address} can run code there and here; use tls:// or an SSH tunnel")

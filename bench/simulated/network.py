@@ -1,7 +1,7 @@
 """A simulated network, with the live network's faults and some that a TCP proxy cannot inject.
 
 A link delivers messages in order. *Blackhole* and *refuse* drop new and in-flight messages, and *hold* delivers them
-after healing. There is no TCP, so a blackhole differs from a live one (docs/partitions.md#in-the-simulator).
+after healing. There is no TCP, so a blackhole differs from a live one (docs/reference/partitions.md#in-the-simulator).
 Noise drops, duplicates or reorders single messages. As with `node.transport`, a node receives a `ConnectionChanged`
 when one of its outgoing connections closes.
 

@@ -1,7 +1,7 @@
 """The interface between the bench and a system under test.
 
 `bench.live` starts and queries nodes only through this interface.
-There are two adapters: one for the bundled node, and one for descriptions (docs/your-database.md).
+There are two adapters: one for the bundled node, and one for descriptions (docs/guides/your-database.md).
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A workload of the user's own: a generator, and a model or a check, in the client file (docs/workloads.md)."""
+"""A workload of the user's own: a generator, and a model or a check, in the client file (docs/guides/workloads.md)."""
 
 import random
 import re
@@ -22,7 +22,7 @@ PROBE_KEY = re.compile(r"end(-\d+)?|probe-\d+-\d+")
 
 @converts_arguments
 def linearizable_as(model: Model | type) -> Check:
-    """Return a check that the whole history is linearizable under `model` (docs/workloads.md).
+    """Return a check that the whole history is linearizable under `model` (docs/guides/workloads.md).
 
     `model` is a `Model`, or a class with two methods. ``init()`` returns the initial state, which must be hashable.
     ``step(state, call)`` returns the state after the call, or `ILLEGAL` if the call's response is impossible in that

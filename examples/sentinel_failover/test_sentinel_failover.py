@@ -1,6 +1,6 @@
 """The master's machine goes silent, and ioredis keeps waiting for it after the failover (ioredis#1314).
 
-Run `npm ci` in this folder first. docs/your-application.md explains this test step by step.
+Run `npm ci` in this folder first. docs/tutorials/your-application.md explains this test step by step.
 """
 
 from pathlib import Path

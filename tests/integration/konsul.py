@@ -1,4 +1,4 @@
-"""The endpoints and metrics that an operator of the bundled node looks at (docs/node.md)."""
+"""The endpoints and metrics that an operator of the bundled node looks at (docs/reference/node.md)."""
 
 from collections.abc import Iterable
 from typing import Any

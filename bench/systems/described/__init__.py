@@ -1,6 +1,6 @@
 """Systems that a TOML file describes, with plain Python functions for protocols other than HTTP.
 
-docs/your-database.md is the manual, and `bench/systems/shipped` has examples.
+docs/guides/your-database.md is the manual, and `bench/systems/shipped` has examples.
 
 * `schema`, `templates`: the file, and the fields in braces. `definition`: the file with its client functions.
 * `capabilities`: what each key or function enables. `probes`: the checks of a new cluster.

@@ -37,7 +37,7 @@ D = TypeVar("D", bound="Description")
 MAX_FILE_BYTES = 1024 * 1024
 """Far more than any description has. A larger file was named by mistake, and is not read to its end."""
 FIELDS = ("node", "n", "role", "size", "data", "folder", "shared", "release", "python", "bootstrap")
-"""A node's template fields, besides its addresses and the options. docs/your-database.md explains them."""
+"""A node's template fields, besides its addresses and the options. docs/guides/your-database.md explains them."""
 LISTS = ("nodes", "peers", "members", "peers...", "members...")
 """The template fields that list several nodes."""
 GUARANTEES = {

@@ -86,7 +86,7 @@ def test_the_steps_of_the_guide_pass_until_they_reach_the_bug(tmp_path: Path) ->
     require_example("sentinel_failover", "bug")
     shutil.copytree(EXAMPLES / "sentinel_failover/node_modules", tmp_path / "node_modules")
     shutil.copy(EXAMPLES / "sentinel_failover/counter.js", tmp_path)
-    write_files("docs/your-application.md", tmp_path)
+    write_files("docs/tutorials/your-application.md", tmp_path)
 
     results, output = results_of(tmp_path)
 

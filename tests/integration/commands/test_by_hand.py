@@ -1,4 +1,4 @@
-"""A bug made by hand gets a result, replays, and becomes a test that passes on a safe twin (docs/by-hand.md)."""
+"""A bug made by hand gets a result, replays, and becomes a test that passes on a safe twin."""
 
 import shlex
 import shutil

@@ -37,7 +37,7 @@ def test_examples_print_what_is_shown(page: str, tmp_path: Path, toxiproxy: Path
 def test_the_documented_tests_pass_on_the_readmes_database_and_none_is_skipped(page: str, tmp_path: Path) -> None:
     write_files("README.md", tmp_path)
     write_files(page, tmp_path)
-    store = (ROOT / "docs/tutorial/quorumdb.py").read_text()
+    store = (ROOT / "docs/tutorials/quorumdb/quorumdb.py").read_text()
     (tmp_path / "quorumdb.py").write_text(store.replace("log.flush()", "log.flush(); os.fsync(self.log.fileno())"))
     (tmp_path / "mydb").write_text(f"#!{sys.executable}\n{(TOYS / 'mydb.py').read_text()}")
     (tmp_path / "mydb").chmod(0o755)
@@ -51,8 +51,8 @@ def test_the_tutorial_finds_keeps_and_fixes_its_bug(tmp_path: Path, toxiproxy: P
     def beginnings(lines: list[str]) -> list[str]:
         return [" ".join(line.split()[:4]) for line in lines]
 
-    page, folder = PAGES["docs/tutorial.md"], tmp_path / "quorumdb"
-    shutil.copytree(ROOT / "docs/tutorial", folder)
+    page, folder = PAGES["docs/tutorials/first-bug.md"], tmp_path / "quorumdb"
+    shutil.copytree(ROOT / "docs/tutorials/quorumdb", folder)
     assert (folder / "quorumdb.toml").read_text() in page
     python, program = shlex.quote(sys.executable), folder / "quorumdb.py"
     with terminal_in(folder, toxiproxy) as terminal:

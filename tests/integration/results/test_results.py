@@ -1,4 +1,4 @@
-"""Positive controls for the results (docs/results.md), on the toy register and through every way to start a run."""
+"""Positive controls for the results, on the toy register and through every way to start a run."""
 
 from __future__ import annotations
 

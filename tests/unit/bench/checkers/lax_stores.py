@@ -1,4 +1,4 @@
-"""Correct stores that use every freedom of docs/contract.md. Their methods are client functions."""
+"""Correct stores that use every freedom of docs/reference/contract.md. Their methods are client functions."""
 
 from collections.abc import Sequence
 from random import Random

@@ -1,4 +1,4 @@
-"""INVALID holds a system only to docs/contract.md and to its own claims."""
+"""INVALID holds a system only to docs/reference/contract.md and to its own claims."""
 
 from collections.abc import Iterable
 from pathlib import Path
@@ -147,4 +147,4 @@ def test_a_description_claims_only_what_it_states(tmp_path: Path) -> None:
 
 def test_the_contract_names_every_claim_and_every_check_of_workloads_and_traces() -> None:
     names = [*GUARANTEES, *WORKLOAD_CHECKS, *(check.__name__ for check in TRACE_CHECKS)]
-    assert [name for name in names if f"`{name}" not in PAGES["docs/contract.md"]] == []
+    assert [name for name in names if f"`{name}" not in PAGES["docs/reference/contract.md"]] == []

@@ -9,7 +9,7 @@ from bench.core.capabilities import CAPABILITIES
 from bench.systems.described.capabilities import COMPACTIONS, FOLDER_SYNCS, REQUIREMENTS, Requirement
 from bench.workloads import FUNCTIONS
 
-PAGE = Path(__file__).parents[5] / "docs/your-database.md"
+PAGE = Path(__file__).parents[5] / "docs/guides/your-database.md"
 HEADER = "| the description has | which enables |\n|---|---|\n"
 SEARCHES = {COMPACTIONS: "a search that reaches compactions", FOLDER_SYNCS: "a search for missing syncs of folders"}
 
