@@ -9,7 +9,8 @@ To add a command:
    `options.cluster_command` if it acts on a running cluster, or else with `click.command` and an example as its
    epilog. Its docstring is its `--help`. Raise UserError for a mistake of the user's.
 2. Add its row to `GROUPS`.
-3. Mention it in README.md or docs/. A test checks that, and that the help explains each option.
+3. Run `python -m tools.references`, which adds it to docs/reference/commands.md. A test checks that, and that the
+   help explains each option.
 
 A command on a running cluster runs in another process than the cluster. It calls `bench.control.client.send_command`,
 which a method of `bench.control.commands.Commands` serves; list a new method in `NAMES` there.

@@ -23,7 +23,7 @@ Adding a fault
    A fault that does more than change the state overrides `inject`, as `DamagedFile` does, or `begin`, as `Reset` does.
    It needs an `effect` only if it calls the inherited `inject`.
 2. Add the class to `AnyFault` and `__all__` below. Cases, `Cluster.inject`, the control API, reports and shrinking
-   then accept it. Export it from `bench.api`, and give it a row in the table of faults in docs/guides/scenarios.md.
+   then accept it. Export it from `bench.api`, and run `python -m tools.references` to add it to the reference.
 3. Name its capability (`Fault.kind`) in `bench.core.capabilities`, and in `NOT_SIMULATED` there if the simulator lacks
    it. Add that name to `FAULT_KINDS` in `bench.core.expected` if it works on real processes, and otherwise to
    `UNSUPPORTED` in `bench.live.capabilities`.

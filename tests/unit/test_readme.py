@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from bench.commands.main import COMMANDS, cli
+from bench.commands.main import cli
 from bench.core.case import PROFILES
 from bench.systems import find_system
 from bench.workloads import WORKLOADS
@@ -23,10 +23,8 @@ def test_exactly_the_variables_in_the_code_are_documented() -> None:
     assert set(variable.findall(ALL_TEXT)) == set(variable.findall(code))
 
 
-def test_every_command_profile_and_workload_is_documented() -> None:
-    assert [
-        name for name in (*COMMANDS, *PROFILES, *WORKLOADS) if not re.search(rf"(`|bench ){name}\b", ALL_TEXT)
-    ] == []
+def test_every_profile_and_workload_is_documented() -> None:
+    assert [name for name in (*PROFILES, *WORKLOADS) if not re.search(rf"(`|bench ){name}\b", ALL_TEXT)] == []
 
 
 def test_documented_options_exist() -> None:

@@ -11,9 +11,8 @@ from bench import api, rounds
 from bench.cluster import Client
 from bench.cluster.load import Load
 from bench.cluster.network import Network
-from tests.docs import ROOT
+from tests.docs import PAGES
 
-PAGES = [ROOT / "README.md", *ROOT.glob("docs/*.md")]
 ROUND_FILES = sorted(set(Path(rounds.__file__).parent.glob("*.py")) - {Path(rounds.__file__)})
 INTERNAL_ATTRIBUTES = {"backend", "injector", "timeline"}
 
@@ -23,13 +22,10 @@ def verbs_of(kind: type) -> dict[str, object]:
     return {name: member for name, member in members if not name.startswith("_")}
 
 
-@pytest.mark.parametrize("name", api.__all__)
-def test_each_exported_name_is_in_the_documentation(name: str) -> None:
-    assert any(re.search(rf"(`|import )[^`\n]*\b{name}\b", page.read_text()) for page in PAGES)
-
-
 def test_the_documentation_imports_only_from_the_api() -> None:
-    text = "".join(page.read_text() for page in PAGES)
+    text = "".join(
+        text for page, text in PAGES.items() if page.startswith(("README", "docs/")) and "CONTRIBUTING" not in page
+    )
     assert set(re.findall(r"^from ((?:bench|faults)[\w.]*) import", text, re.MULTILINE)) == {"bench.api"}
 
 

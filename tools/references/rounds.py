@@ -1,0 +1,93 @@
+"""The page of the built-in rounds, from their decorators and docstrings."""
+
+import inspect
+from collections.abc import Iterator, Sequence
+from types import ModuleType
+
+from bench.cluster.scenario import gather
+from bench.core.capabilities import CAPABILITIES
+from bench.rounds import MODULES, ROUNDS, Round
+from tools.references import markdown
+
+INTRODUCTION = """# Rounds
+
+A *round* is a short function that brings a cluster under load into a state in which bugs are likely to show. A search
+on real processes plays many of them. [The guide](../guides/rounds.md) explains how, and how to write your own.
+
+```sh
+python -m bench run figure_8 --system etcd                    # play one round alone
+python -m bench explore --system etcd --rounds 'late_*'       # search with only these
+```
+
+Each round on this page has these facts:
+
+- **Variants** are versions of the round that differ in one choice. `half_dead[deaf]` names one, and `half_dead` all.
+- **Needs** are the [capabilities](#capabilities) that the system must have. Otherwise a search leaves the round out.
+- **Weight** is the round's share of a search's time, relative to the other rounds.
+- **Published bugs** are the reports that the round is modelled on, by project and issue number. Those without a
+  number are mostly among [the bench's own findings](../../findings/README.md).
+
+A *bare majority* is the smallest possible one, such as two of three nodes. Many rounds *make the majority depend on*
+a node: they form a bare majority in which only that node has the newest writes. If the node has lost one, no other
+node can hide the loss."""
+PLACES = {
+    "first": "Plays only at the start of a case, before any node has restarted.",
+    "last": "Plays only at the end of a case, because it may leave the cluster harmed.",
+}
+NEEDED_BY_ALL = "workload"
+
+
+def page() -> str:
+    blocks = [INTRODUCTION]
+    for module in MODULES:
+        blocks.extend(_topic(module))
+    needs = sorted({need for declared in ROUNDS.values() for need in declared.needs} - {NEEDED_BY_ALL})
+    blocks.append("## Capabilities")
+    blocks.append("`python -m bench doctor --system NAME` says what a system lacks, and how to add it.")
+    blocks.append(markdown.table(("capability", "meaning"), [(f"`{need}`", CAPABILITIES[need]) for need in needs]))
+    return markdown.join(blocks)
+
+
+def _topic(module: ModuleType) -> Iterator[str]:
+    file = module.__name__.rpartition(".")[2]
+    families: dict[str, list[Round]] = {}
+    for declared in gather(module).values():
+        if isinstance(declared, Round):
+            families.setdefault(declared.family, []).append(declared)
+    yield f"## {file.replace('_', ' ').capitalize()}"
+    yield markdown.from_docstring(inspect.getdoc(module) or "")
+    yield f"Their code is in [{file}.py](../../bench/rounds/{file}.py)."
+    for family, variants in families.items():
+        yield f"### {family}"
+        yield markdown.from_docstring(inspect.getdoc(getattr(module, family)) or "")
+        yield from _facts(variants)
+
+
+def _facts(variants: Sequence[Round]) -> Iterator[str]:
+    first = variants[0]
+    facts = []
+    if len(variants) == 1:
+        facts.append(f"Needs: {_needs(first)}.")
+        facts.append(f"Weight: {_weight(first)}.")
+        if first.sources:
+            facts.append(f"Published bugs: {markdown.escape(first.sources)}.")
+    else:
+        rows = [
+            (f"`{variant.name.removeprefix(first.family)}`", _needs(variant), _weight(variant), variant.sources)
+            for variant in variants
+        ]
+        yield markdown.table(("variant", "needs", "weight", "published bugs"), rows)
+    if first.minimum > 3:
+        facts.append(f"Plays only on {first.minimum} nodes or more.")
+    if first.place in PLACES:
+        facts.append(PLACES[first.place])
+    yield markdown.bullets(facts)
+
+
+def _needs(declared: Round) -> str:
+    needs = [f"`{need}`" for need in dict.fromkeys(declared.needs) if need != NEEDED_BY_ALL]
+    return ", ".join(needs) or "nothing"
+
+
+def _weight(declared: Round) -> str:
+    return str(declared.weight) if declared.weight else "0, so it plays only on request"
