@@ -1,10 +1,16 @@
-"""Helpers that mark some parameters of a test as `long`."""
+"""Helpers that mark some parameters of a test as `long`, or skip tests."""
 
 from __future__ import annotations
 
 from collections.abc import Container, Iterable
 
 import pytest
+
+
+def require_tool(module: str) -> None:
+    """Skip the test, or the file that is being imported, if this package of requirements-dev.txt is missing."""
+    __tracebackhide__ = True  # The summary then names the skipped file instead of this one.
+    pytest.importorskip(module, reason=f"{module} is not installed; run: pip install -r requirements-dev.txt")
 
 
 def long_except(always: Container[object], values: Iterable[object]) -> list[object]:

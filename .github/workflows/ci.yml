@@ -22,6 +22,7 @@ jobs:
         with:
           python-version: "3.11"
           cache: pip
+          cache-dependency-path: requirements-dev.txt
       - uses: actions/cache@v4
         with:
           path: ~/.cache/raft-bench

@@ -9,9 +9,14 @@ from __future__ import annotations
 import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager
+from typing import TYPE_CHECKING
 
 import pytest
-from selenium.webdriver import Chrome, ChromeOptions, ChromeService
+
+from tests.marks import require_tool
+
+if TYPE_CHECKING:
+    from selenium.webdriver import Chrome
 
 BROWSERS = ("chromium", "chromium-browser", "google-chrome", "google-chrome-stable")
 DRIVER = "chromedriver"
@@ -22,7 +27,10 @@ SIZE = (1280, 900)
 
 @contextmanager
 def started() -> Iterator[Chrome]:
-    """Start the browser, or skip the test if none is installed."""
+    """Start the browser, or skip the test if it or Selenium is not installed."""
+    require_tool("selenium")
+    from selenium.webdriver import Chrome, ChromeOptions, ChromeService
+
     binary, driver = next(filter(None, map(shutil.which, BROWSERS)), None), shutil.which(DRIVER)
     if binary is None or driver is None:
         pytest.skip(f"there is no {'browser' if binary is None else DRIVER} on PATH; Debian has chromium-driver")

@@ -4,9 +4,9 @@ import contextlib
 import shutil
 from collections.abc import Iterator
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import pytest
-from selenium.webdriver import Chrome
 
 from bench.live.monitoring.prometheus import find_prometheus
 from bench.live.ports import Ports
@@ -16,6 +16,9 @@ from faults.network.borrowed import why_no_packet_drops
 from faults.processes import syscall_probe
 from tests.integration.browser import started, tab_of
 from tests.integration.shell import Shell
+
+if TYPE_CHECKING:
+    from selenium.webdriver import Chrome
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:

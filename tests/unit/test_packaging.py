@@ -32,13 +32,31 @@ def imported_by(file: Path) -> Iterator[str]:
                 yield DISTRIBUTIONS.get(name, name.replace("_", "-"))
 
 
+def group(name: str) -> Iterator[str]:
+    """Yield the requirements of a dependency group, with those of the groups that it includes."""
+    for entry in PYPROJECT["dependency-groups"][name]:
+        if isinstance(entry, str):
+            yield entry
+        else:
+            yield from group(entry["include-group"])
+
+
+def names_of(requirements: Iterable[str]) -> set[str]:
+    return {re.split(r"[^\w-]", requirement)[0] for requirement in requirements}
+
+
+def pins_in(file: str) -> set[str]:
+    """Return the ``name==version`` of each line."""
+    return {line.split()[0] for line in (ROOT / file).read_text().splitlines()}
+
+
 def declared_for(file: Path) -> set[str]:
     """Return the distributions that are installed wherever the file is used."""
     extras = PYPROJECT["project"]["optional-dependencies"]
     more: Iterable[str]
     match file.relative_to(ROOT).parts:
         case ["tests", *_]:
-            more = chain(PYPROJECT["dependency-groups"]["dev"], *extras.values())
+            more = chain(group("dev"), *extras.values())
         case ["bench", "systems", "shipped", system, *_]:
             more = extras.get(system.partition("_")[0], ())
         case ["findings", "shared", name] | ["findings", name, _]:
@@ -47,13 +65,27 @@ def declared_for(file: Path) -> set[str]:
             more = extras["dask"]
         case _:
             more = ()
-    return {re.split(r"[^\w-]", requirement)[0] for requirement in (*PYPROJECT["project"]["dependencies"], *more)}
+    return names_of([*PYPROJECT["project"]["dependencies"], *more])
 
 
 @pytest.mark.parametrize("package", OWN)
 def test_every_imported_package_is_declared(package: str) -> None:
     undeclared = {file: set(imported_by(file)) - declared_for(file) for file in (ROOT / package).rglob("*.py")}
     assert {file: names for file, names in undeclared.items() if names} == {}
+
+
+def test_the_runtime_is_pinned_without_development_tools() -> None:
+    pinned = names_of(pins_in("requirements.txt"))
+    assert pinned >= names_of([*PYPROJECT["project"]["dependencies"], *group("test")])
+    assert pinned >= {"multiprocessing-logging", "flask", "requests", "prometheus-client", "psutil", "toxiproxy-python"}
+    assert pinned >= {"pytest", "pytest-xdist"}
+    assert pinned & names_of(group("dev")) == names_of(group("test"))
+
+
+def test_the_development_tools_are_pinned_with_the_same_runtime() -> None:
+    pins = pins_in("requirements-dev.txt")
+    assert pins >= pins_in("requirements.txt")
+    assert names_of(pins) >= names_of(group("dev"))
 
 
 def test_the_changelog_has_the_printed_version() -> None:

@@ -1,21 +1,26 @@
 """A bug made by hand gets a result, replays, and becomes a test that passes on a safe twin."""
 
+from __future__ import annotations
+
 import shlex
 import shutil
 import signal
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import pytest
-from selenium.webdriver import Chrome
-from selenium.webdriver.support.select import Select
 
 from bench.control.client import find
 from bench.live.waiting import wait_until
+from tests.integration.commands.live_page import Page
 from tests.integration.commands.test_commands import Terminal, terminal_in
-from tests.integration.commands.test_dashboard import Page
 from tests.integration.live import run_pytest
+from tests.integration.systems.test_databases import require
+
+if TYPE_CHECKING:
+    from selenium.webdriver import Chrome
 
 
 def needs(program: str) -> pytest.MarkDecorator:
@@ -95,10 +100,10 @@ def test_a_stale_read_that_needs_latency_is_kept(terminal: Terminal) -> None:
     assert "1 passed" in run_generated_test(terminal, "--cluster-system=etcd")
 
 
-@needs("redis-server")
 @pytest.mark.usefixtures("interceptor")
 @pytest.mark.timeout(240)  # Sentinel takes up to 20 s to demote an old master, and does so twice.
 def test_a_lost_write_on_redis_is_kept(terminal: Terminal) -> None:
+    require("redis")
     bench(terminal, "up 3 --system redis --detach")
     old = leader_of_majority(terminal)
     bench(terminal, "put price 10")
@@ -124,7 +129,7 @@ def test_a_seeded_bug_shows_on_the_live_page_and_its_clicks_are_kept(
     old = leader_of_majority(terminal)
     page.find("#request [value=put]").click()
     page.until(lambda: "acknowledged 10" in page.find("#request output").text, "the write is acknowledged")
-    Select(page.find("#workload select")).select_by_visible_text("keys")
+    page.choose("#workload select", "keys")
     page.find("#workload button").click()
     page.until(lambda: "3 clients running" in page.find("#rate").text, "the clients run")
     assert not page.find("#violation").is_displayed()

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
-from selenium.common.exceptions import StaleElementReferenceException
+
+pytest.importorskip("selenium", reason="selenium is not installed; run: pip install -r requirements-dev.txt")
+
 from selenium.webdriver import ActionChains, Chrome
 from selenium.webdriver.common.by import By
 from selenium.webdriver.remote.webelement import WebElement
@@ -16,6 +18,7 @@ from selenium.webdriver.support.select import Select
 from bench.control.client import find, send_command
 from bench.live.waiting import wait_until
 from tests.integration.browser import errors
+from tests.integration.commands.live_page import Page, link
 from tests.integration.commands.test_commands import Terminal, terminal_in, with_cluster
 
 pytestmark = pytest.mark.long
@@ -40,42 +43,11 @@ def status() -> dict[str, Any]:
     return send_command("default", "status")
 
 
-class Page:
-    def __init__(self, browser: Chrome, address: str) -> None:
-        self.browser = browser
-        browser.get(address)
-        self.until(lambda: "leads" in browser.title, "the page shows the leader")
-
-    def find(self, selector: str) -> WebElement:
-        return self.browser.find_element(By.CSS_SELECTOR, selector)
-
-    def click(self, selector: str) -> None:
-        """Click the centre of the element with the mouse."""
-        ActionChains(self.browser, duration=0).move_to_element(self.find(selector)).click().perform()
-
-    def cut(self, source: str, target: str) -> bool:
-        """Return whether the map shows the link as faulty."""
-        return self.find(link(source, target)).get_attribute("class") == "faulty"
-
-    def until(self, condition: Callable[[], object], what: str) -> None:
-        def poll() -> bool:
-            try:
-                return bool(condition())
-            except StaleElementReferenceException:
-                return False
-
-        wait_until(poll, what)
-
-
 @pytest.fixture
 def page(up: Terminal, browser: Chrome) -> Iterator[Page]:
     yield Page(browser, find("default").page())
     assert errors(browser) == []
     send_command("default", "heal")
-
-
-def link(source: str, target: str) -> str:
-    return f'#lines [data-from="{source}"][data-to="{target}"]'
 
 
 def shown(page: Page, selector: str) -> list[WebElement]:

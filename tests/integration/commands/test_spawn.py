@@ -1,23 +1,28 @@
 """An application on a cluster of `up`: its commands, its status, its end, and its test."""
 
+from __future__ import annotations
+
 import shlex
 import sys
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import psutil
 import pytest
-from selenium.webdriver import Chrome
 
 from bench.control.client import find
 from bench.live.waiting import wait_until
 from faults.processes.managed import is_alive
 from tests.integration.browser import errors
-from tests.integration.commands.test_by_hand import bench, leader_of_majority, needs, run_generated_test
+from tests.integration.commands.live_page import Page
+from tests.integration.commands.test_by_hand import bench, leader_of_majority, run_generated_test
 from tests.integration.commands.test_commands import Terminal, terminal_in, with_cluster
-from tests.integration.commands.test_dashboard import Page
 from tests.integration.live import run_pytest
+from tests.integration.systems.test_databases import require
+
+if TYPE_CHECKING:
+    from selenium.webdriver import Chrome
 
 pytestmark = pytest.mark.usefixtures("interceptor")
 
@@ -126,8 +131,8 @@ def test_impossible_commands_are_refused_and_a_killed_bench_leaves_no_applicatio
     wait_until(lambda: not is_alive(application.pid), "alice has ended")
 
 
-@needs("redis-server")
 def test_further_client_ports_have_addresses_and_cuts(terminal: Terminal) -> None:
+    require("redis")
     printed = bench(terminal, "up 3 --system redis --detach")
     address = terminal.status()["nodes"][0]["other_addresses"]["sentinel"]
     assert f"port sentinel: n1 {address}, n2 " in printed

@@ -26,7 +26,10 @@ from bench.search.summary import round_rows
 from bench.search.worlds import Live, Simulated
 from tests.integration.live import TOYS, find_by_env
 from tests.integration.shell import BASE
+from tests.marks import require_tool
 from tests.unit.bench.rounds.test_cases import write_rounds
+
+require_tool("distributed")
 
 pytestmark = pytest.mark.long
 

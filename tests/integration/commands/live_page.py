@@ -1,0 +1,53 @@
+"""The live page in a browser. Selenium is imported late, so that other tests of the same files run without it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+from bench.live.waiting import wait_until
+
+if TYPE_CHECKING:
+    from selenium.webdriver import Chrome
+    from selenium.webdriver.remote.webelement import WebElement
+
+
+def link(source: str, target: str) -> str:
+    return f'#lines [data-from="{source}"][data-to="{target}"]'
+
+
+class Page:
+    def __init__(self, browser: Chrome, address: str) -> None:
+        self.browser = browser
+        browser.get(address)
+        self.until(lambda: "leads" in browser.title, "the page shows the leader")
+
+    def find(self, selector: str) -> WebElement:
+        return self.browser.find_element("css selector", selector)
+
+    def click(self, selector: str) -> None:
+        """Click the centre of the element with the mouse."""
+        from selenium.webdriver import ActionChains
+
+        ActionChains(self.browser, duration=0).move_to_element(self.find(selector)).click().perform()
+
+    def choose(self, selector: str, text: str) -> None:
+        """Choose the option with this text in a drop-down list."""
+        from selenium.webdriver.support.select import Select
+
+        Select(self.find(selector)).select_by_visible_text(text)
+
+    def cut(self, source: str, target: str) -> bool:
+        """Return whether the map shows the link as faulty."""
+        return self.find(link(source, target)).get_attribute("class") == "faulty"
+
+    def until(self, condition: Callable[[], object], what: str) -> None:
+        from selenium.common.exceptions import StaleElementReferenceException
+
+        def poll() -> bool:
+            try:
+                return bool(condition())
+            except StaleElementReferenceException:
+                return False
+
+        wait_until(poll, what)
