@@ -17,8 +17,9 @@ echo built > "$GOBIN/server"
 
 @pytest.fixture
 def go(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """Make a fake `go` the only program on PATH, and empty the cache."""
+    """Make a fake `go` the only program on PATH, the release unreachable, and the cache empty."""
     monkeypatch.delenv("TOXIPROXY_SERVER", raising=False)
+    monkeypatch.setattr("faults.install.download.RELEASE", "http://127.0.0.1:9/release")
     monkeypatch.setenv("PATH", str(tmp_path / "path"))
     for home in ("HOME", "XDG_CACHE_HOME"):
         monkeypatch.setenv(home, str(tmp_path / "home"))
@@ -33,7 +34,8 @@ def test_piped_progress_shows_only_start_and_end(go: Path, capsys: pytest.Captur
     assert fetch_programs("konsul").read_text() == "built\n"
     out, err = capsys.readouterr()
     began, ended = err.splitlines()
-    assert (out, began) == ("", "go install: getting toxiproxy-server 2.13.0")
+    assert out == ""
+    assert began.startswith("first use: installing toxiproxy-server 2.13.0 in ")
     assert ended.startswith("go install: toxiproxy-server 2.13.0 is in the cache after ")
 
 
