@@ -8,24 +8,28 @@ from bench.core.coverage import Coverage, never_reached
 from bench.core.periods import round_of, shows_in_ending
 from bench.core.phrases import counted
 from bench.core.verdict import Finding, Verdict
-from bench.live.capabilities import why_unsupported_here
 from bench.runs.scenario_files import known_rounds
 from bench.search.case_result import CaseResult
-from bench.search.cases import SearchSpace
+from bench.search.cases import SIZES, SearchSpace
+from bench.search.changes import (
+    FEATURE_WEIGHT,
+    NEVER_PLAYED,
+    Change,
+    Gap,
+    impossible_fault,
+    impossible_features,
+    impossible_round,
+    rank,
+)
 from bench.search.explore import Search
-from bench.search.selection import FAULTS
+from bench.search.selection import CHECKSUM_ROUNDS, FAULTS
 from bench.systems import find_system
 from bench.systems.described.capabilities import COMPACTIONS, FOLDER_SYNCS
 from bench.workloads import supported_workloads
 
-NEVER_PLAYED = ("disk_loss", "older_disk", "lost_files", "memory_limit")
-"""The faults that only scenarios inject."""
 NOT_CHOSEN = "not chosen; see --rounds and --nodes"
-FEATURES = {"cas": "compare-and-set", "delete": "deletions", "after_file_calls": "kills right after a file call"}
-"""Further capabilities, each with what is not tested without it."""
-
-Gap = tuple[str, str]
-"""Something that was not tested, and the way to change that."""
+CHOOSE_ALL = "search without --rounds and --nodes"
+CHECKSUMS = 'if the system detects damaged files, add checksummed_files = "*" to the description'
 
 
 class RoundRow(NamedTuple):
@@ -95,18 +99,28 @@ def where_it_showed(failure: CaseResult) -> str:
 
 
 def not_tested(search: Search) -> dict[str, str]:
-    """Return each gap of the search, with the way to close it. Gaps that have the same advice are joined."""
-    gaps = (
-        *_untested_faults(search),
-        *_untested_features(search.space),
-        *_untested_rounds(search),
-        *_untested_setups(search),
-        *_skipped_checks(search),
-    )
-    by_advice: dict[str, list[str]] = {}
-    for name, advice in gaps:
-        by_advice.setdefault(advice, []).append(name)
-    return {", ".join(dict.fromkeys(names)): advice for advice, names in by_advice.items()}
+    """Return each gap of the search, with its reason. Gaps that have the same reason are joined."""
+    chosen = {spec.name for spec in search.space.rounds}
+    are_most_chosen = 2 * len(chosen) > len(known_rounds(search.world.round_file))
+    by_reason: dict[str, list[str]] = {}
+    for gap in _gaps(search):
+        is_one_of_many = gap.kind == "round" and gap.reason == NOT_CHOSEN and not are_most_chosen
+        by_reason.setdefault(gap.reason, []).append("all other rounds" if is_one_of_many else gap.name)
+    return {", ".join(dict.fromkeys(names)): reason for reason, names in by_reason.items()}
+
+
+def best_changes(search: Search) -> list[Change]:
+    """Return the changes of options, description or machine that would test more, the best first."""
+    return rank(_gaps(search))
+
+
+def _gaps(search: Search) -> Iterator[Gap]:
+    yield from _untested_faults(search)
+    yield from impossible_features(search.space.system)
+    yield _untested_messages(search.space)
+    yield from _untested_rounds(search)
+    yield from _untested_setups(search)
+    yield from _skipped_checks(search)
 
 
 def _decided_coverage(search: Search) -> Coverage:
@@ -121,54 +135,52 @@ def _only_round(failure: CaseResult) -> str:
     return names.pop() if len(names) == 1 else ""
 
 
-def _why_impossible(space: SearchSpace, *needs: str) -> str:
-    """Return why the machine, the system or the options rule out one of these needs, or "" if they do not."""
-    system = find_system(space.system)
-    for need in needs:
-        if reason := why_unsupported_here(need, space.system) or system.why_unsupported(need):
-            return reason
-    return "" if space.left_out.isdisjoint(needs) else "left out by --faults"
-
-
-def _why_not_reached(search: Search) -> str:
-    advice = "continue past violations with --keep-going" if search.has_stopped else "raise --for"
-    return f"no case with a verdict got there; {advice}"
+def _not_reached(search: Search, name: str, kind: str, weight: int = 1) -> Gap:
+    change = "continue past violations with --keep-going" if search.has_stopped else "search for longer with --for"
+    return Gap(name, f"no case with a verdict got there; {change}", change, kind, weight)
 
 
 def _untested_faults(search: Search) -> Iterator[Gap]:
-    rounds = search.space.rounds
-    chosen = {need for spec in rounds for need in spec.needs}
-    if any(spec.name == "random_schedule" for spec in rounds):
+    space = search.space
+    chosen = {need for spec in space.rounds for need in spec.needs}
+    if any(spec.name == "random_schedule" for spec in space.rounds):
         chosen |= set(FAULTS) - {"damaged_files"}
     misses = _decided_coverage(search).misses
     for fault in FAULTS:
-        if fault not in NEVER_PLAYED and fault not in search.result.faults_hit:
-            why_not_played = _why_not_reached(search) if fault in chosen else NOT_CHOSEN
-            yield fault, _why_impossible(search.space, fault) or misses.get(fault, why_not_played)
+        if fault in NEVER_PLAYED or fault in search.result.faults_hit:
+            continue
+        if gap := impossible_fault(space.system, fault, space.left_out):
+            yield gap
+        elif fault in misses:
+            yield Gap(fault, misses[fault], kind="fault")
+        elif fault in chosen:
+            yield _not_reached(search, fault, "fault")
+        else:
+            yield Gap(fault, NOT_CHOSEN, kind="fault")
 
 
-def _untested_features(space: SearchSpace) -> Iterator[Gap]:
-    if "put" not in space.without:
-        for need, feature in FEATURES.items():
-            if reason := _why_impossible(space, need):
-                yield feature, reason
+def _untested_messages(space: SearchSpace) -> Gap:
     udp = "delay, duplication and reordering of datagrams, " if find_system(space.system).udp_ports else ""
-    yield f"{udp}duplication and reordering of messages within a TCP connection", "no live fault does that"
+    return Gap(f"{udp}duplication and reordering of messages within a TCP connection", "no live fault does that")
 
 
 def _untested_rounds(search: Search) -> Iterator[Gap]:
-    rounds = known_rounds(search.world.round_file)
-    chosen = {spec.name for spec in search.space.rounds}
+    space = search.space
+    chosen = {spec.name: spec for spec in space.rounds}
     missed = never_reached(_decided_coverage(search).results)
-    are_most_chosen = 2 * len(chosen) > len(rounds)
-    for name, known in rounds.items():
-        if name in chosen:
-            if name not in search.result.rounds_reached:
-                yield name, missed.get(name, _why_not_reached(search))
-        elif reason := _why_impossible(search.space, name, known.family, *known.needs):
-            yield name, reason
+    largest_size = len(find_system(space.system).roles) or max(SIZES)
+    for name, known in known_rounds(search.world.round_file).items():
+        if name in search.result.rounds_reached:
+            continue
+        if name in missed:
+            yield Gap(name, missed[name], kind="round")
+        elif name in chosen:
+            yield _not_reached(search, name, "round", chosen[name].weight)
+        elif gap := impossible_round(space.system, known, space.left_out):
+            yield gap
         else:
-            yield name if are_most_chosen else "all other rounds", NOT_CHOSEN
+            is_default = known.weight > 0 and known.minimum <= largest_size
+            yield Gap(name, NOT_CHOSEN, CHOOSE_ALL if is_default else "", "round", known.weight)
 
 
 def _untested_setups(search: Search) -> Iterator[Gap]:
@@ -179,13 +191,19 @@ def _untested_setups(search: Search) -> Iterator[Gap]:
     others = [workload for workload in supported_workloads(system) if workload.name not in space.workloads]
     first_by_checks = {workload.checks: workload.name for workload in reversed(others)}
     for name in first_by_checks.values():
-        yield f"the workload {name}", "search again with --workload NAME"
-    if not (system.checksummed_files or "damaged_files" in faults_hit or _why_impossible(space, "damaged_files")):
-        yield "checksums", 'if the system detects damaged files, add checksummed_files = "*" to the description'
+        yield _setup_gap(f"the workload {name}", "search again with --workload NAME")
+    can_damage = impossible_fault(space.system, "damaged_files", space.left_out) is None
+    if can_damage and not system.checksummed_files and "damaged_files" not in faults_hit:
+        yield Gap("checksums", CHECKSUMS, CHECKSUMS, weight=len(CHECKSUM_ROUNDS))
     if system.compacts_after(space.case_of(0).plan) is None:
-        yield "compactions, perhaps", COMPACTIONS.advice
+        reason = f"it is unknown whether one happened; {COMPACTIONS.advice}"
+        yield Gap("compactions", reason, COMPACTIONS.advice, weight=FEATURE_WEIGHT)
     if "power_loss" in faults_hit and (space.disk or system.disk) != "posix":
-        yield "missing syncs of folders", FOLDER_SYNCS.advice
+        yield _setup_gap("missing syncs of folders", FOLDER_SYNCS.advice)
+
+
+def _setup_gap(name: str, change: str) -> Gap:
+    return Gap(name, change, change, weight=FEATURE_WEIGHT)
 
 
 def _skipped_checks(search: Search) -> Iterator[Gap]:
@@ -199,4 +217,4 @@ def _skipped_checks(search: Search) -> Iterator[Gap]:
     for check, findings in by_check.items():
         if findings[0].rule != NOT_REACHED:  # The table of rounds counts those.
             reason = findings[0].reason.partition(";")[0]
-            yield check, f"{reason} (in {len(findings)} of {counted(len(runs), 'case')})"
+            yield Gap(check, f"{reason} (in {len(findings)} of {counted(len(runs), 'case')})")

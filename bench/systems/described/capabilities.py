@@ -17,28 +17,32 @@ class Requirement(NamedTuple):
     advice: str
     """The message if the requirement is not met."""
     is_met: Callable[[Definition], object] = lambda _: False
+    change: str = ""
+    """The instruction that meets the requirement. Empty if it concerns the system's design."""
 
 
-def _keys(names: str, capability: str, advice: str) -> Requirement:
+def _keys(names: str, capability: str, subject: str, change: str = "") -> Requirement:
     """Require all of these keys, functions or status fields."""
     keys = names.split()
+    advice = f"the description does not cover {subject}"
     return Requirement(
         ", ".join(f"`{key}`" for key in keys),
         (capability,),
-        f"the description does not cover {advice}",
+        f"{advice}; {change}" if change else advice,
         lambda definition: definition.covered.issuperset(keys),
+        change,
     )
 
 
 def _request(name: str) -> Requirement:
     """Require the HTTP template or the client function of a request."""
     table = f"[{name}] for HTTP, or " if hasattr(Description, name) else ""
-    advice = f"the description does not cover {name}; add {table}a function {name} in a client file"
+    change = f"add {table}a function {name} in a client file"
 
     def is_met(definition: Definition) -> bool:
         return name in templates_of(definition.description) or name in definition.functions
 
-    return Requirement(f"`{name}`", (name,), advice, is_met)
+    return Requirement(f"`{name}`", (name,), f"the description does not cover {name}; {change}", is_met, change)
 
 
 def _has_only_commands(definition: Definition) -> bool:
@@ -109,23 +113,24 @@ REQUIREMENTS = (
         lambda definition: "restart" not in definition.description.unsupported,
     ),
     *map(_request, FUNCTIONS),
-    _keys("leader", "leader", "finding the leader; add [leader] or a function leader"),
-    _keys("term", "terms", "terms; add term to [leader]"),
-    _keys("role", "candidates", "the candidate role; add role to [status]"),
+    _keys("leader", "leader", "finding the leader", "add [leader] or a function leader"),
+    _keys("term", "terms", "terms", "add term to [leader]"),
+    _keys("role", "candidates", "the candidate role", "add role to [status]"),
     _keys(
         "last_index commit_index applied_index get_all",
         "applied_index",
-        "the applied index; add the three indexes to [status], and a function get_all",
+        "the applied index",
+        "add the three indexes to [status], and a function get_all",
     ),
-    _keys("snapshot_index", "snapshot_index", "the snapshot index; add snapshot_index to [status]"),
-    _keys("join members leader", "join", "adding nodes; add [join], [members] and [leader], or such functions"),
-    _keys("leave members leader", "leave", "removing nodes; add [leave], [members] and [leader], or such functions"),
-    _keys("transfer leader", "transfer", "leadership transfer; add [transfer] and [leader], or such functions"),
-    _keys("operations", "perform", "operators' actions, such as a compaction; add [operations.NAME]"),
-    _keys("snapshot", "snapshot", "taking snapshots; add [snapshot] or such a function"),
-    _keys("snapshot_files", "snapshot_files", "snapshot files; add snapshot_files"),
+    _keys("snapshot_index", "snapshot_index", "the snapshot index", "add snapshot_index to [status]"),
+    _keys("join members leader", "join", "adding nodes", "add [join], [members] and [leader], or such functions"),
+    _keys("leave members leader", "leave", "removing nodes", "add [leave], [members] and [leader], or such functions"),
+    _keys("transfer leader", "transfer", "leadership transfer", "add [transfer] and [leader], or such functions"),
+    _keys("operations", "perform", "operators' actions, such as a compaction", "add [operations.NAME]"),
+    _keys("snapshot", "snapshot", "taking snapshots", "add [snapshot] or such a function"),
+    _keys("snapshot_files", "snapshot_files", "snapshot files", "add snapshot_files"),
     _keys("konsul_metrics", "prometheus", "Konsul's metrics, which the alerts need"),
-    _keys("data_files", "lost_files", "data files; add data_files"),
+    _keys("data_files", "lost_files", "data files", "add data_files"),
     COMPACTIONS,
     FOLDER_SYNCS,
     Requirement("", ("traces",), "it writes no trace, so only black-box checks apply"),
@@ -135,6 +140,8 @@ REQUIREMENTS = (
     Requirement("", ("redirects",), "the description does not cover redirects to the leader"),
 )
 """A capability needs every row that names it. The first unmet row gives the advice."""
+CHANGES = {row.advice: row.change for row in REQUIREMENTS if row.change}
+"""The instruction in each advice that has one."""
 
 
 def why_lacking(definition: Definition, *needs: str) -> str | None:

@@ -1,0 +1,141 @@
+"""The gaps of a search, and the changes that would close them, ranked by how much each would test.
+
+A round counts with its weight in a search, and only for a change that alone makes it playable.
+"""
+
+from collections.abc import Collection, Iterable, Iterator
+from typing import NamedTuple
+
+from bench import PROGRAM
+from bench.core.phrases import counted
+from bench.live.capabilities import UNSUPPORTED, why_unsupported_here
+from bench.rounds import ROUNDS, Round
+from bench.search.selection import FAULTS
+from bench.systems import find_system
+from bench.systems.described.capabilities import CHANGES
+from faults.phrases import listed
+
+NEVER_PLAYED = ("disk_loss", "older_disk", "lost_files", "memory_limit")
+"""The faults that only scenarios inject."""
+FEATURES = {
+    "cas": "compare-and-set",
+    "delete": "deletions",
+    "terms": "two leaders in one term",
+    "after_file_calls": "kills right after a file call",
+}
+"""Further capabilities, each with what is not tested without it."""
+FEATURE_WEIGHT = 4
+"""The weight of something that every round would test, such as another request. Rounds weigh from 1 to 8."""
+MAX_NAMED = 2
+"""The most faults that `Change.benefit` names. It counts a longer list."""
+
+
+class Gap(NamedTuple):
+    """Something that was not tested."""
+
+    name: str
+    reason: str
+    change: str = ""
+    """An instruction that closes the gap, or "" if no single change does."""
+    kind: str = ""
+    """The word for counting such gaps: "round", "fault", or "" for those that are always named."""
+    weight: int = 1
+
+
+class Change(NamedTuple):
+    """An instruction, such as "add [leader] or a function leader", with the gaps that it closes."""
+
+    advice: str
+    gaps: tuple[Gap, ...]
+
+    @property
+    def weight(self) -> int:
+        return sum(gap.weight for gap in self.gaps)
+
+    @property
+    def benefit(self) -> str:
+        """What the change would test, such as "17 more rounds" or "compare-and-set"."""
+        parts = []
+        rounds = [gap.name for gap in self.gaps if gap.kind == "round"]
+        faults = [gap.name for gap in self.gaps if gap.kind == "fault"]
+        if rounds:
+            parts.append(counted(len(rounds), "more round"))
+        if len(faults) > MAX_NAMED:
+            parts.append(f"{len(faults)} more faults")
+        elif faults and not rounds:
+            parts += faults
+        parts += [gap.name for gap in self.gaps if not gap.kind]
+        return listed(parts)
+
+    def __str__(self) -> str:
+        return f"{self.advice}: tests {self.benefit}"
+
+
+def rank(gaps: Iterable[Gap]) -> list[Change]:
+    """Return the changes that close these gaps, beginning with the one that would test most."""
+    by_change: dict[str, list[Gap]] = {}
+    for gap in gaps:
+        if gap.change:
+            by_change.setdefault(gap.change, []).append(gap)
+    changes = [Change(advice, tuple(closed)) for advice, closed in by_change.items()]
+    return sorted(changes, key=lambda change: -change.weight)
+
+
+def description_changes(system: str) -> list[Change]:
+    """Return the additions to the system's description that would let a search test more, the best first.
+
+    It starts no cluster. Raises UserError if the description is invalid.
+    """
+    gaps = [impossible_round(system, round_) for round_ in ROUNDS.values() if round_.weight]
+    gaps += [impossible_fault(system, fault) for fault in FAULTS if fault not in NEVER_PLAYED]
+    gaps += impossible_features(system)
+    return rank(gap for gap in gaps if gap and gap.change in CHANGES.values())
+
+
+def impossible_round(system: str, round_: Round, left_out: Collection[str] = ()) -> Gap | None:
+    """Return the gap if the machine, the system or the faults that are `left_out` rule out this round."""
+    gap = impossible(system, round_.name, (round_.name, round_.family, *round_.needs), left_out)
+    if gap is None:
+        return None
+    change = gap.change if round_.weight else ""  # A round without weight would still have to be named.
+    return gap._replace(change=change, kind="round", weight=round_.weight)
+
+
+def impossible_fault(system: str, fault: str, left_out: Collection[str] = ()) -> Gap | None:
+    """Return the gap if the machine or the system rules out this fault, or if it is `left_out`."""
+    gap = impossible(system, fault, [fault], left_out)
+    return gap._replace(kind="fault") if gap else None
+
+
+def impossible_features(system: str) -> Iterator[Gap]:
+    """Yield the `FEATURES` that a key-value system or this machine lacks."""
+    if find_system(system).why_unsupported("put"):
+        return
+    for need, feature in FEATURES.items():
+        if gap := impossible(system, feature, [need]):
+            yield gap._replace(weight=FEATURE_WEIGHT)
+
+
+def impossible(system: str, name: str, needs: Collection[str], left_out: Collection[str] = ()) -> Gap | None:
+    """Return the gap `name` with its first obstacle, or None if all `needs` are met."""
+    adapter = find_system(system)
+    changes_by_reason = {}
+    for need in needs:
+        if reason := why_unsupported_here(need, system):
+            changes_by_reason[reason] = _change_outside_description(need)
+        elif reason := adapter.why_unsupported(need):
+            changes_by_reason[reason] = CHANGES.get(reason, "")
+    if any(need in left_out for need in needs):
+        changes_by_reason["left out by --faults"] = "search without --faults"
+    if not changes_by_reason:
+        return None
+    changes = set(changes_by_reason.values())
+    return Gap(name, next(iter(changes_by_reason)), changes.pop() if len(changes) == 1 else "")
+
+
+def _change_outside_description(need: str) -> str:
+    if need in UNSUPPORTED:
+        return ""
+    if need == "upgrades":
+        return "name two versions, as in --system NAME@OLD,NAME@NEW"
+    return f"give this machine what `{PROGRAM} doctor` misses"

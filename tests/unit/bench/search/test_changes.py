@@ -1,0 +1,54 @@
+"""The ranking of the changes that would test more."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from bench.rounds import ROUNDS
+from bench.search.cases import SearchSpace
+from bench.search.changes import Gap, description_changes, rank
+
+MINIMAL = """
+command = "true {http}"
+ports = { http = "clients and peers" }
+put = { path = "/{key}", body = "{value}" }
+get = { path = "/{key}" }
+"""
+LEADER = 'leader = { path = "/status", name = "leader" }\n'
+
+
+def describe(file: Path, text: str) -> str:
+    file.write_text(text)
+    return str(file)
+
+
+def playable(system: str) -> set[str]:
+    return {spec.name for spec in SearchSpace(system=system).with_rounds(ROUNDS.values()).rounds}
+
+
+def test_the_best_change_enables_exactly_the_rounds_that_it_promises(tmp_path: Path) -> None:
+    before = describe(tmp_path / "before.toml", MINIMAL)
+    after = describe(tmp_path / "after.toml", MINIMAL + LEADER)
+    best, *_ = description_changes(before)
+    enabled = playable(after) - playable(before)
+    assert {gap.name for gap in best.gaps} == enabled
+    assert str(best) == f"add [leader] or a function leader: tests {len(enabled)} more rounds"
+    assert best.advice not in [change.advice for change in description_changes(after)]
+
+
+def test_a_round_with_two_obstacles_counts_for_neither_change(tmp_path: Path) -> None:
+    changes = description_changes(describe(tmp_path / "system.toml", MINIMAL))
+    promised = {gap.name for change in changes for gap in change.gaps}
+    assert "uncommitted_change" in promised, "it needs only leave"
+    assert "removed_and_back" not in promised, "it needs join and leave"
+
+
+def test_what_a_description_lists_as_unsupported_is_not_suggested(tmp_path: Path) -> None:
+    changes = description_changes(describe(tmp_path / "system.toml", MINIMAL + 'unsupported = ["cas"]'))
+    assert not [change for change in changes if "cas" in change.advice]
+
+
+def test_changes_are_ranked_by_weight_and_not_by_number() -> None:
+    light = [Gap(name, "", "light", "round") for name in "ab"]
+    gaps = [*light, Gap("c", "", "heavy", "round", weight=3), Gap("d", "no change helps", weight=9)]
+    assert list(map(str, rank(gaps))) == ["heavy: tests 1 more round", "light: tests 2 more rounds"]
