@@ -8,6 +8,9 @@ from bench import PROGRAM
 
 
 def main() -> None:
+    if os.name == "nt":
+        print("bench: cannot run on Windows itself; use WSL 2 (see docs/guides/install.md)", file=sys.stderr)
+        sys.exit(2)
     if PROGRAM == "raft-bench" and not sys.flags.safe_path:
         # The children of multiprocessing inherit -P. Without it they import any signal.py in the working folder.
         os.execv(sys.executable, [sys.executable, "-P", *sys.orig_argv[1:]])

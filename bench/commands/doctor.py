@@ -21,6 +21,7 @@ from faults.install.download import installed_server
 from faults.install.go_build import UnavailableError
 from faults.network.borrowed import why_no_packet_drops
 from faults.processes import syscall_probe, wall_clock
+from faults.processes.linux import why_not_linux
 
 
 class Row(NamedTuple):
@@ -38,13 +39,7 @@ def doctor_command(system: str | None) -> None:
 
     The exit status is 2 if a cluster cannot be started; with --system, a cluster of that system.
     """
-    required = _environment()
-    optional = []
-    if system:
-        required += [_system(version) for version in versions_of(system)]
-    else:
-        optional += [_system(name) for name in NAMES]
-    optional += [_probe("Prometheus", find_prometheus), _partitions(), _interceptor(), _clock()]
+    required, optional = _rows(system)
 
     table = Table(box=None, pad_edge=False)
     for heading in ("item", "", "detail"):
@@ -55,6 +50,22 @@ def doctor_command(system: str | None) -> None:
         table.add_row(*_cells(row, missing_colour="dim"))
     console().print(table)
     sys.exit(0 if all(row.ok for row in required) else 2)
+
+
+def _rows(system: str | None) -> tuple[list[Row], list[Row]]:
+    """Return the rows that must be ok for a cluster to start, and the others."""
+    required = _environment()
+    if reason := why_not_linux():
+        simulator = Row("simulator", True, "use --world simulated; `check`, `show` and `list` work too")
+        return [*required, Row("live clusters", False, reason)], [simulator]
+    required.append(_probe("toxiproxy-server", _toxiproxy))
+    optional = []
+    if system:
+        required += [_system(version) for version in versions_of(system)]
+    else:
+        optional += [_system(name) for name in NAMES]
+    optional += [_probe("Prometheus", find_prometheus), _partitions(), _interceptor(), _clock()]
+    return required, optional
 
 
 def _cells(row: Row, missing_colour: str) -> tuple[str, str, str]:
@@ -110,5 +121,4 @@ def _environment() -> list[Row]:
         _probe("version", lambda: f"sources {code_digest()[:8]}, Python {platform.python_version()}"),
         _probe("runs folder", lambda: runs_folder().absolute()),
         _probe("state folder", state_folder),
-        _probe("toxiproxy-server", _toxiproxy),
     ]

@@ -9,10 +9,12 @@ from bench.commands.output import console, print_lines
 from bench.systems import find_system, versions_of
 from faults.install.download import find_server
 from faults.install.go_build import Step
+from faults.processes.linux import require_linux
 
 
 def fetch_programs(system: str, *, spinner: bool = True) -> Path:
     """Fetch the system's program and toxiproxy-server if needed. Return toxiproxy-server's path. Raises UserError."""
+    require_linux()
     out = console(stderr=True)
 
     def show(step: Step) -> None:

@@ -53,6 +53,7 @@ from bench.systems.protocol import System
 from bench.workloads import default_workload
 from faults.disk.data_loss import DiskModel
 from faults.errors import UserError, printable
+from faults.processes.linux import require_linux
 from faults.processes.managed import redirect_output
 
 if TYPE_CHECKING:
@@ -125,6 +126,7 @@ def up_command(
     Ctrl-C and SIGTERM are the normal end of a running cluster, so the exit status is then 0. The run is checked,
     and `show last --as-test` writes your commands as a test.
     """
+    require_linux()
     if command is not None:
         if system is not None:
             raise click.UsageError("--command and --system both choose the system; use one of them")

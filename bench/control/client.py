@@ -13,6 +13,7 @@ from bench.control.registry import RegistryEntry
 from faults.errors import UserError
 from faults.links import Address
 from faults.network.http_client import HttpClient
+from faults.processes.linux import require_linux
 
 TIMEOUT_S = 30
 
@@ -21,6 +22,7 @@ def find(cluster: str) -> RegistryEntry:
     """Return the registry entry of a running cluster. Raises UserError."""
     entry = registry.look_up(cluster)
     if entry is None:
+        require_linux()
         others = ", ".join(registry.running())
         hint = f"running: {others}; choose with --name" if others else f"start one with: {PROGRAM} up 3"
         raise UserError(f"no cluster named {cluster} is running ({hint})")

@@ -28,6 +28,7 @@ from bench.scenarios.known_bugs import BUGS
 from bench.systems import BUILT_IN, find_system, forkserver, is_same_system, is_shipped, with_workload
 from faults.arguments import convert
 from faults.errors import UserError, require_known
+from faults.processes.linux import require_linux
 from faults.processes.syscall_probe import why_unavailable
 from faults.unpatched import existing_folder
 
@@ -254,6 +255,7 @@ def _fetch(config: pytest.Config, system: str | Path, world: str) -> str:
     if world == "simulated" and name != BUILT_IN:
         raise UnsupportedError(f"only the bundled node can be simulated, not {name}")
     if world == "live":
+        require_linux()
         forkserver.preload()
         reason = None if name == BUILT_IN else why_unavailable()
         if reason:

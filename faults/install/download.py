@@ -16,6 +16,7 @@ from pathlib import Path
 from faults.errors import UserError
 from faults.install import go_build
 from faults.install.go_build import Progress, Recipe, ReportProgress, UnavailableError
+from faults.processes.linux import require_linux
 from faults.unpatched import new_session
 
 VERSION = "2.13.0"
@@ -50,6 +51,7 @@ def cached_server() -> Path:
 
 def find_server(progress: Progress) -> Path:
     """Return the path of toxiproxy-server, installing it if necessary. Raises UserError."""
+    require_linux()
     target = cached_server()
     try:
         return installed_server()

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from faults.links import LOCALHOST, Address
+from faults.processes.linux import why_not_linux
 from faults.processes.managed import launch
 from faults.unpatched import time
 
@@ -177,6 +178,8 @@ def reset_on_exit(pids: Iterable[int]) -> None:
 @functools.cache
 def why_no_packet_drops() -> str | None:
     """Return why sockets of other processes cannot be made deaf here, or None. Probes once, with a real process."""
+    if reason := why_not_linux():
+        return reason
     child = launch(signal.pause, (), name="probe")
     try:
         for borrowed in borrow_sockets(child.pid):

@@ -2,5 +2,5 @@
 
 `managed` is the interface. A `keeper` holds all processes of one node and removes their `shared_memory`, and `lifeline`
 ends it with the bench. `supervisor` runs several programs as one node. `signals` handles those sent to the bench.
-`syscall_probe` tests whether a process's system calls can be intercepted here.
+`syscall_probe` tests whether a process's system calls can be intercepted here, and `linux` whether this is Linux.
 """

@@ -3,9 +3,11 @@
 import ctypes
 import os
 import signal
-from multiprocessing import forkserver
+import threading
+from multiprocessing import forkserver, parent_process
 from typing import Any
 
+from faults.processes.linux import why_not_linux
 from faults.processes.private_api import written_for
 
 PR_SET_PDEATHSIG = 1
@@ -34,7 +36,17 @@ def die_with_parent() -> None:
     """
     os.setpgid(0, 0)
     release_forkserver()
+    if why_not_linux():  # The simulator's workers run there too.
+        threading.Thread(target=_exit_after_parent, name="lifeline", daemon=True).start()
+        return
     parent = os.getppid()
     prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
     if os.getppid() != parent:
         os._exit(1)
+
+
+def _exit_after_parent() -> None:
+    parent = parent_process()
+    assert parent is not None
+    parent.join()
+    os._exit(1)

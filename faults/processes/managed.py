@@ -33,6 +33,7 @@ from typing import Any
 import psutil
 
 from faults.processes import keeper, proc
+from faults.processes.linux import why_not_linux
 from faults.processes.private_api import replace
 from faults.processes.signals import TERMINATION_SIGNALS, postponed
 from faults.syscalls import seccomp
@@ -70,7 +71,9 @@ def allow_open_files(number: int) -> None:
 
 
 def preload(modules: Sequence[str]) -> None:
-    """Start the forkserver now, importing `modules`; does not wait for it."""
+    """Start the forkserver now, importing `modules`; does not wait for it. Without Linux, do nothing."""
+    if why_not_linux():
+        return
     # Children inherit the forkserver's limit.
     allow_open_files(DEFAULT_OPEN_FILES)
     CONTEXT.set_forkserver_preload(["faults.processes.managed", "faults.processes.syscall_probe", *modules])

@@ -91,6 +91,8 @@ ARCHITECTURES: Mapping[str, Architecture] = {
 }
 
 # Flags and commands that make data durable
+O_DIRECT = getattr(os, "O_DIRECT", 0)
+"""Its value depends on the architecture. Other systems than Linux lack it, and import this module without using it."""
 O_DSYNC = 0o10000
 """O_SYNC includes O_DSYNC."""
 MS_SYNC = 4
@@ -102,8 +104,8 @@ FICLONE = 0x40049409
 FICLONERANGE = 0x4020940D
 
 FLAG_CONDITIONS: Mapping[str, tuple[int, int]] = {
-    "open": (1, O_DSYNC | os.O_DIRECT | os.O_CREAT | os.O_TRUNC),
-    "openat": (2, O_DSYNC | os.O_DIRECT | os.O_CREAT | os.O_TRUNC),
+    "open": (1, O_DSYNC | O_DIRECT | os.O_CREAT | os.O_TRUNC),
+    "openat": (2, O_DSYNC | O_DIRECT | os.O_CREAT | os.O_TRUNC),
     "sync_file_range": (3, SYNC_FILE_RANGE_WAITS),
     "pwritev2": (5, RWF_DSYNC | RWF_SYNC),
     "msync": (2, MS_SYNC),

@@ -14,6 +14,7 @@ from faults.errors import UserError
 from faults.install.download import find_server
 from faults.network.borrowed import why_no_packet_drops
 from faults.processes import syscall_probe
+from faults.processes.linux import why_not_linux
 from tests.integration.browser import started, tab_of
 from tests.integration.shell import Shell
 
@@ -32,6 +33,11 @@ def pytest_collection_finish(session: pytest.Session) -> None:
     if is_needed and not session.config.option.collectonly:
         with contextlib.suppress(UserError):  # The fixture reports it.
             find_server(print)
+
+
+def pytest_runtest_setup() -> None:
+    if reason := why_not_linux():
+        pytest.skip(reason)
 
 
 @pytest.fixture(scope="session")
