@@ -15,6 +15,7 @@ from bench.commands.output import console
 from bench.core.timeline import NoPacketDrops
 from bench.live.monitoring.prometheus import find_prometheus
 from bench.runs.manifest import code_digest
+from bench.runs.store import require_local_disk
 from bench.systems import NAMES, find_system, versions_of
 from faults.errors import UserError
 from faults.install.download import installed_server
@@ -119,6 +120,6 @@ def _environment() -> list[Row]:
     """Check the folders and variables that `up` and `run` need."""
     return [
         _probe("version", lambda: f"sources {code_digest()[:8]}, Python {platform.python_version()}"),
-        _probe("runs folder", lambda: runs_folder().absolute()),
+        _probe("runs folder", lambda: require_local_disk(runs_folder().absolute())),
         _probe("state folder", state_folder),
     ]

@@ -34,6 +34,7 @@ from bench.report.run_view import RunView, view_of
 from bench.runs import case_file
 from bench.runs.runner import LEFT_OUT, Run, run_scenario
 from bench.runs.scenario_files import select_scenarios
+from bench.runs.store import require_local_disk
 from bench.scenarios.known_bugs import BUGS, FINDINGS, THIRD_PARTY_BUGS
 from bench.search.case_result import CaseResult
 from bench.search.worlds import Live, Simulated, World
@@ -191,6 +192,7 @@ def prepare_world(
     file = Path(round_file).absolute() if round_file else None
     if world == "simulated":
         return Simulated(runs, name, visibility, jobs, round_file=file)
+    require_local_disk(runs)
     fetch_programs(system)
     return Live(runs, name, visibility, jobs, round_file=file)
 

@@ -132,7 +132,7 @@ def up_command(
             raise click.UsageError("--command and --system both choose the system; use one of them")
         system = find_system(command_system_name(command)).name
     registry.check_free(name)
-    runs = runs_folder()
+    runs = store.require_local_disk(runs_folder().absolute())
     state_folder()
     if alerts_faster != 1 and not prometheus:
         raise click.UsageError("--alerts-faster needs Prometheus; add --prometheus")

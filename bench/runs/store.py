@@ -46,6 +46,7 @@ from bench.core.verdict import Finding, combined
 from bench.runs.manifest import FORMAT, Manifest
 from bench.systems import BUILT_IN
 from bench.workloads import parse_history
+from faults.disk.file_system import why_unsuitable
 from faults.errors import UserError, error_at_line, require_utf8
 from faults.kinds.base import Name
 from faults.unpatched import now, time
@@ -90,12 +91,25 @@ class Findings(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
         return (*self.online, *self.offline)
 
 
+def require_local_disk(runs: Path) -> Path:
+    """Create the runs folder, and return it. Raises UserError if correct nodes could crash in it, and OSError."""
+    runs.mkdir(parents=True, exist_ok=True)
+    if reason := why_unsuitable(runs):
+        raise UserError(
+            f"cannot keep the data of nodes in {runs}: {reason}, like many shared folders; "
+            "set BENCH_RUNS to a folder on a local disk, such as /var/tmp/runs"
+        )
+    return runs
+
+
 class Recording:
     """A run being written to a new folder under `runs`. Thread-safe. Its methods raise OSError if a write fails."""
 
     def __init__(self, runs: Path, manifest: Manifest) -> None:
         for path in (runs.absolute(), manifest.file, manifest.name, manifest.command, manifest.plan.system):
             require_utf8(path)
+        if manifest.world == "live":
+            require_local_disk(runs.absolute())
         self._began_s = time.monotonic()
         self.zero_s = round(self._began_s, 6) if manifest.world == "live" else 0.0
         """The monotonic clock's reading at the start of the run; 0 in virtual time."""
