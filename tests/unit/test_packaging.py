@@ -88,6 +88,12 @@ def test_the_development_tools_are_pinned_with_the_same_runtime() -> None:
     assert names_of(pins) >= names_of(group("dev"))
 
 
+def test_the_generator_of_the_site_is_pinned_apart() -> None:
+    generator = names_of(group("docs"))
+    assert names_of(pins_in("requirements-docs.txt")) >= generator
+    assert names_of(pins_in("requirements.txt")) & generator == set()
+
+
 def test_the_changelog_has_the_printed_version() -> None:
     name, version = CliRunner().invoke(cli, ["--version"]).output.split()
     assert name == PYPROJECT["project"]["name"]

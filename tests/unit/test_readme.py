@@ -27,6 +27,12 @@ def test_every_profile_and_workload_is_documented() -> None:
     assert [name for name in (*PROFILES, *WORKLOADS) if not re.search(rf"(`|bench ){name}\b", ALL_TEXT)] == []
 
 
+def test_the_index_lists_every_page() -> None:
+    listed = re.findall(r"(?m)^- \[.+?\]\((.+?)\)", PAGES["docs/README.md"])
+    pages = [page.removeprefix("docs/") for page in PAGES if page.startswith("docs/")]
+    assert set(pages) - set(listed) == {"README.md"}, "add a line for each new page to docs/README.md"
+
+
 def test_documented_options_exist() -> None:
     for command, arguments in re.findall(
         r"(?:python -m bench|(?<=\n)raft-bench|\$ raft-bench) ([a-z-]+)([^'`#\n]*)", ALL_TEXT
