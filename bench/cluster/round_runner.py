@@ -165,10 +165,12 @@ class RoundRunner:
             if budget and budget.progress:
                 with contextlib.suppress(FileNotFoundError):  # The search may just have ended.
                     (budget.progress / str(case.seed)).write_text(planned.name)
-            self.play(planned, rounds[planned.name])
-            found = self._check_if_due(check)
+            missed = self.play(planned, rounds[planned.name])
+            found = check() if missed else self._check_if_due(check)
             why_stop = self.why_not_serving
-            if found and (found.verdict is Verdict.INVALID or case.repeat > 1):
+            # An outage that made this round time out would do the same to the next ones, and delay its own report.
+            is_blocked = bool(budget and missed and found and found.verdict is Verdict.OUTAGE)
+            if found and (found.verdict is Verdict.INVALID or is_blocked or case.repeat > 1):
                 why_stop = f"the run was already {found.verdict}"
         found = check()
         if found and found.verdict is Verdict.INVALID:

@@ -5,7 +5,9 @@ from typing import NamedTuple
 
 import pytest
 
+from bench.cluster.round_runner import Budget
 from bench.core.case import Case, PlannedRound, Settings
+from bench.core.timeline import RoundEnded
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
 from bench.rounds import ROUNDS
@@ -102,6 +104,17 @@ def test_the_corrected_toy_passes(name: str, tmp_path: Path) -> None:
     run = next((run for run in runs if run.verdict is not Verdict.UNKNOWN), None)
     assert run, "the round never reached its state"
     assert run.verdict is Verdict.VALID, explain(run.stored)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(600)
+@pytest.mark.usefixtures("toxiproxy", "interceptor")
+def test_a_search_ends_a_case_at_the_outage_that_makes_a_round_time_out(tmp_path: Path) -> None:
+    rounds = tuple(PlannedRound("minority_dies", seed) for seed in range(TURNS))
+    case = Case(system=f"{TOY}@bug=quorum_too_large", rounds=rounds, nodes=5, settings=SETTINGS, workload="keys")
+    run = run_case(case, runs=tmp_path, world="live", budget=Budget())
+    assert run.verdict is Verdict.OUTAGE
+    assert len(list(run.stored.evidence().records(RoundEnded))) == 1
 
 
 def test_every_family_of_rounds_has_a_control() -> None:
