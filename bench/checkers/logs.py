@@ -88,12 +88,12 @@ class LogMatch(NamedTuple):
 
 
 class LogPatterns(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The table `log` of a description. Raises UserError."""
+    """The logs of a node, which the bench searches for panics."""
 
     invalid: tuple[str, ...] = ()
-    """Regular expressions for the lines that count as a panic, besides the built-in ones."""
+    """Regular expressions for further lines that count as a panic, as in `["invariant violated"]`."""
     files: tuple[str, ...] = ()
-    """Log files to read besides a described node's output: paths or wildcards, relative to its folder."""
+    """Log files to read besides the node's output: paths or wildcards in `{folder}`, as in `["{data}/logs/*.log"]`."""
 
     def __post_init__(self) -> None:
         for pattern in self.invalid:

@@ -24,7 +24,8 @@ GROUPS = {
         "logs": ("status", "Print the nodes' logs."),
         "clusters": ("clusters", "List the running clusters."),
         "down": ("clusters", "Stop a cluster."),
-        "doctor": ("doctor", "Check what this machine can run."),
+        "init": ("init", "Write a description of your system, and a first test."),
+        "doctor": ("doctor", "Check what this machine can run, or try a description."),
     },
     "Faults": {
         "kill": ("faults", "Kill nodes."),

@@ -37,18 +37,19 @@ FAULT_KINDS = (
 
 
 class Expected(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """An exit, an outage, or else a log line. An event must meet all fields that are set. Raises UserError."""
+    """An exit, an outage or a log line that is by design. An event must match all keys that are set."""
 
     exit: int | Literal["hang"] | None = None
-    """An exit status, negative for a signal; or a node that does not exit at a graceful stop."""
+    """An exit status, which is negative for a signal. `"hang"` matches a node that does not exit at a graceful stop."""
     outage: Annotated[float, msgspec.Meta(gt=0, le=86_400)] | Literal["any"] | None = None
-    """The longest outage in seconds. Only "any" covers one that does not end by itself."""
+    """The longest outage, in seconds. Only `"any"` matches an outage that does not end by itself."""
     log: str = ""
-    """A regular expression for the line, or for a line that announces the exit or outage."""
+    """A regular expression for a line of the log. With `exit` or `outage`, it is the line that announces the event."""
     fault: str = ""
-    """A kind of fault that is active or has just ended."""
+    """A kind of fault, such as `"shutdown"`, that must be active or have just ended."""
     until: Literal["service", "restart"] = "service"
-    """The event on its node after which the line no longer counts. A broken node may still forward requests."""
+    """How long the line of `log` counts: until its node serves again, or until it restarts. Use `"restart"` if a broken
+    node still forwards requests."""
 
     def __post_init__(self) -> None:
         if self.exit is not None and self.outage is not None:

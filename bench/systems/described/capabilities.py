@@ -1,4 +1,4 @@
-"""The table from what a description has to what that enables. docs/guides/your-database.md has a generated copy."""
+"""The table from what a description has to what that enables. docs/reference/description.md has a generated copy."""
 
 from collections.abc import Callable
 from typing import NamedTuple

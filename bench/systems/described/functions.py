@@ -21,7 +21,7 @@ from bench.workloads.own import own_workload
 from faults.errors import UserCodeError, UserError
 from faults.links import Address
 
-PROGRAMMING_ERRORS = (NameError, TypeError, AttributeError, ImportError)
+PROGRAMMING_ERRORS = (NameError, TypeError, AttributeError, ImportError, NotImplementedError)
 """If the client file itself raises these, it has a bug, and the database is not at fault."""
 MOCKS = ("responses.", "requests_mock.", "respx.", "vcr.", "httpretty.", "pytest_socket.", "unittest.mock.")
 """An error from one of these modules comes from the user's test, not from a node."""

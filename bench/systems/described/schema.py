@@ -1,7 +1,7 @@
 """The schema of a system's TOML file.
 
-Only `command` is required, at the top or in each role. JSON paths are plain, as in ``kvs.0.value``, or JMESPath
-expressions.
+Only `command` is required, at the top or in each role. The docstring of each key is written for users, in Markdown:
+editors show it (`json_schema`), and docs/reference/description.md is generated from it.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ D = TypeVar("D", bound="Description")
 MAX_FILE_BYTES = 1024 * 1024
 """Far more than any description has. A larger file was named by mistake, and is not read to its end."""
 FIELDS = ("node", "n", "role", "size", "data", "folder", "shared", "release", "python", "bootstrap")
-"""A node's template fields, besides its addresses and the options. docs/guides/your-database.md explains them."""
+"""A node's template fields, besides its addresses and the options. docs/reference/description.md has them."""
 LISTS = ("nodes", "peers", "members", "peers...", "members...")
 """The template fields that list several nodes."""
 GUARANTEES = {
@@ -48,7 +48,9 @@ GUARANTEES = {
     "deletes": ("idempotent", "strict"),
     "monotonic_reads": ("none", "stale", "all"),
 }
-"""The keys by which a description states what its system guarantees, with their values."""
+"""The keys by which a description states its claims, with their values. A key may also name an option: "{level}"."""
+PLACEHOLDER = "TODO: "
+"""The beginning of a value that `init` leaves to the user. The rest says what to write."""
 ACTIONS = ("init", "started", "ready", "leader", "members", "status", "join", "leave", "transfer", "snapshot", "stop")
 Word = Annotated[str, msgspec.Meta(pattern=r"^[A-Za-z]\w*\Z")]
 JsonPath = str
@@ -68,61 +70,77 @@ class _Table(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
 
 
 class RequestSpec(_Table, frozen=True, kw_only=True):
-    """The template of an HTTP request to {public}, and the rules for parsing its response."""
+    """An HTTP request that clients send to a node, and the rules for reading its response."""
 
     path: str
+    """The path and the query, as in `"/kv/{key}"`."""
     method: str = "GET"
+    """The HTTP method."""
     body: str | dict[str, Any] | None = None
-    """A string is sent verbatim, a table as JSON."""
+    """The request's body. A string is sent as it is, and a table as JSON, as in `{ value = "{value}" }`."""
     headers: dict[str, str] = {}
+    """Further HTTP headers."""
     ok_statuses: Statuses = ()
-    """Statuses that mean success. Default: 200 to 299."""
+    """The HTTP statuses that mean success. Without this key, they are 200 to 299."""
     failed_statuses: Statuses = ()
-    """Statuses that mean definite failure. Default: redirects. All others mean UNKNOWN."""
+    """The HTTP statuses that prove that the request had no effect. Without this key, they are 300 to 399. After any
+    other error, the bench assumes that a write may have happened."""
     error: str = ""
-    """The JSON path of an error. If it has a value, the outcome is UNKNOWN despite a successful status."""
+    """The JSON path at which a response can report an error despite a successful status, as in `"results.0.error"`.
+    After such an error, the bench assumes that a write may have happened."""
     index: JsonPath = ""
-    """The JSON path of the index or revision, which grows with each write to any key."""
+    """The JSON path of the key's version in the response. Versions must grow with each write to any key, like etcd's
+    revision. `[cas]` needs it."""
 
 
 class PutRequest(RequestSpec, frozen=True, kw_only=True):
-    """A write of {value} to {key}."""
+    """The request that sets `{key}` to `{value}`."""
 
     method: str = "PUT"
 
 
 class CasRequest(PutRequest, frozen=True, kw_only=True):
-    """A write that requires the key's index to be {expected}. 0 means that the key must not exist."""
+    """A compare-and-set: the request that sets `{key}` to `{value}` only if the key's version is `{expected}`.
+
+    A missing key has the version 0.
+    """
 
     mismatch: Statuses = (409, 412)
-    """Statuses that mean the comparison failed."""
+    """The HTTP statuses that mean that the key had another version."""
     succeeded: JsonPath = ""
-    """Alternatively, the JSON path of a success flag."""
+    """The JSON path of a flag that is true if the write happened, for a system that reports a mismatch in the body."""
 
 
 class GetRequest(RequestSpec, frozen=True, kw_only=True):
-    """A linearizable read of {key}."""
+    """The request that reads `{key}`. It must return the newest value or fail, on any node."""
 
     value: JsonPath = ""
-    """The JSON path of the value. Default: the whole body."""
+    """The JSON path of the value in the response. Without this key, the whole body is the value."""
     base64: bool = False
+    """Whether the response has the value in Base64."""
     absent: Statuses = (404,)
-    """Statuses that mean the key does not exist."""
+    """The HTTP statuses that mean that the key does not exist. A response that has nothing at `value` means that
+    too."""
 
 
 class Action(_Table, frozen=True, kw_only=True):
-    """A query or order for one node: an HTTP request, a command, or a function of the client file."""
+    """Something that the bench does to one node: an HTTP request, a command, or a function of the client file.
+
+    Set one of `path`, `command` and `client`. An empty table calls the function that has the table's name.
+    """
 
     path: str = ""
-    """A path at the client port, or a whole URL."""
+    """The path of an HTTP request to the node's port for clients, or a whole URL."""
     method: str = "GET"
+    """The HTTP method."""
     body: dict[str, Any] | None = None
-    """Sent as JSON."""
+    """The request's body, which is sent as JSON."""
     error: str = ""
-    """The JSON path of an error in the response. If it has a value, the request failed despite its status."""
+    """The JSON path at which a response can report an error despite a successful status."""
     command: str = ""
+    """A command to run. Its output is the result, and an exit status other than 0 is a failure."""
     client: str = ""
-    """The function's name. Default: the table's name."""
+    """The name of a function in the client file."""
 
     @property
     def sources(self) -> int:
@@ -131,38 +149,46 @@ class Action(_Table, frozen=True, kw_only=True):
 
 
 class LeaderAction(Action, frozen=True, kw_only=True):
-    """The query for a node's leader; in a sharded system, for the leader of {key}."""
+    """The query by which a node reports its leader. In a sharded system, it reports the leader of `{key}`."""
 
     leader: JsonPath = msgspec.field(default="", name="name")
-    """The leader's name, address or ID (see `own_id`), or whether this node leads."""
+    """The JSON path of the leader's name, address or ID, or of a flag that is true if this node leads."""
     own_id: JsonPath = ""
-    """The node's own ID, if the system assigns IDs."""
+    """The JSON path of the node's own ID. Set it if the system assigns IDs, and reports its leader by one."""
     term: JsonPath = ""
-    """Omit the term if a node can report a new term together with an old leader."""
+    """The JSON path of the term. The bench then checks that no term has two leaders, and that no term goes back. Omit
+    it if a node can report a new term together with an old leader."""
 
 
 class StatusAction(LeaderAction, frozen=True, kw_only=True):
-    """The query for a node's whole status. See `NodeStatus` for the fields."""
+    """One query for everything that a node reports. It replaces `[leader]` and `[members]`."""
 
     leader: JsonPath = msgspec.field(name="leader")
     role: JsonPath = ""
+    """The JSON path of the node's role: `Follower`, `Candidate` or `Leader`."""
     members: JsonPath = ""
+    """The JSON path of the members' names, addresses or IDs, as in `"peers[].id"`."""
     learners: JsonPath = ""
+    """The JSON path of the members that do not vote."""
     last_index: JsonPath = ""
+    """The JSON path of the index of the last entry in the node's log."""
     commit_index: JsonPath = ""
+    """The JSON path of the index up to which the log is committed."""
     applied_index: JsonPath = ""
+    """The JSON path of the index up to which the node has applied its log."""
     snapshot_index: JsonPath = ""
+    """The JSON path of the last index in the node's newest snapshot."""
 
 
 class TlsTable(_Table, frozen=True, kw_only=True):
-    """The PEM files for HTTPS to a node. The table may be empty."""
+    """The PEM files for HTTPS to a node. Relative paths begin at the description's folder."""
 
     ca: str = ""
-    """The authority that signed the node's certificate. Default: any certificate is accepted."""
+    """The authority that signed the node's certificate. Without this key, the bench accepts any certificate."""
     cert: str = ""
-    """The client certificate."""
+    """The client certificate, if the node requires one."""
     key: str = ""
-    """Its private key, unless `cert` has that too."""
+    """The private key of the client certificate, unless `cert` has that too."""
 
 
 Command = str | Annotated[list[str], msgspec.Meta(min_length=1)]
@@ -170,20 +196,28 @@ Ports = dict[Word, Literal["clients", "peers", "clients and peers", "peers over 
 
 
 class Role(_Table, frozen=True, kw_only=True):
-    """Nodes that differ from the others. Its tables add to those of the description, and its texts replace them."""
+    """A group of nodes that differ from the others, such as the Sentinels of Redis."""
 
     count: int
+    """The number of nodes with this role."""
     clients: bool = True
     """Whether clients connect to these nodes. If not, `started` is the only action that runs on them."""
     after: str | tuple[str, ...] = ()
-    """Earlier roles that must have started before a node of this one starts."""
+    """A role above this one, or a list of them, whose nodes must have started before these nodes start."""
     command: Command = ""
+    """Replaces the top-level `command` for these nodes."""
     prepare: Command = ""
+    """Replaces the top-level `prepare` for these nodes."""
     ports: Ports = {}
+    """Further ports of these nodes. They count as coming before the top-level ones."""
     env: dict[str, str] = {}
+    """Further environment variables of these nodes."""
     files: dict[str, str] = {}
+    """Further files of these nodes."""
     each: str = ""
+    """Replaces the top-level `each` for these nodes."""
     ready: str = ""
+    """Replaces the top-level `ready` for these nodes. It must be a string."""
 
     @property
     def awaited_roles(self) -> list[str]:
@@ -191,89 +225,154 @@ class Role(_Table, frozen=True, kw_only=True):
 
 
 class Description(_Table, frozen=True, kw_only=True):
-    """The top-level table. Raises UserError if it is inconsistent."""
+    """How to start the nodes of a system, and how to talk to them."""
+
+    # Starting a node
 
     command: Command = ""
-    """Split by shell rules, but not run by a shell. The programs of a list form one node."""
+    """The command that runs one node in the foreground, in the description's folder. It is split into arguments as a
+    shell would, but no shell runs it. A list starts several programs, which form one node."""
     prepare: Command = ""
-    """Runs to its end before each start without {data}: the first, and one after a wipe. A list runs in order."""
-    nodes: Annotated[int, msgspec.Meta(ge=1, le=MAX_NODES)] = 1
-    """The size of the smallest cluster."""
-    join_arguments: str | None = None
-    """Set if a node cannot run before it is a member: the arguments that such a node's (first) program also gets."""
-    helpers: tuple[str, ...] = ()
-    """Commands that run once per cluster, and that no fault hits. Their ports are marked "helpers"."""
+    """A command that runs to its end before a node's first start, and again after its data was wiped. A list runs
+    several in order."""
     env: dict[str, str] = {}
-    """Added to the environment of the bench."""
+    """Further environment variables of a node, as in `{ MYDB_DATA = "{data}" }`."""
     ports: Ports = msgspec.field(default_factory=lambda: {"client": "clients", "peer": "peers"})
-    fixed_ports: dict[Word, Annotated[int, msgspec.Meta(ge=1024, le=65535)]] = {}
-    """The numbers of those `ports` that must be equal on all nodes. Each node then has its own loopback address."""
-    roles: dict[Word, Role] = {}
-    """The nodes get their names in this order. With roles, the cluster's size is fixed."""
+    """The name of each port of a node, and its use. The bench chooses the numbers, and each name becomes a field."""
     files: dict[str, str] = {}
-    """Templates by their path in the node's folder. A file is written at a start if it is missing."""
-    options: dict[Word, str] = {}
-    """Further template fields and their defaults, which ``--system NAME@option=value`` overrides."""
+    """The text of each file that a node needs, by its path in `{folder}`. The bench writes a file before a start only
+    if it is missing, so a program may rewrite its configuration."""
     each: str = ""
-    """The format of one node in {peers} and {members}, as in ``{node}=http://{peer}``. Default: its peer address."""
+    """How one node appears in `{peers}` and `{members}`, as in `"{node}=http://{peer}"`. Without this key, it appears
+    as the address of its first port for peers."""
     separator: str = ","
+    """The text between two nodes in `{peers}` and `{members}`."""
     patience: Patience | None = None
-    expected: tuple[Expected, ...] = ()
-    disk: DiskModel = "ext4"
-    isolation: str = ""
-    delivery: str = ""
-    served_by: str = ""
-    deletes: str = ""
-    monotonic_reads: str = ""
-    consistency: str = ""
-    """Each is one of its `GUARANTEES`, or an option such as "{level}"."""
-    compacts_after: Count | str = ""
-    """A number of writes, or an option such as "{entries}"."""
-    data_files: dict[Word, str] = {}
-    """Glob patterns in {data} by kind, such as ``log``, for restarts without some files."""
-    snapshot_files: str = ""
-    """The glob pattern of the snapshots in {data}. The numbers in their paths must grow."""
-    checksummed_files: str = ""
-    """A wildcard for the files in which the system claims to notice damage. By default, no others are damaged."""
-    log: LogPatterns = LogPatterns()
-    konsul_metrics: bool = False
-    """Whether /metrics at the client port has the metrics that the bench's alerts need."""
-    unsupported: tuple[str, ...] = ()
-    """The faults, other capabilities and rounds that are left out. A system without a disk lists ``restart``."""
-    requires: str = ""
-    """Installation advice, shown if a program or library is missing."""
-    probe: str = ""
-    """A command that succeeds only if the system is installed, for a `command` that is a shell or an interpreter."""
-    version: str = ""
-    """A command that prints the version, such as ``etcd --version``, or the number itself."""
-    install: str = ""
-    """The command that installs {version} into the folder {release}."""
-    go_package: str = ""
-    """Alternatively, the Go package from which a version of the program is built."""
+    """The factor on all deadlines and waits, for a slow system. It does not extend the timeout of a request.
+    `--patience` overrides it."""
 
-    client: str = ""
-    """The Python file with the client's functions."""
-    tls: TlsTable | None = None
-    """Set if the client port speaks HTTPS."""
+    # The shape of the cluster
+
+    nodes: Annotated[int, msgspec.Meta(ge=1, le=MAX_NODES)] = 1
+    """The size of the smallest cluster. Scenarios and searches start at least this many nodes."""
+    roles: dict[Word, Role] = {}
+    """Groups of nodes that differ, as tables `[roles.NAME]`. The nodes are numbered in this order, and the cluster has
+    exactly these nodes."""
+    helpers: tuple[str, ...] = ()
+    """Commands that run once for the whole cluster, and that no fault hits. Mark their ports as `"helpers"`."""
+    fixed_ports: dict[Word, Annotated[int, msgspec.Meta(ge=1024, le=65535)]] = {}
+    """The ports that must have the same number on every node, as in `{ peer = 7946 }`. Each node then gets its own
+    loopback address."""
+    join_arguments: str | None = None
+    """Set this if a node cannot run before it is a member. A node that joins then gets these arguments after its
+    `command`, as in `"--initial-cluster-state existing"`."""
+
+    # Clients
+
     put: PutRequest | None = None
+    """The HTTP request that writes a key."""
     get: GetRequest | None = None
+    """The HTTP request that reads a key. It must return the newest value or fail, on any node."""
     cas: CasRequest | None = None
+    """The HTTP request that writes a key only if the key has a given version (compare-and-set)."""
+    client: str = ""
+    """The client file: a Python file with a function for each request or action that has no table."""
+    tls: TlsTable | None = None
+    """Set this if the port for clients speaks HTTPS. An empty table is enough for a self-signed certificate."""
+
+    # Actions
 
     init: Action | None = None
+    """Forms the cluster, or creates a table. It runs on the first node once all nodes listen, and is repeated until it
+    succeeds."""
     started: Action | None = None
-    """Repeated after every start until it succeeds; at the first start, only after `init`."""
+    """Runs after every start of a node until it succeeds, for example to unseal the node. At the first start it runs
+    after `init`."""
     ready: Action | str = ""
-    """Must succeed on every node before the first fault. A string is an address, a URL or log text."""
+    """As a table, an action that must succeed on every member before the first fault. As a string, the address, URL or
+    log text that shows that a node has started. Without it, an open port for clients shows that."""
     leader: LeaderAction | None = None
+    """Returns the leader according to one node, within one second. Most scenarios and many rounds need it."""
     members: Action | None = None
+    """Returns any text or list that has the members' names or addresses. `join` and `leave` need it."""
     status: StatusAction | None = None
+    """Returns everything that a node reports in one query, in place of `leader` and `members`."""
     join: Action | None = None
+    """Adds a node to the cluster. Fields such as `{peer:target}` belong to that node."""
     leave: Action | None = None
+    """Removes a node from the cluster. Fields such as `{peer:target}` belong to that node."""
     transfer: Action | None = None
+    """Makes another node the leader. Fields such as `{peer:target}` belong to that node."""
     snapshot: Action | None = None
+    """Makes a node take a snapshot."""
     stop: Action | None = None
+    """Shuts a node down gracefully. Without it, the bench sends SIGTERM."""
     operations: dict[Word, Action] = {}
-    """Operators' actions of the user's own, such as a compaction. None may change what clients can read."""
+    """Further actions of an operator, such as a compaction, by name. They must not change what clients can read."""
+
+    # Claims
+
+    consistency: str = ""
+    """Set this to `"eventual"` if the replicas promise only to agree in the end. Without this key, reads and writes of
+    keys must be linearizable."""
+    deletes: str = ""
+    """Set this to `"strict"` if the system refuses to delete a missing key. Without this key, it may also acknowledge
+    such a request."""
+    monotonic_reads: str = ""
+    """The reads on one node that never show an older state than an earlier read did: `"stale"` for those that need
+    not be linearizable, or `"all"`. Without this key, the system makes no such claim."""
+    isolation: str = ""
+    """The isolation level that the system claims for its transactions."""
+    delivery: str = ""
+    """How often a queue may deliver a message. Without this key, it may deliver one several times."""
+    served_by: str = ""
+    """Set this to `"all"` if every member must serve clients, or to `"leader"` if followers may refuse. Without this
+    key, the bench infers it from the run."""
+    expected: tuple[Expected, ...] = ()
+    """The exits, log lines and outages that are by design, and so are no findings."""
+    unsupported: tuple[str, ...] = ()
+    """The faults, capabilities and rounds to leave out, as in `["clock_jump", "figure_8"]`. A system without a disk
+    lists `"restart"`."""
+
+    # Files and logs
+
+    disk: DiskModel = "ext4"
+    """What a power loss can do. With `"posix"`, it also reorders unsynced blocks, and undoes changes to a folder that
+    was not synced. `--disk` overrides it."""
+    compacts_after: Count | str = ""
+    """The number of writes after which the system compacts its log, or an option such as `"{entries}"`. Rounds that
+    need a snapshot write that much."""
+    data_files: dict[Word, str] = {}
+    """A wildcard in `{data}` for each kind of file, as in `{ log = "wal/*" }`. `restart --without log` then deletes
+    those files."""
+    snapshot_files: str = ""
+    """A wildcard for the snapshots in `{data}`, so that the bench can damage one. A newer snapshot must have higher
+    numbers in its path."""
+    checksummed_files: str = ""
+    """A wildcard for the files in which the system claims to notice damage, as in `"*.wal"`. A search then damages
+    these files. Without this key, it damages files only on request."""
+    log: LogPatterns = LogPatterns()
+    """Further log files of a node, and further lines that count as a panic."""
+    konsul_metrics: bool = False
+    """Whether `/metrics` at the port for clients has the bundled node's metrics, which the bench's alerts need."""
+
+    # Installation and versions
+
+    requires: str = ""
+    """The advice to show if a program or library is missing, as in `"run: apt install mydb"`."""
+    probe: str = ""
+    """A command that succeeds only if the system is installed, as in `"{python} -c 'import mydb'"`. It helps if
+    `command` begins with a shell or an interpreter."""
+    version: str = ""
+    """The version for reports: a command that prints it, as in `"mydb --version"`, or the number itself."""
+    install: str = ""
+    """The command that installs `{version}` into the empty folder `{release}`. It runs once for each version that you
+    name, as in `--system mydb.toml@1.2.0`."""
+    go_package: str = ""
+    """In place of `install`, the Go package from which the bench builds a version of the program."""
+    options: dict[Word, str] = {}
+    """Fields of your own, with their defaults. With `{ sync = "never" }`, `--system mydb.toml@sync=always` sets the
+    field `{sync}`."""
 
     @property
     def commands(self) -> list[str]:
@@ -349,7 +448,11 @@ class Description(_Table, frozen=True, kw_only=True):
         self.first_port_for("clients")
         self.first_port_for("peers")
         problems = itertools.chain(
-            self._template_problems(), self._command_problems(), self._path_problems(), self._other_problems()
+            self._placeholders(),
+            self._template_problems(),
+            self._command_problems(),
+            self._path_problems(),
+            self._other_problems(),
         )
         if first := next(problems, None):
             location, problem = first
@@ -382,6 +485,15 @@ class Description(_Table, frozen=True, kw_only=True):
             "put": ["key", "value"],
             "cas": ["key", "value", "expected"],
         }
+
+    def _placeholders(self) -> Iterator[tuple[str, str]]:
+        texts = {"command": self.commands[0]}
+        for name, request in (("put", self.put), ("get", self.get)):
+            if request is not None:
+                texts[f"{name}.path"] = request.path
+        for location, text in texts.items():
+            if text.startswith(PLACEHOLDER):
+                yield location, f"this is still a TODO; replace it with {text.removeprefix(PLACEHOLDER)}"
 
     def _template_problems(self) -> Iterator[tuple[str, str]]:
         for location, names in self._fields_by_key().items():

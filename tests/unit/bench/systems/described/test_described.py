@@ -71,7 +71,7 @@ def load_description(tmp_path: Path, text: str = CONSUL_LIKE) -> Description:
         ("command = 'mydb {dta}'", r"at command: there is no field \{dta\}; try \{data\}"),
         (
             "command = 'mydb'\nport = 1",
-            "unknown field `port`; the keys are command, prepare, nodes, .*env, ports, .*, stop, operations$",
+            "unknown field `port`; the keys are command, prepare, env, ports, .*, go_package, options$",
         ),
         ("command = 'mydb'\n[unseal]", "unknown field `unseal`; the keys are command, "),
         *(

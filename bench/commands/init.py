@@ -1,0 +1,70 @@
+"""The `init` command: writes a description to fill in, and a first test."""
+
+import json
+import re
+import shlex
+from pathlib import Path
+
+import click
+import jinja2
+
+from bench import PROGRAM
+from bench.commands.options import refuse
+from bench.systems.described.json_schema import json_schema
+from faults.errors import UserError
+from faults.phrases import listed
+
+SCHEMA_FILE = "description.schema.json"
+"""All descriptions in a folder share it."""
+NAME = re.compile(r"[A-Za-z][A-Za-z0-9_-]*")
+"""A name that is valid in the names of Python files, and needs no quotes in a template."""
+
+
+@click.command("init", epilog=f"Example: {PROGRAM} init mydb --client")
+@click.argument("name", default="mydb")
+@click.option("--client", "has_client", is_flag=True, help="Talk to the system through Python functions, not HTTP.")
+@click.option("--schema", "only_schema", is_flag=True, help="Only print the JSON Schema of descriptions, for editors.")
+def init_command(name: str, has_client: bool, only_schema: bool) -> None:
+    """Write a commented description of your system, and a first test.
+
+    NAME is the name of the system, and may begin with a folder. It is mydb by default. No file is overwritten.
+    """
+    schema = json.dumps(json_schema(), indent=2)
+    if only_schema:
+        refuse("has no effect with --schema", "--client")
+        click.echo(schema)
+        return
+
+    path = Path(name.removesuffix(".toml"))
+    if not NAME.fullmatch(path.name):
+        raise UserError(f"invalid name {name!r}: it becomes the name of files; use letters, digits, - and _")
+    module = path.name.replace("-", "_")
+    description = path.with_suffix(".toml")
+    client = path.with_name(f"{module}_client.py")
+    test = path.with_name(f"test_{module}.py")
+    to_edit = {description: "description.toml.jinja"}
+    if has_client:
+        to_edit[client] = "client.py.jinja"
+    templates = to_edit | {test: "test.py.jinja"}
+    if taken := [str(file) for file in templates if file.exists() or file.is_symlink()]:
+        raise UserError(f"nothing was written: it would overwrite {listed(taken)}; choose another name or folder")
+
+    fields = {"name": path.name, "client": client.name if has_client else "", "schema": SCHEMA_FILE, "program": PROGRAM}
+    texts = {file: _render(template, fields) for file, template in templates.items()}
+    if not path.with_name(SCHEMA_FILE).exists():
+        texts[path.with_name(SCHEMA_FILE)] = f"{schema}\n"
+    path.parent.mkdir(parents=True, exist_ok=True)
+    for file, text in texts.items():
+        with file.open("x", encoding="utf-8") as stream:
+            stream.write(text)
+        click.echo(f"wrote {file}")
+    click.echo(f"next: replace each TODO in {listed([str(file) for file in to_edit])}, and then run")
+    click.echo(f"  {PROGRAM} doctor --system {shlex.quote(str(description))}")
+
+
+def _render(template: str, fields: dict[str, str]) -> str:
+    loader = jinja2.PackageLoader("bench.commands")
+    environment = jinja2.Environment(
+        loader=loader, trim_blocks=True, keep_trailing_newline=True, undefined=jinja2.StrictUndefined
+    )
+    return environment.get_template(template).render(fields)

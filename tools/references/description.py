@@ -1,0 +1,194 @@
+"""The page of a description's keys, from the JSON Schema that editors use too."""
+
+import json
+from collections.abc import Iterator, Mapping
+
+from bench.core.capabilities import CAPABILITIES
+from bench.systems.described.capabilities import COMPACTIONS, FOLDER_SYNCS, REQUIREMENTS
+from bench.systems.described.json_schema import WITH_FIELD, Schema, json_schema
+from bench.systems.described.schema import Description
+from bench.workloads import FUNCTIONS
+from tools.references import markdown
+
+INTRODUCTION = """# The keys of a description
+
+A *description* is a TOML file that tells the bench how to run a system. [The guide](../guides/your-database.md) shows
+how to write one. This one is complete:
+
+```toml
+command = "./mydb --id {node} --listen {peer} --http {client} --peers {peers} --data {data}"
+
+[put]
+path = "/kv/{key}"
+body = "{value}"
+
+[get]
+path = "/kv/{key}"
+```
+
+Only `command` is required. Top-level keys must come before the first `[table]`, as TOML demands. Three terms recur:
+
+- A *field* is a name in braces, such as `{data}`, which the bench replaces. [Fields](#fields) lists them all.
+- A *JSON path* locates a value in a JSON response. It is either plain, such as `kvs.0.value`, or a
+  [JMESPath](https://jmespath.org) expression.
+- An *action* is something that the bench does to one node as its operator, such as asking for the leader.
+
+An editor with TOML support can complete these keys and show their text. `init` sets that up. For an existing
+description, run `python -m bench init --schema > description.schema.json`, and make this its first line:
+
+```toml
+#:schema ./description.schema.json
+```"""
+SECTIONS = {
+    "command": ("Starting a node", ""),
+    "nodes": ("The shape of the cluster", "[A guide](../guides/clusters.md) has an example for each of these."),
+    "put": ("Clients", ""),
+    "init": ("Actions", "In place of a table, the client file may have a function of the same name."),
+    "consistency": (
+        "Claims",
+        "[The contract](contract.md#claims) has the rule for each claim. A claim may name an option, as in "
+        '`isolation = "{level}"`.',
+    ),
+    "disk": ("Files and logs", ""),
+    "requires": ("Installation and versions", ""),
+}
+"""The title and the introduction of each group of top-level keys, by the first key of the group."""
+TABLES = {
+    "PutRequest": "Write request",
+    "GetRequest": "Read request",
+    "CasRequest": "Compare-and-set request",
+    "Action": "Action",
+    "LeaderAction": "Leader query",
+    "StatusAction": "Status query",
+    "Role": "Role",
+    "TlsTable": "Certificates",
+    "Expected": "Expected event",
+    "LogPatterns": "Log settings",
+}
+"""The title of each kind of table, by its name in the schema."""
+FIELDS = """## Fields
+
+These fields are available in commands, `files`, `env` and actions:
+
+| field | value |
+|---|---|
+| `{node}`, `{n}` | The node's name and its number, such as `n1` and `1`. |
+| `{role}` | The name of the node's role. |
+| `{folder}` | The node's own folder. |
+| `{data}` | The folder `data` in `{folder}`. Faults of disks act only on this one. |
+| `{shared}` | A folder that all nodes have in common, for example for certificates. |
+| `{client}`, `{client.host}`, `{client.port}` | The address at which the node must listen, and its two parts. Every name in `ports` has these three fields. |
+| `{public}`, `{public.host}`, `{public.port}` | The address that the node should [advertise to clients](../guides/clusters.md#clients-that-discover-nodes), and use in redirects. Connections to it pass through the bench. |
+| `{admin.public}`, `{admin.public.host}`, `{admin.public.port}` | The same for another port for clients, here one named `admin`. |
+| `{peer:n2}`, `{client.port:n1}` | A field above, but for the node after the colon. |
+| `{peers}` | The addresses of the other members, as one argument with commas. |
+| `{members}` | The same, but with this node. A node that has yet to join is not a member. |
+| `{peers...}`, `{members...}` | The same addresses as separate arguments. |
+| `{nodes}`, `{size}` | The members' names with commas, and their number. |
+| `{members:server}` | Any of these lists, or `{size}`, for one role only. |
+| `{each:TEXT}`, `{each server:TEXT}` | TEXT once for each member, or for each node of a role, with that node's fields. It gives lines in a file, and arguments in a command. |
+| `{bootstrap}` | `true` on the first member unless its data was wiped, and `false` otherwise. |
+| `{settings.heartbeat_timeout_ms}`, `{settings.snapshot_threshold}` | Any of the run's [settings](../../bench/core/case.py), for a program that should follow `--profile`. |
+| `{python}` | The Python interpreter that runs the bench. |
+| `{release}` | The folder of the [version](../guides/your-database.md#versions-and-options) under test. |
+
+Requests have only these fields:
+
+| field | value |
+|---|---|
+| `{key}`, `{value}` | The key, and the value to write. In `path`, they are percent-encoded. |
+| `{key:base64}`, `{value:base64}` | The same in Base64. |
+| `{expected}` | In `[cas]`, the version that the key must have. |
+
+To write the text `{name}` itself, double the braces: `{{name}}`. Braces around anything but a name need no doubling, so
+JSON can stay as it is."""  # noqa: E501
+ENABLES = """## What each key enables
+
+A *capability* is something that a round or a scenario needs of a system, such as `leader`. Without it, a search leaves
+the round out, and the scenario is SKIPPED. `doctor --system` names the addition that would enable most.
+
+A name on the left is a top-level key, a key of `[status]`, or a function of the client file. A capability that appears
+in several rows needs all of them. `unsupported` switches any capability off."""
+SEARCHES = {COMPACTIONS: "a search that reaches compactions", FOLDER_SYNCS: "a search for missing syncs of folders"}
+
+
+def page() -> str:
+    schema = json_schema()
+    schema["properties"]["ports"]["default"] = Description(command="mydb").ports  # The schema omits a factory's value.
+    blocks = [INTRODUCTION, *_top_level(schema["properties"]), "## Tables"]
+    for name in sorted(schema["definitions"], key=list(TABLES).index):
+        table = schema["definitions"][name]
+        blocks.append(f"### {TABLES[name]}")
+        blocks.append(markdown.wrap(table["description"]))
+        blocks.append(_table_of_keys(table["properties"], table["required"]))
+    blocks += [FIELDS, ENABLES, _table_of_capabilities()]
+    return markdown.join(blocks)
+
+
+def _top_level(keys: Mapping[str, Schema]) -> Iterator[str]:
+    groups: list[dict[str, Schema]] = []
+    for name, key in keys.items():
+        if name in SECTIONS:
+            groups.append({})
+        groups[-1][name] = key
+    for (title, introduction), group in zip(SECTIONS.values(), groups, strict=True):
+        yield f"## {title}"
+        yield markdown.wrap(introduction)
+        yield _table_of_keys(group, required=[])
+
+
+def _table_of_keys(keys: Mapping[str, Schema], required: list[str]) -> str:
+    rows = []
+    for name, key in keys.items():
+        meaning = key["description"]
+        if name in required:
+            meaning = f"Required. {meaning}"
+        if "default" in key:
+            meaning += f" The default is `{_as_toml(key['default'])}`."
+        rows.append((f"`{name}`", _type_of(key), meaning))
+    return markdown.table(("key", "value", "meaning"), rows)
+
+
+def _as_toml(value: object) -> str:
+    if isinstance(value, dict):
+        return "{ " + ", ".join(f"{name} = {_as_toml(item)}" for name, item in value.items()) + " }"
+    return json.dumps(value)
+
+
+def _type_of(key: Schema) -> str:
+    """Return the values of a key in words, such as "string, or list of strings"."""
+    match key:
+        case {"anyOf": choices} | {"allOf": choices}:
+            return ", or ".join(_type_of(choice) for choice in choices if choice != WITH_FIELD)
+        case {"$ref": reference}:
+            title = TABLES[reference.rpartition("/")[2]]
+            return f"[{title.lower()}](#{markdown.anchor(title)})"
+        case {"enum": values}:
+            return ", ".join(f'`"{value}"`' for value in values)
+        case {"type": "array", "items": items}:
+            return f"list of {_plural(items)}"
+        case {"type": "object", "additionalProperties": values}:
+            return f"table of {_plural(values)}"
+        case {"type": "object"}:
+            return "table"
+        case _:
+            return str(key["type"])
+
+
+def _plural(item: Schema) -> str:
+    words = _type_of(item)
+    if "$ref" in item:
+        return words.replace("](", "s](")
+    return words if "enum" in item else f"{words}s"
+
+
+def _table_of_capabilities() -> str:
+    rows = []
+    for row in REQUIREMENTS:
+        if not row.has or set(row.enables) & set(FUNCTIONS):
+            continue
+        enables = ", ".join(f"`{name}`" for name in row.enables) or SEARCHES[row]
+        if len(row.enables) == 1:
+            enables += f": {CAPABILITIES[row.enables[0]]}"
+        rows.append((row.has, enables))
+    return markdown.table(("the description has", "which enables"), rows)
