@@ -3,6 +3,7 @@
 * `file: NAME`: the block is written to this file before the page's commands run.
 * `run`: each `$` command is run, and must print the lines below it. Numbers and spacing may differ.
 * `live`: the same, with a cluster of three running.
+* `checkup`: the steps that `doctor` shows for the tutorial's store (tests/integration/commands/test_checkup.py).
 * `tutorial`: shell commands in a copy of docs/tutorials/quorumdb. Only the first four words of each line must match.
 """
 

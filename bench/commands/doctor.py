@@ -1,4 +1,4 @@
-"""The `doctor` command: checks the prerequisites."""
+"""The `doctor` command: checks the prerequisites, and tries a description."""
 
 import platform
 import sys
@@ -10,13 +10,13 @@ from rich.markup import escape
 from rich.table import Table
 
 from bench import PROGRAM
-from bench.commands.options import runs_folder, state_folder, system_option
+from bench.commands.options import patience_option, refuse, runs_folder, state_folder, system_option
 from bench.commands.output import console
 from bench.core.timeline import NoPacketDrops
 from bench.live.monitoring.prometheus import find_prometheus
 from bench.runs.manifest import code_digest
 from bench.runs.store import require_local_disk
-from bench.systems import NAMES, find_system, versions_of
+from bench.systems import BUILT_IN, NAMES, find_system, versions_of
 from faults.errors import UserError
 from faults.install.download import installed_server
 from faults.install.go_build import UnavailableError
@@ -35,11 +35,17 @@ class Row(NamedTuple):
 
 @click.command("doctor", epilog=f"Example: {PROGRAM} doctor --system mydb.toml")
 @system_option
-def doctor_command(system: str | None) -> None:
+@click.option("--no-start", is_flag=True, help="Only check that the system is installed, and start no cluster.")
+@patience_option
+def doctor_command(system: str | None, no_start: bool, patience: float | None) -> None:
     """Check the prerequisites and show how to get missing ones.
 
-    The exit status is 2 if a cluster cannot be started; with --system, a cluster of that system.
+    With --system, also try its description on a cluster, step by step, and name the addition that would test most.
+    The exit status is 2 if a prerequisite is missing, and 1 if a step fails.
     """
+    starts_cluster = system not in (None, BUILT_IN) and not no_start
+    if not starts_cluster:
+        refuse("has no effect, because no description is tried", "--patience")
     required, optional = _rows(system)
 
     table = Table(box=None, pad_edge=False)
@@ -50,7 +56,13 @@ def doctor_command(system: str | None) -> None:
     for row in optional:
         table.add_row(*_cells(row, missing_colour="dim"))
     console().print(table)
-    sys.exit(0 if all(row.ok for row in required) else 2)
+    if not all(row.ok for row in required):
+        sys.exit(2)
+    if system and starts_cluster:
+        from bench.commands.checkup import print_checkup  # Slow to import.
+
+        passed = print_checkup(system, patience)
+        sys.exit(0 if passed else 1)
 
 
 def _rows(system: str | None) -> tuple[list[Row], list[Row]]:

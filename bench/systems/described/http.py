@@ -81,15 +81,19 @@ def parse_response(description: Description, request: Request, status: int, cont
         return Response(Outcome.FAILED, MISMATCH)
     if status not in (template.ok_statuses or SUCCESSFUL):
         outcome = Outcome.FAILED if status in (template.failed_statuses or REDIRECTIONS) else Outcome.UNKNOWN
-        body = " ".join(content[:QUOTED_BODY_BYTES].decode(errors="replace").split())
         redirect_to = "another node" if status in REDIRECTIONS else ""
-        return Response(outcome, f"status {status}", message=body, redirect_to=redirect_to)
+        return Response(outcome, f"status {status}", message=_quoted(content), redirect_to=redirect_to)
     if problem := error_in(content, template.error):
         return Response(Outcome.UNKNOWN, f"status {status}, {problem}")
     try:
         return _parse_success(template, content)
     except (msgspec.MsgspecError, ValueError, RecursionError) as error:
         return Response(Outcome.UNKNOWN, f"status {status}, malformed body: {error}")
+
+
+def _quoted(body: bytes) -> str:
+    """Return the beginning of a body as one line."""
+    return " ".join(body[:QUOTED_BODY_BYTES].decode(errors="replace").split())
 
 
 def _parse_success(template: RequestSpec, content: bytes) -> Response:
@@ -149,8 +153,10 @@ class DescribedConnection(HttpConnection):
         act: Callable[[AdminRequest], Response],
         tls: Tls | None = None,
     ) -> None:
+        self._last_response: HttpResponse | None = None
+
         def parse(request: Request, response: HttpResponse) -> Response:
-            self.last_body = response.content if response.status_code in SUCCESSFUL else b""
+            self._last_response = response
             has_length_header = not response.headers.keys().isdisjoint(LENGTH_HEADERS)
             self._has_length = has_length_header or response.status_code == HTTPStatus.NO_CONTENT
             return parse_response(description, request, response.status_code, response.content)
@@ -159,12 +165,30 @@ class DescribedConnection(HttpConnection):
         self._description = description
         self._functions = functions
         self._act = act
-        self.last_body = b""
-        """The body of the last HTTP response, if that was successful."""
         self._has_length = True
         """Whether the last HTTP response stated its length, so that a missing body would have been noticed."""
 
+    @property
+    def last_body(self) -> bytes:
+        """The body of the HTTP response to the last request, if that was successful."""
+        response = self._last_response
+        return response.content if response is not None and response.status_code in SUCCESSFUL else b""
+
+    def describe_last(self, request: Request, response: Response) -> tuple[str, str]:
+        """Return one line each for the last request and its `response`: the HTTP messages, or the function's call."""
+        if request.function not in templates_of(self._description):
+            arguments = ", ".join(f"{argument!r:.{QUOTED_BODY_BYTES}}" for argument in request.client_arguments())
+            result = response.reason or f"{response.result!r:.{QUOTED_BODY_BYTES}}"
+            return f"{request.function}(db, {arguments})", result
+        http = build_request(self._description, request)
+        _, body = http.encode()
+        sent = f"{http.method} {http.path[:QUOTED_BODY_BYTES]} {_quoted(body)}".rstrip()
+        if self._last_response is None:
+            return sent, f"none ({response.reason})"
+        return sent, f"{self._last_response.status_code} {_quoted(self._last_response.content)}".rstrip()
+
     def call(self, request: Request) -> Response:
+        self._last_response = None
         if isinstance(request, AdminRequest):
             return self._act(request)
         if self._functions is not None and request.function not in templates_of(self._description):

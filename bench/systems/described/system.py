@@ -14,6 +14,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from contextlib import AbstractContextManager
 from functools import cached_property, partial
 from pathlib import Path
+from typing import Literal, get_args
 
 from msgspec.structs import replace
 
@@ -61,6 +62,9 @@ POLL_S = 0.02
 LAUNCHER = re.compile(r"(ba|da|z)?sh|env|python[\d.]*|java|node|ruby|perl|erl|dotnet")
 """Programs whose presence says nothing about the system that they run."""
 
+Stage = Literal["actions", "service", "leader"]
+"""A part of a cluster's first start: `init`, `started` and `ready` succeed; a node serves; a leader is reported."""
+
 
 class DescribedSystem(System):
     """The system that `source` describes. That is a TOML file, or the working folder of a `--command`.
@@ -89,9 +93,9 @@ class DescribedSystem(System):
         self._description = description
         picked = [variant for variant in variants if variant.startswith(PICKS_WORKLOAD)]
         self._picked = picked[-1].removeprefix(PICKS_WORKLOAD) if picked else None
-        self._definition = Definition(description, source, [variant for variant in variants if variant not in picked])
-        self.release = self._definition.release
-        self.guarantees = self._definition.guarantees
+        self.definition = Definition(description, source, [variant for variant in variants if variant not in picked])
+        self.release = self.definition.release
+        self.guarantees = self.definition.guarantees
         self._is_initialised = False
         self._nodes: dict[str, DescribedNode] = {}
         self._peers: dict[str, NodePlan] = {}
@@ -100,10 +104,10 @@ class DescribedSystem(System):
 
     @cached_property
     def chosen_workload(self) -> Workload | None:
-        own = self._definition.client.workload if self._definition.client else None
+        own = self.definition.client.workload if self.definition.client else None
         if self._picked is None:
             return own
-        served = served_workloads(partial(why_lacking, self._definition)).values()
+        served = served_workloads(partial(why_lacking, self.definition)).values()
         known = {own.name: own} if own else {}
         known |= {workload.name: workload for workload in served}
         if self._picked not in known:
@@ -116,15 +120,15 @@ class DescribedSystem(System):
     @cached_property
     def _statuses(self) -> StatusReader:
         unqueried = {node: self.roles[node] for node in self.without_clients}
-        return StatusReader(self._definition.actions, self._peers, self._nodes, unqueried)
+        return StatusReader(self.definition.actions, self._peers, self._nodes, unqueried)
 
     @cached_property
     def _diagnosis(self) -> Diagnosis:
-        return Diagnosis(self._definition, self._nodes, self._plan.settings.patience)
+        return Diagnosis(self.definition, self._nodes, self._plan.settings.patience)
 
     def why_unsupported(self, need: str) -> str | None:
         if need == "workload":
-            return None if supported_workloads(self) else why_lacking(self._definition, "put", "get")
+            return None if supported_workloads(self) else why_lacking(self.definition, "put", "get")
         if need == "single_writes":
             workload = default_workload(self)
             if workload.write is None:
@@ -134,10 +138,10 @@ class DescribedSystem(System):
             chosen = self.chosen_workload
             if chosen and need not in chosen.needs:
                 return f"the workload {chosen.name} does not use {need}"
-        return why_lacking(self._definition, need)
+        return why_lacking(self.definition, need)
 
     def follows(self, setting: str) -> bool:
-        client = self._definition.client
+        client = self.definition.client
         prefix = "heartbeat" if setting == "heartbeat_timeout_s" else setting  # It has fields in milliseconds too.
         field = f"settings.{prefix}"
         client_source = client.file.read_bytes() if client else b""
@@ -146,7 +150,7 @@ class DescribedSystem(System):
     def check_unsupported(self, known: Collection[str]) -> None:
         if unknown := set(self._description.unsupported) - set(known):
             problem = f"there is no capability or round {min(unknown)!r}; there are {', '.join(known)}"
-            raise self._definition.error_at("unsupported", problem)
+            raise self.definition.error_at("unsupported", problem)
 
     # Processes
 
@@ -161,7 +165,7 @@ class DescribedSystem(System):
             try:
                 find()
             except (UserError, UnavailableError) as error:
-                raise self._definition.error_at(key, f"{error}; {self._description.requires}".rstrip("; ")) from None
+                raise self.definition.error_at(key, f"{error}; {self._description.requires}".rstrip("; ")) from None
 
     def installation(self, progress: Progress) -> str:
         self.fetch(progress)
@@ -208,8 +212,8 @@ class DescribedSystem(System):
                 follow_version(node.folder / name, old=fill(text, previous_fields), new=fill(text, fields))
             self._nodes[node.name] = DescribedNode(
                 description,
-                self._definition.folder,
-                self._definition.client,
+                self.definition.folder,
+                self.definition.client,
                 node,
                 fields,
                 stream,
@@ -217,9 +221,9 @@ class DescribedSystem(System):
                 timeout_s,
             )
         except PrepareError as error:
-            raise self._definition.error_at("prepare", str(error)) from None
+            raise self.definition.error_at("prepare", str(error)) from None
         except UserError as error:
-            raise self._definition.error_at("command", str(error)) from None
+            raise self.definition.error_at("command", str(error)) from None
         if self._is_initialised:
             self._nodes[node.name].is_forming = False
             self._begin_started_action(node.name)
@@ -260,10 +264,10 @@ class DescribedSystem(System):
     def check_size(self, size: int) -> None:
         if self.roles and size != len(self.roles):
             problem = f"the roles have {len(self.roles)} nodes, not {size}; use that number"
-            raise self._definition.error_at("roles", problem)
+            raise self.definition.error_at("roles", problem)
         if size < self.nodes:
             problem = f"the cluster needs at least {self.nodes} nodes, not {size}; use more"
-            raise self._definition.error_at("nodes", problem)
+            raise self.definition.error_at("nodes", problem)
 
     def ports_of(self, node: str) -> tuple[str, Sequence[str]]:
         description = self._description.for_node(node)
@@ -274,14 +278,14 @@ class DescribedSystem(System):
         return [name for name, use in self._description.for_node(node).ports.items() if "clients" in use]
 
     def _begin_started_action(self, node: str) -> None:
-        if "started" in self._definition.actions:
+        if "started" in self.definition.actions:
             timeout_s = PROBE_TIMEOUT_S * self._plan.settings.patience
-            self._nodes[node].begin_after_start(self._definition.actions["started"], timeout_s)
+            self._nodes[node].begin_after_start(self.definition.actions["started"], timeout_s)
 
     def running_helpers(self, node: NodePlan) -> AbstractContextManager[Callable[[], Iterable[str]]]:
         fields = {**self.release.fields, **node_fields(node, {node.name: node})}
-        where = self._definition.at("helpers", "a helper")
-        return helpers.running(self._description.helpers, self._definition.folder, node, fields, where)
+        where = self.definition.at("helpers", "a helper")
+        return helpers.running(self._description.helpers, self.definition.folder, node, fields, where)
 
     def launch(self, node: NodePlan) -> Launch:
         version = self._version_of(node)
@@ -291,9 +295,9 @@ class DescribedSystem(System):
         variables = {f"${name}": text for name, text in description.env.items() if name != "PATH"}
         texts = {name: fill(text, fields) for name, text in (variables | description.files).items()}
         texts["arguments"] = " ".join(word for _, *arguments in commands for word in arguments)
-        programs = [Path(find_program(command[0], self._definition.folder, fields)) for command in commands]
+        programs = [Path(find_program(command[0], self.definition.folder, fields)) for command in commands]
         name = versions_of(version.name)[0]
-        return Launch(name, self._definition.folder / fields["release"], programs, texts)
+        return Launch(name, self.definition.folder / fields["release"], programs, texts)
 
     def _members_with(self, node: NodePlan) -> tuple[str, ...]:
         """Return the current members for a node that has just joined. A node that has data does not need them."""
@@ -305,12 +309,12 @@ class DescribedSystem(System):
         return tuple(dict.fromkeys((*self._plan.members, node.name)))
 
     def stop(self, node: NodePlan) -> bool:
-        if "stop" not in self._definition.actions or node.name in self.without_clients:
+        if "stop" not in self.definition.actions or node.name in self.without_clients:
             return False
         timeout_s = ACTION_TIMEOUT_S * self._plan.settings.patience
         # Many servers close the connection instead of responding. SIGTERM follows if the node keeps running.
         with contextlib.suppress(CallError):
-            self._nodes[node.name].perform(self._definition.actions["stop"], timeout_s)
+            self._nodes[node.name].perform(self.definition.actions["stop"], timeout_s)
         return True
 
     def is_ready(self, node: NodePlan) -> bool:
@@ -322,7 +326,7 @@ class DescribedSystem(System):
         if running is None:
             return ""
         if running.why_unfinished and running.has_started():
-            return self._definition.at_action("started", running.why_unfinished)
+            return self.definition.at_action("started", running.why_unfinished)
         return running.why_not_ready()
 
     def why_exited_early(self, node: NodePlan) -> str:
@@ -337,34 +341,37 @@ class DescribedSystem(System):
             return ""
         return self._diagnosis.likely_mistake() if has_timed_out else self._diagnosis.find_mistake()
 
-    def form_cluster(self) -> Iterator[str]:
-        for reason in self._form_cluster():
+    def form_cluster(self, stages: Collection[Stage] = get_args(Stage)) -> Iterator[str]:
+        """Do what `System.form_cluster` says, or only some `stages` of it. A later call may repeat a stage."""
+        for reason in self._form_cluster(stages):
             self._diagnosis.last_reason = reason
             yield reason
-        for node in list(self._nodes.values()):
-            node.is_forming = False
+        if "leader" in stages:
+            for node in list(self._nodes.values()):
+                node.is_forming = False
 
-    def _form_cluster(self) -> Iterator[str]:
+    def _form_cluster(self, stages: Collection[Stage]) -> Iterator[str]:
         members = [node for node in self._plan.members if node not in self.without_clients]
         patience = self._plan.settings.patience
         timeout_s = PROBE_TIMEOUT_S * patience
-        if "init" in self._definition.actions:
-            yield from self._wait_for_action("init", members[0], UP_DEADLINE_S * patience)
-        self._is_initialised = True
-        yield from self._wait_for_started_actions()
-        if "ready" in self._definition.actions:
+        if not self._is_initialised:
+            if "init" in self.definition.actions:
+                yield from self._wait_for_action("init", members[0], UP_DEADLINE_S * patience)
+            self._is_initialised = True
+            yield from self._wait_for_started_actions()
+        if "actions" in stages and "ready" in self.definition.actions:
             for node in members:
                 yield from self._wait_for_action("ready", node, timeout_s)
         workloads = supported_workloads(self)
-        if workloads:
+        if "service" in stages and workloads:
             yield from self._wait_for_service(workloads[0], members, timeout_s)
-        if "leader" in self._definition.covered:
+        if "leader" in stages and "leader" in self.definition.covered:
             has_written = bool(workloads) and workloads[0].write is not None
             yield from self._wait_for_leader(members, has_written)
 
     def _wait_for_action(self, name: str, node: str, timeout_s: float) -> Iterator[str]:
         """Repeat an action until it succeeds. Like the other `_wait_for` methods, yield why each attempt failed."""
-        while why := probes.why_action_fails(self._definition, name, self._nodes[node], timeout_s):
+        while why := probes.why_action_fails(self.definition, name, self._nodes[node], timeout_s):
             yield why
 
     def _wait_for_started_actions(self) -> Iterator[str]:
@@ -372,19 +379,19 @@ class DescribedSystem(System):
             self._begin_started_action(node)
         for node, running in list(self._nodes.items()):
             while running.why_unfinished:
-                yield self._definition.at_action("started", f"{running.why_unfinished} (on {node})")
+                yield self.definition.at_action("started", f"{running.why_unfinished} (on {node})")
 
     def _wait_for_service(self, workload: Workload, members: Sequence[str], timeout_s: float) -> Iterator[str]:
         plans = [self._peers[node] for node in members]
         if workload.name == OWN:  # Only connect to each node: any request of the user's could change the state.
-            client = self._definition.client
+            client = self.definition.client
             assert client is not None
             for plan in plans:
                 while why := probes.why_no_connection(client, plan, self._fields(plan), timeout_s):
                     yield why
         while True:
             connections = (self.connect(plan, self._peers, timeout_s) for plan in plans)
-            why = probes.why_no_service(self._definition, connections, workload)
+            why = probes.why_no_service(self.definition, connections, workload)
             if not why:
                 return
             yield why
@@ -396,8 +403,8 @@ class DescribedSystem(System):
             # A node may omit its leader before an election, but not all nodes after an acknowledged write.
             if has_written and all(node in wrong_paths for node in members):
                 action, problem = wrong_paths[members[0]]
-                raise self._definition.error_at(action, problem)
-            why = probes.why_no_leader(self._definition, statuses, self._nodes)
+                raise self.definition.error_at(action, problem)
+            why = probes.why_no_leader(self.definition, statuses, self._nodes)
             if not why:
                 return
             yield why
@@ -405,14 +412,14 @@ class DescribedSystem(System):
     # Client requests
 
     def connect(self, node: NodePlan, peers: Mapping[str, NodePlan], timeout_s: float) -> Connection:
-        client = self._definition.client
+        client = self.definition.client
         functions = FunctionConnection(client, node.proxy, self._fields(node), timeout_s) if client else None
         act = partial(self._administer, node.name, timeout_s)
         return DescribedConnection(self._description, node.proxy, timeout_s, functions, act, self._tls(node))
 
     def _tls(self, node: NodePlan) -> Tls | None:
         table = self._description.tls
-        return None if table is None else Tls.of(table, self._definition.folder, self._fields(node))
+        return None if table is None else Tls.of(table, self.definition.folder, self._fields(node))
 
     def _administer(self, node: str, timeout_s: float, request: AdminRequest) -> Response:
         """Perform an operator's request with the description's action for it."""
@@ -435,7 +442,7 @@ class DescribedSystem(System):
             require_known("node", target, self._peers)
             fields = node_fields(self._peers[target], self._peers)
         try:
-            self._nodes[node].perform(self._definition.actions[name], timeout_s, fields)
+            self._nodes[node].perform(self.definition.actions[name], timeout_s, fields)
         except CallError as error:
             return error.response
         return Response(Outcome.OK, result=target if isinstance(request, Transfer) else None)
@@ -458,11 +465,11 @@ class DescribedSystem(System):
     # Node status
 
     def status(self, node: NodePlan) -> NodeStatus | None:
-        key = self.key if self._definition.is_sharded else None
+        key = self.key if self.definition.is_sharded else None
         return self._statuses.read(node.name, self._plan.members, key) if self.is_ready(node) else None
 
     def digest(self, node: NodePlan, index: int) -> str | None:
-        if "digest" not in self._definition.functions:
+        if "digest" not in self.definition.functions:
             return None
         try:
             digest = self._nodes[node.name].invoke("digest", [index])
@@ -475,7 +482,7 @@ class DescribedSystem(System):
     def compacts_after(self, cluster: Plan) -> int | None:
         writes = fill(str(self._description.compacts_after), self.release.fields | settings_fields(cluster.settings))
         if writes and not writes.isdecimal():
-            raise self._definition.error_at("compacts_after", f"{writes!r} is not a number of writes")
+            raise self.definition.error_at("compacts_after", f"{writes!r} is not a number of writes")
         return int(writes) if writes else None
 
     def snapshot_files(self, node: NodePlan) -> list[Path]:

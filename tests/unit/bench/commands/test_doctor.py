@@ -31,7 +31,8 @@ def test_doctor_checks_the_named_system(tmp_path: Path, description: str, status
     if reason := why_unavailable():
         pytest.skip(reason)
     (tmp_path / "mydb.toml").write_text(description)
-    result = CliRunner().invoke(cli, f"doctor --system {tmp_path}/mydb.toml", env={"BENCH_RUNS": str(tmp_path)})
+    command = f"doctor --system {tmp_path}/mydb.toml --no-start"
+    result = CliRunner().invoke(cli, command, env={"BENCH_RUNS": str(tmp_path)})
     about_the_system = " ".join(result.output.partition("\nsystem ")[2].partition("\ntoxiproxy")[0].split())
     assert (result.exit_code, row in about_the_system) == (status, True), result.output
 

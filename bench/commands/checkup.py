@@ -1,0 +1,61 @@
+"""The output of `doctor --system` for a description: each step as it ends, and then what to do next."""
+
+import os
+import shlex
+from pathlib import Path
+
+from rich.console import Console
+from rich.text import Text
+
+from bench import PROGRAM
+from bench.commands.options import runs_folder
+from bench.commands.output import console, print_lines
+from bench.commands.prerequisites import fetch_programs
+from bench.runs import store
+from bench.runs.checkup.results import StepResult
+from bench.runs.checkup.steps import check_up
+from bench.search.changes import description_changes
+from faults.errors import printable
+
+MARKS = {"ok": "[green]ok[/]      ", "skipped": "[dim]skipped[/] ", "failed": "[bold red]FAILED[/]  "}
+INDENT = " " * 8
+"""The width of the marks."""
+
+
+def print_checkup(system: str, patience: float | None) -> bool:
+    """Try the description of `system`, print the steps, and return whether none has failed. Raises UserError."""
+    fetch_programs(system)
+    out = console()
+    out.print()
+    with out.status("starts") as spinner:
+        checkup = check_up(
+            system,
+            runs=runs_folder(),
+            patience=patience,
+            on_progress=lambda phrase: spinner.update(Text(printable(phrase), no_wrap=True, overflow="ellipsis")),
+            on_result=lambda result: _print_step(out, result),
+        )
+    if not checkup.passed:
+        print_lines(out, f"the whole log is {_relative(str(checkup.folder / store.LOG))}")
+        return False
+    print_lines(out, "\nthe description works; search for bugs with")
+    print_lines(out, f"  {PROGRAM} explore --system {shlex.quote(_relative(system))} --for 2m")
+    if changes := description_changes(system):
+        print_lines(out, f"next, {changes[0]}")
+    return True
+
+
+def _print_step(out: Console, result: StepResult) -> None:
+    first, *more = _relative(result.summary).splitlines()
+    print_lines(out, f"{result.step}: {first}", beside=MARKS[result.state])
+    details = [*more, *result.evidence]
+    if result.advice:
+        details.append(f"to fix: {_relative(result.advice)}")
+    for line in details:
+        print_lines(out, INDENT + line)
+
+
+def _relative(text: str) -> str:
+    """Shorten the paths in the working folder. The bench makes all paths absolute."""
+    folder = Path.cwd()
+    return text if folder == folder.parent else text.replace(f"{folder}{os.sep}", "")

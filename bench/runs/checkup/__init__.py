@@ -1,0 +1,8 @@
+"""The checkup of a description, for `doctor --system`: one cluster, on which each part is tried in turn.
+
+A mistake in a description would otherwise show much later, as an outage or as lost data.
+
+* `steps`: the steps, and the run around them.
+* `keys`: the requests by which they try a key-value store.
+* `results`: the result of a step.
+"""

@@ -1,0 +1,323 @@
+"""The steps of a checkup, and the run around them."""
+
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import NamedTuple
+
+from bench.cluster.scenario import Scenario
+from bench.core.case import Settings
+from bench.core.errors import DidNotStartError, UnsupportedError, WaitTimeoutError
+from bench.core.operations import Access
+from bench.core.phrases import counted
+from bench.core.timeline import Record, Remark
+from bench.core.verdict import Finding, Verdict, first_violation
+from bench.live.backend import LiveCluster
+from bench.live.log import LAST_LINES
+from bench.live.startup import form_cluster
+from bench.runs import checking
+from bench.runs.checkup.keys import KeyProbe
+from bench.runs.checkup.results import StepError, StepResult
+from bench.runs.runner import conclude, new_cluster, prepare
+from bench.runs.store import Recording
+from bench.systems.described.system import DescribedSystem, Stage
+from bench.workloads import default_workload, supported_workloads
+from faults.errors import UserError
+from faults.kinds import DiskLoss
+from faults.phrases import listed
+
+SCENARIO = Scenario(
+    name="doctor",
+    family="doctor",
+    description="the description works",
+    play=lambda _: None,
+    nodes=3,
+    settings=Settings(escalates=False),
+)
+"""The name, size and settings of a checkup's run. A cluster that stalls is reported at once."""
+LOAD_WRITES = 30
+"""Enough for the load to send each kind of request several times."""
+MAX_LOG_CHARS = 200
+KEEP_DATA = "make `command` keep all of a node's data in {data}"
+
+
+class Checkup(NamedTuple):
+    passed: bool
+    folder: Path
+    """The stored run, which has the nodes' whole log."""
+
+
+def check_up(
+    system: str,
+    *,
+    runs: Path,
+    patience: float | None,
+    on_progress: Callable[[str], None],
+    on_result: Callable[[StepResult], None],
+) -> Checkup:
+    """Try a described system step by step on a new cluster, until a step fails. No process is left running.
+
+    `on_progress` gets a phrase for the step that is under way, and `on_result` the result of each step. The run is
+    stored under `runs`. Raises UserError if the cluster cannot even be laid out.
+    """
+    scenario, manifest, skipped = prepare(SCENARIO, world="live", system=system, patience=patience)
+    outcome = Finding(checking.OUTCOME, Verdict.VALID, scenario.description)
+    with Recording(runs, manifest) as recording:
+        cluster = new_cluster(recording)
+        assert isinstance(cluster, LiveCluster)
+        with cluster.backend.opened():
+            for result in _Steps(cluster, scenario, on_progress).results():
+                on_result(result)
+                if result.state == "failed":
+                    outcome = Finding(checking.OUTCOME, Verdict.UNKNOWN, f"{result.step}: {result.summary}")
+                    break
+        conclude(scenario, cluster, recording, skipped, outcome)
+    return Checkup(outcome.verdict is Verdict.VALID, recording.folder)
+
+
+class _Steps:
+    """The steps on one open cluster. Each returns its summary, and raises UserError if it fails."""
+
+    def __init__(self, cluster: LiveCluster, scenario: Scenario, on_progress: Callable[[str], None]) -> None:
+        system = cluster.backend.system
+        assert isinstance(system, DescribedSystem)
+        self._cluster = cluster
+        self._backend = cluster.backend
+        self._system = system
+        self._at = system.definition.at
+        self._checks = scenario.checks
+        self._on_progress = on_progress
+        self._step = ""
+        self._keys = KeyProbe(cluster, system, self._on_wait)
+        self._has_keys = cluster.supports("put", "get") and "put" in default_workload(system).needs
+        self._copied_value: str | None = None
+        """The key's value in the copies of the disks, once there are any."""
+        self._has_load_changed_files = False
+        cluster.timeline.listeners.append(self._on_record)
+
+    def results(self) -> Iterator[StepResult]:
+        """Perform one step for each result. Each step assumes that the earlier ones have not failed."""
+        yield self._perform("starts", self._start)
+        if self._has_keys:
+            yield self._perform("writes", lambda: self._keys.write("hello"))
+            yield self._perform("reads", self._read_keys)
+            if self._cluster.supports("cas"):
+                yield self._perform("compares and sets", self._keys.try_compare_and_set)
+            yield self._perform("finds the leader", self._find_leader)
+            yield self._perform("restarts", self._restart_with_keys)
+            yield self._perform("passes the checks", self._load_and_check)
+        else:  # Only the ending can read such a workload back, and the ending needs the leader.
+            yield self._perform("writes", self._load)
+            yield self._perform("finds the leader", self._find_leader)
+            yield self._perform("reads", self._check)
+            yield self._perform("restarts", self._restart_and_check)
+        yield self._perform("keeps its data in {data}", self._locate_data)
+
+    def _perform(self, step: str, function: Callable[[], str]) -> StepResult:
+        self._step = step
+        self._on_progress(step)
+        try:
+            return StepResult(step, "ok", function())
+        except UnsupportedError as error:
+            return StepResult(step, "skipped", str(error))
+        except StepError as error:
+            log = self._log_of(error.node)
+            return StepResult(step, "failed", str(error), [*error.evidence, *log], error.advice)
+        except UserError as error:  # Its message has the advice.
+            return StepResult(step, "failed", str(error), self._log_of())
+
+    def _on_wait(self, reason: str) -> None:
+        self._on_progress(f"{self._step}: {reason}")
+
+    def _on_record(self, record: Record) -> None:
+        if isinstance(record, Remark):
+            self._on_wait(record.words)
+
+    def _log_of(self, node: str = "") -> list[str]:
+        """Return the last lines of a node's log; by default, of one that has not started."""
+        processes = self._backend.processes
+        nodes = self._cluster.nodes
+        if not all(map(processes.exists, nodes)):
+            return []  # The error for an exit quotes the log.
+        node = node or next((name for name in nodes if not self._system.is_ready(processes[name].plan)), nodes[0])
+        incarnation = processes[node].incarnation
+        lines = incarnation.printed().splitlines()[-LAST_LINES:] if incarnation else []
+        if not lines:
+            return []
+        return [f"last lines of {node}'s log:", *(f"  {line[:MAX_LOG_CHARS]}" for line in lines)]
+
+    def _await_stage(self, stage: Stage, advice: str) -> None:
+        """Wait for a part of the cluster's first start, but only as long as for any other state."""
+        reasons = self._system.form_cluster([stage])
+        reason = ""
+
+        def is_reached() -> bool:
+            nonlocal reason
+            reason = next(reasons, "")
+            if reason:
+                self._on_wait(reason)
+            return not reason
+
+        try:
+            self._cluster.wait_until(is_reached, self._step)
+        except DidNotStartError:
+            raise
+        except WaitTimeoutError:
+            raise StepError(reason, advice) from None
+
+    # The steps of every system
+
+    def _start(self) -> str:
+        backend = self._backend
+        system = self._system
+        advice = "correct `command`, so that each node stays in the foreground and listens at the ports in [ports]"
+        for node in backend.nodes:
+            backend.processes.start(node)
+        try:
+            form_cluster(
+                backend,
+                system.form_cluster(["actions"]),
+                lambda node: system.why_not_ready(backend.processes[node].plan),
+                backend.recording.log,
+                lambda: system.why_misconfigured(has_timed_out=True),
+            )
+        except DidNotStartError as error:
+            if all(map(backend.processes.exists, backend.nodes)):
+                raise  # It names a mistake, and what to change.
+            raise StepError(str(error), self._at("command", advice)) from None
+        return f"{listed(backend.nodes)} are running"
+
+    def _find_leader(self) -> str:
+        self._backend.require("leader")
+        definition = self._system.definition
+        action = "status" if "status" in definition.actions else "leader"
+        advice = f"make `{action}` give the leader's name, address or ID on every node, or whether that node leads"
+        advice = definition.at_action(action, advice)
+        self._backend.aim_at(self._keys.key)
+        self._await_stage("leader", advice)
+        try:
+            leader = self._cluster.wait_for_leader()
+        except WaitTimeoutError:
+            statuses = [f"{node}: {status}" for node, status in self._cluster.statuses().items()]
+            raise StepError("no majority reports the same leader", advice, statuses) from None
+        if self._has_keys:
+            self._keys.write("led", on=[leader], advice=advice)
+        return f"a majority follows {leader}"
+
+    def _restart_all(self, *, copy_disks: bool = False) -> None:
+        cluster = self._cluster
+        self._backend.await_started()
+        cluster.kill(cluster.nodes)
+        if copy_disks:
+            for node in cluster.nodes:
+                cluster.copy_disk(node)
+        try:
+            cluster.start(cluster.nodes)
+        except WaitTimeoutError as error:
+            advice = "make the same `command` work for a node that has data; move one-time work to `prepare` or `init`"
+            raise StepError(error.problem, self._at("command", advice)) from None
+
+    def _load(self) -> str:
+        """Run the workload that has the most kinds of requests, among those that the run's checks understand."""
+        if reason := self._system.why_unsupported("workload"):
+            raise StepError("the description has no writes and reads, so nothing can be checked", reason)
+        checks = default_workload(self._system).checks
+        workload = [other for other in supported_workloads(self._system) if other.checks == checks][-1]
+        files = self._files()
+        try:
+            with self._cluster.run_clients(workload.name):
+                self._cluster.wait_for_writes(LOAD_WRITES)
+        except WaitTimeoutError:
+            problem = f"the nodes did not acknowledge {LOAD_WRITES} writes of the workload {workload.name}"
+            advice = "correct the client's functions; if the system is only slow, raise `patience`"
+            raise StepError(problem, advice, self._failed_requests()) from None
+        self._has_load_changed_files |= self._files() != files
+        return f"the nodes acknowledged {LOAD_WRITES} writes of the workload {workload.name}"
+
+    def _check(self) -> str:
+        """Play the ending, which reads every write back, and run all checks."""
+        self._backend.await_started()
+        self._cluster.recover()
+        self._backend.links.scan_bypasses()
+        findings = checking.check_all(self._checks, self._backend.evidence())
+        undecided = next((finding for finding in findings if finding.verdict is Verdict.UNKNOWN), None)
+        if finding := first_violation(findings) or undecided:
+            advice = "compare the description with docs/reference/contract.md; if it is right, this is the system's bug"
+            evidence = [*finding.notes, *finding.advice, *self._failed_requests()]
+            raise StepError(f"{finding.verdict}: {finding.reason}", advice, evidence)
+        return "every acknowledged write was read back, and all checks pass"
+
+    def _failed_requests(self) -> list[str]:
+        """Describe the last request of each function that has never succeeded."""
+        history = [op for op in self._cluster.history if op.request.access is not Access.ADMIN]
+        served = {op.request.function for op in history if op.ok}
+        failed = {op.request.function: op for op in history if op.request.function not in served}
+        lines = []
+        for op in failed.values():
+            lines.append(f"request to {op.node}: {op.request.describe()}")
+            lines.append(f"response of {op.node}: {op.reason} {op.response.message}".rstrip())
+        return lines
+
+    def _files(self) -> list[dict[object, tuple[int, int]]]:
+        return [self._backend.disks.state(node) for node in self._cluster.nodes]
+
+    def _locate_data(self) -> str:
+        """Show that the data is where faults of disks act. Otherwise a power loss would never lose anything."""
+        self._backend.require("restart")
+        if self._copied_value is not None:
+            return self._roll_back(self._copied_value)
+        if not self._has_load_changed_files:
+            raise StepError("no file in {data} changed during the writes", self._at("command", KEEP_DATA))
+        return "files in {data} changed during the writes"
+
+    # The steps of a key-value store
+
+    def _read_keys(self) -> str:
+        summary = self._keys.try_reads()
+        self._await_stage("service", "correct the requests")
+        return summary
+
+    def _restart_with_keys(self) -> str:
+        self._backend.require("restart")
+        can_copy = self._cluster.supports("older_disk")
+        self._restart_all(copy_disks=can_copy)
+        advice = f'{KEEP_DATA}, and turn on its persistence. A system without a disk sets unsupported = ["restart"]'
+        self._keys.expect_after_restart(self._keys.value, self._at("command", advice))
+        if can_copy:
+            self._copied_value = self._keys.value
+        return "the value is still there after all nodes were killed"
+
+    def _load_and_check(self) -> str:
+        self._backend.await_started()
+        self._load()
+        self._check()
+        requests = list(self._cluster.history)
+        return f"no violation in {counted(len(requests), 'request')}"
+
+    def _roll_back(self, copied_value: str) -> str:
+        """Give every node the older copy of its {data}. Only data outside that folder can still have a later write."""
+        cluster = self._cluster
+        self._backend.stop_recording()  # The checks would blame the system for this loss.
+        self._keys.write("newer than the copy")
+        cluster.kill(cluster.nodes)
+        for node in cluster.nodes:
+            cluster.begin(DiskLoss(node, older=True))
+        advice = self._at("command", f"{KEEP_DATA}, because faults of disks reach no other folder")
+        preface = "every node got an older copy of its {data}, but"
+        try:
+            cluster.start(cluster.nodes)
+            self._keys.expect_after_restart(copied_value, advice)
+        except StepError as error:
+            raise StepError(f"{preface} {error}", advice, error.evidence, error.node) from None
+        except UserError as error:
+            advice += '. If it must keep some elsewhere, set unsupported = ["older_disk"]'
+            raise StepError(f"{preface} {error}", advice) from None
+        return "an older copy of that folder brings back the older value"
+
+    # The steps of any other workload
+
+    def _restart_and_check(self) -> str:
+        self._backend.require("restart")
+        self._load()  # The last reads may have emptied a queue.
+        self._restart_all()
+        self._check()
+        return "every acknowledged write is still there after all nodes were killed"
