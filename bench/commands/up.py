@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import contextlib
 import errno
+import os
 import signal
+import socket
 import subprocess
 import sys
 import tempfile
@@ -53,6 +55,7 @@ from bench.systems.protocol import System
 from bench.workloads import default_workload
 from faults.disk.data_loss import DiskModel
 from faults.errors import UserError, printable
+from faults.links import LOCALHOST, Address
 from faults.processes.linux import require_linux
 from faults.processes.managed import redirect_output
 
@@ -61,6 +64,7 @@ if TYPE_CHECKING:
     from bench.control.serving import Shutdown
 
 OUTPUT_CLOSED = "ended because its output was closed"
+ALL_INTERFACES = "0.0.0.0"
 FIRST_WRITE_KEY = "bench-first"
 REPLICATION_DEADLINE_S = 5.0
 """The wait for the first write to reach another node, after which `up` warns and continues."""
@@ -85,6 +89,16 @@ class UpOptions(NamedTuple):
     patience: float | None
     alerts_faster: int | None
     """The divisor for the delays of Prometheus alerts, or None to run without Prometheus."""
+    listener: socket.socket | None
+    """The socket for the live page and the control API, or None for a free port on loopback."""
+
+
+def _listen_address(text: str) -> Address:
+    """Parse the value of --listen. The page accepts only requests for loopback, so other hosts are of no use."""
+    address = Address.parse(text)
+    if address.host not in (LOCALHOST, ALL_INTERFACES):
+        raise ValueError(f"cannot listen on {address.host!r}; use {LOCALHOST}, or {ALL_INTERFACES} in a container")
+    return address
 
 
 @cluster_command("up 3 --profile low-latency")
@@ -100,6 +114,12 @@ class UpOptions(NamedTuple):
 )
 @click.option("--detached", is_flag=True, hidden=True, help="Internal: the background process of --detach.")
 @click.option("--full-disk", is_flag=True, help="Intercept writes, so that `disk NODE full` needs no restart. Slower.")
+@click.option(
+    "--listen",
+    type=_listen_address,
+    metavar="HOST:PORT",
+    help="Serve the live page here, such as 0.0.0.0:8400 in a container. By default, a free port of 127.0.0.1.",
+)
 @system_option
 @flaw_option
 @patience_option
@@ -119,6 +139,7 @@ def up_command(
     detach: bool,
     detached: bool,
     full_disk: bool,
+    listen: Address | None,
     name: str,
 ) -> None:
     """Start a cluster of NODES (1 to 9) and show it until Ctrl-C.
@@ -149,9 +170,22 @@ def up_command(
     if detach:
         _detach(name, cluster_plan.system)
         return
-    with registry.reserved(name):
+    with registry.reserved(name), _listen(listen) if listen else contextlib.nullcontext() as listener:
         speedup = alerts_faster if prometheus else None
-        _run(cluster_plan, runs, UpOptions(name, detached, full_disk, profile, patience, speedup))
+        _run(cluster_plan, runs, UpOptions(name, detached, full_disk, profile, patience, speedup, listener))
+
+
+def _listen(address: Address) -> socket.socket:
+    """Open the live page's socket, before a cluster is started in vain. Raises UserError."""
+    try:
+        listener = socket.create_server(address)
+    except OSError as error:
+        reason = os.strerror(error.errno or 0)
+        raise UserError(f"cannot listen on {address}: {reason}; choose another port for --listen") from error
+    if address.host == ALL_INTERFACES:
+        warning = f"other machines may reach port {address.port}; it needs the token, but does not encrypt it"
+        click.echo(f"bench: warning: {warning}", err=True)
+    return listener
 
 
 def _has_prometheus(*, warn: bool) -> bool:
@@ -244,7 +278,7 @@ def _serve(cluster: LiveCluster, options: UpOptions, shutdown: Shutdown, out: Co
             cluster.monitor(options.alerts_faster)
         except UserError as error:
             print_lines(out, f"running without Prometheus: {error}")
-    with serving(options.name, cluster, shutdown) as commands:
+    with serving(options.name, cluster, shutdown, options.listener) as commands:
         try:
             _print_instructions(cluster, options.name, leader, seconds, out)
             announce = partial(_announce_exits, cluster, out)

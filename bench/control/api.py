@@ -1,4 +1,4 @@
-"""The HTTP control API of a running cluster. It listens on loopback and requires a token from a 0600 file.
+"""The HTTP control API of a running cluster. It requires a token from a 0600 file, and by default listens on loopback.
 
 POST /<command> takes the command's arguments as JSON and returns 200 with JSON, or 4xx/500 with `error`. Commands are
 in `bench.control.commands`. Without the token, only the static page of `bench.control.dashboard` is served. Requests
@@ -31,11 +31,11 @@ HOSTS = ["127.0.0.1", "localhost"]
 """Accepted values of the Host header."""
 
 
-class LoopbackServer:
-    """A server for `app` on a free loopback port. `stop` waits for pending responses."""
+class ControlServer:
+    """A server for `app` on `listener`, or else on a free loopback port. `stop` waits for pending responses."""
 
-    def __init__(self, app: Flask) -> None:
-        listener = socket.create_server(("127.0.0.1", 0))
+    def __init__(self, app: Flask, listener: socket.socket | None = None) -> None:
+        listener = listener or socket.create_server(("127.0.0.1", 0))
         self.url = f"http://127.0.0.1:{listener.getsockname()[1]}"
         self._sockets: dict[int, Any] = {}
         """The sockets of the server's event loop, which exits when this is empty."""

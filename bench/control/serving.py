@@ -5,13 +5,14 @@ import os
 import queue
 import secrets
 import signal
+import socket
 from collections.abc import Callable, Iterator
 from functools import partial
 
 from flask import Blueprint
 
 from bench.control import registry
-from bench.control.api import LoopbackServer, control_app
+from bench.control.api import ControlServer, control_app
 from bench.control.commands import Commands
 from bench.control.dashboard.pages import cluster_blueprint, shared
 from bench.control.dashboard.recent import RecentActivity
@@ -56,11 +57,13 @@ class Shutdown(queue.SimpleQueue[str]):
 
 
 @contextlib.contextmanager
-def serving(name: str, cluster: LiveCluster, shutdown: Shutdown) -> Iterator[Commands]:
+def serving(
+    name: str, cluster: LiveCluster, shutdown: Shutdown, listener: socket.socket | None = None
+) -> Iterator[Commands]:
     """Serve the control API and list the cluster in the registry during the block. Call this in `registry.reserved`."""
     token = secrets.token_urlsafe(32)
     commands = Commands(cluster, lambda by: shutdown.put(f"taken down by: {by}"))
-    server = LoopbackServer(control_app(token, commands.table, _dashboard(cluster, commands)))
+    server = ControlServer(control_app(token, commands.table, _dashboard(cluster, commands)), listener)
     cluster.backend.processes.on_crash = "ignore"
     server.start()
     try:

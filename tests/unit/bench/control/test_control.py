@@ -18,7 +18,7 @@ from flask.testing import FlaskClient
 
 from bench.commands.main import cli
 from bench.control import handover, registry
-from bench.control.api import LoopbackServer, control_app
+from bench.control.api import ControlServer, control_app
 from bench.control.client import send_command
 from bench.control.commands import Command, Commands
 from bench.core.case import plan
@@ -153,7 +153,7 @@ def test_server_responds_although_the_bench_has_many_files_open() -> None:
     with contextlib.ExitStack() as exits:
         for _ in range(1100):
             exits.callback(os.close, os.open(os.devnull, os.O_RDONLY))
-        server = LoopbackServer(control_app("secret", {}))
+        server = ControlServer(control_app("secret", {}))
         server.start()
         assert requests.post(f"{server.url}/key", headers=TOKEN, timeout=10).ok
         server.stop()
@@ -225,7 +225,7 @@ def test_warnings_are_printed_to_stderr(monkeypatch: pytest.MonkeyPatch, capsys:
 
 def test_the_server_stops_cleanly_if_its_loop_is_already_awake(monkeypatch: pytest.MonkeyPatch) -> None:
     earlier, write = set(threading.enumerate()), os.write
-    server = LoopbackServer(control_app("token", {}))
+    server = ControlServer(control_app("token", {}))
     server.start()
     (loop,) = (thread for thread in set(threading.enumerate()) - earlier if thread.name == "control")
 
