@@ -58,3 +58,52 @@ jobs:
           cache: maven
       - run: rustup toolchain install 1.95.0 --profile minimal && rustup default 1.95.0
       - run: .ci/examples
+
+  macos: # No live clusters: the simulator, the checkers, and the advice to get Linux.
+    runs-on: macos-15
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.11"
+      - run: python -m venv .venv && .venv/bin/pip install -q -r requirements-dev.txt
+      - run: .venv/bin/pytest tests/unit/test_mac.py tests/unit/bench/checkers tests/unit/bench/simulated
+
+  arm64: # With only the runtime's packages, so this also tests that the other tests are skipped.
+    runs-on: ubuntu-24.04-arm
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.11"
+      - run: python -m venv .venv && .venv/bin/pip install -q -r requirements.txt
+      - run: .venv/bin/python -m bench doctor
+      - run: .venv/bin/pytest tests/integration
+
+  container:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: docker build --tag raft-bench --build-arg UID="$(id -u)" --file .devcontainer/Dockerfile .
+      - run: >-
+          docker run --detach --name bench --init --cap-add SYS_PTRACE
+          --publish 127.0.0.1:8400:8400 --volume "$PWD:/work" raft-bench sleep infinity
+      - name: Partitions drop packets
+        run: docker exec bench python -m bench doctor | grep 'real partitions  *ok'
+      - run: docker exec bench pytest tests/integration/test_*.py
+      - run: docker exec bench python -m bench run kill_leader power_loss --system etcd
+      - name: The live page is reachable, and needs its token
+        run: |
+          docker exec bench python -m bench up 3 --detach --listen 0.0.0.0:8400
+          address=$(docker exec bench python -m bench status --open)
+          curl --fail --header "Authorization: Bearer ${address#*#}" http://127.0.0.1:8400/poll
+          test "$(curl --silent --output /dev/null --write-out '%{http_code}' http://127.0.0.1:8400/poll)" = 401
