@@ -13,7 +13,10 @@ HARMS = {
 
 @fault_round(sources="Galera's lost updates", weight=8, nodes=1, place="first")
 def contention(cluster: Cluster, context: RoundContext) -> None:
-    """Let clients race for the same keys on all nodes. Most bugs of isolation and compare-and-set need no fault."""
+    """Let clients race for the same keys on all nodes, without any fault.
+
+    Most bugs of isolation and compare-and-set need only concurrency.
+    """
     with context.load.contended(6) as clients:
         cluster.wait(context.election_s, until=lambda: clients.acknowledged() >= 150)
         cluster.wait_until(lambda: clients.acknowledged() >= 12, "the racing clients make progress")
@@ -31,7 +34,11 @@ def contention(cluster: Cluster, context: RoundContext) -> None:
     weight=lambda harm: 4 if harm == "slow_disk" else 2,
 )
 def weakest_majority(cluster: Cluster, context: RoundContext, harm: str) -> None:
-    """Commit on a bare majority, harm the one follower that the next majority shares, and let that one continue."""
+    """Commit writes on a bare majority, and then switch to another one that shares a single follower with it.
+
+    That follower must have every acknowledged write. In `cut`, nothing else happens to it. In `slow_disk`, it loses
+    power while its fsyncs are slow. In `failed_fsync`, one of its fsyncs fails, and it is killed.
+    """
     sides = context.divide()
     if context.chance(0.3):  # The follower has only just caught up.
         context.partition(sides.shared[:1])
@@ -57,7 +64,10 @@ def weakest_majority(cluster: Cluster, context: RoundContext, harm: str) -> None
 
 @fault_round(needs=["cut", "slow_disk", "power_loss"], weight=2)
 def leader_syncs_last(cluster: Cluster, context: RoundContext) -> None:
-    """Commit on a bare majority whose leader has the slowest disk, cut its power, and let it meet the others."""
+    """Commit writes while the leader's disk is slow, cut its power, and make the majority depend on it.
+
+    This finds a leader that counts its own copy of an entry before it has synced that copy.
+    """
     sides = context.divide()
     context.partition(sides.far)
     cluster.wait_for_writes()
@@ -70,7 +80,10 @@ def leader_syncs_last(cluster: Cluster, context: RoundContext) -> None:
 
 @fault_round(needs=["cut"], sources="Jepsen's random halves", weight=8, nodes=4)
 def two_halves(cluster: Cluster, context: RoundContext) -> None:
-    """Split the cluster in the middle for longer than an election. At an even size, neither half may serve."""
+    """Split the cluster in the middle for longer than an election.
+
+    If the number of nodes is even, neither half may acknowledge a write.
+    """
     size = (len(cluster.nodes) + 1) // 2
     half = context.divide().followers[:size]
     other_half = cluster.others(*half)
@@ -87,7 +100,10 @@ def two_halves(cluster: Cluster, context: RoundContext) -> None:
 
 @fault_round(needs=["power_loss"], sources="nats-server#7564, ZOOKEEPER-2003 (with --disk posix)", weight=6, nodes=1)
 def power_loss(cluster: Cluster, context: RoundContext) -> None:
-    """Cut the power of all nodes at an acknowledgement."""
+    """Cut the power of all nodes right after a write is acknowledged.
+
+    This finds a system that acknowledges writes before they are on its disks.
+    """
     cluster.wait_for_writes(10)
     cluster.begin(PowerLoss(cluster.nodes))
     cluster.start(cluster.nodes, wait=False)
@@ -97,7 +113,11 @@ def power_loss(cluster: Cluster, context: RoundContext) -> None:
 
 @fault_round(needs=["cut"], sources="golang/go#11978, go-dqlite's repeated statement", weight=3)
 def lost_response(cluster: Cluster, context: RoundContext) -> None:
-    """Let writes reach the followers but drop their responses, overwrite under the next leader, and heal."""
+    """Drop the followers' responses to some writes, overwrite those keys under the next leader, and heal.
+
+    The writes take effect, but the old leader cannot confirm them. This finds a node or a client library that then
+    sends them again.
+    """
     load = context.load
     old = context.choose_leader()
     with load.slowed():  # A leader may have only one write in flight, which should be one of the burst.
@@ -117,7 +137,10 @@ def lost_response(cluster: Cluster, context: RoundContext) -> None:
 
 @fault_round(needs=["cut", "reset", "packet_drops", "leader"], sources="rqlite#1624", weight=3)
 def lost_forwarded_response(cluster: Cluster, context: RoundContext) -> None:
-    """Send a burst through a follower, and lose the leader's responses. A follower must not send it again."""
+    """Send writes through a follower, drop the leader's responses to it, and reset its connections.
+
+    This finds a follower that forwards a write a second time, although the first has taken effect.
+    """
     load = context.load
     for _ in range(2):
         sides = context.divide()
@@ -138,7 +161,10 @@ def lost_forwarded_response(cluster: Cluster, context: RoundContext) -> None:
 
 @fault_round(needs=["cut", "crash", "disk_loss"], sources="NuRaft#185, nats-server#7038, braft#292", weight=0)
 def empty_voter(cluster: Cluster, context: RoundContext) -> None:
-    """Commit on a bare majority, wipe its follower, and let that meet the others. Raft does not promise to survive."""
+    """Commit writes on a bare majority, wipe the disk of its follower, and let that follower vote again.
+
+    Raft does not promise to survive this. A system passes only if a node that has lost its data refuses to vote.
+    """
     sides = context.divide()
     context.partition(sides.far)
     cluster.wait_for_writes()

@@ -10,7 +10,10 @@ ACKNOWLEDGED_S = 0.3
 
 @fault_round(needs=["cut", "packet_drops"], sources="kvrocks#1170, barge#2", weight=2)
 def long_cut(cluster: Cluster, context: RoundContext) -> None:
-    """Cut a node off until the others have given up their connections and dial again. They must keep serving."""
+    """Cut a node off for so long that the others give up their connections to it and dial again.
+
+    This finds a node that stops serving while it waits for a connection.
+    """
     sides = context.divide()
     node = context.rng.choice((sides.leader, *sides.followers))
     context.mode = Mode.BLACKHOLE
@@ -23,7 +26,11 @@ def long_cut(cluster: Cluster, context: RoundContext) -> None:
 
 @fault_round(needs=["power_loss", "packet_drops"], sources="kvrocks#284, flux-core#4086", weight=3)
 def power_cycle(cluster: Cluster, context: RoundContext) -> None:
-    """Cut the power of an idle node, which leaves half-open connections on its peers. It must then serve again."""
+    """Cut the power of an idle node, and start it again.
+
+    Its peers get no notice, so they keep connections that no longer exist. They must detect that, and let the node take
+    part again.
+    """
     sides = context.divide()
     node = context.rng.choice((sides.leader, *sides.followers))
     # A peer with unacknowledged bytes would repeat them, and get a reset after the restart.
@@ -37,7 +44,10 @@ def power_cycle(cluster: Cluster, context: RoundContext) -> None:
 
 @fault_round(needs=["strand", "reset"], sources="etcd#18052, hashicorp/raft's requests without a deadline", weight=3)
 def forgotten_connections(cluster: Cluster, context: RoundContext) -> None:
-    """Silence a follower's open connections for ever, as when a firewall forgets them. Both ends must dial again."""
+    """Silence a follower's open connections for ever, as when a firewall has dropped its state.
+
+    New connections work. This finds a node that waits on a connection without a timeout.
+    """
     node = context.divide().followers[0]
     context.needs.discard("reset")
     cluster.begin(Strand(sources=(node,), forever=True))
@@ -49,7 +59,10 @@ def forgotten_connections(cluster: Cluster, context: RoundContext) -> None:
 
 @fault_round(needs=["strand", "leader"])
 def late_connections(cluster: Cluster, context: RoundContext) -> None:
-    """Silence the leader's open connections until writes succeed without them, and then let them deliver."""
+    """Silence the leader's open connections until writes succeed without them, and then let them deliver.
+
+    This finds a node that acts on old messages, which arrive after newer ones.
+    """
     leader = context.choose_leader()
     cluster.begin(Strand(sources=(leader,)))
     context.load.burst(leader, 8)
@@ -62,7 +75,10 @@ def late_connections(cluster: Cluster, context: RoundContext) -> None:
 
 @fault_round(needs=["reset", "delay"], sources="rqlite#1624", weight=2, nodes=2)
 def reset_connections(cluster: Cluster, context: RoundContext) -> None:
-    """Reset the leader's connections twice while requests and responses are on their way, which loses them."""
+    """Reset the leader's connections twice, while requests and responses are on their way.
+
+    This finds a node that loses or repeats a request when it reconnects.
+    """
     for _ in range(2):
         leader = context.choose_leader()
         with cluster.network.delayed(cuts.isolate(leader, cluster.nodes), latency_ms=20):
@@ -74,7 +90,10 @@ def reset_connections(cluster: Cluster, context: RoundContext) -> None:
 
 @fault_round(needs=["cut", "port_cuts"], weight=2)
 def one_port_dies(cluster: Cluster, context: RoundContext) -> None:
-    """Cut one port after the other between a node and its peers, so that heartbeats may live while data is dead."""
+    """Cut one port after the other between a node and its peers.
+
+    This finds a system that counts a node as healthy because its heartbeats arrive, although its data does not.
+    """
     sides = context.divide()
     node = context.rng.choice((sides.leader, sides.followers[0]))
     links = cuts.isolate(node, cluster.nodes)

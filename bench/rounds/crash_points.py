@@ -1,10 +1,12 @@
-"""Crash points: a fault at each kind of call by which a node changes its files.
+"""Rounds that stop a node between two steps of a change to its files.
 
-Random kills almost never fall between two steps of a compaction. A point is a call, such as ``rename snap/*.tmp
-snap/*.snap``, in one of three phases of its node: serving, starting, or behind, when it may receive a snapshot.
+A kill at a random time almost never falls between two steps of a compaction. So these rounds watch a node's calls to
+the file system. Each kind of call, such as ``rename snap/*.tmp snap/*.snap``, is a *crash point*. A round tries one
+point, if possible a new one. Its variant decides whether the node is killed after the call, loses power before it, or
+gets a full disk.
 
-Each round tries one point, if possible a new one. Its victim is the only node of the next majority that has the
-newest writes, so one crash can show a loss. The point counts as tried once that majority has served reads.
+The node is the only one of the next majority that has the newest writes, so one crash can show a loss. The point counts
+as tried once that majority has served reads.
 """
 
 from collections.abc import Callable
@@ -121,7 +123,7 @@ def crash_point_round(sources: str, **weights: int) -> Callable[[Callable[..., N
 
 @crash_point_round("ZOOKEEPER-2332, redisraft#43, PySyncObj's compaction", crash=3, power_loss=2)
 def crash_while_serving(cluster: Cluster, context: RoundContext, fault: str) -> None:
-    """Stop a node of a bare majority at a file call of a compaction."""
+    """Stop a node at one of the file calls of a compaction, and make the majority depend on it."""
     sides = context.divide()
     context.partition(sides.far)
     cluster.wait_for_writes(10)
@@ -134,7 +136,7 @@ def crash_while_serving(cluster: Cluster, context: RoundContext, fault: str) -> 
 
 @crash_point_round("VelesDB#898, ZooKeeper's purge", crash=6, power_loss=3)
 def crash_while_starting(cluster: Cluster, context: RoundContext, fault: str) -> None:
-    """Restart a node of a bare majority, and stop it again at a file call of its recovery."""
+    """Restart a node, stop it again at one of the file calls of its recovery, and make the majority depend on it."""
     sides = context.divide()
     context.partition(sides.far)
     cluster.wait_for_writes(10)
@@ -147,7 +149,10 @@ def crash_while_starting(cluster: Cluster, context: RoundContext, fault: str) ->
 
 @crash_point_round("ZOOKEEPER-2872 (with a power loss), ZOOKEEPER-3104, etcd#7628, RATIS-2507", crash=2, power_loss=4)
 def crash_while_catching_up(cluster: Cluster, context: RoundContext, fault: str) -> None:
-    """Keep a node away until it needs a snapshot, and stop it, and sometimes the leader, as it installs that."""
+    """Keep a node away until it needs a snapshot, and stop it at a file call while it installs that snapshot.
+
+    Sometimes the leader crashes too. The node then restarts, and leads.
+    """
     sides = context.divide()
     node = sides.shared[0]
 
@@ -166,7 +171,10 @@ def crash_while_catching_up(cluster: Cluster, context: RoundContext, fault: str)
 
 @fault_round(needs=["cut", "crash", "file_calls", "power_loss"], sources="etcd's old database", weight=4)
 def power_loss_when_idle(cluster: Cluster, context: RoundContext) -> None:
-    """Let a node install a snapshot while no client writes, and cut its power. A write would commit its renames."""
+    """Let a node install a snapshot while no client writes, and then cut its power.
+
+    This finds a rename without a sync of its folder. Under load, the fsync of the next write would hide that mistake.
+    """
     node = context.divide().shared[0]
     changes_s: list[float] = []
 

@@ -26,7 +26,10 @@ def choose_victim(context: RoundContext, victim: str) -> str:
 
 @fault_round(needs=["power_loss", "file_calls"], sources="Apache Ratis's torn entry", weight=4)
 def torn_write(cluster: Cluster, context: RoundContext) -> None:
-    """Cut the power of two nodes, each while a write of several pages waits for its fsync."""
+    """Cut the power of two nodes, each while a write of several pages waits for its fsync.
+
+    Only some of the pages may survive. This finds a node that cannot start with a partial entry at the end of its log.
+    """
     load = context.load
     # The writes of the fast clients are too small to tear, and would fire the triggers.
     with load.slowed(), load.flooded(2, value_bytes=SEVERAL_PAGES):
@@ -63,21 +66,30 @@ def harm_disk(cluster: Cluster, context: RoundContext, fault: FullDisk | FailedF
     weight=2,
 )
 def full_disk(cluster: Cluster, context: RoundContext, victim: str) -> None:
-    """Fill a node's disk for a while, often during an election, and then make the majority depend on that node."""
+    """Fill a node's disk for a while, often during an election, and then make the majority depend on that node.
+
+    This finds a node that ignores a failed write, or does not recover once there is space again.
+    """
     node = choose_victim(context, victim)
     harm_disk(cluster, context, FullDisk(node))
 
 
 @fault_round(needs=["failed_fsync", "cut"], each=VICTIMS, sources="PostgreSQL's fsyncgate, ZOOKEEPER-2247")
 def failed_fsync(cluster: Cluster, context: RoundContext, victim: str) -> None:
-    """Fail one fsync of a node, and then make the majority depend on that node."""
+    """Fail one fsync of a node, and then make the majority depend on that node.
+
+    The data of that fsync is lost. This finds a node that ignores the error, or trusts a second fsync.
+    """
     node = choose_victim(context, victim)
     harm_disk(cluster, context, FailedFsync(node))
 
 
 @fault_round(needs=["slow_disk", "cut"], each=VICTIMS, sources="hashicorp/raft#503, etcd#13527, ZOOKEEPER-2201")
 def slow_disk(cluster: Cluster, context: RoundContext, victim: str) -> None:
-    """Stall a node's disk and leave its links, and then make the majority depend on that node."""
+    """Stall a node's disk while its links work, and then make the majority depend on that node.
+
+    If a leader with a stalled disk keeps its role, its disk then hangs for longer. The other nodes must take over.
+    """
     node = choose_victim(context, victim)
     two_elections_ms = round(2000 * context.election_s)
     with cluster.inject(SlowDisk(node, two_elections_ms)):
@@ -105,7 +117,10 @@ def hang_disk(cluster: Cluster, context: RoundContext, node: str) -> None:
 
 @fault_round(needs=["crash"], sources="etcd#13766")
 def kill_loop(cluster: Cluster, context: RoundContext) -> None:
-    """Kill a follower again and again under full load, while it catches up on a slightly slow disk."""
+    """Kill a follower again and again under full load, while it catches up on a slightly slow disk.
+
+    This finds a node that stores its data and its applied index in separate steps.
+    """
     node = context.divide().followers[0]
     if cluster.supports("slow_disk"):
         cluster.begin(SlowDisk(node, 10))
@@ -126,7 +141,11 @@ def kill_loop(cluster: Cluster, context: RoundContext) -> None:
     place="last",
 )
 def damaged_file(cluster: Cluster, context: RoundContext, damage: Damage) -> None:
-    """Damage a file of one node, commit without it, and give it the chance to serve and to lead."""
+    """Damage a file of one node, commit writes without it, and then give it the chance to serve and to lead.
+
+    The damage is a flipped bit, a block of zeros or a truncation. The node may refuse to start, but it must not return
+    or spread wrong data.
+    """
     cluster.wait_for_writes(30)
     node = context.rng.choice(context.load.nodes)
     cluster.begin(DamagedFile(node, damage))

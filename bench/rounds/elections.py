@@ -1,4 +1,4 @@
-"""Rounds that disturb elections: lost votes, late messages, and leaders that are only half dead."""
+"""Rounds that disturb elections: lost votes, late messages, and leaders that are only partly cut off."""
 
 from collections.abc import Sequence
 
@@ -51,7 +51,11 @@ def pause_all(cluster: Cluster, nodes: Sequence[str]) -> None:
 
 @fault_round(needs=[*ELECTS, "pause", "crash"], sources="raft-java#57, PySyncObj#84, CCF#8094", weight=3)
 def two_votes(cluster: Cluster, context: RoundContext, *, loses_power: bool = False) -> None:
-    """Let a node vote, cut the winner off before its first append, restart the voter, and let a rival ask it."""
+    """Let a node vote, restart it, and let a rival request its vote in the same term.
+
+    The first winner is cut off before it can send any entry. This finds a node that loses its vote in a restart, which
+    gives one term two leaders.
+    """
     leader, near, voters, far = context.divide()
     old_term = highest_term(cluster, [leader])
     context.partition(voters)  # With the shorter log, they can only vote.
@@ -89,13 +93,19 @@ def two_votes(cluster: Cluster, context: RoundContext, *, loses_power: bool = Fa
 
 @fault_round(needs=[*ELECTS, "pause", "crash", "power_loss", "file_calls"], weight=2)
 def unsynced_vote(cluster: Cluster, context: RoundContext) -> None:
-    """Play `two_votes`, but cut the voter's power at its first fsync. A correct node has not yet sent its vote."""
+    """Play `two_votes`, but cut the voter's power at its first fsync.
+
+    This finds a node that sends its vote before it has synced it.
+    """
     two_votes(cluster, context, loses_power=True)
 
 
 @fault_round(needs=[*ELECTS, "pause"], sources="little-raft#44, eatonphil/raft-rs#3, akka-raft#46", weight=3)
 def late_vote(cluster: Cluster, context: RoundContext) -> None:
-    """Hold the votes for a candidate until it has reached a later term, and the others have written without it."""
+    """Hold back the votes for a candidate, and deliver them when it has reached a later term.
+
+    The others have acknowledged writes meanwhile. This finds a candidate that counts votes of an earlier term.
+    """
     _, near, voters, far = context.divide()
     old_term = highest_term(cluster, near)
     votes = cuts.one_way(voters, far)
@@ -123,7 +133,10 @@ def late_vote(cluster: Cluster, context: RoundContext) -> None:
 
 @fault_round(needs=ELECTS, sources="PySyncObj#166, PySyncObj#167, willemt/raft#97", weight=2)
 def late_append(cluster: Cluster, context: RoundContext) -> None:
-    """Hold appends or their responses while the leader loses its office and regains it, and then deliver them."""
+    """Hold back appends or their responses, and deliver them after the leader has lost and regained its role.
+
+    This finds a node that takes a message of an earlier term for a current one.
+    """
     load = context.load
     leader, near, _, far = context.divide()
     old_term = highest_term(cluster, [leader])
@@ -162,7 +175,10 @@ def late_append(cluster: Cluster, context: RoundContext) -> None:
 
 @fault_round(needs=[*ELECTS, "slow_disk"], sources="canonical/raft#367, tarantool#7253, nebula#2419")
 def term_changes_during_sync(cluster: Cluster, context: RoundContext) -> None:
-    """Hold one fsync of a node through an election, so that the next term's messages wait behind it."""
+    """Stall one fsync of a node until an election has begun.
+
+    This finds a node that continues after the fsync as if its term and its role had not changed.
+    """
     sides = context.divide()
     leader = sides.leader
     node = context.rng.choice((leader, sides.followers[0]))
@@ -192,7 +208,11 @@ def term_changes_during_sync(cluster: Cluster, context: RoundContext) -> None:
     weight=lambda leader: 2 if leader == "deaf" else 1,
 )
 def half_dead(cluster: Cluster, context: RoundContext, leader: str) -> None:
-    """Let the leader send but not hear, hear but not send, or reach a minority only through other nodes."""
+    """Cut only a part of the leader's links. The cluster must still acknowledge writes.
+
+    A `deaf` leader can send but not receive, and a `mute` one can receive but not send. A `bridged` leader is cut off
+    from a minority, while the remaining nodes reach both.
+    """
     sides = context.divide()
     alone = [sides.leader]
     others = cluster.others(sides.leader)
@@ -214,7 +234,10 @@ def half_dead(cluster: Cluster, context: RoundContext, leader: str) -> None:
 
 @fault_round(needs=ELECTS, sources="openraft#2080", weight=4, nodes=4)
 def leader_without_majority(cluster: Cluster, context: RoundContext) -> None:
-    """Leave the leader only one follower, whose vote the others need. The leader must stop its heartbeats."""
+    """Leave the leader only one follower, whose vote the other nodes need for a majority.
+
+    This finds a leader that keeps sending heartbeats without a majority, and so prevents every election.
+    """
     leader, near, shared, _ = context.divide()
     context.partition(near[1:])
     unreachable = cluster.others(*near, shared[0])
@@ -229,7 +252,10 @@ def leader_without_majority(cluster: Cluster, context: RoundContext) -> None:
     weight=2,
 )
 def interrupted_handover(cluster: Cluster, context: RoundContext) -> None:
-    """Begin a transfer or a failover, cut off one of its parties, and later let the first leader lead again."""
+    """Begin a transfer of leadership or a failover, and cut off the old or the new leader in the middle of it.
+
+    Later the first leader leads again. This finds a node that stays stuck in the unfinished handover.
+    """
     sides = context.divide()
     old = sides.leader
     new = sides.shared[0]
@@ -254,7 +280,10 @@ def interrupted_handover(cluster: Cluster, context: RoundContext) -> None:
 
 @fault_round(needs=["crash"], sources="Redis Sentinel's stuck failover", place="last")
 def minority_dies(cluster: Cluster, context: RoundContext) -> None:
-    """Kill one leader after the other, as long as a majority is left. A system needs no disk to survive that."""
+    """Kill one leader after the other, as long as a majority is left.
+
+    No node restarts, so even a system without a disk must survive this.
+    """
     minority_size = len(context.divide().near)
     for _ in range(minority_size):
         old = context.choose_leader()
@@ -265,7 +294,10 @@ def minority_dies(cluster: Cluster, context: RoundContext) -> None:
 
 @fault_round(needs=["cut"], sources="Jepsen's partitions")
 def flapping_network(cluster: Cluster, context: RoundContext) -> None:
-    """Cut off one node after the other, each for about an election, and then give every node another majority."""
+    """Cut off one node after the other, each for about as long as an election takes.
+
+    With four nodes or more, the round then cuts links so that every node reaches a different majority.
+    """
     nodes = context.rng.sample(cluster.nodes, len(cluster.nodes))
     for node in nodes:
         context.partition(node)

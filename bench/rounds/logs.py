@@ -22,7 +22,10 @@ def leave_tail(cluster: Cluster, context: RoundContext) -> Sides:
 
 @fault_round(needs=["cut"], sources="ZOOKEEPER-1154, CCF#2803", weight=3)
 def conflicting_tails(cluster: Cluster, context: RoundContext) -> None:
-    """Let the old leader return with uncommitted entries, often restart it, and let it lead again."""
+    """Let an old leader return with uncommitted entries, often restart it, and let it lead again.
+
+    The node must replace those entries with the new leader's, both in memory and on its disk.
+    """
     old = leave_tail(cluster, context).leader
     context.partition()
     cluster.wait_for_writes(10)
@@ -33,7 +36,10 @@ def conflicting_tails(cluster: Cluster, context: RoundContext) -> None:
 
 @fault_round(needs=["cut"], sources="scylladb#9551, PySyncObj's stale entry", weight=2)
 def tail_meets_snapshot(cluster: Cluster, context: RoundContext) -> None:
-    """Let the old leader return with uncommitted entries, after the others have compacted part of their log or all."""
+    """Let an old leader return with uncommitted entries, after the others have compacted their logs.
+
+    This finds a node that keeps such entries when it installs a snapshot.
+    """
     sides = leave_tail(cluster, context)
     majority = sides.shared + sides.far
     compaction = Compaction(cluster, context, majority)
@@ -49,7 +55,10 @@ def tail_meets_snapshot(cluster: Cluster, context: RoundContext) -> None:
 
 @fault_round(needs=["cut", "leader"], sources="hashicorp/raft#94, etcd#8243, etcd#8501, canonical/raft#279", weight=3)
 def longer_log(cluster: Cluster, context: RoundContext) -> None:
-    """Let the longer log of an old leader stand for election against a shorter one of a later term."""
+    """Hold an election between an old leader with a long log and nodes with a shorter log of a later term.
+
+    The later term must win. This finds voters that compare only the length of the logs.
+    """
     sides = leave_tail(cluster, context)
     majority = sides.shared + sides.far
     new = context.choose_leader(majority)
@@ -62,7 +71,11 @@ def longer_log(cluster: Cluster, context: RoundContext) -> None:
 
 @fault_round(needs=["cut", "delay", "bandwidth", "leader"], sources="logcabin#44, canonical/raft#220, PySyncObj#169")
 def figure_8(cluster: Cluster, context: RoundContext) -> None:
-    """Copy an old term's entries to a majority while a rival holds a later entry, and let the rival win (Raft §5.4)."""
+    """Copy entries of an old term to a majority, and then let a rival with a later entry win the election.
+
+    This is figure 8 of the Raft paper. It finds a leader that commits entries of an earlier term by counting their
+    copies.
+    """
     sides = context.divide()
     leader, near, voters, far = sides
     context.mode = Mode.BLACKHOLE
@@ -91,7 +104,10 @@ def figure_8(cluster: Cluster, context: RoundContext) -> None:
 
 @fault_round(needs=["crash", "cut"], sources="ZOOKEEPER-4925, ZOOKEEPER-4882", weight=8, nodes=5)
 def staggered_return(cluster: Cluster, context: RoundContext) -> None:
-    """Let two nodes miss writes. One catches up, leads without a restart, and brings the other up to date."""
+    """Let two nodes miss writes. One catches up, becomes leader, and brings the other up to date.
+
+    This finds a node that has caught up itself, but leaves a gap when it passes those writes on.
+    """
     sides = context.divide()
     if sides.far:  # The leader's role may have only two nodes.
         cluster.kill(sides.far)
@@ -107,7 +123,10 @@ def staggered_return(cluster: Cluster, context: RoundContext) -> None:
 
 @fault_round(needs=["cut", "bandwidth"], sources="etcd#18055, etcd#20657, Consul's outdated snapshot")
 def overtaking_snapshots(cluster: Cluster, context: RoundContext) -> None:
-    """Hold a snapshot on its way while the log is compacted again, and often until another leader has sent its own."""
+    """Hold a snapshot back on its way to a follower, and deliver it after the log has been compacted again.
+
+    Often the leader changes meanwhile. This finds a follower that installs an outdated snapshot over newer data.
+    """
     leader, near, shared, _ = context.divide()
     node = shared[0]
     context.mode = Mode.REFUSE  # Held appends would replace the snapshot.
@@ -135,7 +154,11 @@ def overtaking_snapshots(cluster: Cluster, context: RoundContext) -> None:
 
 @fault_round(needs=["cut", "bandwidth", "reset"], weight=2)
 def broken_snapshot(cluster: Cluster, context: RoundContext) -> None:
-    """Send a snapshot over a slow link, and break it off twice: by a reset, and often by the loss of its sender."""
+    """Send a snapshot over a slow link, and interrupt it twice.
+
+    The connections are reset, and often the sender crashes too. This finds a follower that uses a partial snapshot, or
+    never gets a complete one.
+    """
     sides = context.divide()
     node = sides.shared[0]
     context.load.burst(sides.leader, 8, value_bytes=LARGE_VALUE)  # A small snapshot would arrive before the break.

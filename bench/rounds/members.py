@@ -32,7 +32,10 @@ def request_until_done(cluster: Cluster, context: RoundContext, request: Join | 
 
 @fault_round(needs=["cut", "leave"], sources="redisraft#17, NuRaft#67, canonical/raft#250", place="last", weight=2)
 def uncommitted_change(cluster: Cluster, context: RoundContext) -> None:
-    """Ask a leader that is cut off to remove the other side, and its successor to remove the leader."""
+    """Make a leader that is cut off remove the other side, and make its successor remove that leader.
+
+    This finds a node that acts on a change of members that no majority has accepted.
+    """
     old, near, _, _ = context.divide()
     context.partition(near)
     for node in cluster.others(*near):
@@ -52,7 +55,10 @@ def uncommitted_change(cluster: Cluster, context: RoundContext) -> None:
     needs=["cut", "join", "leave"], sources="raft-rs#571, hashicorp/raft#524, redisraft#2", place="last", weight=2
 )
 def removed_and_back(cluster: Cluster, context: RoundContext) -> None:
-    """Remove a follower while its links hold their traffic, and mostly add it again in the same term."""
+    """Remove a follower while its traffic is held back, and usually add it again in the same term.
+
+    This finds a leader that mistakes old messages of the node for messages of the new member.
+    """
     node = context.divide().followers[0]
     others = cluster.others(node)
     context.mode = Mode.HOLD
@@ -76,7 +82,10 @@ def removed_and_back(cluster: Cluster, context: RoundContext) -> None:
     each={"member": ["leader", "follower"]},
 )
 def replaced_member(cluster: Cluster, context: RoundContext, member: str) -> None:
-    """Let the leader remove a follower or itself, add that node again with an empty disk, and let it lead."""
+    """Remove the leader or a follower, add that node again with an empty disk, and let it lead.
+
+    This is how an operator replaces a broken machine.
+    """
     sides = context.divide()
     node = sides.leader if member == "leader" else sides.followers[0]
     others = cluster.others(node)
@@ -100,7 +109,10 @@ def replaced_member(cluster: Cluster, context: RoundContext, member: str) -> Non
     weight=2,
 )
 def leadership_transfer(cluster: Cluster, context: RoundContext, target: str) -> None:
-    """Transfer the leadership under load. If the target is cut off, the others must go on serving."""
+    """Transfer the leadership under load, and read on the old leader.
+
+    A `healthy` target should take over. If the target is `cut_off`, the other nodes must go on serving.
+    """
     sides = context.divide()
     old = sides.leader
     new = sides.followers[0]
@@ -119,7 +131,7 @@ def leadership_transfer(cluster: Cluster, context: RoundContext, target: str) ->
 
 @fault_round(needs=lambda stop: [stop], each={"stop": ["crash", "shutdown"]})
 def rolling_restart(cluster: Cluster, context: RoundContext, stop: str) -> None:
-    """Kill or shut down one node after the other, each as soon as the last one responds again."""
+    """Kill or shut down one node after the other, each as soon as the previous one responds again."""
     for node in context.rng.sample(cluster.nodes, len(cluster.nodes)):
         cluster.begin(Crash(node) if stop == "crash" else Shutdown(node))
         cluster.wait_for_writes()
@@ -129,7 +141,10 @@ def rolling_restart(cluster: Cluster, context: RoundContext, stop: str) -> None:
 
 @fault_round(needs=["upgrades", "shutdown", "cut"], weight=4)
 def rolling_upgrade(cluster: Cluster, context: RoundContext) -> None:
-    """Upgrade one node after the other, and let each lead the mixed cluster."""
+    """Upgrade one node after the other, and let each lead the cluster of mixed versions.
+
+    Name both versions, as in ``--system etcd@3.5.17,etcd@3.6.14``.
+    """
     compaction = Compaction(cluster, context, cluster.nodes)
     context.load.compact()  # The new version must read an old snapshot too.
     compaction.observe()
@@ -143,7 +158,10 @@ def rolling_upgrade(cluster: Cluster, context: RoundContext) -> None:
 
 @fault_round(needs=["perform", "cut"], weight=3)
 def interrupted_operation(cluster: Cluster, context: RoundContext) -> None:
-    """Begin one of the description's `operations` on a node, often crash the node meanwhile, and let it lead."""
+    """Begin one of the description's `operations` on a node, often crash the node meanwhile, and let it lead.
+
+    This finds an operator's action, such as a compaction, that damages the data if it is interrupted.
+    """
     node = context.rng.choice(context.load.nodes)
     operation = context.rng.choice(cluster.operations)
     cluster.send(node, Perform(operation))

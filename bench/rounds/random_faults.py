@@ -30,7 +30,11 @@ LIVE_FAULTS = 3
 
 @fault_round(weight=4, nodes=2)
 def random_schedule(cluster: Cluster, context: RoundContext) -> None:
-    """Play one of the simulator's random schedules, at this system's pace and with the faults of real processes."""
+    """Inject overlapping faults at random times.
+
+    The faults come from one of the simulator's schedules, stretched to this system's speed. Three faults of real
+    processes are added, such as a power loss or a jump of the clock.
+    """
     schedule = generate(context.rng, len(cluster.nodes), length_s=LENGTH_S)
     drawn = [*schedule.faults, *(draw_live_fault(context.rng) for _ in range(LIVE_FAULTS))]
     actions = tuple(without_hold(action) for action in drawn if is_playable(cluster, action))

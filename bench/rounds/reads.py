@@ -17,7 +17,11 @@ DAY_S = 86_400
     weight=lambda fault: 8 if fault == "cut" else 3,
 )
 def old_leader_reads(cluster: Cluster, context: RoundContext, fault: str) -> None:
-    """Cut the leader off, write under its successor, and read on the old one at once."""
+    """Cut the leader off, write under its successor, and read on the old one at once.
+
+    This finds a leader that serves reads without confirming that it still leads. In `pause`, the old leader is also
+    frozen until its successor has written.
+    """
     old = context.choose_leader()
     others = cluster.others(old)
     is_quiet = context.chance(0.7)  # A leader must confirm its office again, even at the same commit index.
@@ -39,7 +43,10 @@ def old_leader_reads(cluster: Cluster, context: RoundContext, fault: str) -> Non
 
 @fault_round(needs=["cut", "leader", "one_leader"], weight=3)
 def idle_failover(cluster: Cluster, context: RoundContext) -> None:
-    """Replace the leader of an idle cluster, and read on all nodes before and after the successor's first write."""
+    """Replace the leader of an idle cluster, and read on all nodes before and after the successor's first write.
+
+    This finds reads that are correct only as long as writes keep coming.
+    """
     old = context.choose_leader()
     others = cluster.others(old)
     with context.load.only_reading(old):
@@ -56,7 +63,10 @@ def idle_failover(cluster: Cluster, context: RoundContext) -> None:
 
 @fault_round(needs=["delay", "pause", "leader"], sources="etcd#20418")
 def late_heartbeats(cluster: Cluster, context: RoundContext) -> None:
-    """Pause the leader while its followers' responses are on their way, replace it, and read on it as they arrive."""
+    """Pause the leader while responses to its heartbeats are on their way, replace it, and then read on it.
+
+    This finds a leader that takes those old responses as proof that it still leads.
+    """
     old = context.choose_leader()
     others = cluster.others(old)
     delay_s = 2.5 * context.election_s
@@ -80,7 +90,10 @@ def read_on_replaced_leader(cluster: Cluster, context: RoundContext, old: str) -
 
 @fault_round(needs=["delay", "cut"], sources="etcd#7331, redisraft#22", weight=2)
 def new_leader_reads(cluster: Cluster, context: RoundContext) -> None:
-    """Lose the leader at an acknowledgement, and read while its successor needs long for its first commit."""
+    """Cut the leader off right after a write, and read while slow links delay its successor's first commit.
+
+    This finds a new leader that serves reads before it has applied the writes of the previous term.
+    """
     old = context.choose_leader()
     others = cluster.others(old)
     delay_all_links(cluster, latency_ms=50)
@@ -93,7 +106,11 @@ def new_leader_reads(cluster: Cluster, context: RoundContext) -> None:
 
 @fault_round(needs=["crash"], sources="redisraft#18, bitcask#82, scylladb#15243", nodes=1)
 def full_restart(cluster: Cluster, context: RoundContext) -> None:
-    """Kill all nodes at an acknowledgement, and read from the first moment of their return, often over slow links."""
+    """Kill all nodes right after a write, and read from the first moment of their return.
+
+    This finds a node that serves reads before it has recovered its log. The links are often slow, which prolongs the
+    recovery.
+    """
     cluster.wait_for_writes()
     cluster.kill(cluster.nodes)
     if len(cluster.nodes) > 1 and context.chance(0.7, "delay"):
@@ -119,7 +136,10 @@ def observe_early_reads(cluster: Cluster, context: RoundContext, nodes: Collecti
 
 @fault_round(needs=lambda slow: ["cut", slow], each={"slow": ["slow_disk", "bandwidth"]})
 def lagging_follower(cluster: Cluster, context: RoundContext, slow: str) -> None:
-    """Let a follower catch up over a slow disk or link, while clients ask it for the newest write."""
+    """Let a follower catch up over a slow disk or link, while clients read the newest write on it.
+
+    This finds a follower that responds to a fresh read before it has applied enough of the log.
+    """
     node = context.divide().followers[0]
     context.partition(node)
     cluster.wait_for_writes(20)
@@ -135,7 +155,10 @@ def lagging_follower(cluster: Cluster, context: RoundContext, slow: str) -> None
 
 @fault_round(needs=["cut", "leader"], sources="Vault's deposed node", place="first", weight=3)
 def leaders_take_turns(cluster: Cluster, context: RoundContext) -> None:
-    """Depose one leader after the other without a restart, and read on each when it has returned."""
+    """Cut off three leaders in turn, without any restart, and read on each one after it has returned.
+
+    This finds a node that keeps some state of its leadership after it has stepped down.
+    """
     for _ in range(3):
         old = context.choose_leader()
         context.partition(old)
@@ -157,7 +180,11 @@ def wait_until_back(cluster: Cluster, context: RoundContext, node: str) -> None:
 
 @fault_round(needs=["clock_jump", "cut"], sources="redis#6416, Dragonboat's silent node", weight=2)
 def clock_jumps(cluster: Cluster, context: RoundContext) -> None:
-    """Write with wrong wall clocks. Then cut a node with one off, set it right, and make the majority depend on it."""
+    """Move the wall clocks of nodes forwards and backwards, during writes and during a partition.
+
+    This finds timers, leases and expiry times that use the wall clock. At the end, the majority depends on a node whose
+    clock was wrong.
+    """
     sides = context.divide()
     for node in (*sides.followers[:1], sides.leader):
         for offset_s in (DAY_S, -DAY_S):
