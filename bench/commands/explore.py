@@ -57,8 +57,18 @@ PIPED_PROGRESS_EVERY_S = 30.0
 @patience_option
 @disk_option
 @flaw_option
-@click.option("--faults", default="", metavar="NAMES", help="Only these faults (cut,pause), or all but those (-crash).")
-@click.option("--rounds", default="", metavar="NAMES", help="Live only: the same for rounds. FILE.py adds your own.")
+@click.option(
+    "--faults",
+    default="",
+    metavar="NAMES",
+    help="Inject only these faults, as in cut,pause. A minus excludes one: -crash.",
+)
+@click.option(
+    "--rounds",
+    default="",
+    metavar="NAMES",
+    help="Live only: play only these rounds. A minus excludes one, and FILE.py adds your own.",
+)
 @click.option("--for", "limit_ms", type=Milliseconds(), help="Begin no case or round after this time, such as 10m.")
 @click.option("--keep-going", is_flag=True, help="Continue past INVALID. --shard and --dask imply this.")
 @click.option("--resume", is_flag=True, help="Continue where the same command stopped, instead of starting anew.")

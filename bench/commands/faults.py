@@ -74,12 +74,13 @@ def _set_trigger(context: click.Context, option: click.Parameter, value: str | N
         context.meta["trigger"] = Trigger(call, path or "*", option.name == "after")
 
 
+BEFORE_HELP = f"Wait, and begin right before this file call, as in 'rename snap/*'. CALL is one of {', '.join(KINDS)}."
 TRIGGERS = [
     click.option(name, metavar=metavar, help=text, expose_value=False, callback=_set_trigger)
     for name, metavar, text in (
-        ("--before", "'CALL PATH'", f"Begin right before a call, as in 'rename snap/*'. Calls: {', '.join(KINDS)}."),
-        ("--after", "'CALL PATH'", "Begin right after such a call. With these three options, a node can be `any`."),
-        ("--on-log", "TEXT", "Begin when the node logs this."),
+        ("--before", "'CALL PATH'", BEFORE_HELP),
+        ("--after", "'CALL PATH'", "The same, but begin right after the call."),
+        ("--on-log", "TEXT", "Begin when the node logs this text. With any of these options, a node can be `any`."),
     )
 ]
 """The options by which `_inject` begins its fault at an event."""

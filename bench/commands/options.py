@@ -39,7 +39,7 @@ mode_option = click.option(
     type=click.Choice([mode.value for mode in Mode]),
     default=Mode.BLACKHOLE.value,
     show_default=True,
-    help="Drop the traffic, refuse it, or hold it back until healed.",
+    help="A blackhole drops the packets, refuse closes the connections, and hold delivers the traffic at the heal.",
 )
 
 
@@ -111,13 +111,13 @@ def system_option(command: F) -> F:
 flaw_option = click.option(
     "--flaw",
     callback=lambda _context, _option, name: None if name is None else require_known("flaw", name, BUGS),
-    help="Seed this bug into the nodes; `bugs` lists the names.",
+    help="Switch on this known bug in the bundled node; `bugs` lists the names.",
 )
 disk_option = click.option(
     "--disk",
     type=click.Choice(get_args(DiskModel)),
-    help="Live only: what a power loss can do. By default what ext4 does; posix also reorders unsynced blocks and "
-    "undoes every rename, creation and removal whose own folder was not synced.",
+    help="Live only: the rules for what a power loss destroys. The default follows ext4. With posix, it also reorders "
+    "unsynced blocks, and undoes each rename, creation and removal in a folder that was not synced.",
 )
 patience_option = click.option(
     "--patience",
@@ -131,8 +131,8 @@ json_option = click.option("--json", "wants_json", is_flag=True, help="Print the
 def case_options(command: F) -> F:
     """Add the options of all commands that run cases: `world`, `system`, `visibility` and `jobs`."""
     black_box = "Check only what clients and status requests can see, as for a third-party system."
-    live_faults = "Use only the checks of a live run, and explore only faults that real processes can have."
-    jobs = "Parallel runs; by default one per core, or as many live clusters as the cores can carry."
+    live_faults = "In the simulator, use only the faults and checks that real processes have."
+    jobs = "The number of cases at a time. By default, as many as keep the cores busy."
     for option in (
         click.option("--jobs", type=click.IntRange(1, 256), help=jobs),
         click.option("--black-box", "visibility", type=Visibility, flag_value=Visibility.BLACK_BOX, help=black_box),

@@ -49,7 +49,7 @@ MAX_LISTED = 20
 
 @click.command("list", epilog=f"Example: {PROGRAM} list")
 @click.argument("names", nargs=-1)
-@click.option("--all", "every", is_flag=True, help="List each variant of a parametrized scenario (a family).")
+@click.option("--all", "every", is_flag=True, help="List each variant, such as half_dead[deaf], on a line of its own.")
 def list_command(names: tuple[str, ...], every: bool) -> None:
     """List scenarios and rounds, with their descriptions.
 

@@ -65,7 +65,12 @@ def runs_command(as_json: bool, keep: int | None) -> None:
 @click.argument("name", metavar="RUN")
 @click.option("--open", "in_browser", is_flag=True, help="Open the run's report in a browser.")
 @click.option("--svg", type=click.Path(path_type=Path, dir_okay=False), help="Write the report's picture to this file.")
-@click.option("--export", "folder", type=click.Path(path_type=Path, file_okay=False), help="Write a bug report there.")
+@click.option(
+    "--export",
+    "folder",
+    type=click.Path(path_type=Path, file_okay=False),
+    help="Write a bug report for a maintainer into this folder.",
+)
 @click.option("--as-test", is_flag=True, help="Print the commands and clicks of a run of `up` as a pytest file.")
 def show_command(name: str, in_browser: bool, svg: Path | None, folder: Path | None, as_test: bool) -> None:
     """Show a run's findings, its timeline and the end of its log.

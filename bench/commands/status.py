@@ -22,7 +22,7 @@ POLL_S = 0.2
 
 @cluster_command("status --watch")
 @click.option("--watch", "view", flag_value="watch", help="Keep the table up to date. In a pipe, print each event.")
-@click.option("--open", "view", flag_value="page", help="Print the address of the dashboard, and open it in a browser.")
+@click.option("--open", "view", flag_value="page", help="Print the address of the live page, and open it in a browser.")
 @click.option("--leader", "view", flag_value="leader", help="Print only the leader's name.")
 @click.option("--json", "view", flag_value="json", help="Print JSON.")
 def status_command(view: str | None, name: str) -> None:

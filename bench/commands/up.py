@@ -107,13 +107,20 @@ def _listen_address(text: str) -> Address:
 @click.option("--spare", type=click.IntRange(0, 6), default=0, help="Extra nodes that can join later.")
 @click.option("--prometheus", is_flag=True, help="Monitor the nodes with Prometheus and its alerts.")
 @click.option(
-    "--alerts-faster", type=click.IntRange(1, MAX_SPEEDUP), default=1, help="Divide the alerts' delays by this."
+    "--alerts-faster",
+    type=click.IntRange(1, MAX_SPEEDUP),
+    default=1,
+    help="Make the alerts of --prometheus fire this many times sooner.",
 )
 @click.option(
     "--detach", is_flag=True, help=f"Return once the first write is acknowledged; end it with: {PROGRAM} down."
 )
 @click.option("--detached", is_flag=True, hidden=True, help="Internal: the background process of --detach.")
-@click.option("--full-disk", is_flag=True, help="Intercept writes, so that `disk NODE full` needs no restart. Slower.")
+@click.option(
+    "--full-disk",
+    is_flag=True,
+    help="Let `disk NODE full` work without a restart of the node. This slows down its writes.",
+)
 @click.option(
     "--listen",
     type=_listen_address,
