@@ -2,7 +2,7 @@
 
 They cut nothing themselves. Pass their result to a fault, whose class and mode decide what happens to the traffic::
 
-    with cluster.inject(Cut(links=split(["n1", "n2"], ["n3", "n4", "n5"]))):
+    with cluster.inject(Cut(links=cuts.split(["n1", "n2"], ["n3", "n4", "n5"]))): ...
 """
 
 import itertools
@@ -31,7 +31,7 @@ def split(*groups: Collection[str]) -> frozenset[Link]:
 
     A node that is in no group keeps all its links, and so forms a bridge. Raises ValueError if a node is named twice.
 
-    Example: ``with cluster.inject(Cut(links=split(["n1"], ["n2", "n3"]))):``
+    Example: ``with cluster.inject(Cut(links=cuts.split(["n1"], ["n2", "n3"]))):``
     """
     names = list(itertools.chain.from_iterable(groups))
     duplicates = sorted({node for node in names if names.count(node) > 1})

@@ -229,13 +229,13 @@ class Cluster:
     # Any fault
 
     def inject(self, fault: AnyFault) -> AbstractContextManager[tuple[Target, ...]]:
-        """Inject `fault` until the block ends. The block's value has the fault's nodes or links.
+        """Inject `fault` until the block ends. `with ... as` gives the nodes or links that it affects.
 
             with cluster.inject(Pause("leader")) as (old,):
                 cluster.wait_for_leader(other_than=old)
 
-        A node that the fault has stopped is started at the end, without a wait for its response. A fault with a
-        `Trigger` begins at that event, and the end of the block waits up to 20 s for it.
+        If the fault has stopped a node, the end of the block starts it again, and does not wait until it responds.
+        A fault with a `Trigger` begins only at that event, and the end of the block waits up to 20 s for the event.
         """
         _refuse_schedule(fault)
         return self.injector.block(fault, wait_s=TRIGGER_WAIT_S)
@@ -252,7 +252,7 @@ class Cluster:
         return self.injector.begin(fault)
 
     def heal(self, node: str | None = None, only: type[Fault] = Fault) -> None:
-        """End the faults of `node` and its links, or else all faults. Wait until the nodes that were down respond.
+        """End all faults, or only those of `node` and its links, and wait until the nodes that were down respond.
 
         `only` selects one class of faults. Without `node`, a node that was removed from the cluster stays down.
         """
@@ -358,7 +358,7 @@ class Cluster:
             await_restarted(self.backend, names)
 
     def restart(self, node: str, *, wipe: bool = False, older: bool = False, without: str = "") -> str:
-        """`kill` the `node` unless it is down, `start` it and wait until it responds, and return its name.
+        """Kill `node` if it is running, start it again, wait until it responds, and return its name.
 
         `wipe` deletes its data in between; for `older` and `without`, see `DiskLoss`. Raises ValueError for a missing
         copy or unknown files.
@@ -406,7 +406,10 @@ class Cluster:
         self.backend.disks.copy(node)
 
     def set_version(self, node: str, system: str | None = None) -> None:
-        """Make `node` run the version `system` from its next start on; by default, the last one that --system names."""
+        """Make `node` run another version from its next start on.
+
+        `system` is that version, such as ``"etcd@3.6.14"``. The default is the last version that ``--system`` names.
+        """
         if system is None:
             self.backend.require("upgrades")
         self.backend.processes.set_version(self.resolve(node), system)
@@ -731,9 +734,11 @@ class Cluster:
     ) -> str:
         """Wait for a leader that a majority follows, and return its name.
 
-        The leader must be `other_than` one node, and one of `among`, if these are given. With `may_stay`, it is no
-        error if no other node has been elected after `timeout_s`: any leader is then returned. In a sharded system,
-        "the leader" is from now on that of `key`.
+        With `other_than`, that node does not count. With `among`, only those nodes count.
+
+        With `may_stay`, the wait returns the old leader instead of failing if no other node is elected within
+        `timeout_s`. In a sharded system, `key` selects the shard, and ``"leader"`` means the leader of that shard from
+        then on.
         """
         self.backend.require("leader")
         if key:
@@ -763,7 +768,10 @@ class Cluster:
             raise
 
     def wait_until_deposed(self, leader: str, timeout_s: Seconds | None = None) -> None:
-        """Wait up to `timeout_s` until `leader` steps down or is replaced. A replaced one may still claim to lead."""
+        """Wait until `leader` steps down or another node replaces it.
+
+        A leader that was replaced may still report that it leads.
+        """
         leader = self.resolve(leader)
 
         def is_deposed() -> bool:

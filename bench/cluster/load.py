@@ -58,6 +58,9 @@ class Load:
             cluster.wait_for_writes(100)
 
     Its keys are ``key-0``, ``key-1`` and so on, and those of the workload.
+
+    Attributes:
+        nodes: The nodes to which clients connect.
     """
 
     def __init__(self, cluster: Cluster, clients: "BackgroundClients") -> None:
@@ -65,7 +68,6 @@ class Load:
         self._clients = clients
         self._since_s = cluster.now_s
         self.nodes = clients.nodes
-        """The nodes to which clients connect."""
 
     @property
     def timeout_s(self) -> float:

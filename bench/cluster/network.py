@@ -14,9 +14,11 @@ from faults.links import CLIENT, Address, Link, LinkState, Mode
 
 @converts_method_arguments
 class Network:
-    """`Cluster.network`: each method is short for `Cluster.inject` or `Cluster.begin` with a link fault.
+    """The faults of links, which a test reaches as ``cluster.network``.
 
-    `links` are directed; `faults.cuts` builds common sets of them. `mode` says what a cut does to the traffic.
+    Each method is short for `Cluster.inject` or `Cluster.begin` with a link fault.
+
+    `links` are directed; `cuts` builds common sets of them. `mode` says what a cut does to the traffic.
     With `port`, a cut affects only the connections to that port of the description.
 
         with cluster.network.partitioned(["n1"], ["n2", "n3"]):
@@ -84,7 +86,7 @@ class Network:
     def isolate(
         self, nodes: Collection[str], mode: Mode = Mode.BLACKHOLE, *, port: str = "", clients: bool = False
     ) -> None:
-        """Cut a party, or a group of them, off from all other nodes until `heal`. `clients` is as for `isolated`."""
+        """Cut `nodes`, as one group, off from all other nodes until `heal`. `clients` is as for `isolated`."""
         if not clients:
             self._injector.begin(Cut(sources=tuple(nodes), mode=mode, port=port))
             return

@@ -201,9 +201,10 @@ class RoundContext:
         return cluster.wait_until(find_leader, "a node leads")
 
     def divide(self, shared: str = "") -> Sides:
-        """Divide the nodes at random around `choose_leader`. Unless it leads, the node `shared` gets that part.
+        """Wait for a leader, and divide the nodes at random into two bare majorities that overlap.
 
-        In a system with several roles, only the nodes of the leader's role take part.
+        The node `shared` belongs to both, unless it is the leader. In a system with several roles, only the nodes of
+        the leader's role take part.
         """
         leader = self.choose_leader()
         followers = self._cluster.backend.alike(leader, self._cluster.others(leader))
@@ -226,7 +227,11 @@ class RoundContext:
         return self.choose_leader(others)
 
     def depend_on(self, sides: Sides) -> None:
-        """Let the shared nodes continue with the far side alone, wait for writes, and read what they have kept."""
+        """Cut the near side off, so that the shared nodes and the far side must continue alone.
+
+        Waits until they acknowledge writes, and then reads on them. That shows whether the shared nodes have kept the
+        earlier writes.
+        """
         majority = self._cluster.others(*sides.near)
         self.partition(sides.near)
         self._cluster.start(sides.shared + sides.far, wait=False)

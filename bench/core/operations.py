@@ -37,7 +37,7 @@ class Outcome(StrEnum):
 
 
 class Access(StrEnum):
-    """The effect of a request on the system's state. The checks of liveness read nothing else of a request.
+    """The effect of a request on the system's state.
 
     An argument of this type also accepts the value as a string, such as ``"fresh read"``.
     """

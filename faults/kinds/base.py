@@ -127,7 +127,9 @@ class Action(
     """An entry of a schedule, active from `at_s` to `at_s + for_s`."""
 
     at_s: Seconds = 0.0
+    """In a schedule, the time at which it begins."""
     for_s: Seconds = 0.0
+    """In a schedule, how long it lasts."""
 
     NAMES: ClassVar[tuple[str, ...]] = ()
     """The fields that hold node names or roles."""

@@ -145,7 +145,7 @@ class Strand(OnLinks, frozen=True, kw_only=True):
     """
 
     forever: bool = False
-    """Whether they stay silent afterwards, so that the nodes must give them up (`bench.core.backoff.ABANDON_S`)."""
+    """Whether they stay silent afterwards, so that the nodes must give them up and connect again."""
 
     NEEDS: ClassVar[tuple[str, ...]] = ("strand",)
     BEGAN: ClassVar[str] = "had silent connections"

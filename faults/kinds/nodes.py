@@ -416,7 +416,7 @@ class ClockJump(NodeFault, frozen=True):
     """A jump of the node's wall clock by `offset_s` whole seconds, and a jump back when the fault ends.
 
     A negative offset moves the clock into the past. The fault outlasts a restart, and overlapping offsets add up. The
-    monotonic clock and the kernel's timers do not jump (`faults.processes.wall_clock`), which can stall a correct node
+    monotonic clock and the kernel's timers do not jump, which can stall a correct node
     meanwhile. Needs ``clock_jump``, which takes real processes on x86-64.
 
     Example: ``with cluster.inject(ClockJump("leader", offset_s=-3600)):``

@@ -134,7 +134,7 @@ class Cas(WriteRequest, frozen=True, gc=False):
 class Delete(WriteRequest, frozen=True, gc=False):
     """A request to delete `key`. Needs the capability "delete".
 
-    If `expected_index` is set, the key must have that index, as for a `Cas`. If the key is absent, a store may
+    If `expected_index` is set, the key must have that index, as for `Client.cas`. If the key is absent, a store may
     acknowledge the request, or refuse it with the reason "key not found".
     """
 
