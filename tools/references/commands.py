@@ -1,5 +1,6 @@
 """The page of the commands, from the same objects as their --help."""
 
+import copy
 import inspect
 from collections.abc import Iterator
 
@@ -22,7 +23,7 @@ A command that takes a node accepts a name such as `n1`, or `leader` or `followe
 
 
 def page() -> str:
-    context = click.Context(cli, info_name=PROGRAM)
+    context = _context(cli, PROGRAM)
     exit_statuses = str(cli.epilog).partition("\n\n")[0]
     blocks = [INTRODUCTION, markdown.wrap(exit_statuses)]
     for title, group in GROUPS.items():
@@ -32,8 +33,13 @@ def page() -> str:
         for name in group:
             command = cli.get_command(context, name)
             assert command is not None
-            blocks.extend(_describe(click.Context(command, context, name)))
+            blocks.extend(_describe(_context(command, name, context)))
     return markdown.join(blocks)
+
+
+def _context(command: click.Command, name: str, parent: click.Context | None = None) -> click.Context:
+    # Click keeps the help option that it first builds for a command. Without the copy, that would break -h in tests.
+    return click.Context(copy.copy(command), parent, name)
 
 
 def _describe(context: click.Context) -> Iterator[str]:
@@ -49,7 +55,7 @@ def _describe(context: click.Context) -> Iterator[str]:
     yield markdown.bullets(_options(context))
     if isinstance(command, click.Group):
         for subname, subcommand in command.commands.items():
-            yield from _describe(click.Context(subcommand, context, subname))
+            yield from _describe(_context(subcommand, subname, context))
 
 
 def _paragraph(text: str) -> str:
