@@ -106,8 +106,9 @@ class _Steps:
             yield self._perform("restarts", self._restart_with_keys)
             yield self._perform("passes the checks", self._load_and_check)
         else:  # Only the ending can read such a workload back, and the ending needs the leader.
-            yield self._perform("writes", self._load)
+            yield self._perform("responds", self._await_service)
             yield self._perform("finds the leader", self._find_leader)
+            yield self._perform("writes", self._load)
             yield self._perform("reads", self._check)
             yield self._perform("restarts", self._restart_and_check)
         yield self._perform("keeps its data in {data}", self._locate_data)
@@ -186,6 +187,13 @@ class _Steps:
             raise StepError(str(error), self._at("command", advice)) from None
         return f"{listed(backend.nodes)} are running"
 
+    def _await_service(self) -> str:
+        """Wait for the probe that every run sends to a new cluster."""
+        if reason := self._system.why_unsupported("workload"):
+            raise StepError("the description has no writes and reads, so nothing can be checked", reason)
+        self._await_stage("service", "correct that request or function")
+        return "a node serves the client"
+
     def _find_leader(self) -> str:
         self._backend.require("leader")
         definition = self._system.definition
@@ -218,8 +226,7 @@ class _Steps:
 
     def _load(self) -> str:
         """Run the workload that has the most kinds of requests, among those that the run's checks understand."""
-        if reason := self._system.why_unsupported("workload"):
-            raise StepError("the description has no writes and reads, so nothing can be checked", reason)
+        self._backend.await_started()  # Its probe is not recorded, and could later take a message from a queue.
         checks = default_workload(self._system).checks
         workload = [other for other in supported_workloads(self._system) if other.checks == checks][-1]
         files = self._files()
@@ -235,7 +242,6 @@ class _Steps:
 
     def _check(self) -> str:
         """Play the ending, which reads every write back, and run all checks."""
-        self._backend.await_started()
         self._cluster.recover()
         self._backend.links.scan_bypasses()
         findings = checking.check_all(self._checks, self._backend.evidence())
@@ -273,7 +279,7 @@ class _Steps:
 
     def _read_keys(self) -> str:
         summary = self._keys.try_reads()
-        self._await_stage("service", "correct the requests")
+        self._await_service()
         return summary
 
     def _restart_with_keys(self) -> str:
@@ -287,7 +293,6 @@ class _Steps:
         return "the value is still there after all nodes were killed"
 
     def _load_and_check(self) -> str:
-        self._backend.await_started()
         self._load()
         self._check()
         requests = list(self._cluster.history)

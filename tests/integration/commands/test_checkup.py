@@ -13,10 +13,12 @@ from pathlib import Path
 import pytest
 
 from bench.live.waiting import wait_until
+from bench.systems import SHIPPED
 from tests.docs import PAGES, ROOT, commands, missing_lines
 from tests.integration.live import TOYS, find_by_env
 
 pytestmark = pytest.mark.usefixtures("interceptor")
+needs_etcd = pytest.mark.skipif(shutil.which("etcd") is None, reason="there is no etcd on PATH")
 
 QUORUMDB = {
     "TODO: the command that runs one node": "{python} quorumdb.py {client.port} {data} {peers...}",
@@ -167,7 +169,24 @@ def test_a_store_that_forgets_its_data_fails_at_the_restart(project: Project) ->
 
 
 @pytest.mark.long
-@pytest.mark.skipif(shutil.which("etcd") is None, reason="there is no etcd on PATH")
+def test_a_description_without_requests_does_not_pass(project: Project) -> None:
+    (project.folder / "mydb.toml").write_text('command = "{python} quorumdb.py {client.port} {data}"')
+    assert "add [put]" in project.run("bench doctor --system mydb.toml", status=1)
+
+
+@pytest.mark.long
+@needs_etcd
+def test_a_queue_passes_unless_its_client_loses_messages(project: Project) -> None:
+    shutil.copytree(SHIPPED["etcd"], project.folder / "db")
+    project.run("bench doctor --system db --workload queue")
+
+    project.edit("db/client.py", {'f"queue/{uuid.uuid4()}"': '"queue/one"'})
+    output = project.run("bench doctor --system db --workload queue", status=1)
+    assert re.search(r"FAILED +reads: INVALID: lost message", output), output
+
+
+@pytest.mark.long
+@needs_etcd
 def test_a_compare_and_set_that_ignores_its_result_fails(project: Project) -> None:
     shutil.copy(TOYS / "etcd.toml", project.folder)
     project.edit("etcd.toml", {'succeeded = "succeeded"\n': ""})
