@@ -96,7 +96,7 @@ def test_the_http_template_works_once_it_is_filled_in(project: Project) -> None:
     assert steps_in(output) == steps_in("\n".join(shown))
     assert missing_lines(shown[-3:], output) == []
     assert "next, add [leader]" in output
-    assert "1 passed" in project.run("pytest test_mydb.py")
+    assert "1 passed" in project.run("pytest -p bench.pytest_plugin test_mydb.py")
 
 
 def test_the_guide_shows_the_edits_that_work() -> None:
@@ -114,7 +114,7 @@ def test_the_client_template_names_its_todo_and_works_once_it_is_filled_in(proje
     output = project.run("bench doctor --system mydb.toml")
     assert ("ok", "finds the leader") in steps_in(output)
     assert "next, add [leader]" not in output
-    assert "1 passed" in project.run("pytest test_mydb.py")
+    assert "1 passed" in project.run("pytest -p bench.pytest_plugin test_mydb.py")
 
 
 def mistake(name: str, old: str, new: str, step: str, *shown: str, is_long: bool = True) -> object:
