@@ -142,6 +142,33 @@ def test_panels_match_the_cluster_state(cluster: LiveCluster) -> None:
         cluster.wait_until(partial(matches, title), f"{title} matches the cluster")
 
 
+def single_values(cluster: LiveCluster) -> dict[str, list[float]]:
+    """Return what each single-value panel shows. As in Grafana, that is the last value of each series."""
+    (dashboard,) = FILES.rglob("dashboards/*.json")
+    api = f"{prometheus_of(cluster).url}/api/v1"
+    shown = {}
+    for panel in json.loads(dashboard.read_text())["panels"]:
+        if panel["type"] not in ("stat", "gauge", "bargauge"):
+            continue
+        (target,) = panel["targets"]
+        now_s = time.time()
+        query = {"query": target["expr"], "start": now_s - 600, "end": now_s, "step": 0.5}
+        endpoint = "query" if target.get("instant") else "query_range"
+        result = requests.get(f"{api}/{endpoint}", query, timeout=10).json()["data"]["result"]
+        samples = [series["value"] if "value" in series else series["values"][-1] for series in result]
+        shown[panel["title"]] = [float(value) for _, value in samples]
+    return shown
+
+
+def test_single_value_panels_are_empty_once_all_nodes_are_down(cluster: LiveCluster) -> None:
+    healthy = {"Leaders": [1], "Peers": [3, 3, 3]}
+    cluster.wait_until(lambda: single_values(cluster) == healthy, "the panels show the cluster", timeout_s=60)
+    for node in cluster.plan.members:
+        cluster.kill(node)
+    cluster.wait_until(lambda: not any(run_query(cluster, "up").values()), "Prometheus has seen all nodes down")
+    assert single_values(cluster) == {"Leaders": [], "Peers": []}
+
+
 @pytest.mark.long
 def test_scraping_is_unaffected_by_cuts(cluster: LiveCluster) -> None:
     leader = cluster.wait_for_leader()
