@@ -254,6 +254,9 @@ def _print_skip_reasons(terminalreporter: Any) -> None:
 def pytest_collect_file(file_path: Path, parent: pytest.Collector) -> CaseFile | None:
     if not file_path.name.endswith(".case.json"):
         return None
+    is_stored_by_a_search = file_path.with_name("search.json").exists()
+    if is_stored_by_a_search and not parent.session.isinitpath(file_path):  # Nobody has chosen it as a test.
+        return None
     content = file_path.read_bytes()
     is_case = any(all(key in content for key in keys) for keys in CASE_KEYS)
     return CaseFile.from_parent(parent, path=file_path) if is_case else None
