@@ -9,6 +9,7 @@ from rich.table import Table
 from bench import PROGRAM
 from bench.commands.output import console, print_lines
 from bench.report import terminal
+from bench.report.brief import events
 from bench.report.explain import explain_case
 from bench.runs import case_file
 from bench.scenarios.known_bugs import BUGS, THIRD_PARTY_BUGS
@@ -57,7 +58,7 @@ def _reproduce(name: str) -> bool:
     visibility, violation = detected
     print_lines(out, "\n".join(terminal.finding(violation.finding)))
     if explanation := explain_case(case, visibility):
-        print_lines(out, terminal.explanation(explanation))
+        print_lines(out, "\n".join(events(explanation)))
     passes = simulate(msgspec.structs.replace(case, flaw=None)).violation is None
     verdict = "VALID" if passes else "INVALID"
     print_lines(out, f"{verdict:8}the correct node, under the same case")

@@ -5,13 +5,12 @@ import math
 import sys
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, closing, suppress
+from contextlib import closing, suppress
 from dataclasses import replace
 from pathlib import Path
 
 import click
 from rich.console import Console
-from rich.markup import escape
 
 from bench import PROGRAM
 from bench.commands.ci_output import JunitCase, as_json, junit_option, writing_junit
@@ -27,9 +26,10 @@ from bench.commands.options import (
     world_for,
 )
 from bench.commands.output import console, print_lines
-from bench.commands.replay import follow, prepare_world, print_case_result
-from bench.commands.shrink import shrink_and_print
-from bench.commands.summary import summary_as_json, summary_text, write_summary_page
+from bench.commands.progress import showing
+from bench.commands.replay import follow, keep_report, prepare_world, print_case_result
+from bench.commands.shrink import shrink_and_save
+from bench.commands.summary import result_text, summary_as_json, times_real_time, write_summary_page
 from bench.core.phrases import counted
 from bench.core.verdict import Verdict, Visibility
 from bench.live.capabilities import unsupported_live
@@ -39,15 +39,12 @@ from bench.runs.store import CASE, SMALLEST
 from bench.search.case_result import CaseResult
 from bench.search.cases import SIMULATED_NODES, SearchSpace
 from bench.search.explore import Search
-from bench.search.seeds import count, format_ranges, ranges_of, select_seeds, shard_of
+from bench.search.seeds import count, ranges_of, select_seeds, shard_of
 from bench.search.selection import CHECKSUM_ROUNDS, faults_left_out, select_rounds
 from bench.systems import BUILT_IN, find_system
 from faults.disk.data_loss import DiskModel
 from faults.errors import UserError
 from faults.processes.signals import preserving_interrupt
-
-PIPED_PROGRESS_EVERY_S = 30.0
-"""A log cannot redraw a line of progress, so it gets a new one this often."""
 
 
 @click.command("explore", epilog=f"Example: {PROGRAM} explore --nodes 3 --flaw no_prev_check")
@@ -76,6 +73,7 @@ PIPED_PROGRESS_EVERY_S = 30.0
 @click.option("--dask", metavar="local|ADDRESS", help="Run the seeds on a Dask cluster.")
 @click.option("--no-shrink", is_flag=True, help="Report a failing case as it was found.")
 @click.option("--keep-all", is_flag=True, help="Live only: also keep the runs that pass.")
+@click.option("--verbose", "-v", is_flag=True, help="Print every case, round and event, and all that was not tested.")
 @json_option
 @junit_option
 def explore_command(
@@ -97,6 +95,7 @@ def explore_command(
     dask: str | None,
     no_shrink: bool,
     keep_all: bool,
+    verbose: bool,
     wants_json: bool,
     junit: Path | None,
 ) -> None:
@@ -104,7 +103,8 @@ def explore_command(
 
     Each seed gives one case: in the simulator a random schedule of faults, and on real processes many rounds on one
     cluster under load. The search records each kind of CRASH and OUTAGE, and goes on. At its end it shrinks and
-    explains one case of each kind of INVALID, or else of the worst violation.
+    explains one case of each kind of INVALID, or else of the worst violation. The result fits on one screen, and
+    names the changes that would test most. A live search also writes a page with everything.
 
     A search stores its result as it goes. After an interruption or --for, the same command with --resume continues it.
     """
@@ -146,7 +146,7 @@ def explore_command(
     if resume or search.done_earlier:
         _print_progress(_describe_resumption(search))
     with writing_junit(junit, "explore", lambda: _junit_cases(search)):
-        _run(search, dask, limit_ms, shrinks=not no_shrink, wants_json=wants_json)
+        _run(search, dask, limit_ms, shrinks=not no_shrink, verbose=verbose, wants_json=wants_json)
     sys.exit(search.result.verdict.exit_status)
 
 
@@ -166,18 +166,20 @@ def _describe_resumption(search: Search) -> str:
     return f"resuming search {search.result.id} with {done}: {rest}"
 
 
-def _run(search: Search, dask: str | None, limit_ms: int | None, *, shrinks: bool, wants_json: bool) -> None:
+def _run(
+    search: Search, dask: str | None, limit_ms: int | None, *, shrinks: bool, verbose: bool, wants_json: bool
+) -> None:
     """Explore, shrink, and print the result even after Ctrl-C."""
     out = console(stderr=wants_json)
     began_s = time.monotonic()
     ended_s = None
     try:
-        _explore(out, search, dask, math.inf if limit_ms is None else limit_ms / 1000)
+        _explore(out, search, dask, math.inf if limit_ms is None else limit_ms / 1000, verbose=verbose)
         ended_s = time.monotonic()
-        for kind in _kinds_to_explain(search):
-            _explain(out, search, kind, shrinks=shrinks)
+        for kind in _kinds_to_shrink(search):
+            _shrink(out, search, kind, shrinks=shrinks)
     finally:
-        _print_result(out, search, (ended_s or time.monotonic()) - began_s, wants_json=wants_json)
+        _print_result(out, search, (ended_s or time.monotonic()) - began_s, verbose=verbose, wants_json=wants_json)
         if ended_s is None and search.result.done:
             with suppress(OSError):  # After SIGHUP there may be no terminal to write to.
                 _print_progress("to continue this search, run the same command with --resume")
@@ -194,78 +196,64 @@ def _file_and_names(rounds: str) -> tuple[str | None, list[str]]:
     return next(iter(files), None), [word for word in words if word not in files]
 
 
-def _explore(out: Console, search: Search, dask: str | None, limit_s: float) -> None:
-    """Run the search and show its progress. Prints the totals even after Ctrl-C."""
-    printed_s = time.monotonic()
+def _explore(out: Console, search: Search, dask: str | None, limit_s: float, *, verbose: bool) -> None:
+    """Run the search, show its progress, and announce each new kind of violation."""
     announced = set(search.result.failures)
-    with ExitStack() as stack:
-        stack.callback(_print_totals, out, search)
-        workers = stack.enter_context(search.workers(dask, _print_progress))
-        status = stack.enter_context(out.status("exploring"))
-        for results in stack.enter_context(closing(search.run(workers, limit_s))):
+    with (
+        search.workers(dask, _print_progress) as workers,
+        showing(out, _describe_progress(search), limit_s) as progress,
+        closing(search.run(workers, limit_s)) as batches,
+    ):
+        for results in batches:
             for result in results:
-                print_case_result(out, result)
-                if result.run is None and not result.is_decided:  # No stored run can say why.
-                    print_lines(out, f"{result.finding.verdict:7} seed {result.case.seed}: {result.finding.reason}")
+                keep_report(result)
+                _print_case(out, search, result, verbose=verbose)
             for kind in sorted(search.result.failures.keys() - announced):
                 announced.add(kind)
-                _announce(out, search, kind, results[-1])
-            progress = f"exploring: {count(search.done)} of {count(search.to_run)} seeds"
-            if search.playing:
-                progress += f"; playing {', '.join(search.playing)}"
-            status.update(escape(progress))
-            if not out.is_terminal and time.monotonic() > printed_s + PIPED_PROGRESS_EVERY_S:
-                _print_progress(progress)
-                printed_s = time.monotonic()
+                _announce(out, search, kind, time.monotonic() - progress.began_s)
+            progress.done = _describe_progress(search)
+            progress.detail = f"playing {', '.join(search.playing)}" if search.playing else ""
+            progress.share = (count(search.done) + count(search.unknown)) / count(search.to_run)
 
 
-def _announce(out: Console, search: Search, kind: str, latest: CaseResult) -> None:
-    """Print a new kind of violation, unless it ends the search. The line of the `latest` case may show it already."""
+def _describe_progress(search: Search) -> str:
+    findings = counted(len(search.result.failures), "finding")
+    if search.space.rounds:
+        return f"exploring: {counted(search.rounds_begun, 'round')}, {findings}"
+    return f"exploring: {counted(count(search.done), 'schedule')}, {findings}"
+
+
+def _print_case(out: Console, search: Search, result: CaseResult, *, verbose: bool) -> None:
+    """Print every live case if `verbose`. Otherwise print only the first without a verdict: the setup may be wrong."""
+    if result.run is None:
+        if not result.is_decided:  # No stored run can say why.
+            print_lines(out, f"{result.finding.verdict:7} seed {result.case.seed}: {result.finding.reason}")
+    elif verbose or (not result.is_decided and result.run is search.runs(decided=False)[0]):
+        print_case_result(out, result)
+
+
+def _announce(out: Console, search: Search, kind: str, after_s: float) -> None:
+    """Name a new kind of violation. If the search may go on for long, also say where its evidence is."""
     failure = search.result.failures[kind]
-    if failure.finding.verdict is Verdict.INVALID and not search.keep_going:
-        return
-    is_shown = latest.run is not None and latest.finding == failure.finding
-    if not is_shown:
-        print_lines(out, next(terminal.finding(failure.finding)))
-    if search.keep_going:
-        print_lines(out, f"  {replay_command(search.result, kind, search.world.round_file)}")
+    finding = failure.finding
+    line = f"{finding.verdict:8}found after {after_s:.0f} s by seed {failure.case.seed}: {terminal.kind_of(finding)}"
+    if search.has_stopped:
+        print_lines(out, line)
+    elif failure.run:
+        print_lines(out, f"{line}; going on\nreport: {terminal.relative_path(failure.run.stored.report)}")
     else:
-        print_lines(out, f"  at seed {failure.case.seed}; going on")
+        print_lines(out, f"{line}; going on\nreplay: {replay_command(search.result, kind, search.world.round_file)}")
 
 
-def _print_totals(out: Console, search: Search) -> None:
-    result = search.result
-    has_run = search.done or search.unknown
-    if has_run and (result.failures or search.world.IS_DETERMINISTIC):
-        verdict = f"{result.verdict:7}"
-        if result.failures:
-            worst_kinds = [kind for kind in result.kinds if result.failures[kind].finding.verdict is result.verdict]
-            first_seed, _ = min(result.failing_seeds[kind][0] for kind in worst_kinds)
-            verdict = f"{result.verdict} at seed {first_seed},"
-        if search.space.rounds:
-            cases = f"after {counted(count(result.done) + count(result.unknown), 'case')}"
-        else:
-            cases = f"{counted(count(result.done), 'schedule')} of {search.space.nodes} nodes"
-        unknown = f"; no verdict for seeds {format_ranges(result.unknown)}" if result.unknown else ""
-        print_lines(out, f"{verdict} {cases}{unknown}")
-    if search.cpu_s:
-        speed = f"{_times_real_time(search)} times real time on each core"
-        print_lines(out, f"        {search.virtual_s:.0f} s of virtual time, {speed}")
-
-
-def _times_real_time(search: Search) -> int:
-    return round(search.virtual_s / search.cpu_s)
-
-
-def _kinds_to_explain(search: Search) -> list[str]:
+def _kinds_to_shrink(search: Search) -> list[str]:
     """Return each kind of INVALID, or else the worst kind of violation."""
     result = search.result
     invalid = [kind for kind in result.kinds if result.failures[kind].finding.verdict is Verdict.INVALID]
     return invalid or result.kinds[:1]
 
 
-def _explain(out: Console, search: Search, kind: str, *, shrinks: bool) -> None:
-    """Shrink and explain a stored run with this kind of violation. Without such a run, replay its case first."""
+def _shrink(out: Console, search: Search, kind: str, *, shrinks: bool) -> None:
+    """Shrink a stored run with this kind of violation. Without such a run, replay its case first."""
     if search.result.failures[kind].is_shrunk:
         return
     if search.stored_failure(kind) is None:
@@ -277,16 +265,14 @@ def _explain(out: Console, search: Search, kind: str, *, shrinks: bool) -> None:
         print_lines(out, f"not shrinking {kind}: it did not recur in a replay")
         return
     with preserving_interrupt():  # Ctrl-C saves the smallest case so far, and then ends the command.
-        smallest = shrink_and_print(out, search.world, failure, None if shrinks else 0)
-        search.keep_smallest(kind, replace(smallest, is_shrunk=shrinks))
+        smallest, replay = shrink_and_save(out, search.world, failure, None if shrinks else 0)
+        search.keep_smallest(kind, replace(smallest, is_shrunk=shrinks), replay)
 
 
-def _print_result(out: Console, search: Search, seconds: float, *, wants_json: bool) -> None:
-    page = None
-    if search.space.rounds:
-        page = write_summary_page(search, seconds)
-        print_lines(out, f"{summary_text(search, seconds)}\nthis summary as a page\n  {page}")
-    if search.keep_going or search.done_earlier:  # Otherwise, the lines above have said it all.
+def _print_result(out: Console, search: Search, seconds: float, *, verbose: bool, wants_json: bool) -> None:
+    page = write_summary_page(search, seconds) if search.space.rounds else None
+    print_lines(out, result_text(search, seconds, page, verbose=verbose))
+    if verbose:
         print_overview(out, search.result, search.world.round_file)
     if wants_json:
         document = _as_json(search)
@@ -305,7 +291,7 @@ def _as_json(search: Search) -> dict[str, object]:
         "failed": [as_json(run) for run in runs],
     }
     if search.cpu_s:
-        document |= {"virtual_s": round(search.virtual_s, 3), "times_real_time": _times_real_time(search)}
+        document |= {"virtual_s": round(search.virtual_s, 3), "times_real_time": times_real_time(search)}
     violation = None
     if runs:
         folder = runs[0].folder

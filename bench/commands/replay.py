@@ -4,7 +4,6 @@ import json
 import sys
 from collections import Counter
 from collections.abc import Iterable, Iterator
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -25,14 +24,15 @@ from bench.commands.options import (
 )
 from bench.commands.output import console, print_lines, write_report
 from bench.commands.prerequisites import fetch_programs
+from bench.commands.progress import showing
 from bench.core.case import Case
-from bench.core.periods import round_of, shows_in_ending
 from bench.core.phrases import counted
-from bench.core.verdict import Finding, Verdict, Visibility, worst
+from bench.core.verdict import Verdict, Visibility, worst
 from bench.report import terminal
-from bench.report.run_view import RunView, view_of
+from bench.report.brief import brief, notable
+from bench.report.run_view import view_of
 from bench.runs import case_file
-from bench.runs.runner import LEFT_OUT, Run, run_scenario
+from bench.runs.runner import Run, run_scenario
 from bench.runs.scenario_files import select_scenarios
 from bench.runs.store import require_local_disk
 from bench.scenarios.known_bugs import BUGS, FINDINGS, THIRD_PARTY_BUGS
@@ -103,7 +103,7 @@ def replay_command(
                 runs.extend(play(version))
                 shown = _worst_run(runs)
                 if not wants_json and shown.folder.exists():
-                    print_run(out, shown, shown.stored.case())
+                    print_run(out, shown)
         finally:
             if bug or tries > 1:
                 _print_counts(out, done, names_versions=bug is not None)
@@ -118,7 +118,7 @@ def replay_command(
 
 def _try_case(out: Console, world: World, case: Case, tries: int) -> Iterator[Run]:
     if tries == 1:
-        with out.status("running"):
+        with showing(out, "replaying"):
             run = world.record(case)
         write_report(run.folder)
         yield run
@@ -199,67 +199,40 @@ def prepare_world(
 
 def follow(out: Console, results: Iterable[CaseResult]) -> Iterator[CaseResult]:
     """Pass the results on, and show each as its case ends."""
-    with out.status("running"):
+    with showing(out, "replaying"):
         for result in results:
             print_case_result(out, result)
+            keep_report(result)
             yield result
 
 
 def print_case_result(out: Console, result: CaseResult) -> None:
-    """Print a line for a live run, and write the report of a run that is kept."""
+    """Print a line for a live run."""
     run = result.run
-    if run is None:
+    if run is None or run.digest is not None:
         return
-    if run.digest is None:
-        why = "" if run.verdict is Verdict.VALID else f": {result.finding.reason}"
-        if result.case.steps:
-            played = counted(len(result.case.steps), "step")
-        elif result.case.rounds:
-            played = counted(len(run.coverage.rounds), "round")
-        else:
-            played = "schedule"
-        print_lines(out, f"{run.verdict:8}{run.seconds:5.1f} s  {run.folder.name}  {played}{why}")
-    if run.folder.exists():
+    if result.case.steps:
+        played = counted(len(result.case.steps), "step")
+    elif result.case.rounds:
+        played = counted(len(run.coverage.rounds), "round")
+    else:
+        played = "schedule"
+    if result.violation:
+        played += f": {terminal.kind_of(result.finding)}"
+    elif run.verdict is not Verdict.VALID:
+        played += f": {result.finding.reason}"
+    print_lines(out, f"{run.verdict:8}{run.seconds:5.1f} s  {run.folder.name}  {played}")
+
+
+def keep_report(result: CaseResult) -> None:
+    """Write the report of the result's run, if that is kept."""
+    if result.run and result.run.folder.exists():
+        write_report(result.run.folder)
+
+
+def print_run(out: Console, run: Run, replay: str = "") -> None:
+    """Print the findings of a run on one screen, with the command `replay` if there is one."""
+    if not run.stored.report.exists():
         write_report(run.folder)
-
-
-def print_run(out: Console, run: Run, case: Case | None) -> None:
-    """Print the findings of a run, its case's faults, the explanation of a violation, and where the evidence is."""
-    stored = run.stored
-    if not stored.report.exists():
-        write_report(stored.folder)
-    view = view_of(stored)
-    system = terminal.system_of(stored.manifest)
-    is_live = stored.manifest.world == "live"
-    findings = _findings_to_show(view, system, is_live=is_live)
-    first = findings[0]
-    lines = list(terminal.findings(findings, system=system))
-    if case:
-        failed_round = round_of(first, run.coverage.rounds) if run.verdict.is_violation else None
-        lines.append(terminal.faults(case, failed_round))
-    if run.verdict.is_violation and shows_in_ending(first, run.coverage.rounds):
-        lines.append("the violation showed in the ending, after the last round")
-    if view.explanation is not None:
-        lines.append(terminal.explanation(view.explanation))
-    may_be_application = first.verdict is Verdict.FAILED and view.evidence.applications
-    if may_be_application or (is_live and first.verdict in (Verdict.CRASH, Verdict.OUTAGE)):
-        lines += terminal.log(stored, view.evidence, first)
-    lines.append(f"evidence and report.html\n  {stored.folder}")
-    if stored.manifest.digest:
-        lines.append(f"  digest {stored.manifest.digest}")
-    print_lines(out, "\n".join(lines))
-
-
-def _findings_to_show(view: RunView, system: str, *, is_live: bool) -> list[Finding]:
-    """Return the notable findings, the worst first, and then the skipped ones. `system` is "" for the bundled node."""
-    findings = terminal.notable(view.findings)
-    if view.explanation is not None:  # It replaces the details of the first violation.
-        first = findings[0]
-        cites_operations = bool(first.operations) and first.since_s is None
-        has_output = is_live and first.verdict is Verdict.CRASH
-        if cites_operations or not (system or has_output):
-            findings[0] = replace(first, details=())
-    skipped = [finding for finding in view.findings if finding.verdict is Verdict.SKIPPED and finding not in findings]
-    if view.explanation is not None:
-        skipped = [finding for finding in skipped if finding.rule == LEFT_OUT]
-    return findings + skipped
+    view = view_of(run.stored)
+    print_lines(out, "\n".join(brief(view, notable(view), replay)))

@@ -35,8 +35,10 @@ from bench.commands.options import (
 from bench.commands.output import VERDICT_COLOURS, console, print_lines, write_report
 from bench.commands.prerequisites import fetch_programs
 from bench.core.coverage import never_reached
-from bench.core.verdict import Verdict, worst
+from bench.core.verdict import Verdict, leading_violation, worst
 from bench.report import terminal
+from bench.report.brief import ROWS, brief, notable
+from bench.report.run_view import view_of
 from bench.runs.runner import Run, run_scenario
 from bench.runs.scenario_files import select_scenarios
 from bench.search.seeds import format_ranges, parse_seeds, ranges_of, select_seeds
@@ -45,6 +47,8 @@ from faults.disk.data_loss import DiskModel
 
 MAX_LISTED = 20
 """The maximum number of runs or scenarios that the summary lists."""
+SUMMARY_ROWS = 3
+"""The rows that follow the explanation of a single run."""
 
 
 @click.command("list", epilog=f"Example: {PROGRAM} list")
@@ -181,7 +185,7 @@ def _run_seeds(
         runs[seed] = run
         write_report(run.folder)
         if run.verdict.exit_status and not is_explained:
-            print_lines(out, terminal.explain(run.stored))
+            print_lines(out, explain_on_screen(run))
             is_explained = True
         if run.verdict is Verdict.SKIPPED:
             break
@@ -195,6 +199,13 @@ def _run_seeds(
         results = [result for played in runs.values() for result in played.coverage.results]
         lines += [f"not tested: {reason}" for reason in never_reached(results).values()]
     print_lines(out, "\n".join(lines), beside=label)
+
+
+def explain_on_screen(run: Run) -> str:
+    """Return the findings of a run that did not pass, with their evidence."""
+    view = view_of(run.stored)
+    heading = f"{run.name}: {terminal.outcomes(view.run, leading_violation(view.findings))}"
+    return "\n".join([heading, *brief(view, notable(view), terminal.repeat_command(view.run), ROWS - SUMMARY_ROWS)])
 
 
 def _reject_conflicting_options(
@@ -236,6 +247,8 @@ def _summary(report: Report) -> Iterator[str]:
     fallbacks = {finding.reason for run in report.runs for finding in run.findings if finding.check == REAL_PARTITIONS}
     yield from (f"note: {reason}" for reason in fallbacks)
     failed = [run for run in report.runs if run.verdict.exit_status]
+    if len(report.runs) == 1:  # Its explanation is still on the screen.
+        failed = []
     for title, group in itertools.groupby(failed[:MAX_LISTED], _headline):
         yield title
         yield from (f"  {run.folder}" for run in group)

@@ -11,7 +11,8 @@ from rich.console import Console
 from bench import PROGRAM
 from bench.checkers.liveness import ESCALATIONS, RECOVERY
 from bench.commands.options import Milliseconds, case_options, disk_option, patience_option
-from bench.commands.output import console, print_lines
+from bench.commands.output import console, print_lines, write_report
+from bench.commands.progress import showing
 from bench.commands.replay import find_case, follow, prepare_world, print_run, round_file_option
 from bench.core.case import Case
 from bench.core.phrases import counted
@@ -21,7 +22,7 @@ from bench.runs import store
 from bench.search.case_result import CaseResult
 from bench.search.reductions import size
 from bench.search.shrink import ShrinkProgress
-from bench.search.worlds import Live, World
+from bench.search.worlds import REPRODUCTION_TRIES, Live, World
 from faults.disk.data_loss import DiskModel
 from faults.errors import UserError
 
@@ -63,11 +64,16 @@ def shrink_command(
     *_, last = follow(out, prepared.reproduce(case))
     if not last.violation:
         raise UserError(f"nothing to shrink: the case is {last.finding.verdict}; see: {PROGRAM} replay")
-    shrink_and_print(out, prepared, last, limit_ms)
+    smallest, replay = shrink_and_save(out, prepared, last, limit_ms)
+    assert smallest.run is not None
+    print_run(out, smallest.run, replay)
 
 
-def shrink_and_print(out: Console, world: World, failed: CaseResult, limit_ms: int | None) -> CaseResult:
-    """Shrink the case of a stored run for `limit_ms` or the world's default. Save, print and return the smallest."""
+def shrink_and_save(out: Console, world: World, failed: CaseResult, limit_ms: int | None) -> tuple[CaseResult, str]:
+    """Shrink the case of a stored run for `limit_ms` or the world's default, and save the smallest beside that run.
+
+    Return the result of the smallest case with a stored run, and the command that replays it.
+    """
     assert failed.run is not None
     stored = failed.run.stored
     file = stored.folder / store.SMALLEST
@@ -75,15 +81,12 @@ def shrink_and_print(out: Console, world: World, failed: CaseResult, limit_ms: i
     store.write_atomically(file, failed.case.to_json())
     smallest = failed
     if limit_s:
-        headline = next(terminal.finding(failed.finding, system=terminal.system_of(stored.manifest)))
-        print_lines(out, f"{headline}\nthe case as found\n  {terminal.repeat_command(stored)}")
         smallest = _shrink(out, world, failed, file, limit_s)
         store.write_atomically(file, smallest.case.to_json())
     run = smallest.run or world.record(smallest.case)
-    print_run(out, run, smallest.case)
-    command = terminal.replay_command_for(file, stored.manifest)
-    print_lines(out, f"to reproduce the smallest case, whose file you can edit or keep as a test\n  {command}")
-    return smallest
+    if not run.stored.report.exists():
+        write_report(run.folder)
+    return replace(smallest, run=run), terminal.replay_command_for(file, stored.manifest)
 
 
 def _shrink(out: Console, world: World, failed: CaseResult, file: Path, limit_s: float) -> CaseResult:
@@ -102,27 +105,32 @@ def _shrink(out: Console, world: World, failed: CaseResult, file: Path, limit_s:
 
 def _shrink_with_progress(out: Console, world: World, failed: CaseResult, file: Path, limit_s: float) -> CaseResult:
     """Shrink until the time limit or Ctrl-C, and write each smaller case to the file."""
-    deadline_s = time.monotonic() + limit_s
-    goal = f"{_describe_size(failed.case)} for up to {limit_s:g} s"
-    print_lines(out, f"shrinking {goal}; Ctrl-C keeps the smallest case so far")
+    found = _describe_size(failed.case)
     best = ShrinkProgress(failed)
-    with suppress(KeyboardInterrupt), closing(world.shrink(failed)) as steps, out.status("shrinking") as status:
+    with (
+        suppress(KeyboardInterrupt),
+        closing(world.shrink(failed)) as steps,
+        showing(out, f"shrinking: {found}", limit_s) as progress,
+    ):
+        progress.detail = "Ctrl-C keeps the smallest case so far"
         for step in steps:
             if step.case is not best.case:
                 store.write_atomically(file, step.case.to_json())
             best = step
-            status.update(f"shrinking: {_describe_size(best.case)} after {best.tries} tries")
-            if time.monotonic() > deadline_s:
+            progress.done = f"shrinking: {_describe_size(best.case)} after {counted(best.tries, 'try', 'tries')}"
+            if time.monotonic() > progress.deadline_s:
                 break
     end = "nothing more can be removed" if best.minimal else "`shrink` may reduce it further"
-    print_lines(out, f"shrunk to {_describe_size(best.case)} in {counted(best.tries, 'try', 'tries')}; {end}")
+    tries = counted(best.tries, "try", "tries")
+    before = counted(size(failed.case).faults, "round" if failed.case.rounds else "fault")
+    print_lines(out, f"shrunk to {_describe_size(best.case)}, from {before} in {tries}; {end}")
     if isinstance(world, Live):
         _print_replay_rate(out, world, best.smallest, REPLAY_SHARE * limit_s)
     return best.smallest
 
 
 def _confirm_outage(out: Console, world: World, case: Case, failed: CaseResult) -> CaseResult | None:
-    with suppress(KeyboardInterrupt), out.status("confirming the outage with the whole ending"):
+    with suppress(KeyboardInterrupt), showing(out, "confirming the outage with the whole ending"):
         *_, last = world.reproduce(case)
         if outage := last.find_repeat_of(failed):
             return outage
@@ -131,12 +139,17 @@ def _confirm_outage(out: Console, world: World, case: Case, failed: CaseResult) 
 
 
 def _print_replay_rate(out: Console, world: Live, smallest: CaseResult, limit_s: float) -> None:
-    deadline_s = time.monotonic() + limit_s
     recurred: list[bool] = []
-    with suppress(KeyboardInterrupt), closing(world.replays(smallest.case)) as results, out.status("replaying it"):
+    with (
+        suppress(KeyboardInterrupt),
+        closing(world.replays(smallest.case)) as results,
+        showing(out, "replaying the smallest case", limit_s) as progress,
+    ):
         for result in results:
             recurred.append(result.find_repeat_of(smallest) is not None)
-            if time.monotonic() > deadline_s:
+            progress.done = f"replaying the smallest case: {sum(recurred)} of {len(recurred)} failed"
+            progress.share = len(recurred) / REPRODUCTION_TRIES
+            if time.monotonic() > progress.deadline_s:
                 break
     print_lines(out, f"the smallest case failed again in {sum(recurred)} of {counted(len(recurred), 'replay')}")
 

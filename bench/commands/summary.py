@@ -1,45 +1,101 @@
-"""The summary of a live search, as text, as an HTML page and as JSON.
+"""The result of a search as text for one screen, and the whole summary of a live one as an HTML page and as JSON.
 
 Its verdict, violations, and untested faults and rounds are those of the whole search. The rest counts only the cases of
 this command.
 """
 
+import math
 import os
 import urllib.parse
 from collections import Counter
 from collections.abc import Iterator
+from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
 
+from bench.commands.merge import replay_command
 from bench.core.coverage import Coverage
 from bench.core.phrases import counted
+from bench.core.verdict import Finding
 from bench.report import terminal
+from bench.report.brief import ROWS, brief, height
 from bench.report.page import template
+from bench.report.run_view import view_of
 from bench.runs.store import write_atomically
 from bench.search.case_result import CaseResult
 from bench.search.explore import Search
-from bench.search.seeds import count
-from bench.search.summary import crash_points, not_tested, round_rows, total_coverage, where_it_showed
+from bench.search.seeds import count, format_ranges
+from bench.search.summary import (
+    best_changes,
+    count_gaps,
+    crash_points,
+    not_tested,
+    round_rows,
+    total_coverage,
+    where_it_showed,
+)
 
-MAX_UNDECIDED_SHOWN = 3
-"""The UNKNOWN cases whose reason the summary repeats. Each has already had its own line."""
+MAX_UNDECIDED_SHOWN = 2
+"""The UNKNOWN cases whose reason is on the screen. The headline counts all."""
 MAX_NOTES_SHOWN = 3
 """A leak shows in most cases, and their notes differ only in the figures."""
+MAX_CHANGES_SHOWN = 3
 INDENT = " " * 8
 """The width of the column of verdicts."""
 
 
-def summary_text(search: Search, seconds: float) -> str:
-    headline, *totals = _totals(search, seconds)
+def result_text(search: Search, seconds: float, page: Path | None, *, verbose: bool = False) -> str:
+    """Return each kind of violation, and then the summary. The worst violation gets the rows that the rest leaves."""
+    summary = summary_text(search, seconds, verbose=verbose) if search.space.rounds else _simulated_totals(search)
+    if page:
+        summary += f"\nsummary: {terminal.relative_path(page)}"
+    if not search.result.kinds:
+        return summary
+    worst, *others = search.result.kinds
+    rest = ["\n".join(_describe_violation(search, kind, math.inf if verbose else 0)) for kind in others]
+    rest.append(summary)
+    rows = math.inf if verbose else max(1, ROWS - height(rest) - len(rest))
+    first = "\n".join(_describe_violation(search, worst, rows))
+    return "\n" + "\n\n".join([first, *rest])
+
+
+def summary_text(search: Search, seconds: float, *, verbose: bool = False) -> str:
+    """Return the totals of a live search and the best changes. With `verbose`, add every round and every gap."""
+    headline, *totals = _totals(search, seconds, is_whole=verbose)
     lines = [f"{search.result.verdict:8}{headline}"]
     lines += [INDENT + line for line in totals]
-    lines += _table_of_rounds(search)
-    lines += _footer(total_coverage(search))
-    lines.append("not tested")
-    lines += [f"  {gap}: {advice}" for gap, advice in not_tested(search).items()]
-    for kind in reversed(search.result.kinds):  # The worst one stays on the screen.
-        lines += _describe_violation(search, kind)
+    changes = best_changes(search)
+    if verbose:
+        lines += _table_of_rounds(search)
+        lines += _footer(total_coverage(search))
+        lines.append("not tested")
+        lines += [f"  {gap}: {reason}" for gap, reason in not_tested(search).items()]
+        heading = "to test more"
+    else:
+        changes = changes[:MAX_CHANGES_SHOWN]
+        heading = f"not tested: {count_gaps(search)} rounds, faults and checks, which the summary lists"
+        if changes:
+            heading += ". To test more:"
+    lines.append(heading)
+    lines += [f"  {number}. {change}" for number, change in enumerate(changes, 1)]
     return "\n".join(lines)
+
+
+def _simulated_totals(search: Search) -> str:
+    result = search.result
+    lines = [f"{result.verdict:8}{counted(count(result.done), 'schedule')} of {search.space.nodes} nodes"]
+    if result.unknown:
+        lines[0] += f"; no verdict for seeds {format_ranges(result.unknown)}"
+    if result.why_too_little:
+        lines.append(INDENT + result.why_too_little)
+    if search.cpu_s:
+        speed = f"{times_real_time(search)} times real time on each core"
+        lines.append(f"{INDENT}{search.virtual_s:.0f} s of virtual time, {speed}")
+    return "\n".join(lines)
+
+
+def times_real_time(search: Search) -> int:
+    return round(search.virtual_s / search.cpu_s)
 
 
 def write_summary_page(search: Search, seconds: float) -> Path:
@@ -49,13 +105,15 @@ def write_summary_page(search: Search, seconds: float) -> Path:
     for kind in search.result.kinds:
         failure = search.result.failures[kind]
         target = _report_of(failure) or search.result.case_file(search.world.runs, kind)
-        violations.append((failure.finding, urllib.parse.quote(os.path.relpath(target, folder))))
+        link = urllib.parse.quote(os.path.relpath(target, folder))
+        violations.append((_with_occurrences(search, kind), link, _replay_command(search, kind)))
     page = template("search.html").render(
         system=search.space.system,
         verdict=search.result.verdict,
-        totals=[*_totals(search, seconds), *_footer(total_coverage(search))],
+        totals=[*_totals(search, seconds, is_whole=True), *_footer(total_coverage(search))],
         violations=violations,
         rounds=round_rows(search),
+        changes=best_changes(search),
         not_tested=not_tested(search),
     )
     file = folder / f"summary-{datetime.now(UTC):%Y%m%dT%H%M%SZ}-{os.getpid()}.html"
@@ -93,6 +151,10 @@ def summary_as_json(search: Search, seconds: float) -> dict[str, object]:
         "violations": [_violation_as_json(search, kind) for kind in search.result.kinds],
         "expected": dict(coverage.expected.most_common()),
         "not_tested": not_tested(search),
+        "changes": [
+            {"change": change.advice, "weight": change.weight, "tests": [gap.name for gap in change.gaps]}
+            for change in best_changes(search)
+        ],
     }
 
 
@@ -106,22 +168,43 @@ def _violation_as_json(search: Search, kind: str) -> dict[str, object]:
         "reason": finding.reason,
         "notes": finding.notes + finding.advice,
         "report": _report_of(failure),
+        "replay": _replay_command(search, kind),
         "round": where_it_showed(failure),
         "seconds": round(search.found_s.get(kind, 0), 1),
     }
 
 
-def _describe_violation(search: Search, kind: str) -> Iterator[str]:
+def _describe_violation(search: Search, kind: str, rows: float) -> list[str]:
+    """Return the violation with evidence for `rows`. With 0, or without a run, return only its notes and command."""
+    run = search.result.failures[kind].run
+    replay = _replay_command(search, kind)
+    if run and rows and run.stored.report.exists():  # A run that has no report cannot be explained either.
+        finding = _with_occurrences(search, kind, names_round=False)
+        return brief(view_of(run.stored), [finding], replay, rows)
+    finding = replace(_with_occurrences(search, kind), details=())
+    system = terminal.system_of(run.stored.manifest) if run else ""
+    return [*terminal.finding(finding, system=system), f"replay: {replay}"]
+
+
+def _with_occurrences(search: Search, kind: str, *, names_round: bool = True) -> Finding:
+    """Return the finding with a note on how often and where it showed. What was expected is left to the totals."""
     failure = search.result.failures[kind]
-    finding = failure.finding
     cases = count(search.result.failing_seeds[kind])
-    where = where_it_showed(failure)
-    if where:
-        where = f", one in {where}" if cases > 1 else f", in {where}"
-    yield f"{finding.verdict:8}{counted(cases, 'case')}{where}: {finding.reason}"
-    for note in finding.notes + finding.advice:
-        yield f"{INDENT}note: {note}"
-    yield INDENT + (_report_of(failure) or "found before --resume")
+    where = where_it_showed(failure) if names_round else ""
+    notes = list(failure.finding.notes)
+    if cases > 1:
+        notes.append(f"{cases} cases showed it, this one in {where}" if where else f"{cases} cases showed it")
+    elif where:
+        notes.append(f"it showed in {where}")
+    return replace(failure.finding, notes=tuple(notes), expected=())
+
+
+def _replay_command(search: Search, kind: str) -> str:
+    if kind in search.replay_commands:
+        return search.replay_commands[kind]
+    if run := search.result.failures[kind].run:
+        return terminal.repeat_command(run.stored)
+    return replay_command(search.result, kind, search.world.round_file)
 
 
 def _report_of(failure: CaseResult) -> str:
@@ -138,23 +221,41 @@ def _time_shares(coverage: Coverage) -> dict[str, float]:
     return {part: round(milliseconds / total_ms, 2) for part, milliseconds in coverage.milliseconds.items()}
 
 
-def _totals(search: Search, seconds: float) -> Iterator[str]:
+def _totals(search: Search, seconds: float, *, is_whole: bool) -> Iterator[str]:
     yield _headline(search, seconds)
     if search.done_earlier:
         yield f"not counted here: {counted(count(search.done_earlier), 'case')} from before --resume"
     if search.result.why_too_little:
         yield search.result.why_too_little
-    for run in search.runs(decided=False)[:MAX_UNDECIDED_SHOWN]:
-        yield f"no verdict for {run.folder.name}: {run.decisive.reason}"
     coverage = total_coverage(search)
-    points_tried, points_seen = crash_points(search)
-    points = f"; {points_tried} of {counted(points_seen, 'crash point')} tried" if points_seen else ""
-    yield f"{counted(coverage.acknowledged, 'operation')} acknowledged{points}"
+    undecided = [f"no verdict for {run.folder.name}: {run.decisive.reason}" for run in search.runs(decided=False)]
+    yield from undecided if is_whole else undecided[:MAX_UNDECIDED_SHOWN]
+    yield _covered(search)
+    operations = f"{counted(coverage.acknowledged, 'operation')} acknowledged"
     if coverage.writes:
         share = coverage.verified_writes / coverage.writes
-        yield f"{share:.0%} of {counted(coverage.writes, 'write')} verified, by a later read or by a condition"
-    yield from (f"note: {note}" for note in coverage.notes[:MAX_NOTES_SHOWN])
-    yield from terminal.expected(dict(coverage.expected.most_common()))
+        writes = counted(coverage.writes, "write")
+        operations += f"; {share:.0%} of {writes} verified, by a later read or by a condition"
+    yield operations
+    notes = [f"note: {note}" for note in coverage.notes]
+    yield from notes if is_whole else notes[:MAX_NOTES_SHOWN]
+    if not is_whole and len(notes) > MAX_NOTES_SHOWN:
+        yield f"and {counted(len(notes) - MAX_NOTES_SHOWN, 'more note')} in the summary"
+    expected = terminal.expected(dict(coverage.expected.most_common()))
+    if is_whole or len(expected) <= 1:
+        yield from expected
+    else:
+        yield f"expected, {coverage.expected.total()} times: exits, log lines or outages that are by design"
+
+
+def _covered(search: Search) -> str:
+    result = search.result
+    rounds = f"{len(result.rounds_reached)} of {counted(len(search.space.rounds), 'kind')} of round"
+    covered = f"covered: {rounds}, and {counted(len(result.faults_hit), 'kind')} of fault"
+    points_tried, points_seen = crash_points(search)
+    if points_seen:
+        covered += f"; {points_tried} of {counted(points_seen, 'crash point')} tried"
+    return covered
 
 
 def _headline(search: Search, seconds: float) -> str:

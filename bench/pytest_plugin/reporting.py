@@ -3,7 +3,7 @@
 import html
 import os
 import shlex
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from dataclasses import replace
 from pathlib import Path
 
@@ -13,6 +13,7 @@ from bench.checkers.fault_coverage import bypass_reason
 from bench.core.verdict import Finding, Verdict, distinct_violations
 from bench.pytest_plugin.options import OPTIONS
 from bench.report import terminal
+from bench.report.brief import brief
 from bench.report.run_view import view_of
 from bench.runs import store
 
@@ -31,32 +32,34 @@ def replay_command(owner: pytest.Item | pytest.Module, seed: int) -> str:
     return shlex.join(["pytest", f"{file}{separator}{name}", *arguments])
 
 
-def attach(item: pytest.Item, folder: Path, finding: Finding, verdict: Verdict, reason: str) -> None:
-    """Add the run's verdict to the test's properties. Unless it passed, add a report that begins with `finding`."""
+def attach(
+    item: pytest.Item, folder: Path, finding: Finding, verdict: Verdict, reason: str, *, has_headline: bool = True
+) -> None:
+    """Add the run's verdict to the test's properties. Unless it passed, add a report that begins with `finding`.
+
+    Pass `has_headline=False` if the test's failure already shows the finding's first line.
+    """
     earlier = dict(item.user_properties).get("cluster_verdict", Verdict.VALID)
     if not Verdict(str(earlier)).exit_status:  # A test with several clusters keeps its first failure.
         reason = "" if verdict is Verdict.VALID else reason
         item.user_properties += [("cluster_verdict", verdict.value), ("cluster_reason", reason)]
     if verdict.exit_status:
-        lines = _section(store.read(folder), finding)
+        headline, *lines = _section(store.read(folder), finding)
+        if has_headline or not headline.endswith(reason):
+            lines.insert(0, headline)
         item.add_report_section("call", "cluster", "\n".join(lines))
 
 
-def _section(run: store.StoredRun, finding: Finding) -> Iterator[str]:
+def _section(run: store.StoredRun, finding: Finding) -> list[str]:
     view = view_of(run)
     violations = [other for other in distinct_violations(view.findings) if other != finding]
-    yield from terminal.finding(finding, view.evidence, terminal.system_of(run.manifest))
-    worse = [other for other in violations if other.verdict.rank < finding.verdict.rank]
-    yield from terminal.findings(other if other in worse else replace(other, details=()) for other in violations)
     bypass = bypass_reason(view.evidence)
     if bypass and bypass not in (finding.reason, *finding.notes):
-        yield bypass
-    if view.explanation is not None:
-        yield terminal.explanation(view.explanation)
-    yield from terminal.log(run, view.evidence, finding)
-    yield f"evidence: {run.folder}"
-    yield f"report:   {run.report}"
-    yield f"replay:   {terminal.repeat_command(run)}"
+        finding = replace(finding, notes=(*finding.notes, bypass))
+    others = [
+        other if other.verdict.rank < finding.verdict.rank else replace(other, details=()) for other in violations
+    ]
+    return brief(view, [finding, *others], terminal.repeat_command(run))
 
 
 def summary_table(reports: Iterable[pytest.TestReport]) -> str:

@@ -267,14 +267,15 @@ def _fetch(config: pytest.Config, system: str | Path, world: str) -> str:
 
 def _report(item: pytest.Item, run: Run, *, may_fail: bool) -> None:
     """Fail the test on a violation, or if a part of the run crashed. A check that cannot decide only warns."""
-    reporting.attach(item, run.folder, run.leading, run.verdict, run.reason)
+    unknown = (found for found in run.findings if found.verdict is Verdict.UNKNOWN)
+    unfinished = any(found.check == checking.OUTCOME or found.rule == checking.CRASHED for found in unknown)
+    fails = may_fail and (run.verdict.is_violation or unfinished)
+    reporting.attach(item, run.folder, run.leading, run.verdict, run.reason, has_headline=not fails)
     _report_or_discard(item.config, run)
     for finding in run.findings:
         if finding.check == REAL_PARTITIONS:
             warnings.warn(finding.reason, stacklevel=1)
-    unknown = (found for found in run.findings if found.verdict is Verdict.UNKNOWN)
-    unfinished = any(found.check == checking.OUTCOME or found.rule == checking.CRASHED for found in unknown)
-    if may_fail and (run.verdict.is_violation or unfinished):
+    if fails:
         pytest.fail(f"{run.leading.verdict} {run.leading.check}: {run.reason}", pytrace=False)
     if may_fail:
         _warn_if_unknown(run)

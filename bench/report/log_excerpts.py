@@ -3,7 +3,7 @@
 import math
 import re
 from collections import deque
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from bench.checkers.crashes import LATE_LINES_S
@@ -49,17 +49,21 @@ def log_excerpts(
     run: StoredRun, evidence: Evidence, finding: Finding | None, *, with_applications: bool = True
 ) -> dict[str, list[str]]:
     """Return lines by their heading. They end at the finding, or else before the bench stops the nodes."""
-    until_s = evidence.end_s if finding is None or finding.at_s is None else finding.at_s
-    log = list(_parse(run))
-    of_nodes = _node_excerpts(log, run, evidence, finding, until_s)
-    of_applications = _application_excerpts(log, evidence, until_s) if with_applications else {}
+    of_nodes = node_excerpts(run, evidence, finding)
+    of_applications = application_excerpts(run, evidence, finding) if with_applications else {}
     if finding and finding.verdict is Verdict.FAILED:  # The user's own assertion is about the user's own programs.
         return of_applications | of_nodes
     return of_nodes | of_applications
 
 
-def _application_excerpts(log: Sequence[Line], evidence: Evidence, until_s: float) -> dict[str, list[str]]:
+def _end_s(evidence: Evidence, finding: Finding | None) -> float:
+    return evidence.end_s if finding is None or finding.at_s is None else finding.at_s
+
+
+def application_excerpts(run: StoredRun, evidence: Evidence, finding: Finding | None) -> dict[str, list[str]]:
     """Return each application's last lines as it printed them. Unlike a node's, they may differ only in a number."""
+    log = list(_parse(run)) if evidence.applications else []
+    until_s = _end_s(evidence, finding)
     excerpts = {}
     for name in evidence.applications:
         if lines := [line for line in log if line.node == name and line.at_s <= until_s + LATE_OUTPUT_S]:
@@ -67,14 +71,17 @@ def _application_excerpts(log: Sequence[Line], evidence: Evidence, until_s: floa
     return excerpts
 
 
-def _node_excerpts(
-    log: Sequence[Line], run: StoredRun, evidence: Evidence, finding: Finding | None, until_s: float
+def node_excerpts(
+    run: StoredRun, evidence: Evidence, finding: Finding | None, lines_each: int | None = None
 ) -> dict[str, list[str]]:
+    """Return the excerpts for the finding's nodes, or else for all. `lines_each` makes them shorter than usual."""
+    log = list(_parse(run))
+    until_s = _end_s(evidence, finding)
     nodes = finding.nodes[:MAX_NODES] if finding and finding.nodes else run.manifest.plan.nodes
     if finding and finding.verdict is Verdict.CRASH:
         own = _lines_of_process(log, nodes[0], until_s, evidence)
-        return {f"the log of {nodes[0]} at its crash": _around_panic(own)} if own else {}
-    count = max(MIN_LINES_PER_NODE, LINES // len(nodes))
+        return {f"the log of {nodes[0]} at its crash": _around_panic(own, lines_each or STACK_LINES)} if own else {}
+    count = lines_each or max(MIN_LINES_PER_NODE, LINES // len(nodes))
     excerpts = {}
     for node in nodes:
         if lines := _distinct(line for line in log if line.node == node and line.at_s <= until_s):
@@ -101,13 +108,13 @@ def _parse(run: StoredRun) -> Iterator[Line]:
             yield line
 
 
-def _around_panic(lines: list[Line]) -> list[str]:
-    """Return the first panic with a few lines before it and its stack, or else the last lines."""
+def _around_panic(lines: list[Line], count: int) -> list[str]:
+    """Return `count` lines: the first panic with its stack, or else the last ones."""
     panic = _position_of_panic(lines)
     if panic is None:
-        return _readable_lines(lines[-LINES:])[-STACK_LINES:]
-    first = max(0, panic - LINES_BEFORE_PANIC)
-    return _readable_lines(lines[first : panic + STACK_LINES])[:STACK_LINES]
+        return _readable_lines(lines[-LINES:])[-count:]
+    before = LINES_BEFORE_PANIC if count >= STACK_LINES else 0
+    return _readable_lines(lines[max(0, panic - before) : panic + count])[:count]
 
 
 def _position_of_panic(lines: list[Line]) -> int | None:

@@ -26,7 +26,7 @@ from bench.core.verdict import (
     in_report_order,
     leading_violation,
 )
-from bench.report.causes import Explanation, black_box_causes
+from bench.report.causes import black_box_causes
 from bench.report.log_excerpts import log_excerpts
 from bench.rounds import ROUNDS
 from bench.runs.manifest import Manifest, RunKind
@@ -45,8 +45,6 @@ MAX_TIMELINE_LINES = 60
 """A longer timeline is cut to its first HEAD_LINES lines and its end."""
 HEAD_LINES = 10
 """The lines from the start of a timeline that remain when it is cut."""
-ROUNDS_SHOWN = 3
-"""A case with more rounds lists only the round that failed."""
 
 
 def explain(run: StoredRun, *, whole: bool = False) -> str:
@@ -70,12 +68,17 @@ def explain(run: StoredRun, *, whole: bool = False) -> str:
         "obligations since the last fault": _obligations(evidence) if whole else [],
         "timeline, in seconds from the start": events if whole else _shortened(events, run),
         **log_excerpts(run, evidence, first),
+    }
+    paths = {
         "evidence": location,
         "in a browser": [str(run.report)] if run.report.exists() else [],
         "to reproduce": [repeat] if repeat else [],
     }
-    rendered = [_section(f"{run.manifest.name}: {outcomes(run, first)}", findings(shown, evidence, system))]
-    rendered += [_section(heading, lines) for heading, lines in sections.items() if lines]
+    result = _section(f"{run.manifest.name}: {outcomes(run, first)}", findings(shown, evidence, system))
+    rendered = [_section(heading, lines) for heading, lines in sections.items() if lines]
+    # A whole timeline has thousands of lines, and would push the findings off the screen.
+    rendered.insert(len(rendered) if whole else 0, result)
+    rendered += [_section(heading, lines) for heading, lines in paths.items() if lines]
     return "\n".join(rendered)
 
 
@@ -128,7 +131,7 @@ def header(manifest: Manifest) -> list[str]:
 
 
 def faults(case: Case, failed: RoundEnded | None = None) -> str:
-    """List the case's faults or rounds. A long list of rounds gives way to the one that has `failed`."""
+    """List the case's faults or rounds. Several rounds give way to the one that has `failed`."""
     nodes = listed(case.plan.nodes)
     if case.steps:
         return _section(f"the steps, on {nodes}", write_steps(case.steps, len(case.plan.nodes)))
@@ -146,7 +149,7 @@ def _rounds(case: Case, failed: RoundEnded | None) -> str:
     if case.repeat > 1:
         title += f", up to {case.repeat} times"
     shown = case.rounds
-    if failed and len(shown) > ROUNDS_SHOWN:
+    if failed and len(shown) > 1:
         shown = (failed.round,)
         title += "; the violation came from this one, or showed first in it"
     lines = []
@@ -195,6 +198,11 @@ def findings(items: Iterable[Finding], evidence: Evidence | None = None, system:
     if not_tested:
         lines += ["not tested", *not_tested]
     return lines
+
+
+def kind_of(finding: Finding) -> str:
+    """Return a short name for a violation, for a line that precedes its headline."""
+    return str(finding.anomaly or finding.fingerprint)
 
 
 def _without_repeats(items: Iterable[Finding], system: str) -> list[Finding]:
@@ -310,10 +318,6 @@ def _shortened(lines: list[str], run: StoredRun) -> list[str]:
         return lines
     more = f"{omitted} more; to see all: {PROGRAM} show {run.id}"
     return [*lines[:HEAD_LINES], f"      ...  {more}", *lines[HEAD_LINES + omitted :]]
-
-
-def explanation(causes: Explanation) -> str:
-    return "\n".join(["events leading to the violation, in seconds from the start", *causes.lines()])
 
 
 def result_by_hand(run: StoredRun) -> list[str]:

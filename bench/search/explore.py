@@ -82,6 +82,9 @@ class Search:
         """The seconds until each kind of violation was first reported."""
         self.playing: list[str] = []
         """The present round of each live case on this machine."""
+        self.rounds_begun = 0
+        self.replay_commands: dict[str, str] = {}
+        """The command for each kind of violation whose smallest case is saved beside a run."""
         self.virtual_s = 0.0
         self.cpu_s = 0.0
         self._began_s = time.monotonic()
@@ -180,6 +183,8 @@ class Search:
             if budget.progress:
                 files = [budget.progress / str(chunk[0]) for chunk in running.values()]
                 self.playing = [file.read_text() for file in files if file.exists()]
+            if self.space.rounds:
+                self.rounds_begun = self._order(budget).count_plays()
             yield results
             left_s = deadline_s - time.monotonic()
             if left_s < self._overhead_s():  # A new case would play hardly a round, and keep the search waiting.
@@ -240,9 +245,10 @@ class Search:
             self.failed += result.by_kind()
             yield result
 
-    def keep_smallest(self, kind: str, smallest: CaseResult) -> None:
+    def keep_smallest(self, kind: str, smallest: CaseResult, replay_command: str) -> None:
         """Store the smallest case of this kind of violation. After shrinking, another check may be its proof."""
         self.result.failures[kind] = smallest
+        self.replay_commands[kind] = replay_command
         self.result.save(self.world.runs)
 
 

@@ -64,6 +64,11 @@ class Order:
             yield from play_best("any")
         yield from play_best("last")
 
+    def count_plays(self) -> int:
+        """Return the number of rounds that the search has begun, as far as this machine can know them."""
+        plays, _ = self._played(())
+        return plays.total()
+
     def _choose(self, candidates: Sequence[RoundSpec], own: Sequence[tuple[str, float]], rng: random.Random) -> str:
         """Return the round that is furthest behind its share of the time, or "" if there is no candidate."""
         plays, seconds = self._played(own)

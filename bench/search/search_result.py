@@ -100,7 +100,7 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
             return f"too little was tested: no {listed(missing, 'or')} has hit; search for longer"
         enough = min(MIN_ROUNDS, (len(rounds) + 1) // 2)
         if sum(spec.name in self.rounds_reached for spec in rounds) < enough:
-            advice = 'search for longer, or see "not tested"'
+            advice = "search for longer"
             return f"too little was tested: VALID takes {enough} rounds that reach their state; {advice}"
         return ""
 

@@ -109,6 +109,11 @@ def not_tested(search: Search) -> dict[str, str]:
     return {", ".join(dict.fromkeys(names)): reason for reason, names in by_reason.items()}
 
 
+def count_gaps(search: Search) -> int:
+    """Return the number of rounds, faults, checks and setups that were not tested."""
+    return sum(1 for _ in _gaps(search))
+
+
 def best_changes(search: Search) -> list[Change]:
     """Return the changes of options, description or machine that would test more, the best first."""
     return rank(_gaps(search))

@@ -88,8 +88,8 @@ def test_a_node_that_exits_at_its_restart_ends_the_case_with_its_last_output(tmp
     case = Case(schedule=schedule, flaw="forget_term", settings=Settings(patience=100).with_profile("tight"))
     run = run_case(case, runs=tmp_path, world="live")
     with (out := Console(width=200)).capture() as printed:
-        print_run(out, run, case)
-    assert re.search(r"(?s)raft.db is damaged.*n1 was killed.*n1 started.*n1 exited with status 2", printed.get())
+        print_run(out, run)
+    assert re.search(r"(?s)n1 exited with status 2.*raft.db is damaged.*n1 was killed.*n1 started", printed.get())
 
 
 @pytest.mark.usefixtures("interceptor")

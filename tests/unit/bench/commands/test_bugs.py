@@ -22,7 +22,7 @@ def test_bug_is_explained_and_compared_with_correct_node() -> None:
     result = CliRunner().invoke(cli, ["bugs", "forget_vote"])
     assert result.exit_code == 0
     assert "PySyncObj#84" in result.output
-    assert "VIOLATION" in result.output
+    assert "events before the violation" in result.output
     assert "VALID   the correct node" in result.output
 
 

@@ -34,8 +34,7 @@ def doomed(_: Cluster) -> None:
 def unstored(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let `run` show runs that are not on disk."""
     monkeypatch.setattr(run, "write_report", lambda _: None)
-    monkeypatch.setattr(Run, "stored", property(lambda run: run.folder))
-    monkeypatch.setattr("bench.report.terminal.explain", lambda folder: f"why {folder.name}")
+    monkeypatch.setattr(run, "explain_on_screen", lambda failed: f"why {failed.folder.name}")
 
 
 def test_summary_lists_folders_of_failed_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

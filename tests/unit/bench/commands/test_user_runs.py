@@ -159,7 +159,7 @@ def test_a_failure_ends_with_the_command_that_repeats_it(run_file: RunFile, tmp_
     options = ["--seed", "7", "--nodes", "5", "--profile", "default", "--limit", "90s", "--flaw", "forget_vote"]
     result = run_file(source_of("fails", "assert not cluster.nodes"), *options, name="::fails")
     lines = result.output.splitlines()
-    command = lines[lines.index("to reproduce") + 1].strip()
+    (command,) = (line.removeprefix("replay: ") for line in lines if line.startswith("replay: "))
     file = tmp_path / "my_scenarios.py"
     assert command == f"python -m bench run {file}::fails --world simulated {' '.join(options)}"
     first, second = (

@@ -340,20 +340,20 @@ def test_violation_is_printed_with_working_replay_command() -> None:
     result = run_explore(["--seeds", "8", "--jobs", "1", "--flaw", "commit_old_term", "--live-faults"])
     assert result.exit_code == 1
     assert "INVALID traces_follow_raft" in result.output, "real processes can show it too"
-    (command,) = re.findall(r"python -m bench (replay .+)", result.output.splitlines()[-1])
-    (digest,) = re.findall(r"digest (\w+)", result.output)
+    (command,) = re.findall(r"replay: python -m bench (replay .+smallest.json.+)", result.output)
+    (digest,) = re.findall(r"digest: (\w+)", result.output)
     replayed = testing.CliRunner().invoke(cli, shlex.split(command))
     assert replayed.exit_code == 1
-    assert f"digest {digest}" in replayed.output
+    assert f"digest: {digest}" in replayed.output
     assert "INVALID traces_follow_raft" in replayed.output
 
 
 def test_violation_is_shrunk_and_fits_on_one_screen() -> None:
     result = run_explore(["--seeds", "1", "--jobs", "1", "--flaw", "commit_old_term"])
-    assert re.search("shrinking [1-9][0-9]* faults", result.output)
-    assert "to 0 faults" in result.output
+    assert re.search("shrunk to 0 faults .* from [1-9][0-9]* faults", result.output)
     assert "no fault is needed: it fails as soon as the cluster of" in result.output
-    assert "VIOLATION: n1" in result.output
+    (headline,) = re.findall(r"(?m)^INVALID \w+: (n1 .*)", result.output)
+    assert result.output.count(headline) == 1
     assert len(result.output.splitlines()) <= 24
 
 
@@ -458,9 +458,9 @@ def test_black_box_violation_replays_as_black_box() -> None:
     (command,) = (line for line in original.output.splitlines() if "bench replay" in line)
     assert command.endswith("--black-box")
     assert "one_leader_at_a_time" not in original.output
-    replayed = testing.CliRunner().invoke(cli, shlex.split(command)[3:])
+    replayed = testing.CliRunner().invoke(cli, shlex.split(command)[4:])
     assert replayed.exit_code == 1
-    first, second = (re.search("digest (.*)", result.output) for result in (original, replayed))
+    first, second = (re.search("digest: (.*)", result.output) for result in (original, replayed))
     assert first is not None
     assert second is not None
     assert first[1] == second[1]

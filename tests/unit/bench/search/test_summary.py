@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from concurrent.futures import Executor, Future
+from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 from typing import cast
@@ -21,7 +22,7 @@ from bench.search.case_result import PASSED, CaseResult
 from bench.search.cases import SearchSpace
 from bench.search.explore import Search
 from bench.search.pool import Workers
-from bench.search.summary import not_tested, round_rows, total_coverage, where_it_showed
+from bench.search.summary import best_changes, not_tested, round_rows, total_coverage, where_it_showed
 from bench.search.worlds import Live
 
 ROUND, POINTS = "crash_while_serving[crash]", ("create log", "remove log")
@@ -86,7 +87,8 @@ def test_the_last_round_is_not_blamed_for_the_ending_or_for_other_rounds(
 
 
 def test_the_longest_outage_names_its_round(search: Search) -> None:
-    assert f"2.5 s, in {ROUND}" in play(search, [[PASSED]])
+    play(search, [[PASSED]])
+    assert f"2.5 s, in {ROUND}" in summary_text(search, seconds=1, verbose=True)
 
 
 @pytest.mark.parametrize("peers", ["peers", "peers over udp"])
@@ -121,3 +123,21 @@ def test_a_check_that_only_some_cases_skip_is_counted(search: Search) -> None:
     play(search, [[met], [PASSED, skipped, skipped], [met]])
     assert not_tested(search)["obligation"] == "no restart (in 1 of 3 cases)"
     assert PASSED.check not in not_tested(search)
+
+
+def test_a_short_search_is_advised_to_go_on_before_anything_else(search: Search) -> None:
+    summary = play(search, [[PASSED]])
+    best, second, third, fourth, *_ = best_changes(search)
+    assert best.advice == "search for longer with --for"
+    assert summary.endswith(f"1. {best}\n  2. {second}\n  3. {third}")
+    assert str(fourth) in summary_text(search, seconds=1, verbose=True)
+
+
+def test_caveats_stay_on_the_screen_and_only_verbose_lists_rounds_and_gaps(search: Search) -> None:
+    coverage = replace(COVERAGE, writes=10, verified_writes=4, notes=("n1 leaks descriptors",))
+    summary = play(search, [[PASSED], [Finding("outcome", Verdict.UNKNOWN, "n3 is stuck")]], coverage)
+    whole = summary_text(search, seconds=1, verbose=True)
+    for caveat in ("40% of 20 writes verified", "note: n1 leaks descriptors", "n3 is stuck"):
+        assert caveat in summary
+    for detail in (ROUND, "pause: n1 was down"):
+        assert (detail in summary, detail in whole) == (False, True)

@@ -1,0 +1,88 @@
+"""A line of progress with the time that is left, on a terminal and through a pipe."""
+
+import math
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
+
+from rich.console import Console
+from rich.text import Text
+
+from bench.commands.output import console, print_lines
+
+REDRAW_EVERY_S = 0.5
+PIPED_EVERY_S = 30.0
+"""A log cannot redraw a line of progress, so it gets a new one this often."""
+
+
+@dataclass
+class Progress:
+    """The state of some work, which the worker updates. Times are those of `time.monotonic`."""
+
+    done: str
+    """What has been done, as in "exploring: 12 rounds, 1 finding"."""
+    deadline_s: float = math.inf
+    share: float = 0.0
+    """The share of the work that is done, or 0 if that is unknown."""
+    detail: str = ""
+    began_s: float = field(default_factory=time.monotonic)
+
+    def line(self, now_s: float) -> str:
+        line = f"{self.done}, {self._describe_time(now_s)}"
+        return f"{line}; {self.detail}" if self.detail else line
+
+    def _describe_time(self, now_s: float) -> str:
+        spent_s = now_s - self.began_s
+        left_s = self.deadline_s - now_s
+        if left_s <= 0:
+            return "time is up, finishing"
+        estimate_s = spent_s / self.share - spent_s if self.share else math.inf
+        if estimate_s < left_s:
+            return f"about {_duration(estimate_s)} left"
+        if math.isinf(left_s):
+            return f"{_duration(spent_s)} so far"
+        return f"{_duration(left_s)} left"
+
+
+def _duration(seconds: float) -> str:
+    minutes, rest_s = divmod(round(seconds), 60)
+    if minutes >= 60:
+        return f"{minutes // 60} h {minutes % 60} min"
+    return f"{minutes} min {rest_s} s" if minutes else f"{rest_s} s"
+
+
+@contextmanager
+def showing(out: Console, done: str, limit_s: float = math.inf) -> Iterator[Progress]:
+    """Show the progress until the block ends: redrawn on a terminal, and otherwise as lines on stderr."""
+    progress = Progress(done, time.monotonic() + limit_s)
+    if out.is_terminal:
+        with (
+            out.status(Text(done)) as status,
+            _repeating(progress, lambda line: status.update(Text(line)), REDRAW_EVERY_S),
+        ):
+            yield progress
+    else:
+        errors = console(stderr=True)
+        with _repeating(progress, lambda line: print_lines(errors, line), PIPED_EVERY_S):
+            yield progress
+
+
+@contextmanager
+def _repeating(progress: Progress, show: Callable[[str], None], every_s: float) -> Iterator[None]:
+    """Show the line from a thread, because one step of the work can take minutes."""
+    has_ended = threading.Event()
+
+    def repeat() -> None:
+        with suppress(OSError):  # After SIGHUP there may be no terminal to write to.
+            while not has_ended.wait(every_s):
+                show(progress.line(time.monotonic()))
+
+    thread = threading.Thread(target=repeat, name="progress", daemon=True)
+    thread.start()
+    try:
+        yield
+    finally:
+        has_ended.set()
+        thread.join()

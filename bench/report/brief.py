@@ -1,0 +1,164 @@
+"""A run's findings on one screen: their notes, as much evidence as fits, and the command that replays them.
+
+Headlines and notes are never cut, because they can weaken a verdict. The report has all that is left out.
+"""
+
+import math
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
+
+from bench.core.events import Kind
+from bench.core.periods import round_of, shows_in_ending
+from bench.core.timeline import RoundEnded
+from bench.core.verdict import Finding, Verdict, in_report_order
+from bench.report import terminal
+from bench.report.causes import Explanation
+from bench.report.explain import explain_stored_run
+from bench.report.log_excerpts import application_excerpts, node_excerpts
+from bench.report.run_view import RunView
+from bench.runs.runner import LEFT_OUT
+
+COLUMNS = 120
+ROWS = 25
+"""The rows for a command's result. A screen of 30 also has the command, and a few lines from before its end."""
+MIN_EVIDENCE_ROWS = 6
+"""The rows for events and log lines that remain if headlines and notes fill the screen."""
+MIN_LOG_LINES = 3
+MAX_DETAILS = 4
+MAX_FAULTS = 6
+"""The most faults or steps of a case that are listed."""
+
+
+def height(lines: Iterable[str]) -> int:
+    """Return the rows that these lines take on a screen of `COLUMNS`."""
+    return sum(math.ceil(len(line) / COLUMNS) or 1 for text in lines for line in text.split("\n"))
+
+
+def notable(view: RunView) -> list[Finding]:
+    """Return the findings that explain the run's verdict, and then the skipped ones that bear on it."""
+    findings = in_report_order(terminal.notable(view.findings))
+    skipped = [finding for finding in view.findings if finding.verdict is Verdict.SKIPPED and finding not in findings]
+    if view.explanation is not None:
+        skipped = [finding for finding in skipped if finding.rule == LEFT_OUT]
+    return findings + skipped
+
+
+def brief(view: RunView, findings: Sequence[Finding], replay: str, rows: float = ROWS) -> list[str]:
+    """Return the findings, the case, the evidence for the first finding, the report's path, and the command `replay`.
+
+    Events and log lines are cut to fit into `rows`. With `math.inf`, nothing is cut.
+    """
+    is_whole = math.isinf(rows)
+    explanation = _explanation(view, findings)
+    shown = list(findings)
+    if explanation is not None and not is_whole:
+        shown = [_with_few_details(finding, view, explanation) for finding in findings]
+    system = terminal.system_of(view.run.manifest)
+    head = terminal.findings(shown, None if view.case else view.evidence, system)
+    head += _case(view, findings[0], is_whole=is_whole)
+    foot = _paths(view, replay)
+    spare = max(MIN_EVIDENCE_ROWS, rows - height([*head, *foot]))
+    return [*head, *_evidence(view, findings[0], explanation, spare), *foot]
+
+
+def _explanation(view: RunView, findings: Sequence[Finding]) -> Explanation | None:
+    """Return the explanation of one of these findings, if the run has a violation."""
+    if view.explanation is None:
+        return None
+    if view.explanation.finding.fingerprint in [finding.fingerprint for finding in findings]:
+        return view.explanation
+    return explain_stored_run(view.evidence, view.run.manifest, findings[0])
+
+
+def _with_few_details(finding: Finding, view: RunView, explanation: Explanation) -> Finding:
+    """Drop the details that the events repeat, and cut the others. A failed assertion keeps its source and values."""
+    if finding.verdict is Verdict.FAILED or not finding.verdict.is_violation:
+        return finding
+    if finding.fingerprint == explanation.finding.fingerprint and finding.detected_by is not None:
+        cites_operations = bool(finding.operations) and finding.since_s is None
+        has_traces = not terminal.system_of(view.run.manifest)
+        if cites_operations or (has_traces and finding.verdict is not Verdict.CRASH):
+            return replace(finding, details=())
+    details = list(finding.details)
+    if finding.verdict is Verdict.CRASH:  # A traceback ends with its cause.
+        return replace(finding, details=tuple(_first(details[::-1], MAX_DETAILS)[::-1]))
+    return replace(finding, details=tuple(_first(details, MAX_DETAILS)))
+
+
+def _first(lines: list[str], most: int, indent: str = "") -> list[str]:
+    if len(lines) <= most:
+        return lines
+    kept = lines[: most - 1]
+    return [*kept, f"{indent}... {len(lines) - len(kept)} more in the report"]
+
+
+def _case(view: RunView, finding: Finding, *, is_whole: bool) -> list[str]:
+    if view.case is None:
+        return []
+    rounds = list(view.evidence.records(RoundEnded))
+    has_failed = finding.verdict.is_violation
+    title, *items = terminal.faults(view.case, round_of(finding, rounds) if has_failed else None).splitlines()
+    if has_failed and shows_in_ending(finding, rounds):
+        title += "; the violation showed in the ending, after the last round"
+    return [title, *(items if is_whole else _first(items, MAX_FAULTS, "  "))]
+
+
+def _paths(view: RunView, replay: str) -> list[str]:
+    lines = [f"report: {terminal.relative_path(view.run.report)}"]
+    if view.run.manifest.digest:
+        lines.insert(0, f"digest: {view.run.manifest.digest}")
+    if replay:
+        lines.append(f"replay: {replay}")
+    return lines
+
+
+def _evidence(view: RunView, finding: Finding, explanation: Explanation | None, rows: float) -> list[str]:
+    """Return events and log lines for `rows`. The last lines of applications come on top: they are the user's own."""
+    if not finding.verdict.exit_status:
+        return []
+    # A proof needs no log, and a simulated node logs only its events.
+    needs_logs = explanation is None or (view.run.manifest.world == "live" and finding.verdict is not Verdict.INVALID)
+    logs = _node_logs(view, finding, rows if explanation is None else rows / 2) if needs_logs else []
+    causes = events(explanation, rows - height(logs)) if explanation else []
+    return [*causes, *_sections(application_excerpts(view.run, view.evidence, finding)), *logs]
+
+
+def events(explanation: Explanation, rows: float = math.inf) -> list[str]:
+    """Return the events before the violation. To fit into `rows`, keep the cited operations and the latest others."""
+    *before, violation = explanation.events
+    if explanation.finding.verdict is Verdict.CRASH:  # The headline is about that exit.
+        before = [event for event in before if event.kind is not Kind.DOWN or event.at_s != explanation.finding.at_s]
+    if not before:
+        return []
+    heading = f"events before the violation at {violation.at_s:.4f}, in seconds from the start"
+    kept = list(before)
+    droppable = sorted(before, key=lambda event: event.kind is Kind.RESPONSE)[:-1]
+    lines = replace(explanation, events=tuple(kept)).lines(COLUMNS)
+    while droppable and 1 + len(lines) > rows:
+        kept.remove(droppable.pop(0))
+        lines = replace(explanation, events=tuple(kept)).lines(COLUMNS)
+    if len(kept) < len(before):
+        heading += f" ({len(kept)} of {len(before)}; the report has all)"
+    return [heading, *lines]
+
+
+def _node_logs(view: RunView, finding: Finding, rows: float) -> list[str]:
+    """Return excerpts for as many nodes as fit. The log of a node that crashed is always shown."""
+    excerpts = node_excerpts(view.run, view.evidence, finding)
+    if not math.isinf(rows):
+        fitting = max(int(rows) // (1 + MIN_LOG_LINES), 1 if finding.verdict is Verdict.CRASH else 0)
+        shown = min(len(excerpts), fitting)
+        if not shown:
+            return []
+        short = node_excerpts(view.run, view.evidence, finding, max(MIN_LOG_LINES, int(rows) // shown - 1))
+        excerpts = {heading: list(map(_one_row, lines)) for heading, lines in list(short.items())[:shown]}
+    return _sections(excerpts)
+
+
+def _sections(excerpts: Mapping[str, list[str]]) -> list[str]:
+    return [line for heading, lines in excerpts.items() for line in (heading, *(f"  {line}" for line in lines))]
+
+
+def _one_row(line: str) -> str:
+    width = COLUMNS - 2
+    return line if len(line) <= width else f"{line[: width - 3]}..."
