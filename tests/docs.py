@@ -1,10 +1,12 @@
 """The examples in the documentation. An HTML comment above a code block says how it is tested:
 
 * `file: NAME`: the block is written to this file before the page's commands run.
-* `run`: each `$` command is run, and must print the lines below it. Numbers and spacing may differ.
-* `live`: the same, with a cluster of three running.
+* `run`: each `$` command is run, and must print exactly the lines below it. Numbers and spacing may differ. Output
+  that is shortened must have a line `...`, and a command may be shown without any output.
+* `live`: each command must print the lines below it, with a cluster of three running.
+* `tutorial`: shell commands in a copy of docs/tutorials/quorumdb. The `outline` of their output must match.
+* `pytest`: a pytest command on the page's files, whose output must match as for `run`.
 * `checkup`: the steps that `doctor` shows for the tutorial's store (tests/integration/commands/test_checkup.py).
-* `tutorial`: shell commands in a copy of docs/tutorials/quorumdb. Only the first four words of each line must match.
 """
 
 from __future__ import annotations
@@ -17,6 +19,10 @@ from pathlib import Path
 ROOT = Path(__file__).parents[1]
 PATTERNS = ("*.md", "docs/**/*.md", "examples/*.md", "examples/*/*.md", "findings/**/*.md")
 PAGES = {str(file.relative_to(ROOT)): file.read_text() for pattern in PATTERNS for file in sorted(ROOT.glob(pattern))}
+VARYING = re.compile(r"\b[0-9a-f]{12,}\b|\d+|[-=_]{3,}|(?<![\w.])/\S+")
+"""Digests, numbers, rules as wide as the terminal, and absolute paths."""
+PROGRESS = re.compile("(exploring|shrinking|replaying)[:, ]")
+EVENT_OR_NOTE = re.compile(r" +(\d+\.\d{4} |note: )")
 
 
 def pages_with(marker: str) -> list[str]:
@@ -36,12 +42,31 @@ def commands(page: str, marker: str) -> Iterator[tuple[list[str], list[str]]]:
             yield shlex.split(command), shown
 
 
+def _shape(line: str) -> list[str]:
+    # The order of a partition's groups depends on which node was the leader.
+    return sorted(VARYING.sub("0", line).split())
+
+
 def missing_lines(shown: list[str], output: str) -> list[str]:
     """Return the shown lines that the output lacks."""
+    printed = list(map(_shape, output.splitlines()))
+    return [line for line in shown if line.strip() != "..." and _shape(line) not in printed]
 
-    def shape(line: str) -> list[str]:
-        # The order of a partition's groups depends on which node was the leader.
-        return sorted(re.sub(r"\d+", "0", line).split())
 
-    printed = list(map(shape, output.splitlines()))
-    return [line for line in shown if shape(line) not in printed]
+def differences(shown: list[str], output: str) -> list[str]:
+    """Return the shown lines that the output lacks, and the printed ones that the page omits without saying so."""
+    problems = [f"not printed: {line}" for line in missing_lines(shown, output)]
+    if shown and "..." not in map(str.strip, shown):
+        printed = [line for line in output.splitlines() if line.strip() and not PROGRESS.match(line)]
+        problems += [f"not shown; add it, or a line '...': {line}" for line in missing_lines(printed, "\n".join(shown))]
+    return problems
+
+
+def outline(lines: list[str]) -> list[str]:
+    """Return the first words of each line, without the events and notes, which differ from one live run to the next."""
+    beginnings = []
+    for line in lines:
+        if line.strip() and not PROGRESS.match(line) and not EVENT_OR_NOTE.match(line):
+            words = re.sub(r"\S+/\S+", "PATH", VARYING.sub("0", line)).split()
+            beginnings.append(" ".join(word.removesuffix("s") for word in words[:4]))
+    return beginnings

@@ -12,7 +12,7 @@ from bench.commands.main import cli
 from bench.core.case import PROFILES
 from bench.systems import find_system
 from bench.workloads import WORKLOADS
-from tests.docs import PAGES, ROOT, commands, missing_lines, pages_with, write_files
+from tests.docs import PAGES, ROOT, commands, differences, pages_with, write_files
 
 ALL_TEXT = "\n".join(text for page, text in PAGES.items() if "CHANGELOG" not in str(page))
 
@@ -63,7 +63,7 @@ def test_examples_print_what_is_shown(page: str, tmp_path: Path, monkeypatch: py
     write_files(page, tmp_path)
     for arguments, shown in commands(page, "run"):
         output = CliRunner().invoke(cli, arguments, env={"BENCH_RUNS": None}, catch_exceptions=False).output
-        assert missing_lines(shown, output) == [], output
+        assert differences(shown, output) == [], output
 
 
 @pytest.mark.parametrize("page", pages_with("file: mydb.toml"))

@@ -14,6 +14,7 @@ import pytest
 
 from bench.control.client import find
 from bench.live.waiting import wait_until
+from tests.docs import PAGES, outline
 from tests.integration.commands.live_page import Page
 from tests.integration.commands.test_commands import Terminal, terminal_in
 from tests.integration.live import run_pytest
@@ -73,7 +74,8 @@ def test_a_stale_read_is_checked_stored_exported_replayed_and_kept(terminal: Ter
     assert bench(terminal, "check", 1).count(": stale read: ") == 1
     down = bench(terminal, "down")
     assert ": stale read: " in down
-    assert "ending: none was played" in down
+    shown = PAGES["docs/tutorials/by-hand.md"].partition("$ python -m bench down\n")[2].partition("```")[0]
+    assert outline(down.splitlines())[1:] == outline(shown.splitlines())[1:]
     assert bench(terminal, "check last", 1).endswith("INVALID, same as the stored findings")
 
     bench(terminal, f"show last --export {terminal.folder}/bug")

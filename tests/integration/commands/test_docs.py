@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from bench.live.waiting import wait_until
-from tests.docs import PAGES, ROOT, commands, missing_lines, pages_with, write_files
+from tests.docs import PAGES, ROOT, commands, missing_lines, outline, pages_with, write_files
 from tests.integration.commands.test_commands import terminal_in, with_cluster
 from tests.integration.live import TOYS, run_pytest
 
@@ -47,10 +47,8 @@ def test_the_documented_tests_pass_on_the_readmes_database_and_none_is_skipped(p
     assert re.match(r"\d+ passed in ", output.splitlines()[-1]), output
 
 
+@pytest.mark.timeout(300)
 def test_the_tutorial_finds_keeps_and_fixes_its_bug(tmp_path: Path, toxiproxy: Path) -> None:
-    def beginnings(lines: list[str]) -> list[str]:
-        return [" ".join(line.split()[:4]) for line in lines]
-
     page, folder = PAGES["docs/tutorials/first-bug.md"], tmp_path / "quorumdb"
     shutil.copytree(ROOT / "docs/tutorials/quorumdb", folder)
     assert (folder / "quorumdb.toml").read_text() in page
@@ -58,7 +56,7 @@ def test_the_tutorial_finds_keeps_and_fixes_its_bug(tmp_path: Path, toxiproxy: P
     with terminal_in(folder, toxiproxy) as terminal:
         # The checkout stands in for an installed bench.
         environment = terminal.environment | {"PYTHONPATH": str(ROOT), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
-        aliases = f'alias raft-bench="{python} -m bench" pytest="{python} -m pytest -p bench.pytest_plugin.plugin"\n'
+        aliases = f'alias python="{python}" pytest="{python} -m pytest -p bench.pytest_plugin.plugin"\n'
         for kind, block in re.findall(r"(?s)(<!-- tutorial -->\n```console|```diff)\n(.*?)```", page):
             if kind == "```diff":
                 before, after = re.sub(r"(?m)^(\+.*\n|.)", "", block), re.sub(r"(?m)^(-.*\n|.)", "", block)
@@ -67,5 +65,5 @@ def test_the_tutorial_finds_keeps_and_fixes_its_bug(tmp_path: Path, toxiproxy: P
                 done = subprocess.run(
                     ["sh", "-c", aliases + command], cwd=folder, env=environment, capture_output=True, text=True
                 )
-                printed = "\n".join(beginnings(done.stdout.splitlines()))
-                assert missing_lines(beginnings(shown), printed) == [], done.stdout + done.stderr
+                assert outline(done.stdout.splitlines()) == outline(shown), done.stdout + done.stderr
+                assert ("unsynced bytes of log" in done.stdout) == ("unsynced bytes of log" in "".join(shown))

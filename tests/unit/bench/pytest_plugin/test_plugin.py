@@ -11,7 +11,8 @@ import pytest
 import bench.pytest_plugin.runs  # noqa: F401  Pytester unloads the modules that a session imports.
 from bench.core.case import Case
 from bench.scenarios.known_bugs import BUGS
-from tests.docs import write_files
+from bench.search import search_result
+from tests.docs import PAGES, differences, write_files
 from tests.unit.bench.rounds.test_cases import FAILING, case_of, write_rounds
 
 PLUGIN = ("-p", "bench.pytest_plugin")
@@ -50,7 +51,8 @@ def test_the_documented_tests_pass_with_each_seed_and_leave_no_runs(pytester: py
 def test_a_violation_fails_the_test_with_evidence_and_a_command_that_repeats_it(pytester: pytest.Pytester) -> None:
     result = run(pytester, "def test_it(cluster): cluster.put('bad', '1')", "--cluster-seeds=7")
     result.assert_outcomes(failed=1)
-    result.stdout.fnmatch_lines(["INVALID no_bad_key*", "the last distinct lines of n3's log", "  *", "evidence: *"])
+    result.stdout.fnmatch_lines(["INVALID no_bad_key*", "report: *", "replay: *"])
+    assert sum(line.startswith("INVALID") for line in result.outlines) == 1
     shown = {name: rest.strip() for name, _, rest in (line.partition(":") for line in result.outlines)}
     assert (pytester.path / shown["report"]).exists()
     assert r"test_it[seed7] | INVALID | a \| key is bad |" in (pytester.path / "summary.md").read_text()
@@ -126,6 +128,23 @@ def test_case_files_are_regression_tests(pytester: pytest.Pytester) -> None:
     result.assert_outcomes(failed=2, passed=1)
     result.stdout.fnmatch_lines(["*damaged.case.json: invalid JSON*", "FAILED open.case.json*"])
     assert list(pytester.path.glob("kept/fixed/*/verdict.json"))
+
+
+def test_a_case_that_a_search_has_stored_is_a_test_only_if_it_is_named(pytester: pytest.Pytester) -> None:
+    folder = pytester.mkdir("stored")
+    (folder / search_result.FILE).touch()
+    shutil.copy(BUGS["forget_vote"].case_file, folder / "found.case.json")
+    run(pytester, "").assert_outcomes()
+    run(pytester, "", "stored/found.case.json").assert_outcomes(failed=1)
+
+
+def test_the_documented_failure_is_what_pytest_prints(pytester: pytest.Pytester) -> None:
+    page = "docs/guides/pytest.md"
+    write_files(page, pytester.path)
+    _, _, block = PAGES[page].partition("<!-- pytest -->\n```console\n$ pytest ")
+    arguments, *shown = block.partition("```")[0].splitlines()
+    result = pytester.runpytest(*PLUGIN, *arguments.split())
+    assert differences(shown, str(result.stdout)) == []
 
 
 @pytest.mark.parametrize("system", ["notes.py", 'command@{"command": "true", "folder": "."}', "etcd@./x", "etcd@-x"])

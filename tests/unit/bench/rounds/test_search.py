@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import html
 import json
 import re
 from contextlib import nullcontext
@@ -10,10 +11,12 @@ from types import SimpleNamespace
 
 import pytest
 
+from bench.report.brief import height
 from bench.runs import case_file
 from bench.scenarios.known_bugs import THIRD_PARTY_BUGS
 from bench.search.pool import THIS_PROCESS
 from bench.search.worlds import Live
+from tests.docs import PROGRESS
 from tests.unit.bench.rounds.test_cases import FAILING, case_of, write_rounds
 from tests.unit.bench.search.test_stored_searches import bench
 
@@ -30,7 +33,7 @@ def simulated(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_the_summary_has_a_row_for_each_chosen_round_and_names_the_others(tmp_path: Path) -> None:
-    result = bench(tmp_path, f"{EXPLORE} --seeds 1 --rounds rounds.py,h*less,longer_log --faults -cut,-crash")
+    result = bench(tmp_path, f"{EXPLORE} --seeds 1 --rounds rounds.py,h*less,longer_log --faults -cut,-crash -v")
     summary = json.loads(result.stdout)["summary"]
     rows = {row["round"]: (row["reached"] / row["played"], row["sources"]) for row in summary["rounds"]}
     assert (result.exit_code, rows) == (0, {"harmless": (1, "mydb#1"), "hopeless": (0, "")}), result.output
@@ -45,7 +48,7 @@ def test_the_summary_has_a_row_for_each_chosen_round_and_names_the_others(tmp_pa
 
 
 def test_rounds_that_only_complete_earn_no_valid_and_their_bugs_are_not_tested(tmp_path: Path) -> None:
-    result = bench(tmp_path, f"{EXPLORE} --seeds 1 --rounds rounds.py,unseen --for 1ms")
+    result = bench(tmp_path, f"{EXPLORE} --seeds 1 --rounds rounds.py,unseen --for 1ms --verbose")
     summary = json.loads(result.stdout)["summary"]
     assert summary["verdict"] == "UNKNOWN"
     assert [(row["completed"], row["reached"]) for row in summary["rounds"]] == [(1, 0)]
@@ -59,6 +62,23 @@ def test_a_round_is_credited_once_it_has_failed_alone(tmp_path: Path) -> None:
     output = json.loads(result.stdout)
     assert [row["found"] for row in output["summary"]["rounds"]] == [["INVALID"]]
     assert case_file.read(Path(output["violation"]["file"])).rounds[-1].name == FAILING
+
+
+@pytest.mark.parametrize("options", ["--no-shrink", "--keep-going --for 1ms"])
+def test_a_search_with_a_finding_fits_on_one_screen_and_shows_its_headline_once(options: str, tmp_path: Path) -> None:
+    command = f"explore --world live --black-box --nodes 3 --seeds 4 --flaw ack_on_append --rounds {FAILING} --json"
+    result = bench(tmp_path, f"{command} {options}")
+    document = json.loads(result.stdout)
+    worst, *_ = document["summary"]["violations"]
+    screen = "\n".join(line for line in result.stderr.splitlines() if not PROGRESS.match(line))
+    assert height([screen]) <= 30, screen
+    assert screen.startswith("INVALID found after")
+    assert screen.count(worst["reason"]) == 1
+    assert f"replay: {worst['replay']}" in screen
+    assert "1. search without --rounds and --nodes" in screen
+    assert "not run" not in screen
+    assert Path(screen.rpartition("summary: ")[2]).samefile(document["page"])
+    assert worst["reason"] in html.unescape(Path(document["page"]).read_text())
 
 
 def test_a_finding_is_shrunk_to_one_repeated_round_that_fails_again(tmp_path: Path) -> None:
