@@ -43,7 +43,7 @@ def page() -> str:
         blocks.extend(_topic(module))
     needs = sorted({need for declared in ROUNDS.values() for need in declared.needs} - {NEEDED_BY_ALL})
     blocks.append("## Capabilities")
-    blocks.append("`python -m bench doctor --system NAME` says what a system lacks, and how to add it.")
+    blocks.append("Some capabilities come from the machine, and others from keys of [the description](description.md).")
     blocks.append(markdown.table(("capability", "meaning"), [(f"`{need}`", CAPABILITIES[need]) for need in needs]))
     return markdown.join(blocks)
 
