@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from bench.commands.main import cli
+from bench.commands.main import COMMANDS, cli
 from bench.core.case import PROFILES
 from bench.systems import find_system
 from bench.workloads import WORKLOADS
@@ -33,10 +33,12 @@ def test_the_index_lists_every_page() -> None:
     assert set(pages) - set(listed) == {"README.md"}, "add a line for each new page to docs/README.md"
 
 
+def test_the_command_has_one_spelling() -> None:
+    assert re.findall(rf"raft-bench (?:{'|'.join(COMMANDS)})\b.*", ALL_TEXT) == []
+
+
 def test_documented_options_exist() -> None:
-    for command, arguments in re.findall(
-        r"(?:python -m bench|(?<=\n)raft-bench|\$ raft-bench) ([a-z-]+)([^'`#\n]*)", ALL_TEXT
-    ):
+    for command, arguments in re.findall(r"python -m bench ([a-z-]+)([^'`#\n]*)", ALL_TEXT):
         usage = CliRunner().invoke(cli, [command, "--help"])
         assert usage.exit_code == 0, command
         assert [option for option in re.findall(r"--[a-z-]+", arguments) if option not in usage.output] == []
