@@ -20,7 +20,7 @@ ROOT = Path(__file__).parents[1]
 PATTERNS = ("*.md", "docs/**/*.md", "examples/*.md", "examples/*/*.md", "findings/**/*.md")
 PAGES = {str(file.relative_to(ROOT)): file.read_text() for pattern in PATTERNS for file in sorted(ROOT.glob(pattern))}
 VARYING = re.compile(r"\d{8}T\d{6}Z[\w-]*|\b[0-9a-f]{12,}\b|\d+|[-=_]{3,}|(?<![\w.])/\S+")
-"""Digests, numbers, rules as wide as the terminal, and absolute paths."""
+"""IDs of runs, digests, numbers, rules as wide as the terminal, and absolute paths."""
 PROGRESS = re.compile("(exploring|shrinking|replaying)[:, ]")
 EVENT_OR_NOTE = re.compile(r" +(\d+\.\d{4} |note: )")
 
