@@ -13,6 +13,7 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
 
+from bench.checkers.fault_coverage import REAL_PARTITIONS
 from bench.commands.merge import replay_command
 from bench.core.coverage import Coverage
 from bench.core.phrases import counted
@@ -237,7 +238,9 @@ def _totals(search: Search, seconds: float, *, is_whole: bool) -> Iterator[str]:
         writes = counted(coverage.writes, "write")
         operations += f"; {share:.0%} of {writes} verified, by a later read or by a condition"
     yield operations
-    notes = [f"note: {note}" for note in coverage.notes]
+    findings = (finding for played in search.played if played.run for finding in played.run.findings)
+    fallbacks = {finding.reason for finding in findings if finding.check == REAL_PARTITIONS}
+    notes = [f"note: {note}" for note in (*fallbacks, *coverage.notes)]
     yield from notes if is_whole else notes[:MAX_NOTES_SHOWN]
     if not is_whole and len(notes) > MAX_NOTES_SHOWN:
         yield f"and {counted(len(notes) - MAX_NOTES_SHOWN, 'more note')} in the summary"

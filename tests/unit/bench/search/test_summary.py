@@ -11,6 +11,7 @@ from typing import cast
 
 import pytest
 
+from bench.checkers.fault_coverage import REAL_PARTITIONS
 from bench.commands.summary import summary_text
 from bench.core.case import PlannedRound
 from bench.core.coverage import Coverage, RoundResult
@@ -141,3 +142,8 @@ def test_caveats_stay_on_the_screen_and_only_verbose_lists_rounds_and_gaps(searc
         assert caveat in summary
     for detail in (ROUND, "pause: n1 was down"):
         assert (detail in summary, detail in whole) == (False, True)
+
+
+def test_a_search_without_real_partitions_says_so_on_the_screen(search: Search) -> None:
+    findings = [PASSED, Finding(REAL_PARTITIONS, Verdict.SKIPPED, "cuts drop no packets")]
+    assert play(search, [findings, findings]).count("note: cuts drop no packets") == 1
