@@ -199,9 +199,11 @@ class _MissedWrite:
             anomaly = Anomaly.LOST_WRITE
         elif _was_kept_behind(op, write, evidence) and not _may_have_lost(write, op.completed_s, evidence):
             return None  # The fault explains a stale read, and nothing suggests a loss.
+        elif self._ends_with_newer_value():
+            return None
         else:
             anomaly = Anomaly.LOST_OR_STALE
-        reason = f"{self._contradiction()} at {op.invoked_s:.4f}"
+        reason = f"{self._contradiction()} at {op.completed_s:.4f}"
         if len(self._later) > 1:
             reason += " and later"
         confirmation = self._last_confirmation()
@@ -238,6 +240,11 @@ class _MissedWrite:
         else:
             note = "no later read shows whether the write is lost"
         return replace(violation(self._check, reason, write, op).named(Anomaly.STALE_READ), notes=(note,))
+
+    def _ends_with_newer_value(self) -> bool:
+        """Return whether the ending has read a newer value. Its reads of converged nodes are local, and not fresh."""
+        last = self._history.reads[-1]
+        return last.operation.invoked_s >= self._ending_s and last.value in self._newer_values
 
     def _may_be_late(self) -> bool:
         """Return whether the read's node was last read before it had to have the newer value."""

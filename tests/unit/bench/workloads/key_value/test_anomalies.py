@@ -117,6 +117,12 @@ def test_one_read_in_an_unfinished_round_proves_no_lost_write(events: list[Recor
     assert finding.reason.startswith(name)
 
 
+def test_a_local_read_in_the_ending_shows_that_an_old_value_did_not_stay() -> None:
+    local_read = at(41, Get("k", Freshness.STALE), Response(Outcome.OK, result="new"), node="n2")
+    (finding,) = findings_of([OLD, NEW, fresh_read(31, "old"), local_read], RecoveryEnded(42, 40))
+    assert finding.reason.startswith("stale read: ")
+
+
 def test_a_later_deletion_does_not_turn_a_stale_read_into_a_lost_write() -> None:
     reads = fresh_read(2, None), fresh_read(3, "old")
     (finding,) = findings_of([OLD, *reads, done(4, Delete("k"), None), fresh_read(5, None)])

@@ -77,7 +77,7 @@ def test_loss_of_each_kind_of_write_is_detected(kind: str) -> None:
     assert check(PUT, write, also, other).verdict is Verdict.VALID
     lost = check(PUT, write, fresh_read(3, "a"), other)
     assert lost.verdict is Verdict.INVALID
-    assert "was acknowledged by n1 at 2.1000, but n2 read 'a' at 3.0000" in lost.reason
+    assert "was acknowledged by n1 at 2.1000, but n2 read 'a' at 3.1000" in lost.reason
 
 
 @pytest.mark.parametrize("kind", WRITES)
