@@ -42,7 +42,8 @@ def power_cycle(cluster: Cluster, context: RoundContext) -> None:
     wait_until_it_takes_part(cluster, context, node)
 
 
-@fault_round(needs=["strand", "reset"], sources="etcd#18052, hashicorp/raft's requests without a deadline", weight=3)
+# The weight puts it early in a search, because it takes minutes to prove that a node never dials again.
+@fault_round(needs=["strand", "reset"], sources="etcd#18052, hashicorp/raft's requests without a deadline", weight=6)
 def forgotten_connections(cluster: Cluster, context: RoundContext) -> None:
     """Silence a follower's open connections for ever, as when a firewall has dropped its state.
 
