@@ -58,6 +58,7 @@ def two_votes(cluster: Cluster, context: RoundContext, *, loses_power: bool = Fa
     """
     leader, near, voters, far = context.divide()
     old_term = highest_term(cluster, [leader])
+    context.mode = Mode.REFUSE  # Held appends would arrive before the request for a vote, and fire the trigger.
     context.partition(voters)  # With the shorter log, they can only vote.
     cluster.wait(context.election_s, until=cluster.written(2))
     cluster.wait(context.election_s / 6)  # A voter's background sync would fire the trigger.
@@ -82,10 +83,13 @@ def two_votes(cluster: Cluster, context: RoundContext, *, loses_power: bool = Fa
     cluster.network.cut(cuts.split(near, voters))
     context.partition(near)
     is_next_term = highest_term(cluster, near) == old_term + 1
-    context.observe("the first vote is in the term in which the rival will stand", is_next_term)
     cluster.start(voters + far, wait=False)
     second = context.wait_for_failover(near)
     cluster.wait_for_writes(30)
+    if not is_next_term and not loses_power:
+        # Some systems report the term of their last applied entry. The first winner's lies below its successor's.
+        is_next_term = old_term < highest_term(cluster, voters + far) <= old_term + 2
+    context.observe("the first vote is in the term in which the rival will stand", is_next_term)
     # The next leader compares its log with the first winner's only at that log's end.
     context.crash(second, restart=True)
     cluster.wait_for_writes()
