@@ -12,7 +12,18 @@ as tried once that majority has served reads.
 from collections.abc import Callable
 from fnmatch import fnmatchcase
 
-from bench.api import Cluster, Crash, FileCall, FullDisk, Mode, PowerLoss, RoundContext, WaitTimeoutError, fault_round
+from bench.api import (
+    Cluster,
+    Crash,
+    FileCall,
+    FullDisk,
+    Mode,
+    PowerLoss,
+    Reset,
+    RoundContext,
+    WaitTimeoutError,
+    fault_round,
+)
 from bench.rounds.observations import Compaction
 
 FAULTS: dict[str, Callable[[str], Crash | PowerLoss | FullDisk]] = {
@@ -162,6 +173,9 @@ def crash_while_catching_up(cluster: Cluster, context: RoundContext, fault: str)
 
     trap = Trap(cluster, context, node, fault)
     trap.spring(catch_up, prepare=lambda: fall_behind(cluster, context, node))
+    if fault == "power_loss" and context.chance(0.75, "reset"):
+        # Otherwise the leader may wait out a long timeout of the transfer before the node's files are put to the test.
+        cluster.begin(Reset(sources=(node,)))
     if context.chance(0.25):
         context.crash(sides.leader, restart=True)
     cluster.start(node, wait=False)
