@@ -76,7 +76,8 @@ class ClusterRun:
         profile = self._options.profile or profile
         if self._options.flaw:
             flaw = None if self._options.flaw == NO_FLAW else self._options.flaw
-        if owner.config.getoption("cluster_system") and is_same_system(str(system), self._options.system):
+        _require_chosen_system(owner.config, str(system))
+        if owner.config.getoption("cluster_system"):
             system = self._options.system  # Another version or option of the marker's system, such as a fixed one.
         checks = convert(checks or (), Sequence[Check], "checks", MARKER)
         needs = _as_list(needs)
@@ -221,6 +222,7 @@ def replay_case(item: pytest.Item, system: str | Path) -> None:
     options = item.config.stash[OPTIONS]
     with as_test_outcome():
         case = _load_case(item.path, str(system)).with_patience(options.patience)
+        _require_chosen_system(item.config, case.system)
         if options.flaw:
             case = msgspec.structs.replace(case, flaw=None if options.flaw == NO_FLAW else options.flaw)
         default_world = "simulated" if case.system == BUILT_IN and not case.steps else "live"
@@ -234,6 +236,21 @@ def replay_case(item: pytest.Item, system: str | Path) -> None:
         for finding in run.findings:  # Passing without one of its faults proves nothing.
             if finding.rule == runner.LEFT_OUT or run.verdict is Verdict.SKIPPED:
                 raise UnsupportedError(finding.reason)
+
+
+@existing_folder()
+def _require_chosen_system(config: pytest.Config, system: str) -> None:
+    """Raise UnsupportedError if --cluster-system names another system, for which a pass would be mistaken."""
+    chosen = config.getoption("cluster_system")
+    if not chosen:
+        return
+    with contextlib.chdir(config.rootpath):
+        is_chosen = is_same_system(system, config.stash[OPTIONS].system)
+    if not is_chosen:
+        raise UnsupportedError(
+            f"the test is for {system}, but --cluster-system is {chosen}; "
+            "leave the option out, or change the system that the test names"
+        )
 
 
 def _load_case(file: Path, configured: str) -> Case:

@@ -84,6 +84,27 @@ def test_outcomes(pytester: pytest.Pytester, marker: str, body: str, outcome: st
     result.stdout.fnmatch_lines([f"*{text}*"])
 
 
+def test_the_system_option_skips_what_names_another_system(pytester: pytest.Pytester) -> None:
+    shutil.copy(BUGS["forget_vote"].case_file, pytester.path / "found.case.json")
+    tests = """
+@pytest.mark.cluster(system="konsul")
+def test_marker(cluster): pass
+def test_factory(cluster_factory): cluster_factory(system="konsul")
+@pytest.mark.cluster(system="etcd@reads=serializable")
+def test_same(cluster): pass
+"""
+    result = run(pytester, tests, "--cluster-system=etcd")
+    result.assert_outcomes(skipped=4)
+    for test in ("replay", "test_marker", "test_factory"):
+        result.stdout.fnmatch_lines([f"SKIPPED *::{test}: the test is for konsul, but --cluster-system is etcd; *"])
+    result.stdout.fnmatch_lines(["SKIPPED *::test_same: only the bundled node can be simulated, not etcd"])
+
+
+def test_a_system_in_the_ini_file_skips_nothing(pytester: pytest.Pytester) -> None:
+    pytester.makeini("[pytest]\ncluster_system = etcd")
+    run(pytester, "@pytest.mark.cluster(system='konsul')\ndef test_it(cluster): pass").assert_outcomes(passed=1)
+
+
 def test_a_violation_fails_a_unittest_method(pytester: pytest.Pytester) -> None:
     tests = """@pytest.mark.usefixtures("cluster")
 class TestIt(unittest.TestCase):
