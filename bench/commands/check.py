@@ -16,9 +16,10 @@ from bench.checkers.calls import describe_call
 from bench.checkers.linearizability import Budget, LinearizabilityResult, check_linearizable
 from bench.checkers.models import ILLEGAL, READS, Call, Model, as_model
 from bench.checkers.sets_and_counters import check_in_one_pass
-from bench.commands.options import DEFAULT_NAME, Milliseconds, refuse, runs_path, system_option
+from bench.commands.options import DEFAULT_NAME, Milliseconds, name_option, refuse, runs_path, system_option
 from bench.commands.output import VERDICT_COLOURS, console, print_lines
 from bench.control import registry
+from bench.control.client import find
 from bench.core.encodings import decode
 from bench.core.user_code.timeouts import TimeLimitError, time_limit
 from bench.core.verdict import Check, Verdict, distinct_violations
@@ -40,27 +41,31 @@ LIST_APPEND = "list-append"
 MODEL_NAMES = ", ".join([*MODELS, LIST_APPEND])
 
 
-def _default_run() -> str:
-    running = registry.look_up(DEFAULT_NAME)
+def _default_run(name: str) -> str:
+    if name != DEFAULT_NAME:
+        return find(name).folder
+    running = registry.look_up(name)
     return running.folder if running else "last"
 
 
 @click.command("check", epilog=f"Example: {PROGRAM} check history.edn --model register")
-@click.argument("run", metavar="[RUN|FILE]", default=_default_run)
+@click.argument("run", metavar="[RUN|FILE]", required=False)
 @click.option("--scenarios", type=click.Path(path_type=Path), metavar="FILE", help="The file with your own checks.")
 @system_option
 @click.option("--model", help=f"The model for a FILE: {MODEL_NAMES} or FILE.py::NAME. The default is kv.")
 @click.option("--isolation", metavar="LEVEL", help=f"The level for {LIST_APPEND}: {', '.join(transactions.LEVELS)}.")
 @click.option("--for", "limit_ms", type=Milliseconds(), default="1m", show_default=True, help="Time limit for a FILE.")
 @click.option("--to", type=click.Choice(list(history_formats.WRITERS)), help="Only print the history in this format.")
+@name_option
 def check_command(
-    run: str,
+    run: str | None,
     scenarios: Path | None,
     system: str | None,
     model: str | None,
     isolation: str | None,
     limit_ms: int,
     to: str | None,
+    name: str,
 ) -> None:
     """Check a run, or a history for linearizability or isolation.
 
@@ -69,6 +74,10 @@ def check_command(
     FILE is Jepsen's EDN or JSON, or the history.jsonl of a run. Except for list-append, it may also be
     Jepsen's log or Porcupine's key-value text.
     """
+    if run is None:
+        run = _default_run(name)
+    else:
+        refuse(f"selects a running cluster, and conflicts with {run}; use one of them", "--name")
     is_file = os.path.exists(run) and not Path(run).is_dir()  # noqa: PTH110  Path.exists raises for a long name.
     if (model == LIST_APPEND) != (isolation is not None):
         levels = ", ".join(transactions.LEVELS)

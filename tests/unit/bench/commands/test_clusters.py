@@ -65,6 +65,13 @@ def test_down_refuses_all_with_name() -> None:
     assert (result.exit_code, "use one of them" in result.output, len(result.output.splitlines())) == (2, True, 1)
 
 
+def test_check_selects_a_running_cluster_by_name(clusters: dict[str, Recording]) -> None:
+    assert bench("check", "--name", LONG_NAME).output.endswith("so far; the cluster is still running\n")
+    assert "check it when it has ended" in bench("check", "--name", "doomed").output
+    assert "no cluster named absent is running" in bench("check", "--name", "absent").output
+    assert "use one of them" in bench("check", "last", "--name", LONG_NAME).output
+
+
 def test_down_all_continues_after_a_failure(clusters: dict[str, Recording]) -> None:
     result = bench("down", "--all")
     *errors, summary = result.output.splitlines()
