@@ -18,6 +18,7 @@ from bench.core.verdict import Verdict
 from bench.report.link_matrix import summarize_links
 from faults.errors import printable
 from faults.links import Link
+from faults.phrases import listed
 
 ROLE_COLOURS = {"Leader": "bold green", "Follower": "cyan", "Candidate": "yellow", "down": "red", "paused": "magenta"}
 VERDICT_COLOURS = {
@@ -107,6 +108,10 @@ def cluster_table(status: Mapping[str, Any], *, with_events: bool = False) -> Re
     """Render a row per node, then further addresses, applications, faults, alerts and, optionally, recent events."""
     rows = status["nodes"]
     parts: list[RenderableType] = [_node_table(rows)]
+    leaders = [row["node"] for row in rows if row["role"] == "Leader"]
+    if len(leaders) > 1 and status.get("has_one_leader"):
+        quantifier = "both" if len(leaders) == 2 else "all"
+        parts.append(f"{listed(leaders)} {quantifier} report that they lead")
     parts += _other_addresses(rows)
     parts += map(_application_line, status.get("applications", ()))
     parts += [Text(f"{row['node']} runs {row['version']}") for row in rows if row.get("version")]

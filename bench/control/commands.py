@@ -96,6 +96,7 @@ class Commands:
             "applications": list(map(self._application_row, self._backend.processes.applications)),
             "leader": leader.name if leader else None,
             "reports_leader": cluster.supports("leader"),
+            "has_one_leader": cluster.supports("one_leader"),
             "links": {str(link): text for link, text in descriptions.items() if text != str(UP)},
             "waiting": [f"{fault.phrase} {fault.on}" for fault in cluster.injector.waiting()],
             "link_labels": {link: text for link, text in labels.items() if text},

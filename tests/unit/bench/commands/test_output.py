@@ -89,6 +89,23 @@ def test_unresponsive_node_shows_state_and_dashes() -> None:
     assert cells == [["n1", "-", *role.split(), *dashes, "h"] for role in ("no response", "paused", "down")]
 
 
+@pytest.mark.parametrize(
+    ("roles", "has_one_leader", "notes"),
+    [
+        ("Leader Follower Leader", True, ["n1 and n3 both report that they lead"]),
+        ("Leader Leader Leader", True, ["n1, n2 and n3 all report that they lead"]),
+        ("Leader Follower Candidate", True, []),
+        ("Leader Follower Leader", False, []),
+    ],
+)
+def test_several_leaders_get_a_note_unless_sharded(roles: str, has_one_leader: bool, notes: list[str]) -> None:
+    row = dict.fromkeys(("pid", "member", "term", "commit_index", "applied_index"), 1) | {"http": "h"}
+    rows = [{**row, "node": f"n{number}", "role": role} for number, role in enumerate(roles.split(), 1)]
+    out = io.StringIO()
+    Console(file=out).print(cluster_table({"nodes": rows, "link_labels": {}, "has_one_leader": has_one_leader}))
+    assert out.getvalue().splitlines()[4:] == notes
+
+
 def printed(text: str, beside: str = "", *, terminal: bool = True) -> list[str]:
     out = io.StringIO()
     print_lines(Console(file=out, width=20, force_terminal=terminal, color_system=None), text, beside=beside)
