@@ -99,7 +99,7 @@ class Load:
         self._clients.read_newest(map(self._cluster.resolve, nodes))
 
     def compare_replicas(self) -> None:
-        """Compare the running nodes' own copies of this round's writes, by digests or by stale reads.
+        """Compare the running nodes' own copies of this round's writes, by digests or by local reads.
 
         This follows every round. Call it earlier if a snapshot could repair a node before the round ends.
         """

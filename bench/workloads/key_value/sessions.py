@@ -51,7 +51,7 @@ class BoundedRead(NamedTuple):
 
 
 def stale_reads_were_written(evidence: Evidence) -> Finding:
-    """Check that each stale read returns the value of a write that may have taken effect by then."""
+    """Check that each local read returns the value of a write that may have taken effect by then."""
     check = "stale_reads_were_written"
     reads = _stale_reads(evidence)
     # At most one compare-and-set can succeed for each key and expected index.
@@ -77,7 +77,7 @@ def stale_reads_were_written(evidence: Evidence) -> Finding:
             reason = f"{read.node} returned {cas.key} from a compare-and-set that lost to another"
             finding = violation(check, reason, write, winner, read).named(Anomaly.DIRTY_READ)
             return replace(finding, is_secondary=True)
-    return passed(check, len(reads), f"{counted(len(reads), 'stale read')}, all of written values", "no stale read")
+    return passed(check, len(reads), f"{counted(len(reads), 'local read')}, all of written values", "no local read")
 
 
 def _stale_reads(evidence: Evidence) -> list[tuple[KeyHistory, Operation]]:

@@ -541,6 +541,8 @@ def test_stale_read_must_return_an_earlier_write() -> None:
     old = Freshness.STALE
     assert check_stale(PUT, done(2, Put("k", "b"), 6), got(3, "a", old), got(3, None, old)).verdict is Verdict.VALID
     assert check_stale(unknown(1, Put("k", "b")), got(3, "b", old)).verdict is Verdict.VALID
+    assert check_stale(PUT, got(3, "a", old)).reason == "1 local read, all of written values"
+    assert check_stale(PUT).reason == "no local read"
     assert "which no client wrote" in check_stale(PUT, got(3, "b", old)).reason
     assert "which n1 had refused" in check_stale(refused(1, Put("k", "b"), None, "no leader"), got(3, "b", old)).reason
     late = check_stale(got(3, "b", old), done(4, Put("k", "b"), 6))
