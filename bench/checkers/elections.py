@@ -11,6 +11,8 @@ from bench.core.evidence import Evidence, TraceRecord
 from bench.core.phrases import counted
 from bench.core.verdict import Finding, Verdict
 
+OVERLAP = "any overlap matters: a leader with a lease serves reads by itself, and can miss the other leader's writes"
+
 
 def one_leader_at_a_time(evidence: Evidence) -> Finding:
     """Check that two nodes never report themselves leader at once: `sum(konsul_raft_is_leader) <= 1`."""
@@ -23,12 +25,17 @@ def one_leader_at_a_time(evidence: Evidence) -> Finding:
         if later.since_s < min(earlier.until_s, bounded_s) and later.node != earlier.node:
             # The later leadership may end first.
             overlap_s = min(earlier.until_s, later.until_s) - later.since_s
-            lasted = f"for {1000 * overlap_s:.0f} ms" if math.isfinite(overlap_s) else "until the end"
-            reason = f"two leaders at once {lasted}: {earlier}; {later}"
+            reason = f"two leaders at once {_duration(overlap_s)}: {earlier}; {later}"
             nodes = (later.node, earlier.node)
             terms = (later.term, earlier.term)
-            return Finding(check, Verdict.INVALID, reason, later.since_s, nodes=nodes, terms=terms)
+            return Finding(check, Verdict.INVALID, reason, later.since_s, nodes=nodes, terms=terms, notes=(OVERLAP,))
     return _passed(check, len(periods), f"{counted(len(periods), 'leadership')}, no two at once", bounded_s)
+
+
+def _duration(overlap_s: float) -> str:
+    if math.isinf(overlap_s):
+        return "until the end"
+    return "for less than 1 ms" if overlap_s < 0.001 else f"for {1000 * overlap_s:.0f} ms"
 
 
 def leadership_transfer_is_prompt(evidence: Evidence) -> Finding:

@@ -85,6 +85,7 @@ def test_overlapping_leaders_of_different_terms_are_detected() -> None:
     [
         ([*leads(1, 2), role(3.212, "Follower", 2)], leads(3, 3), "for 212 ms: n1 in term 2"),
         (leads(1, 2), [*leads(3, 3), role(3.05, "Follower", 3)], "for 50 ms: n1 in term 2"),
+        ([*leads(1, 2), role(3.00002, "Follower", 2)], leads(3, 3), "for less than 1 ms: n1 in term 2"),
         (leads(1, 2, None), leads(3, 3, None), "until the end: n1 in term 2"),
     ],
 )
@@ -94,6 +95,7 @@ def test_finding_reports_the_length_of_the_overlap(
     finding = one_leader_at_a_time(evidence(n1=first, n2=second))
     assert (finding.verdict, finding.at_s) == (Verdict.INVALID, 3)
     assert finding.reason.startswith(f"two leaders at once {lasted}")
+    assert finding.notes[0].startswith("any overlap matters")
 
 
 def test_successive_leaders_are_valid() -> None:
