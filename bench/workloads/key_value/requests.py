@@ -278,12 +278,14 @@ def not_served(op: Operation, blockers: str) -> str:
     detail = (op.response.message or op.reason).rstrip(".")
     if blockers:
         detail += f" ({blockers})"
-    is_read = isinstance(op.request, Get)
+    if isinstance(op.request, Get):
+        advice = "try another node with --node"
+        if op.request.freshness is not Freshness.STALE:
+            advice += f", or read {op.node}'s own copy with --consistency default"
+        # An unknown outcome may be a timeout, or an error that the node has sent.
+        problem = "refused" if op.outcome is Outcome.FAILED else "did not serve"
+        return f"{op.node} {problem} the read: {detail}; {advice}"
     if op.outcome is Outcome.FAILED:
-        if is_read:
-            return f"{op.node} refused: {detail}; nothing was read, --consistency default needs no leader"
         return f"{op.node} refused: {detail}; nothing was changed, retry once there is a leader"
-    if is_read:
-        return f"{op.node} did not respond: {detail}; nothing was read, try another node with --node"
     hint = f"check with: python -m bench get {key} --consistency consistent"
     return f"{op.node} did not confirm: {detail}; {op.request.describe()} may or may not have happened, {hint}"

@@ -9,7 +9,7 @@ from bench.core.errors import NoSuchNodeError, WaitTimeoutError
 from bench.core.operations import Operation, Outcome, Request, Response
 from bench.core.phrases import Blockers, describe_blockers, no_node_has_role
 from bench.simulated.backend import SimulatedCluster
-from bench.workloads.key_value.requests import Delete, Get, Put, not_served
+from bench.workloads.key_value.requests import Delete, Freshness, Get, Put, not_served
 from faults.cuts import between, isolate, split
 from faults.links import Link
 
@@ -82,14 +82,15 @@ def test_missing_leader_error_lists_active_faults() -> None:
             "n1 refused: Nobody leads (n2 is down); nothing was changed, retry once there is a leader",
         ),
         (
-            Get("k"),
+            Get("k", Freshness.LINEARIZABLE),
             Response(Outcome.FAILED, "no leader"),
-            "n1 refused: no leader (n2 is down); nothing was read, --consistency default needs no leader",
+            "n1 refused the read: no leader (n2 is down); try another node with --node, "
+            "or read n1's own copy with --consistency default",
         ),
         (
             Get("k"),
-            Response(Outcome.UNKNOWN, "ReadTimeout"),
-            "n1 did not respond: ReadTimeout (n2 is down); nothing was read, try another node with --node",
+            Response(Outcome.UNKNOWN, "ResponseError: BUSY"),
+            "n1 did not serve the read: ResponseError: BUSY (n2 is down); try another node with --node",
         ),
         (
             Put("k", "v"),
