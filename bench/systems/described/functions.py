@@ -26,6 +26,8 @@ PROGRAMMING_ERRORS = (NameError, TypeError, AttributeError, ImportError, NotImpl
 MOCKS = ("responses.", "requests_mock.", "respx.", "vcr.", "httpretty.", "pytest_socket.", "unittest.mock.")
 """An error from one of these modules comes from the user's test, not from a node."""
 MAX_REASON_CHARS = 160
+RUN = "run: "
+"""The prefix of a `requires` that is a list of commands."""
 
 
 class CallError(Exception):
@@ -49,7 +51,7 @@ class ClientFile:
             cause = error.__cause__ or error
             message = f"{file.parent}/{self.describe(cause)}"
             if isinstance(cause, ModuleNotFoundError):
-                message += f"; {requires or 'install it with pip'}"
+                message += f"; {_advice_for_module(requires)}"
             raise UserError(message) from None
         self.functions = {
             name: function
@@ -94,6 +96,15 @@ class ClientFile:
             return False
         raised_in = traceback.extract_tb(error.__traceback__)[-1].filename
         return isinstance(error, PROGRAMMING_ERRORS) and raised_in in (str(self.file), __file__)
+
+
+def _advice_for_module(requires: str) -> str:
+    """Return the steps of `requires` that use pip, or else all of it. The other steps install programs."""
+    steps = requires.removeprefix(RUN).split("; ")
+    pip_steps = "; ".join(step for step in steps if "pip install" in step)
+    if pip_steps and requires.startswith(RUN):
+        return f"{RUN}{pip_steps}"
+    return requires or "install it with pip"
 
 
 class FunctionConnection:

@@ -113,6 +113,21 @@ def test_a_bug_in_the_file_is_not_blamed_on_the_database(tmp_path: Path, source:
         connect(tmp_path, source).call(Get("k"))
 
 
+@pytest.mark.parametrize(
+    ("requires", "advice"),
+    [
+        ("run: apt install mydb; pip install mydb; and not as root", "run: pip install mydb"),
+        ("run: apt install mydb python3-mydb", "run: apt install mydb python3-mydb"),
+        ("", "install it with pip"),
+    ],
+)
+def test_a_missing_module_gets_only_the_advice_for_modules(tmp_path: Path, requires: str, advice: str) -> None:
+    file = tmp_path / "client.py"
+    file.write_text("import no_mydb")
+    with pytest.raises(UserError, match=f"'no_mydb'; {advice}$"):
+        ClientFile(file, requires)
+
+
 def test_a_failed_connection_is_freed_without_the_garbage_collector(tmp_path: Path) -> None:
     source = """class Db:
     def __del__(self): self.freed.touch()
