@@ -32,9 +32,9 @@ def bugs_command(name: str | None) -> None:
 
 
 def _seeded_table() -> Table:
-    table = Table("bug", "topic", "seen in", box=None, pad_edge=False)
+    table = Table("bug", "topic", "symptom", box=None, pad_edge=False)
     for name, bug in BUGS.items():
-        table.add_row(name, bug.topic, bug.source)
+        table.add_row(name, bug.topic, bug.symptom)
     return table
 
 

@@ -15,13 +15,14 @@ FOLDER = Path(__file__).parent
 
 class SeededBug(NamedTuple):
     topic: str
+    symptom: str
     rule: str
     source: str
     case_file: Path
 
 
 BUGS = {
-    name: SeededBug(topic, fields["rule"], fields["source"], FOLDER / "cases" / f"{name}.json")
+    name: SeededBug(topic, fields["symptom"], fields["rule"], fields["source"], FOLDER / "cases" / f"{name}.json")
     for topic, bugs in tomllib.loads((FOLDER / "catalogue.toml").read_text(encoding="utf-8")).items()
     for name, fields in bugs.items()
 }

@@ -36,6 +36,11 @@ def test_every_flaw_is_catalogued_and_listed() -> None:
     assert set(known_bugs.BUGS) == set(flaws.names()) <= set(CliRunner().invoke(cli, ["bugs"]).output.split())
 
 
+def test_the_list_leads_from_a_symptom_to_its_bugs() -> None:
+    rows = CliRunner().invoke(cli, ["bugs"]).output.splitlines()
+    assert "serve_at_once" in [row.split()[0] for row in rows if "split brain" in row]
+
+
 @pytest.mark.parametrize("name", known_bugs.BUGS)
 def test_correct_node_passes_case_of_each_bug(name: str) -> None:
     """test_regression.py checks that the case shows the bug."""
