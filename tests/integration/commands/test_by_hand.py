@@ -122,6 +122,19 @@ def test_a_lost_write_on_redis_is_kept(terminal: Terminal) -> None:
     assert ": lost write: price = '12'" in run_generated_test(terminal)
 
 
+@pytest.mark.long
+@pytest.mark.usefixtures("interceptor")
+def test_an_isolated_redis_master_with_min_replicas_still_leads_but_refuses_writes(terminal: Terminal) -> None:
+    require("redis")
+    bench(terminal, "up 3 --system redis@min_replicas=1 --detach")
+    old = leader_of_majority(terminal)
+    bench(terminal, f"isolate {old}")
+    wait_until(lambda: "both report that they lead" in bench(terminal, "status"), "two nodes lead", 60)
+    refusal = wait_until(lambda: terminal.run("put", "price", "12", "--node", old).stderr, "a write fails", 60)
+    assert f"{old} refused: " in refusal
+    assert "NOREPLICAS" in refusal
+
+
 def test_a_seeded_bug_shows_on_the_live_page_and_its_clicks_are_kept(
     terminal: Terminal, browser: Chrome, monkeypatch: pytest.MonkeyPatch
 ) -> None:

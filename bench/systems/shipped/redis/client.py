@@ -1,6 +1,6 @@
-from redis import ReadOnlyError, Redis
+from redis import ReadOnlyError, Redis, ResponseError
 
-DEFINITELY_FAILED = (ReadOnlyError,)
+DEFINITELY_FAILED = (ResponseError,)  # Redis sends READONLY, NOREPLICAS and the like in place of running the command.
 
 
 def connect(host: str, port: int, timeout_s: float) -> Redis:
@@ -12,7 +12,12 @@ def put(db: Redis, key: str, value: str) -> None:
 
 
 def get(db: Redis, key: str, linearizable: bool) -> object:
-    return db.getex(key) if linearizable else db.get(key)  # Replicas refuse GETEX.
+    if not linearizable:
+        return db.get(key)
+    try:
+        return db.getex(key)  # GETEX counts as a write, so replicas refuse it.
+    except ReadOnlyError:
+        raise ReadOnlyError("a replica serves no consistent reads") from None
 
 
 def init(db: Redis, fields: dict[str, str]) -> None:
