@@ -100,6 +100,22 @@ def test_same(cluster): pass
     result.stdout.fnmatch_lines(["SKIPPED *::test_same: only the bundled node can be simulated, not etcd"])
 
 
+def test_the_documented_split_brain_fails_only_with_its_bug(pytester: pytest.Pytester) -> None:
+    page = PAGES["docs/tutorials/by-hand.md"]
+    ((flaw, mode),) = re.findall(r"--flaw (\w+) --detach\n.* isolate leader --mode (\w+)", page)
+    tests = f"""
+@pytest.mark.cluster(flaw="{flaw}", profile="default")
+def test_it(cluster):
+    old_leader = cluster.wait_for_leader()
+    cluster.wait_until_converged()
+    cluster.network.isolate(old_leader, mode="{mode}")
+    cluster.wait_for_leader(other_than=old_leader)
+"""
+    seeds = "--cluster-seeds=0-4"
+    run(pytester, tests, seeds).stdout.fnmatch_lines(["INVALID one_leader_at_a_time: two leaders at once*"])
+    run(pytester, tests, seeds, "--cluster-flaw=none").assert_outcomes(passed=5)
+
+
 def test_a_system_in_the_ini_file_skips_nothing(pytester: pytest.Pytester) -> None:
     pytester.makeini("[pytest]\ncluster_system = etcd")
     run(pytester, "@pytest.mark.cluster(system='konsul')\ndef test_it(cluster): pass").assert_outcomes(passed=1)
