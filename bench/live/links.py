@@ -26,7 +26,8 @@ from faults.syscalls.interceptor import DatagramFilters
 MANY_CONNECTIONS = 30
 """More than nodes that keep their connections need for a start."""
 STAY_BEHIND = (
-    "start it with cluster.spawn, make the nodes advertise {public}, or give its library cluster.network.address_map()"
+    "start it with cluster.spawn, give its library cluster.network.address_map(), "
+    "or make each node advertise its proxy, whose address is {public} in the system's description"
 )
 AS_A_ROLE = "no link leads to an application's own ports, so describe a program that accepts connections as a role"
 

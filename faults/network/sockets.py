@@ -190,7 +190,7 @@ def connections(to: Collection[Address]) -> Iterator[tuple[tuple[Address, int], 
         if remote_port in ports:
             _, remote = _ends(message)
             for address in filter(remote.reaches, to):
-                yield (address, _inode(message)), _read_counter(message, SENT) + _read_counter(message, RECEIVED)
+                yield (address, _inode(message)), _read_counter(message, SENT) + _bytes_received(message)
 
 
 def socket_owners(inodes: Collection[int]) -> dict[int, list[int]]:
@@ -231,11 +231,7 @@ class Connection(NamedTuple):
         return Address(remote.host, remote.port)
 
     def bytes_received(self) -> int:
-        received = _read_counter(self.message, RECEIVED)
-        state = self.message[1]
-        if state == CLOSE_WAIT:  # The kernel has counted the FIN as a byte.
-            return max(0, received - 1)
-        return received
+        return _bytes_received(self.message)
 
 
 def open_connections() -> Iterator[Connection]:
@@ -288,6 +284,15 @@ def _ends(message: bytes) -> tuple[Endpoint, Endpoint]:
     local = _ip_endpoint("TCP", local_host[:host_bytes], int.from_bytes(local_port))
     remote = _ip_endpoint("TCP", remote_host[:host_bytes], int.from_bytes(remote_port))
     return local, remote
+
+
+def _bytes_received(message: bytes) -> int:
+    """Return the bytes of data that a socket has received. A server that closes an idle connection sends none."""
+    received = _read_counter(message, RECEIVED)
+    state = message[1]
+    if state == CLOSE_WAIT:  # The kernel has counted the FIN as a byte.
+        return max(0, received - 1)
+    return received
 
 
 def _read_counter(message: bytes, counter: int) -> int:
