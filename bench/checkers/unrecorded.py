@@ -14,7 +14,7 @@ from bench.core.phrases import counted
 from bench.core.timeline import UnrecordedRequest, UnrecordedResponse
 from bench.core.verdict import Finding, Verdict
 
-ADVICE = "write with `put`, or in a test inside `cluster.record`"
+ADVICE = "write with `put`, or in a test inside `cluster.record`; leave the keys of an application to it alone"
 IF_RECORDED = "if every write is recorded and the rest are heartbeats, connect to client_address(node, recorded=True)"
 
 

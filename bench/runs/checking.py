@@ -41,6 +41,7 @@ from bench.runs.manifest import RunKind
 from bench.runs.store import Findings, RunState, StoredRun
 from bench.workloads import WORKLOADS, Provider, default_workload, supported_workloads
 from bench.workloads.key_value import CLIENTS, CONSISTENCY, PLAIN
+from bench.workloads.key_value.unrecorded import unchecked_reads, without_foreign_reads
 from bench.workloads.own import OWN_CHECK
 
 WORKLOAD_CHECKS = {check.__name__: check for workload in WORKLOADS.values() for check in workload.all_checks}
@@ -121,6 +122,7 @@ def check_all(checks: Iterable[Check], evidence: Evidence, run: RunCheck | None 
         *too_few_successes(evidence),
         *_other_workloads(evidence, checks),
         *(Finding(record.interface, Verdict.SKIPPED, record.effect) for record in evidence.records(NotFollowed)),
+        *unchecked_reads(evidence),
         *without_packet_drops(evidence),
         *unreached_rounds(evidence),
     )
@@ -132,6 +134,8 @@ def check_all(checks: Iterable[Check], evidence: Evidence, run: RunCheck | None 
 
 def _finding_of_check(check: Check, evidence: Evidence, run: RunCheck) -> Finding:
     """Run the check. If it reads the history, allow for the writes of clients that the history lacks."""
+    if check in CLIENTS:
+        evidence = without_foreign_reads(evidence)
     finding = run(check, evidence)
     if finding.verdict.is_violation:
         workload = next((workload for workload in WORKLOADS.values() if check in workload.all_checks), None)

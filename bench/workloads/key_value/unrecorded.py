@@ -3,20 +3,69 @@
 A read or a conditional write observes a key. An unrecorded write can explain that observation only if it may have come
 after the key's last acknowledged write. Even then, a log index can show that the value is not a newer one. Without the
 observations that it can explain, a correct system's history passes every check.
+
+A *foreign* read is one of a key that no recorded request writes, after an unrecorded request. Any value may be right.
 """
 
 import bisect
 import dataclasses
 import math
+from collections.abc import Iterator
 
 from msgspec.structs import replace
 
 from bench.checkers.unrecorded import UnrecordedWrites
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome
-from bench.core.verdict import Check, Finding
+from bench.core.phrases import counted
+from bench.core.timeline import UnrecordedRequest
+from bench.core.verdict import Check, Finding, Verdict
 from bench.workloads.key_value.histories import Replicas, fresh_reads, key_histories
 from bench.workloads.key_value.requests import Delete, DeleteAll, Get, GetAll, Item, SetAll, WriteRequest
+
+MAX_KEYS_NAMED = 3
+
+
+def without_foreign_reads(evidence: Evidence) -> Evidence:
+    """Return the evidence without the foreign reads. A batch read keeps its other keys."""
+    foreign = _foreign_reads(evidence)
+    if not foreign:
+        return evidence
+    history = []
+    for position, op in enumerate(evidence.history):
+        if position not in foreign:
+            history.append(op)
+        elif others := tuple(key for key in op.request.objects if key not in foreign[position]):
+            history.append(replace(op, request=GetAll(others)))
+    return dataclasses.replace(evidence, history=tuple(history))
+
+
+def unchecked_reads(evidence: Evidence) -> Iterator[Finding]:
+    """Yield a SKIPPED finding that names the keys of the foreign reads, if there are any."""
+    foreign = _foreign_reads(evidence)
+    if not foreign:
+        return
+    keys = sorted(set[str]().union(*foreign.values()))
+    names = ", ".join(map(repr, keys[:MAX_KEYS_NAMED]))
+    if len(keys) > MAX_KEYS_NAMED:
+        names += f" and {len(keys) - MAX_KEYS_NAMED} more"
+    reason = f"{counted(len(foreign), 'read')} of {names}, which only an application or another client may have written"
+    yield Finding("keys_of_other_clients", Verdict.SKIPPED, reason)
+
+
+def _foreign_reads(evidence: Evidence) -> dict[int, set[str]]:
+    """Return the keys of the foreign reads, by the position of their operation in the history."""
+    first_s = min((request.at_s for request in evidence.records(UnrecordedRequest)), default=None)
+    if first_s is None:
+        return {}
+    written = {key for op in evidence.history if isinstance(op.request, WriteRequest) for key in op.request.objects}
+    foreign = {}
+    for position, op in enumerate(evidence.history):
+        if isinstance(op.request, Get | GetAll) and op.ok and op.completed_s >= first_s:
+            keys = set(op.request.objects) - written
+            if keys:
+                foreign[position] = keys
+    return foreign
 
 
 def check_certain_part(check: Check, evidence: Evidence) -> Finding:

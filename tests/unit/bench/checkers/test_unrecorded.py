@@ -13,7 +13,7 @@ from bench.core.workload import Rate
 from bench.runs.checking import check_all
 from bench.simulated.backend import SimulatedCluster
 from bench.workloads.key_value import CLIENTS
-from bench.workloads.key_value.requests import Cas, Delete, Freshness, Get, Put
+from bench.workloads.key_value.requests import Cas, Delete, Freshness, Get, GetAll, Put
 from bench.workloads.log import LOG
 from bench.workloads.log.requests import Append, Read
 from tests.unit.bench.workloads.key_value.test_durability import MISMATCH, at, done, fresh_read, stale_read
@@ -70,6 +70,41 @@ def test_a_violation_that_they_cannot_explain_stays(reads: list[Operation], othe
     finding = worst_finding([OLD, NEW, *reads], other_client(other_s))
     assert finding.verdict is Verdict.INVALID
     assert "stale read: " in finding.reason
+
+
+def read_of_their_key(at_s: float) -> Operation:
+    return at(at_s, Get("counter", Freshness.LINEARIZABLE), Response(Outcome.OK, result="7", modify_index=9))
+
+
+def read_of_both_keys(at_s: float, ours: str) -> Operation:
+    return at(at_s, GetAll(("k", "counter")), Response(Outcome.OK, result={"k": ours, "counter": "7"}))
+
+
+@pytest.mark.parametrize("read", [read_of_their_key(30), read_of_both_keys(30, "new")])
+def test_a_key_that_only_they_write_is_left_out_with_a_record(read: Operation) -> None:
+    evidence = Evidence((OLD, NEW, read, fresh_read(35, "new")), {}, tuple(other_client(5)))
+    findings = {finding.check: finding for finding in check_all(CLIENTS, evidence)}
+    assert {findings[check.__name__].verdict for check in CLIENTS} <= {Verdict.VALID, Verdict.SKIPPED}
+    assert findings["linearizable"].verdict is Verdict.VALID
+    assert findings["keys_of_other_clients"].verdict is Verdict.SKIPPED
+    assert "1 read of 'counter'" in findings["keys_of_other_clients"].reason
+
+
+@pytest.mark.parametrize(
+    ("reads", "other_s"),
+    [
+        pytest.param([read_of_their_key(30)], 35, id="they came after the read"),
+        pytest.param([read_of_their_key(30), fresh_read(35, "old")], 5, id="another key is stale"),
+    ],
+)
+def test_a_key_that_only_they_write_hides_no_violation(reads: list[Operation], other_s: float) -> None:
+    assert worst_finding([OLD, NEW, *reads], other_client(other_s)).verdict is Verdict.INVALID
+
+
+def test_a_batch_read_is_still_checked_for_the_keys_of_the_bench() -> None:
+    evidence = Evidence((OLD, NEW, read_of_both_keys(30, "theirs")), {}, tuple(other_client(25)))
+    findings = check_all(CLIENTS, evidence)
+    assert any(finding.reason.startswith("no proof") for finding in findings)
 
 
 @pytest.mark.parametrize(("position", "verdict"), [(1, Verdict.INVALID), (2, Verdict.UNKNOWN)])
