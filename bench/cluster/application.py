@@ -105,6 +105,13 @@ class Application(str):
         return program.exit_code
 
     def _wait(self, condition: Callable[[], bool], what: str, timeout_s: float | None) -> None:
+        try:
+            self._wait_or_raise(condition, what, timeout_s)
+        except WaitTimeoutError as error:
+            error.application = str(self)
+            raise
+
+    def _wait_or_raise(self, condition: Callable[[], bool], what: str, timeout_s: float | None) -> None:
         if timeout_s is None:
             self._waits.wait_until(condition, what)
         elif not (self._waits.wait(timeout_s, until=condition) or condition()):

@@ -17,6 +17,8 @@ class WaitTimeoutError(UserError):
         super().__init__(f"{problem}. Last status:{last_status}" if last_status else problem)
         self.problem = problem
         """The message without the nodes' statuses."""
+        self.application: str | None = None
+        """The application whose line or exit did not come, or None if the wait was for the cluster."""
 
 
 class DidNotStartError(WaitTimeoutError):

@@ -49,6 +49,8 @@ class Kind(StrEnum):
     FAULT = "fault"
     HEALED = "healed"
     VIOLATION = "violation"
+    FAILURE = "failure"
+    """An assertion or a wait of the user's test failed."""
     OTHER = "other"
 
 
@@ -65,10 +67,12 @@ class Event(NamedTuple):
     """The log indexes that it concerns."""
     unreached: Collection[str] = ()
     """The recipients of a lost message."""
+    is_essential: bool = False
+    """Whether an explanation shows it however old it is, and however few rows there are."""
 
     def __str__(self) -> str:
-        if self.kind is Kind.VIOLATION:
-            return f"VIOLATION: {self.text}"
+        if self.kind in (Kind.VIOLATION, Kind.FAILURE):
+            return f"{self.kind.upper()}: {self.text}"
         predicate = self.text
         if len(self.who) > 1 and predicate.startswith("was "):
             predicate = f"were {predicate.removeprefix('was ')}"
@@ -312,15 +316,22 @@ def of_black_box(evidence: Evidence) -> Iterator[Event]:
     yield from of_states({}, evidence.timeline)
     started: set[str] = set()
     shown_terms: set[int] = set()
+    roles: dict[tuple[str, str], str] = {}
     for record in evidence.timeline:
         if isinstance(record, timeline.Started):
             if record.node in started:
                 yield from of_timeline([record])
             started.add(record.node)
+        elif isinstance(record, timeline.Status) and record.term is None:
+            if record.role == "Leader" and roles.get((record.node, record.key)) != "Leader":
+                shard = f" for the key {record.key}" if record.key else ""
+                yield Event(record.at_s, (record.node,), f"reported the role Leader{shard}", Kind.ELECTED)
+            roles[record.node, record.key] = record.role
         elif isinstance(record, timeline.Status) and record.role == "Leader":
             if record.term is not None and record.term not in shown_terms:
                 shown_terms.add(record.term)
-                yield Event(record.at_s, (record.node,), f"reported the role Leader in term {record.term}")
+                text = f"reported the role Leader in term {record.term}"
+                yield Event(record.at_s, (record.node,), text, Kind.ELECTED)
         elif isinstance(record, timeline.Remark):
             yield Event(record.at_s, ("bench",), f"noted: {record.words}")
 

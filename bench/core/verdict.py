@@ -164,7 +164,7 @@ class Finding:
 
     # The subject of the violation. An explanation selects its events by these fields, never by the text above.
     nodes: tuple[str, ...] = field(default=(), compare=False)
-    """The nodes involved, starting with the one that showed the violation."""
+    """The nodes involved, starting with the one that showed the violation, or the application that a wait was for."""
     terms: tuple[int, ...] = field(default=(), compare=False)
     indexes: tuple[int, ...] = field(default=(), compare=False)
     """Log indexes."""

@@ -118,21 +118,24 @@ def _evidence(view: RunView, finding: Finding, explanation: Explanation | None, 
         return []
     # A proof needs no log, and a simulated node logs only its events.
     needs_logs = explanation is None or (view.run.manifest.world == "live" and finding.verdict is not Verdict.INVALID)
+    if set(finding.nodes).intersection(view.evidence.applications):
+        needs_logs = False
     logs = _node_logs(view, finding, rows if explanation is None else rows / 2) if needs_logs else []
     causes = events(explanation, rows - height(logs)) if explanation else []
     return [*causes, *_sections(application_excerpts(view.run, view.evidence, finding)), *logs]
 
 
 def events(explanation: Explanation, rows: float = math.inf) -> list[str]:
-    """Return the events before the violation. To fit into `rows`, keep the cited operations and the latest others."""
+    """Return the events before the violation. To fit into `rows`, keep the essential, cited and latest ones."""
     *before, violation = explanation.events
     if explanation.finding.verdict is Verdict.CRASH:  # The headline is about that exit.
         before = [event for event in before if event.kind is not Kind.DOWN or event.at_s != explanation.finding.at_s]
     if not before:
         return []
-    heading = f"events before the violation at {violation.at_s:.4f}, in seconds from the start"
+    heading = f"events before the {explanation.noun} at {violation.at_s:.4f}, in seconds from the start"
     kept = list(before)
-    droppable = sorted(before, key=lambda event: event.kind is Kind.RESPONSE)[:-1]
+    by_importance = sorted(before, key=lambda event: event.kind is Kind.RESPONSE)
+    droppable = [event for event in by_importance[:-1] if not event.is_essential]
     lines = replace(explanation, events=tuple(kept)).lines(COLUMNS)
     while droppable and 1 + len(lines) > rows:
         kept.remove(droppable.pop(0))

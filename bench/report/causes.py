@@ -18,7 +18,7 @@ from bench.core import phrases
 from bench.core.events import Event, Kind, of_black_box, of_faults, of_operators
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.operations import Operation, Outcome
-from bench.core.periods import DECIMALS, disturbances
+from bench.core.periods import DECIMALS, disturbances, fault_periods
 from bench.core.phrases import counted, describe_request, times
 from bench.core.timeline import Logged
 from bench.core.verdict import Finding, Verdict
@@ -56,9 +56,14 @@ class Explanation:
     """In time order, ending with the violation."""
 
     @property
+    def noun(self) -> str:
+        """The word for what is explained: "failure" for a test's own assertion or wait, and otherwise "violation"."""
+        return self.events[-1].kind.value
+
+    @property
     def final_burst_s(self) -> tuple[float, float]:
         """The period of the final burst of events, after the last long pause."""
-        instants = sorted({event.at_s for event in self.events if event.kind not in (Kind.SUMMARY, Kind.VIOLATION)})
+        instants = sorted({event.at_s for event in self.events[:-1] if event.kind is not Kind.SUMMARY})
         instants = instants or [self.events[-1].at_s]
         pauses_s = [after_s - before_s for before_s, after_s in itertools.pairwise(instants[:-1])]
         long_s = max(pauses_s, default=0.0) / 2
@@ -85,6 +90,7 @@ def select_causes(finding: Finding, evidence: Evidence, events: Iterable[Event],
     if finding.verdict is Verdict.CRASH:  # The violation is that exit.
         before = [event for event in before if event.kind is not Kind.DOWN or event.at_s != at_s]
     before.sort(key=lambda event: (round(event.at_s, DECIMALS), ORDER.get(event.kind, 0)))
+    before = _with_essentials(finding, evidence, before, at_s)
     kept = [*_relevant(finding, before), violation]
     # The user's own assertion is often about a client, whose faults concern no term or index.
     outside = {CLIENT, *evidence.applications} if finding.verdict is Verdict.FAILED else set()
@@ -103,7 +109,10 @@ def black_box_causes(finding: Finding, evidence: Evidence, at_s: float) -> Expla
     since_s = causes_since_s(finding, evidence)
     # The log is shown by itself.
     timeline = tuple(record for record in evidence.timeline if not isinstance(record, Logged))
-    events += (event for event in of_black_box(replace(evidence, timeline=timeline)) if since_s <= event.at_s <= at_s)
+    observed = [event for event in of_black_box(replace(evidence, timeline=timeline)) if event.at_s <= at_s]
+    observed.sort(key=lambda event: event.at_s)
+    observed = _with_essentials(finding, evidence, observed, at_s)
+    events += (event for event in observed if event.is_essential or event.at_s >= since_s)
     events += (event for event in of_operators(evidence.history, since_s) if event.at_s <= at_s)
     events.sort(key=lambda event: event.at_s)
     return Explanation(finding, (*_merged(events), _violation_event(finding, at_s)))
@@ -111,7 +120,24 @@ def black_box_causes(finding: Finding, evidence: Evidence, at_s: float) -> Expla
 
 def _violation_event(finding: Finding, at_s: float) -> Event:
     """Return the violation as an event that follows all others of its instant."""
-    return Event(at_s + 10**-DECIMALS, finding.nodes, finding.reason, Kind.VIOLATION)
+    kind = Kind.FAILURE if finding.verdict is Verdict.FAILED else Kind.VIOLATION
+    return Event(at_s + 10**-DECIMALS, finding.nodes, finding.reason, kind)
+
+
+def _with_essentials(finding: Finding, evidence: Evidence, events: list[Event], at_s: float) -> list[Event]:
+    """For a failed test, mark the starts of the active faults and the last change of the leader among sorted events.
+
+    A wait fails only at its timeout, which can be long after both.
+    """
+    if finding.verdict is not Verdict.FAILED:
+        return events
+    essential = [event for event in events if event.kind is Kind.ELECTED][-2:]
+    for period in fault_periods(evidence.timeline):
+        if period.since_s <= at_s <= period.until_s:
+            later = [event for event in events if event.kind in FAULT_STARTS and event.at_s >= period.since_s]
+            starts = [event for event in later if set(event.who).intersection(period.nodes)]
+            essential += [event for event in starts if event.at_s == starts[0].at_s]
+    return [event._replace(is_essential=event in essential) for event in events]
 
 
 def _relevant(finding: Finding, events: Sequence[Event]) -> Iterator[Event]:
@@ -132,7 +158,12 @@ def _relevant(finding: Finding, events: Sequence[Event]) -> Iterator[Event]:
     terms.add(preceding_term)
     for event in events:
         in_term = event.kind in ELECTIONS and not terms.isdisjoint(event.terms)
-        if in_term or event.kind in ALWAYS_SHOWN or any(index in event.entries for index in indexes):
+        if (
+            event.is_essential
+            or in_term
+            or event.kind in ALWAYS_SHOWN
+            or any(index in event.entries for index in indexes)
+        ):
             yield event
 
 
@@ -169,10 +200,10 @@ def _with_faults(events: Sequence[Event], kept: Sequence[Event], outside: set[st
 
 def _merged(events: Iterable[Event]) -> Iterator[Event]:
     """Merge consecutive events that differ only in their node and time."""
-    for _, group in itertools.groupby(events, key=lambda event: event._replace(at_s=0.0, who=())):
+    for _, group in itertools.groupby(events, key=lambda event: event._replace(at_s=0.0, who=(), is_essential=False)):
         similar = list(group)
         nodes = dict.fromkeys(node for event in similar for node in event.who)
-        yield similar[0]._replace(who=tuple(nodes))
+        yield similar[0]._replace(who=tuple(nodes), is_essential=any(event.is_essential for event in similar))
 
 
 # Liveness violations

@@ -77,7 +77,8 @@ def node_excerpts(
     """Return the excerpts for the finding's nodes, or else for all. `lines_each` makes them shorter than usual."""
     log = list(_parse(run))
     until_s = _end_s(evidence, finding)
-    nodes = finding.nodes[:MAX_NODES] if finding and finding.nodes else run.manifest.plan.nodes
+    named = [node for node in finding.nodes if node not in evidence.applications] if finding else []
+    nodes = named[:MAX_NODES] or run.manifest.plan.nodes
     if finding and finding.verdict is Verdict.CRASH:
         own = _lines_of_process(log, nodes[0], until_s, evidence)
         return {f"the log of {nodes[0]} at its crash": _around_panic(own, lines_each or STACK_LINES)} if own else {}

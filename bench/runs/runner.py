@@ -563,8 +563,10 @@ def _failed(cluster: Cluster, error: Exception) -> Finding:
     at_s = cluster.now_s
     if cluster.injector.keep_on_failure.last is error:
         at_s = max(failure.at_s for failure in select(cluster.timeline, ScenarioFailed))
-    rule = FAILED_WAIT if isinstance(error, WaitTimeoutError) else ""
-    return Finding(OUTCOME, Verdict.FAILED, headline(error), at_s, error_details(error), rule=rule)
+    finding = Finding(OUTCOME, Verdict.FAILED, headline(error), at_s, error_details(error))
+    if isinstance(error, WaitTimeoutError):
+        return replace(finding, rule=FAILED_WAIT, nodes=(error.application,) if error.application else ())
+    return finding
 
 
 def _timed_out(cluster: Cluster, error: TimeLimitError, reason: str) -> Finding:

@@ -13,6 +13,8 @@ from bench.api import CLIENT, Application, Cluster, Link, Settings, SlowDisk, Ve
 from bench.cluster.scenario import Scenario
 from bench.core.timeline import Started, select
 from bench.live.backend import LiveCluster
+from bench.report.brief import brief
+from bench.report.run_view import view_of
 from bench.report.terminal import explain
 from bench.runs import store
 from bench.runs.runner import Run, run_scenario
@@ -220,6 +222,18 @@ def test_an_exit_with_an_error_that_the_test_has_not_seen_fails_it(tmp_path: Pat
     run = play(body, tmp_path)
     assert run.verdict is Verdict.FAILED
     assert "alice exited with status 1; it printed: ZeroDivisionError" in run.decisive.reason
+
+
+def test_a_failed_wait_for_a_line_shows_its_lines_and_not_the_logs_of_the_nodes(tmp_path: Path) -> None:
+    def body(cluster: Cluster) -> None:
+        alice = python(cluster, "import time; print('first'); time.sleep(600)")
+        alice.wait_for_line("first")
+        alice.wait_for_line("second", timeout_s=0.1)
+
+    run = play(body, tmp_path)
+    text = "\n".join(brief(view_of(run.stored), [run.decisive], replay="", rows=100))
+    assert "the last lines of alice" in text
+    assert "n1's log" not in text
 
 
 def test_a_cut_that_it_never_used_is_unknown(tmp_path: Path) -> None:

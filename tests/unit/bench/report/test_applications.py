@@ -9,8 +9,9 @@ import pytest
 from bench.checkers.circumstances import with_notes
 from bench.core.evidence import Evidence
 from bench.core.periods import active_faults
-from bench.core.timeline import ApplicationStarted, ApplicationStopped, ScenarioEnded
+from bench.core.timeline import ApplicationStarted, ApplicationStopped, ScenarioEnded, Status
 from bench.core.verdict import Finding, Verdict
+from bench.report.brief import events
 from bench.report.causes import black_box_causes, select_causes
 from bench.report.chart import chart_of
 from bench.report.drawing import svg
@@ -72,6 +73,29 @@ def test_the_explanation_of_a_failed_test_has_the_events_of_applications_and_cli
             "worker started",
             "worker exited with status 3",
         ]
+
+
+@pytest.mark.parametrize("terms", [(2, 3), (None, None)])
+def test_a_failed_test_shows_the_active_faults_and_the_leader_change_however_old(terms: tuple[int | None, ...]) -> None:
+    timeline = in_order(
+        Status(1, "n1", 1, "Leader", terms[0]),
+        ApplicationStarted(2, "worker", "./worker"),
+        *active(Pause("n3"), 3, 4),
+        *active(Cut(links=links("n1->worker", "worker->n1")), 5),
+        Status(6, "n2", 6, "Leader", terms[1]),
+        *active(Pause("worker"), 57, 58),
+    )
+    failed = Finding("test", Verdict.FAILED, "timed out", 60)
+
+    heading, *lines = events(black_box_causes(failed, Evidence((), {}, timeline), 60), rows=1)
+
+    assert heading.startswith("events before the failure")
+    assert [line.split(maxsplit=1)[1].partition(" in term")[0] for line in lines] == [
+        "n1 reported the role Leader",
+        "worker lost the links with n1",
+        "n2 reported the role Leader",
+        "worker was no longer paused",
+    ]
 
 
 def test_a_killed_application_is_an_active_fault() -> None:
