@@ -14,6 +14,7 @@ from faults.network.sockets import Endpoint, open_sockets
 FIRST_EPHEMERAL_PORT = 32768
 """The start of the range from which Linux picks the ports of outgoing traffic, by default."""
 FIXED_PORT = "; if its number cannot change, add it to fixed_ports"
+GOSSIPED_PROXY = "make the nodes pass on only the addresses that they are configured with, not those of connections"
 
 
 class Bypass(NamedTuple):
@@ -91,9 +92,12 @@ class Bypasses:
             # A peer's real port, or another node's link.
             for route in self._routes:
                 source, peer = route.link
-                forbidden = route.upstream if source == node else route.listen
-                if source != CLIENT and peer != node and to.reaches(forbidden):
+                if source == CLIENT or peer == node:
+                    continue
+                if source == node and to.reaches(route.upstream):
                     yield Bypass(Link(node, peer), f"{to}; give the node only the addresses in {{peers}}")
+                elif source != node and to.reaches(route.listen):
+                    yield Bypass(Link(node, peer), f"{to}, the bench's proxy for {route.link}; {GOSSIPED_PROXY}")
             if name is not None:
                 return
         peers = receivers.get(to._replace(host=to.host or LOCALHOST)) or receivers.get(to._replace(host=""), set())

@@ -52,6 +52,11 @@ def lay_out(
             dial[link.source][upstream] = listen
             if name in public[link.target]:  # A follower may forward requests to the address that its leader has.
                 dial[link.source][public[link.target][name]] = listen
+    # A node sees its link's proxy as the address of its peer, and may gossip that address to the others.
+    for route in routes:
+        for node in nodes:
+            if route.link.source not in (CLIENT, node):
+                dial[node][route.listen] = dial[node].get(route.upstream, route.upstream)
     plans = {
         node: NodePlan(
             node,
@@ -97,6 +102,9 @@ def lay_out_application(
             for addresses in (plan.ports, plan.proxies, plan.externals):
                 if port in addresses:
                     dial[addresses[port]] = listen
+            for peer in plans.values():
+                if upstream in peer.dial:  # The peer may report its link's proxy as the node's address.
+                    dial[peer.dial[upstream]] = listen
     return dial, routes
 
 

@@ -50,7 +50,7 @@ class NodePlan:
     zero_s: float
     """The run's time origin on the monotonic clock."""
     dial: Mapping[Address, Address]
-    """For each peer's address, the listener of this node's link to it."""
+    """For each address that leads to a peer, even through another link, the listener of this node's link to it."""
     ports: Mapping[str, Address] = field(default_factory=dict)
     """The address of each port that the system names."""
     proxies: Mapping[str, Address] = field(default_factory=dict)

@@ -64,6 +64,12 @@ def test_any_other_route_to_a_peer_is_a_bypass(host: str, port: int, target: str
     assert [bypass.link for bypass in found] == ([] if target is None else [Link("ada", target)])
 
 
+def test_a_bypass_through_another_link_says_whose_proxy_the_port_is() -> None:
+    port = LISTEN[Link("cy", "bo")]
+    (bypass,) = Bypasses(ROUTES).scan({}, {"ada": {Endpoint("TCP", "127.0.0.1", port)}})
+    assert bypass.detail.startswith(f"TCP 127.0.0.1:{port}, the bench's proxy for cy->bo; ")
+
+
 def test_bypass_is_reported_once_and_remembered_after_it_closes() -> None:
     pids = {"ada": [os.getpid()]}
     with socket.create_server(("127.0.0.1", 0)) as bo:

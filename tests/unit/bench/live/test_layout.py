@@ -1,0 +1,29 @@
+"""Where the connections of nodes and applications go."""
+
+from contextlib import closing
+from pathlib import Path
+from types import SimpleNamespace
+from typing import cast
+
+from bench.live.files import RunFiles
+from bench.live.layout import lay_out, lay_out_application
+from bench.live.ports import Ports
+from bench.systems import find_system
+
+
+def test_a_connection_to_the_proxy_of_another_link_takes_the_own_link(tmp_path: Path) -> None:
+    (tmp_path / "system.toml").write_text("""
+        command = "true {client} {peer} {gossip}"
+        ports = { client = "clients", peer = "peers", gossip = "peers" }
+    """)
+    files = cast("RunFiles", SimpleNamespace(node_folder=Path, trace_file=Path, zero_s=0))
+    with closing(Ports()) as ports:
+        plans, _ = lay_out(["n1", "n2", "n3"], find_system(str(tmp_path)), ports, files)
+        application, _ = lay_out_application("alice", plans, ports)
+    n1, n2, n3 = plans.values()
+    for address in n2.ports["peer"], n2.ports["gossip"]:
+        gossiped = n1.dial[address]
+        assert n3.dial[gossiped] == n3.dial[address] != gossiped
+        assert application[gossiped] == application[address]
+        assert n2.dial[gossiped] == address
+        assert gossiped not in n1.dial
