@@ -91,13 +91,16 @@ class Findings(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
         return (*self.online, *self.offline)
 
 
-def require_local_disk(runs: Path) -> Path:
-    """Create the runs folder, and return it. Raises UserError if correct nodes could crash in it, and OSError."""
+def require_local_disk(runs: Path, variable: str = "BENCH_RUNS", example: str = "/var/tmp/runs") -> Path:
+    """Create the folder that the environment `variable` sets, and return it.
+
+    Raises UserError if correct nodes could crash in it, and OSError.
+    """
     runs.mkdir(parents=True, exist_ok=True)
     if reason := why_unsuitable(runs):
         raise UserError(
             f"cannot keep the data of nodes in {runs}: {reason}, like many shared folders; "
-            "set BENCH_RUNS to a folder on a local disk, such as /var/tmp/runs"
+            f"set {variable} to a folder on a local disk, such as {example}"
         )
     return runs
 

@@ -27,3 +27,13 @@ def test_a_measurement_yields_samples_and_a_picture(name: str, tmp_path: Path) -
     # A new leader serves only after the old leader's lease.
     assert sample > (100 * PROFILES["high-latency"].leader_lease_timeout_s if name == "failover" else 0)
     assert Path(document["picture"]).read_text().count("<circle") == 1
+
+
+@pytest.mark.usefixtures("toxiproxy")
+def test_a_refused_temporary_folder_names_its_variable(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    temporary = tmp_path / "temporary"
+    temporary.mkdir()
+    monkeypatch.setattr("tempfile.tempdir", str(temporary))
+    monkeypatch.setattr("bench.runs.store.why_unsuitable", lambda folder: folder.is_relative_to(temporary))
+    result = CliRunner().invoke(cli, "measure failover", env={"BENCH_RUNS": str(tmp_path / "runs")})
+    assert "set TMPDIR to" in " ".join(result.output.split())
