@@ -28,9 +28,13 @@ def error_at_line(number: int, reason: str) -> UserError:
     return UserError(f"line {number}: {printable(shortened)}")
 
 
+def without_colours(text: str) -> str:
+    return re.sub(r"\x1b\[[0-9;]*m", "", text)
+
+
 def printable(line: str) -> str:
     """Remove colours, and replace other control characters with "?". A terminal would obey them."""
-    plain = re.sub(r"\x1b\[[0-9;]*m", "", line)
+    plain = without_colours(line)
     return "".join(char if char.isprintable() or char == "\t" else "?" for char in plain)
 
 

@@ -15,6 +15,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from bench.systems.log_files import LogFiles
+from faults.errors import without_colours
 from faults.processes.managed import ManagedProcess, launch_program
 from faults.syscalls.interceptor import SyscallInterceptor
 from faults.unpatched import time
@@ -75,9 +76,9 @@ class ProgramProcess:
         """Do nothing: there is no general way to dump a program's stacks without killing it."""
 
     def printed(self) -> str:
-        """Return the tail of this incarnation's output."""
+        """Return the tail of this incarnation's output, without colours."""
         self._forward_available()
-        return self._tail.decode(errors="replace")
+        return without_colours(self._tail.decode(errors="replace"))
 
     def drain_log(self) -> None:
         self._exited.set()
@@ -128,7 +129,7 @@ class ProgramProcess:
             self._on_line(line.decode(errors="replace").rstrip())
 
     def _on_line(self, line: str) -> None:
-        self._log(line, printed=line)
+        self._log(without_colours(line), printed=line)
 
     def _log(self, text: str, level: int = logging.INFO, printed: str = "") -> None:
         """Write to the cluster log. `printed` is the program's whole line, which is searched for errors."""
