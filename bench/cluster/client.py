@@ -22,6 +22,7 @@ from bench.core.operations import (
     TakeSnapshot,
     Transfer,
 )
+from bench.core.phrases import without_middle
 from bench.workloads import request_types
 from bench.workloads.key_value.client import KeyValueClient
 from bench.workloads.key_value.requests import DeleteAll, Freshness, Get, Item
@@ -96,7 +97,7 @@ def recording(backend: Backend, client: int, node: str, request: Invoke) -> Iter
         try:
             yield recorded
         except BaseException as error:
-            response = Response(Outcome.UNKNOWN, f"{type(error).__name__}: {error}"[:160].rstrip(": "))
+            response = Response(Outcome.UNKNOWN, without_middle(f"{type(error).__name__}: {error}".rstrip(": "), 160))
             raise
         try:
             if isinstance(declared, DeleteAll) and request.function == "delete":

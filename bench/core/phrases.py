@@ -78,6 +78,14 @@ def short(value: str) -> str:
     return value if len(value) <= MAX_VALUE_CHARS else f"{value[:MAX_VALUE_CHARS]}... ({len(value)} characters)"
 
 
+def without_middle(text: str, limit: int) -> str:
+    """Return the text in at most `limit` characters. Most are from its end, where an error usually names its cause."""
+    if len(text) <= limit:
+        return text
+    beginning = f"{text[: limit // 3]} ... "
+    return beginning + text[len(beginning) - limit :]
+
+
 def xml_safe(text: str) -> str:
     """Replace characters that XML does not allow with Python escapes."""
     return NOT_IN_XML.sub(lambda match: match[0].encode("unicode_escape").decode(), text)

@@ -8,7 +8,7 @@ from bench.cluster.scenario import Scenario
 from bench.core.case import Settings
 from bench.core.errors import DidNotStartError, UnsupportedError, WaitTimeoutError
 from bench.core.operations import Access
-from bench.core.phrases import counted
+from bench.core.phrases import counted, without_middle
 from bench.core.timeline import Record, Remark
 from bench.core.verdict import Finding, Verdict, first_violation
 from bench.live.backend import LiveCluster
@@ -144,7 +144,7 @@ class _Steps:
         lines = incarnation.printed().splitlines()[-LAST_LINES:] if incarnation else []
         if not lines:
             return []
-        return [f"last lines of {node}'s log:", *(f"  {line[:MAX_LOG_CHARS]}" for line in lines)]
+        return [f"last lines of {node}'s log:", *(f"  {without_middle(line, MAX_LOG_CHARS)}" for line in lines)]
 
     def _await_stage(self, stage: Stage, advice: str) -> None:
         """Wait for a part of the cluster's first start, but only as long as for any other state."""

@@ -16,6 +16,7 @@ from typing import Any
 
 from bench.core.errors import UnsupportedError
 from bench.core.operations import Outcome, Request, Response
+from bench.core.phrases import without_middle
 from bench.systems.described.threads import in_thread
 from bench.workloads.own import own_workload
 from faults.errors import UserCodeError, UserError
@@ -25,7 +26,7 @@ PROGRAMMING_ERRORS = (NameError, TypeError, AttributeError, ImportError, NotImpl
 """If the client file itself raises these, it has a bug, and the database is not at fault."""
 MOCKS = ("responses.", "requests_mock.", "respx.", "vcr.", "httpretty.", "pytest_socket.", "unittest.mock.")
 """An error from one of these modules comes from the user's test, not from a node."""
-MAX_REASON_CHARS = 160
+MAX_REASON_CHARS = 240
 RUN = "run: "
 """The prefix of a `requires` that is a list of commands."""
 
@@ -85,7 +86,7 @@ class ClientFile:
         else:
             where = self.file.name
         one_line = " ".join(f"{where}: {type(error).__name__}: {error}".split())
-        return one_line.rstrip(":")[:MAX_REASON_CHARS]
+        return without_middle(one_line.rstrip(":"), MAX_REASON_CHARS)
 
     def is_bug(self, error: BaseException) -> bool:
         """Return whether an exception comes from a mistake in the user's code, and not from a node."""

@@ -17,6 +17,7 @@ from jmespath.parser import ParsedResult
 
 from bench.core.errors import UnsupportedError
 from bench.core.operations import AdminRequest, Outcome, Request, Response
+from bench.core.phrases import without_middle
 from bench.systems.described.schema import CasRequest, Description, GetRequest, RequestSpec, to_jmespath
 from bench.systems.described.templates import fill, fill_table
 from bench.systems.described.tls import Tls
@@ -92,8 +93,8 @@ def parse_response(description: Description, request: Request, status: int, cont
 
 
 def _quoted(body: bytes) -> str:
-    """Return the beginning of a body as one line."""
-    return " ".join(body[:QUOTED_BODY_BYTES].decode(errors="replace").split())
+    """Return a body as one line, without its middle if it is long."""
+    return without_middle(" ".join(body.decode(errors="replace").split()), QUOTED_BODY_BYTES)
 
 
 def _parse_success(template: RequestSpec, content: bytes) -> Response:

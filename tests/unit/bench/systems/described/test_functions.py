@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gc
+import re
 from pathlib import Path
 
 import pytest
@@ -40,6 +41,11 @@ def connect(folder: Path, line_6: str, timeout_s: float = 30) -> FunctionConnect
 )
 def test_the_outcome_of_a_write(tmp_path: Path, source: str, expected: Response) -> None:
     assert connect(tmp_path, source).call(Put("k", "v")) == expected
+
+
+def test_a_long_error_keeps_its_position_and_its_end(tmp_path: Path) -> None:
+    reason = connect(tmp_path, "def put(*_): raise OSError('x' * 999 + ': no quorum')").call(Put("k", "v")).reason
+    assert re.fullmatch(r"client.py:6: OSError: x{1,99} \.\.\. x{1,199}: no quorum", reason)
 
 
 def test_an_error_from_a_mock_is_not_an_outcome_of_the_node(tmp_path: Path) -> None:
