@@ -25,6 +25,10 @@ LARGE_VALUE_BYTES = 10_000
 """The size of the largest values that a search writes."""
 SERVING_TIMEOUT_S = 5.0
 """The wait for a request to a cluster that has just served another one. It covers an election."""
+NOT_FORMED = (
+    "see in the response and the log what the nodes wait for. If a node needs a command after each start, "
+    "as to reconnect to its peers, make that a `started` action. If the cluster is only slow, raise `patience`"
+)
 
 
 class Exchange(NamedTuple):
@@ -114,8 +118,12 @@ class KeyProbe:
         return "the current version is accepted, and an outdated one is refused"
 
     def expect_after_restart(self, value: str, advice: str) -> None:
-        """Wait until the nodes serve again. Raise StepError with `advice` unless they return this value."""
-        self._expect(self._read(self.key), value, lambda *_: advice, unserved_advice=advice)
+        """Wait until the nodes serve again. Raise StepError with `advice` if they return another value or none."""
+        read = self._read(self.key)
+        exchanges = self._repeat(read, self._nodes, _has_success, timeout_s=None)
+        if not _has_success(exchanges):
+            raise _failure("the cluster did not form again: no node served a read", NOT_FORMED, exchanges)
+        self._expect(read, value, lambda *_: advice)
 
     # Requests
 
@@ -123,9 +131,7 @@ class KeyProbe:
         is_strong = self._cluster.supports("strong_consistency")
         return Get(key, Freshness.LINEARIZABLE if is_strong else Freshness.STALE)
 
-    def _expect(
-        self, read: Get, value: str | None, advise: Advice, timeout_s: float | None = None, unserved_advice: str = ""
-    ) -> list[str]:
+    def _expect(self, read: Get, value: str | None, advise: Advice, timeout_s: float | None = None) -> list[str]:
         """Send the read to every node until some serve it, and return those. Each of them must return `value`."""
 
         def wrong(exchanges: Sequence[Exchange]) -> list[Exchange]:
@@ -133,7 +139,7 @@ class KeyProbe:
 
         def is_decided(exchanges: Sequence[Exchange]) -> bool:
             may_change = read.freshness is Freshness.STALE and bool(wrong(exchanges))
-            return any(exchange.ok for exchange in exchanges) and not may_change
+            return _has_success(exchanges) and not may_change
 
         exchanges = self._repeat(read, self._nodes, is_decided, timeout_s)
         if mistakes := wrong(exchanges):
@@ -145,7 +151,7 @@ class KeyProbe:
             return readers
         if value is None:
             raise _failure("the read of a missing key fails", self._missing_key_advice(), exchanges)
-        raise _failure("no node served a read", unserved_advice or self._read_advice(), exchanges)
+        raise _failure("no node served a read", self._read_advice(), exchanges)
 
     def _until_served(
         self, request: Request, problem: str, advice: str, timeout_s: float | None = None, nodes: Sequence[str] = ()
@@ -245,6 +251,10 @@ class KeyProbe:
                 '. If so, make this read linearizable, or let followers refuse it, or set consistency = "eventual"'
             )
         return advice
+
+
+def _has_success(exchanges: Sequence[Exchange]) -> bool:
+    return any(exchange.ok for exchange in exchanges)
 
 
 def _is_final(request: Request, exchange: Exchange) -> bool:

@@ -99,6 +99,16 @@ def test_the_http_template_works_once_it_is_filled_in(project: Project) -> None:
     assert "1 passed" in project.run("pytest -p bench.pytest_plugin test_mydb.py")
 
 
+@pytest.mark.long
+def test_the_cluster_log_has_no_colours(project: Project) -> None:
+    project.run("bench init")
+    project.edit("mydb.toml", QUORUMDB | {'value = "value"': 'value = "data"'})
+    project.edit("quorumdb.py", {'f"recovered {': r'f"\x1b[32mrecovered\x1b[0m {'})
+    project.run("bench doctor --system mydb.toml", status=1)
+    (log,) = project.folder.glob("runs/doctor/*/cluster.log")
+    assert "log: recovered 0 keys" in log.read_text()
+
+
 def test_the_guide_shows_the_edits_that_work() -> None:
     assert [edit for edit in QUORUMDB.values() if edit not in PAGES["docs/guides/your-database.md"]] == []
 
@@ -166,6 +176,23 @@ def test_a_store_that_forgets_its_data_fails_at_the_restart(project: Project) ->
     project.edit("quorumdb.py", {'open("ab")': 'open("wb")'})
     output = project.run("bench doctor --system mydb.toml", status=1)
     assert steps_in(output)[-1] == ("FAILED", "restarts"), output
+    assert "turn on its persistence" in output
+
+
+@pytest.mark.long
+def test_errors_after_the_restart_are_not_blamed_on_persistence(project: Project) -> None:
+    project.run("bench init")
+    project.edit("mydb.toml", QUORUMDB)
+    refusal = "\n        if replica.has_restarted:\n            return self.respond(503, {})"
+    edits = {
+        '        print(f"recovered': '        self.has_restarted = bool(self.records)\n        print(f"recovered',
+        "def do_GET(self):": f"def do_GET(self):{refusal}",
+    }
+    project.edit("quorumdb.py", edits)
+    output = project.run("bench doctor --system mydb.toml", status=1)
+    assert "restarts: the cluster did not form again" in output
+    assert "`started` action" in output
+    assert "persistence" not in output
 
 
 @pytest.mark.long
