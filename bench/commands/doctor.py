@@ -54,7 +54,8 @@ def doctor_command(system: str | None, no_start: bool, patience: float | None) -
     for row in required:
         table.add_row(*_cells(row, missing_colour="red"))
     for row in optional:
-        table.add_row(*_cells(row, missing_colour="dim"))
+        detail = row.detail if row.ok else f"optional: {row.detail}"
+        table.add_row(*_cells(row._replace(detail=detail), missing_colour="dim"))
     console().print(table)
     if not all(row.ok for row in required):
         sys.exit(2)

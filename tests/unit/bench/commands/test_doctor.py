@@ -37,6 +37,12 @@ def test_doctor_checks_the_named_system(tmp_path: Path, description: str, status
     assert (result.exit_code, row in about_the_system) == (status, True), result.output
 
 
+def test_a_missing_prometheus_is_marked_as_optional(tmp_path: Path) -> None:
+    environment = {"BENCH_RUNS": str(tmp_path), "PROMETHEUS": "no-such-program"}
+    result = CliRunner().invoke(cli, "doctor --system konsul", env=environment)
+    assert "Prometheus no optional: " in " ".join(result.output.split())
+
+
 @pytest.mark.parametrize("name", SHIPPED)
 def test_shipped_system_behind_a_shell_or_interpreter_has_a_probe(name: str) -> None:
     description = read(SHIPPED[name] / "system.toml")
