@@ -1,6 +1,7 @@
 """The table from what a description has to what that enables. docs/reference/description.md has a generated copy."""
 
-from collections.abc import Callable
+import itertools
+from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple
 
 from bench.core.capabilities import NEEDS_INTERCEPTOR
@@ -8,11 +9,12 @@ from bench.systems.described.definition import Definition
 from bench.systems.described.http import templates_of
 from bench.systems.described.schema import Description
 from bench.workloads import FUNCTIONS
+from faults.phrases import listed
 
 
 class Requirement(NamedTuple):
     has: str
-    """The required keys and functions, in Markdown. Empty if no description can meet the requirement."""
+    """The required keys and functions, in Markdown. Empty if the reference leaves this row out."""
     enables: tuple[str, ...]
     advice: str
     """The message if the requirement is not met."""
@@ -34,6 +36,21 @@ def _keys(names: str, capability: str, subject: str, change: str = "") -> Requir
     )
 
 
+def _actions(names: str, capability: str, subject: str) -> Iterator[Requirement]:
+    """Require all of these actions. Each set of missing ones has a row, largest first, whose advice names only them."""
+    actions = names.split()
+
+    def row_for(missing: Sequence[str]) -> Requirement:
+        functions = "such functions" if len(missing) > 1 else "such a function"
+        tables = listed([f"[{name}]" for name in missing])
+        row = _keys(names, capability, subject, f"add {tables}, or {functions}")
+        has = row.has if len(missing) == len(actions) else ""
+        return row._replace(has=has, is_met=lambda definition: definition.covered.intersection(missing))
+
+    for size in range(len(actions), 0, -1):
+        yield from map(row_for, itertools.combinations(actions, size))
+
+
 def _request(name: str) -> Requirement:
     """Require the HTTP template or the client function of a request."""
     table = f"[{name}] for HTTP, or " if hasattr(Description, name) else ""
@@ -50,6 +67,8 @@ def _has_only_commands(definition: Definition) -> bool:
     description = definition.description
     return not (description.client or description.put or description.actions or description.ready)
 
+
+_LEADER = _keys("leader", "leader", "finding the leader", "add [leader] or a function leader")
 
 # These two widen a search, but no scenario needs them.
 COMPACTIONS = Requirement(
@@ -112,8 +131,14 @@ REQUIREMENTS = (
         "the description lists restart as unsupported",
         lambda definition: "restart" not in definition.description.unsupported,
     ),
+    Requirement(
+        'no `unsupported = ["leader"]`',
+        ("terms", "candidates", "join", "leave", "transfer"),
+        "the description lists leader as unsupported",
+        lambda definition: "leader" not in definition.description.unsupported,
+    ),
     *map(_request, FUNCTIONS),
-    _keys("leader", "leader", "finding the leader", "add [leader] or a function leader"),
+    _LEADER._replace(advice=f'{_LEADER.advice}, or unsupported = ["leader"] if there is none'),
     _keys("term", "terms", "terms", "add term to [leader]"),
     _keys("role", "candidates", "the candidate role", "add role to [status]"),
     _keys(
@@ -123,9 +148,9 @@ REQUIREMENTS = (
         "add the three indexes to [status], and a function get_all",
     ),
     _keys("snapshot_index", "snapshot_index", "the snapshot index", "add snapshot_index to [status]"),
-    _keys("join members leader", "join", "adding nodes", "add [join], [members] and [leader], or such functions"),
-    _keys("leave members leader", "leave", "removing nodes", "add [leave], [members] and [leader], or such functions"),
-    _keys("transfer leader", "transfer", "leadership transfer", "add [transfer] and [leader], or such functions"),
+    *_actions("join members leader", "join", "adding nodes"),
+    *_actions("leave members leader", "leave", "removing nodes"),
+    *_actions("transfer leader", "transfer", "leadership transfer"),
     _keys("operations", "perform", "operators' actions, such as a compaction", "add [operations.NAME]"),
     _keys("snapshot", "snapshot", "taking snapshots", "add [snapshot] or such a function"),
     _keys("snapshot_files", "snapshot_files", "snapshot files", "add snapshot_files"),

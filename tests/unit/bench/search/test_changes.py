@@ -48,6 +48,18 @@ def test_what_a_description_lists_as_unsupported_is_not_suggested(tmp_path: Path
     assert not [change for change in changes if "cas" in change.advice]
 
 
+def test_a_system_without_a_leader_is_never_advised_to_describe_one(tmp_path: Path) -> None:
+    changes = description_changes(describe(tmp_path / "system.toml", MINIMAL + 'unsupported = ["leader"]'))
+    assert [change.advice for change in changes if "leader" in change.advice] == []
+
+
+def test_advice_names_only_the_missing_actions(tmp_path: Path) -> None:
+    without = {change.advice for change in description_changes(describe(tmp_path / "without.toml", MINIMAL))}
+    assert "add [leave], [members] and [leader], or such functions" in without
+    advice = {change.advice for change in description_changes(describe(tmp_path / "with.toml", MINIMAL + LEADER))}
+    assert advice >= {"add [transfer], or such a function", "add [leave] and [members], or such functions"}
+
+
 def test_changes_are_ranked_by_weight_and_not_by_number() -> None:
     light = [Gap(name, "", "light", "round") for name in "ab"]
     gaps = [*light, Gap("c", "", "heavy", "round", weight=3), Gap("d", "no change helps", weight=9)]
