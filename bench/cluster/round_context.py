@@ -110,6 +110,7 @@ class RoundContext:
         self.mode, self.loses_bytes = self.rng.choice(CUTS)
         self.needs = set(needs)
         self.observations: dict[str, bool] = {}
+        self.has_stand_in = False
         self.file_calls: list[tuple[float, str, FileCall]] = []
         self.crash_points = CrashPoints(planned.point, experience.crash_points[planned.name])
 
@@ -180,11 +181,13 @@ class RoundContext:
     def choose_leader(self, among: Sequence[str] = ()) -> str:
         """Wait until one of these nodes (default: any) claims to lead, and return it.
 
-        In a system without leaders, return one of them at random, so that the round can be played there too.
+        In a system without leaders, return one of them at random, so that the round can be played there too. The
+        summary then says so, and lists the round's public bugs as not tested.
         """
         cluster = self._cluster
         nodes = cluster.backend.with_clients(map(cluster.resolve, among or cluster.nodes))
         if not cluster.supports("leader"):
+            self.has_stand_in = True
             return self.rng.choice(nodes)
 
         def find_leader() -> str | None:

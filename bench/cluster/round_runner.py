@@ -283,6 +283,7 @@ class RoundRunner:
             points=tuple(sorted(context.crash_points.seen)),
             observations=tuple(context.observations.items()),
             needs=tuple(sorted(context.needs)),
+            has_stand_in=context.has_stand_in,
         )
         self._backend.timeline.record(ended)
 

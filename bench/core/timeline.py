@@ -106,11 +106,15 @@ class RoundEnded(Record, frozen=True):
     """Each part of its state, and whether that was observed."""
     needs: tuple[str, ...] = ()
     """The capabilities that it declares. The kinds of faults among them are its own, and must hit."""
+    has_stand_in: bool = False
+    """Whether a random node stood in for the leader, because the system reports none."""
 
     @property
     def phrase(self) -> str:
         if self.missed:
             return f"ended the round {self.round} before its state: {self.missed}"
+        if self.has_stand_in:
+            return f"ended the round {self.round}, in which a random node stood in for the leader"
         return f"ended the round {self.round}"
 
 
