@@ -17,7 +17,7 @@ from bench.checkers.fault_coverage import REAL_PARTITIONS
 from bench.commands.merge import replay_command
 from bench.core.coverage import Coverage
 from bench.core.phrases import counted
-from bench.core.verdict import Finding
+from bench.core.verdict import Finding, Verdict
 from bench.report import terminal
 from bench.report.brief import ROWS, brief, height
 from bench.report.page import template
@@ -27,6 +27,7 @@ from bench.search.case_result import CaseResult
 from bench.search.explore import Search
 from bench.search.seeds import count, format_ranges
 from bench.search.summary import (
+    STAND_IN,
     best_changes,
     count_gaps,
     crash_points,
@@ -37,7 +38,7 @@ from bench.search.summary import (
 )
 
 MAX_UNDECIDED_SHOWN = 2
-"""The UNKNOWN cases whose reason is on the screen. The headline counts all."""
+"""The UNKNOWN cases whose reason is on the screen. The totals count all."""
 MAX_NOTES_SHOWN = 3
 """A leak shows in most cases, and their notes differ only in the figures."""
 MAX_CHANGES_SHOWN = 3
@@ -223,15 +224,17 @@ def _time_shares(coverage: Coverage) -> dict[str, float]:
 
 
 def _totals(search: Search, seconds: float, *, is_whole: bool) -> Iterator[str]:
-    yield _headline(search, seconds)
-    if search.done_earlier:
-        yield f"not counted here: {counted(count(search.done_earlier), 'case')} from before --resume"
     if search.result.why_too_little:
         yield search.result.why_too_little
+    yield _cases_and_rounds(search, seconds)
+    if search.done_earlier:
+        yield f"not counted here: {counted(count(search.done_earlier), 'case')} from before --resume"
     coverage = total_coverage(search)
     undecided = [f"no verdict for {run.folder.name}: {run.decisive.reason}" for run in search.runs(decided=False)]
     yield from undecided if is_whole else undecided[:MAX_UNDECIDED_SHOWN]
     yield _covered(search)
+    if stand_ins := sum(row.has_stand_in for row in round_rows(search)):
+        yield f"{STAND_IN} in {counted(stand_ins, 'kind')} of round, so bugs that need the leader were not tested"
     operations = f"{counted(coverage.acknowledged, 'operation')} acknowledged"
     if coverage.writes:
         share = coverage.verified_writes / coverage.writes
@@ -261,10 +264,14 @@ def _covered(search: Search) -> str:
     return covered
 
 
-def _headline(search: Search, seconds: float) -> str:
+def _cases_and_rounds(search: Search, seconds: float) -> str:
+    """Count the cases without the words for verdicts, since the search's own verdict may precede this line."""
+    verdicts = [played.finding.verdict for played in search.played if played.is_decided]
+    passed = verdicts.count(Verdict.VALID)
     by_result = {
-        **_cases_by_verdict(search),
-        "UNKNOWN": count(search.unknown),
+        "passed": passed,
+        "failed": len(verdicts) - passed,
+        "without a verdict": count(search.unknown),
         "interrupted": count(search.interrupted),
     }
     cases = counted(sum(by_result.values()), "case")
@@ -283,8 +290,7 @@ def _table_of_rounds(search: Search) -> Iterator[str]:
         yield f"{'round':36}played completed reached  time write gap  {'found':8} public bugs of this kind"
     for row in rows:
         counts = f"{row.played:6}{row.completed:10}{row.reached:8}{row.seconds:4.0f} s{row.longest_gap_s:8.1f} s"
-        sources = f"not tested: {row.sources}" if row.sources and not row.reached else row.sources
-        yield f"{row.round:36}{counts}  {' '.join(row.found):8} {sources}".rstrip()
+        yield f"{row.round:36}{counts}  {' '.join(row.found):8} {row.remark}".rstrip()
 
 
 def _footer(coverage: Coverage) -> Iterator[str]:

@@ -71,6 +71,7 @@ class Search:
         self.result.save(world.runs)
 
         self.done_earlier = self.result.done
+        self._played_earlier = tuple((name, *played) for name, played in self.result.rounds_played.items())
         self.to_run = () if self.has_stopped else difference(self.result.seeds, self.done_earlier)
         self._submitted: Ranges = ()
         self._returned: Ranges = ()
@@ -184,7 +185,8 @@ class Search:
                 files = [budget.progress / str(chunk[0]) for chunk in running.values()]
                 self.playing = [file.read_text() for file in files if file.exists()]
             if self.space.rounds:
-                self.rounds_begun = self._order(budget).count_plays()
+                plays_earlier = sum(plays for _, plays, _ in self._played_earlier)
+                self.rounds_begun = self._order(budget).count_plays() - plays_earlier
             yield results
             left_s = deadline_s - time.monotonic()
             if left_s < self._overhead_s():  # A new case would play hardly a round, and keep the search waiting.
@@ -222,10 +224,10 @@ class Search:
 
     def _order(self, budget: Budget) -> Order:
         if budget.progress:
-            return Order(self.space.rounds, log=budget.progress / "played")
+            return Order(self.space.rounds, log=budget.progress / "played", earlier=self._played_earlier)
         rounds = [ended for played in self.played if played.run for ended in played.run.coverage.rounds]
-        earlier = tuple((ended.round.name, ended.at_s - ended.since_s) for ended in rounds)
-        return Order(self.space.rounds, earlier=earlier)
+        plays = [(ended.round.name, 1, ended.at_s - ended.since_s) for ended in rounds]
+        return Order(self.space.rounds, earlier=(*self._played_earlier, *plays))
 
     def _overhead_s(self) -> float:
         """Return the mean time of a live case's start and ending so far, or 0."""

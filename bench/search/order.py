@@ -6,7 +6,7 @@ depends on what all cases have played so far, so the run stores the rounds that 
 
 import contextlib
 import random
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -41,8 +41,8 @@ class Order:
     rounds: tuple[RoundSpec, ...]
     log: Path | None = None
     """The file in which the cases on this machine note each play."""
-    earlier: tuple[tuple[str, float], ...] = ()
-    """For a case on another machine, which has no `log`: the name and the seconds of each play so far."""
+    earlier: tuple[tuple[str, int, float], ...] = ()
+    """The name, number and seconds of the plays that are in no `log`: before --resume, or on other machines."""
 
     def __call__(self, case: Case, has_time: Callable[[], bool]) -> Iterator[PlannedRound]:
         rng = random.Random(f"{case.seed}/order")
@@ -98,9 +98,12 @@ class Order:
     def _played(self, own: Sequence[tuple[str, float]]) -> tuple[Counter[str], dict[str, float]]:
         """Return the number of plays and the seconds of each round, in all cases as far as this one can know them."""
         plays = Counter[str]()
-        seconds = dict.fromkeys((spec.name for spec in self.rounds), 0.0)
+        seconds = defaultdict[str, float](float)
+        for name, number, length_s in self.earlier:
+            plays[name] += number
+            seconds[name] += length_s
         if self.log is None:
-            for name, length_s in (*self.earlier, *own):
+            for name, length_s in own:
                 plays[name] += 1
                 seconds[name] += length_s
             return plays, seconds

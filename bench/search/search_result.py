@@ -4,7 +4,7 @@
         search.json              the seeds that are done, and each violation's seeds and smallest case
         <violation>.case.json    that case alone, for `replay` and pytest
 
-Merging takes unions and minimums, so results may overlap, repeat, and arrive in any order. The files are data: the
+Merging takes unions and extremes, so results may overlap, repeat, and arrive in any order. The files are data: the
 system that they name is only printed, and a search runs their cases on the system of its own command line.
 """
 
@@ -65,6 +65,8 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     """The kinds of faults that have hit in the live cases that are done."""
     rounds_reached: frozenset[str] = frozenset()
     """The rounds that have reached their state in those cases."""
+    rounds_played: dict[str, tuple[int, float]] = {}
+    """The number of plays and the seconds of each round in those cases. A resumed search goes on from there."""
 
     def __post_init__(self) -> None:
         ranges = (self.all_seeds, self.seeds, self.done, self.unknown, self.reported, *self.failing_seeds.values())
@@ -91,18 +93,31 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         """Why the system has been tested too little to be VALID, or "" if that is not so."""
         if self.failures:
             return ""
-        if 4 * count(self.unknown) > count(self.done) + count(self.unknown):
+        if self.lacks_verdicts:
             return "too little was tested: more than a quarter of the cases have no verdict"
         rounds = self.space.rounds
         needs = {need for spec in rounds for need in spec.needs}
         missing = [fault.replace("_", " ") for fault in BASIC_FAULTS if fault in needs - self.faults_hit]
         if missing:
-            return f"too little was tested: no {listed(missing, 'or')} has hit; search for longer"
+            return f"too little was tested: no {listed(missing, 'or')} has hit; {self.how_to_go_on}"
         enough = min(MIN_ROUNDS, (len(rounds) + 1) // 2)
-        if sum(spec.name in self.rounds_reached for spec in rounds) < enough:
-            advice = "search for longer"
-            return f"too little was tested: VALID takes {enough} rounds that reach their state; {advice}"
+        reached = sum(spec.name in self.rounds_reached for spec in rounds)
+        if reached < enough:
+            problem = f"it takes {enough} rounds that reach their state, and {reached} did"
+            return f"too little was tested: {problem}; {self.how_to_go_on}"
         return ""
+
+    @property
+    def lacks_verdicts(self) -> bool:
+        """Whether more than a quarter of the cases have no verdict."""
+        return 4 * count(self.unknown) > count(self.done) + count(self.unknown)
+
+    @property
+    def how_to_go_on(self) -> str:
+        """The advice for a longer search, with options to add to its command."""
+        if difference(self.seeds, self.done):
+            return "go on with --resume --for 10m"
+        return f"search again with --seeds {10 * count(self.all_seeds)} --for 10m"
 
     @property
     def not_run(self) -> Ranges:
@@ -132,6 +147,9 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
             coverage = result.run.coverage
             self.faults_hit |= set(coverage.hit)
             self.rounds_reached |= {planned.name for planned in coverage.reached}
+            for ended in coverage.rounds:
+                plays, seconds = self.rounds_played.get(ended.round.name, (0, 0.0))
+                self.rounds_played[ended.round.name] = (plays + 1, seconds + ended.at_s - ended.since_s)
         self._add_seeds(done=seed, unknown=())  # Last, so that Ctrl-C cannot leave a seed done without its violation.
 
     def merge(self, other: SearchResult) -> None:
@@ -141,6 +159,8 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
             self._add_failure(kind, replace(failure, case=case), other.failing_seeds[kind])
         self.faults_hit |= other.faults_hit
         self.rounds_reached |= other.rounds_reached
+        for name, played in other.rounds_played.items():
+            self.rounds_played[name] = max(played, self.rounds_played.get(name, played))
         self.reported = union(self.reported, other.reported)
         self._add_seeds(other.done, other.unknown)
 

@@ -22,6 +22,7 @@ from bench.search.changes import (
     rank,
 )
 from bench.search.explore import Search
+from bench.search.seeds import count
 from bench.search.selection import CHECKSUM_ROUNDS, FAULTS
 from bench.systems import find_system
 from bench.systems.described.capabilities import COMPACTIONS, FOLDER_SYNCS
@@ -29,6 +30,7 @@ from bench.workloads import supported_workloads
 
 NOT_CHOSEN = "not chosen; see --rounds and --nodes"
 CHOOSE_ALL = "search without --rounds and --nodes"
+STAND_IN = "a random node stood in for the leader"
 CHECKSUMS = 'if the system detects damaged files, add checksummed_files = "*" to the description'
 
 
@@ -47,6 +49,17 @@ class RoundRow(NamedTuple):
     found: tuple[str, ...]
     sources: str
     """The public bugs of this kind."""
+    has_stand_in: bool
+    """Whether a random node stood in for the leader."""
+
+    @property
+    def remark(self) -> str:
+        """The public bugs, with what the round has left untested."""
+        parts = [STAND_IN] if self.has_stand_in else []
+        if self.sources:
+            is_tested = self.reached and not self.has_stand_in
+            parts.append(self.sources if is_tested else f"not tested: {self.sources}")
+        return "; ".join(parts)
 
 
 def total_coverage(search: Search) -> Coverage:
@@ -82,6 +95,7 @@ def round_rows(search: Search) -> list[RoundRow]:
             longest_gap_s=coverage.write_gaps_ms[name] / 1000,
             found=tuple(verdict for verdict in Verdict if (name, verdict) in found),
             sources=known.sources,
+            has_stand_in=any(ended.has_stand_in for ended in played),
         )
         rows.append(row)
     return rows
@@ -115,8 +129,15 @@ def count_gaps(search: Search) -> int:
 
 
 def best_changes(search: Search) -> list[Change]:
-    """Return the changes of options, description or machine that would test more, the best first."""
-    return rank(_gaps(search))
+    """Return the changes of options, description or machine that would test more, the best first.
+
+    If many cases had no verdict, their cause comes first, because it would spoil a longer search too.
+    """
+    changes = rank(_gaps(search))
+    if search.unknown and search.result.lacks_verdicts:
+        lost = Gap(f"the rounds of {counted(count(search.unknown), 'more case')}", "no verdict")
+        changes.insert(0, Change('remove the cause of "no verdict" above', (lost,)))
+    return changes
 
 
 def _gaps(search: Search) -> Iterator[Gap]:
@@ -141,7 +162,7 @@ def _only_round(failure: CaseResult) -> str:
 
 
 def _not_reached(search: Search, name: str, kind: str, weight: int = 1) -> Gap:
-    change = "continue past violations with --keep-going" if search.has_stopped else "search for longer with --for"
+    change = "go on past violations with --resume --keep-going" if search.has_stopped else search.result.how_to_go_on
     return Gap(name, f"no case with a verdict got there; {change}", change, kind, weight)
 
 

@@ -93,7 +93,7 @@ def test_every_fault_comes_early_and_every_family_before_a_third_play(first_seed
 
 def test_a_slow_round_is_played_less_often_on_another_machine_too() -> None:
     space = space_of()._replace(rounds=tuple(spec for spec in space_of().rounds if spec.family == "failed_fsync"))
-    order = Order(space.rounds, earlier=(("failed_fsync[leader]", 100.0),))
+    order = Order(space.rounds, earlier=(("failed_fsync[leader]", 1, 100.0),))
     names = [planned.name for planned in islice(order(space.case_of(0), lambda: True), 10)]
     assert names == ["failed_fsync[follower]"] * 10
 
@@ -190,7 +190,7 @@ def result_of(space: SearchSpace, hit: Iterable[str], reached: Iterable[str], un
     ("hit", "reached", "unknown", "words"),
     [
         (("crash", "power_loss", "cut"), REACHED, 0, "no pause has hit"),
-        (BASIC_FAULTS, REACHED[:9], 0, "VALID takes 10 rounds"),
+        (BASIC_FAULTS, REACHED[:9], 0, "takes 10 rounds that reach their state, and 9 did; search again"),
         (BASIC_FAULTS, REACHED, 5, "have no verdict"),
     ],
 )

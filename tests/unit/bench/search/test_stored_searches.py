@@ -235,7 +235,7 @@ def test_worker_with_other_sources_refuses_a_chunk() -> None:
         run_chunk("0123", range(1), SearchSpace(), simulate, keep_going=True)
 
 
-@pytest.mark.parametrize("damage", [(b"]}", b""), (b"seeds", b"sedes"), (b"[0,0]", b"[9,0]")])
+@pytest.mark.parametrize("damage", [(b"}\n", b""), (b"seeds", b"sedes"), (b"[0,0]", b"[9,0]")])
 def test_damaged_shard_merges_nothing(tmp_path: Path, damage: tuple[bytes, bytes]) -> None:
     bench(tmp_path / "a", f"{EXPLORE} --seeds 1 --shard 1/1")
     (file,) = tmp_path.rglob("search.json")

@@ -5,14 +5,15 @@ from __future__ import annotations
 from collections import Counter
 from concurrent.futures import Executor, Future
 from dataclasses import replace
+from itertools import islice
 from pathlib import Path
 from types import SimpleNamespace
-from typing import cast
+from typing import Any, cast
 
 import pytest
 
 from bench.checkers.fault_coverage import REAL_PARTITIONS
-from bench.commands.summary import summary_text
+from bench.commands.summary import summary_text, write_summary_page
 from bench.core.case import PlannedRound
 from bench.core.coverage import Coverage, RoundResult
 from bench.core.timeline import RoundEnded
@@ -87,6 +88,18 @@ def test_the_last_round_is_not_blamed_for_the_ending_or_for_other_rounds(
     assert [row.round for row in round_rows(search) if row.found] == credited
 
 
+@pytest.mark.parametrize("has_stand_in", [False, True])
+def test_a_round_with_a_stand_in_counts_but_not_for_its_public_bugs(search: Search, has_stand_in: bool) -> None:
+    name = "old_leader_reads[cut]"
+    ended = RoundEnded(2, 0, PlannedRound(name), observations=(("it read", True),), has_stand_in=has_stand_in)
+    summary = play(search, [[PASSED]], Coverage(rounds=(ended,), results=(RoundResult(ended),)))
+    assert search.result.rounds_reached == {name}
+    assert ("a random node stood in for the leader in 1 kind of round" in summary) == has_stand_in
+    for text in summary_text(search, seconds=1, verbose=True), write_summary_page(search, seconds=1).read_text():
+        assert "consul#54" in text
+        assert ("for the leader; not tested: consul#54" in text) == has_stand_in
+
+
 def test_the_longest_outage_names_its_round(search: Search) -> None:
     play(search, [[PASSED]])
     assert f"2.5 s, in {ROUND}" in summary_text(search, seconds=1, verbose=True)
@@ -108,14 +121,14 @@ def test_the_missing_faults_of_messages_are_listed_as_not_tested(peers: str, tmp
 
 def test_an_unknown_case_at_the_time_limit_is_counted_with_its_rounds(search: Search) -> None:
     summary = play(search, [[PASSED], [Finding("outcome", Verdict.UNKNOWN, "n3 is stuck")]])
-    assert summary.startswith("UNKNOWN 2 cases (1 VALID, 1 UNKNOWN)")
+    assert "2 cases (1 passed, 1 without a verdict)" in summary
     assert "n3 is stuck" in summary
     assert round_rows(search)[0].played == 4
     assert total_coverage(search).acknowledged == 2 * COVERAGE.acknowledged
 
 
 def test_a_case_in_flight_at_an_invalid_is_counted_as_interrupted(search: Search) -> None:
-    assert "2 cases (1 INVALID, 1 interrupted)" in play(search, [None, [Finding("outcome", Verdict.INVALID, "")]])
+    assert "2 cases (1 failed, 1 interrupted)" in play(search, [None, [Finding("outcome", Verdict.INVALID, "")]])
 
 
 def test_a_check_that_only_some_cases_skip_is_counted(search: Search) -> None:
@@ -129,9 +142,47 @@ def test_a_check_that_only_some_cases_skip_is_counted(search: Search) -> None:
 def test_a_short_search_is_advised_to_go_on_before_anything_else(search: Search) -> None:
     summary = play(search, [[PASSED]])
     best, second, third, fourth, *_ = best_changes(search)
-    assert best.advice == "search for longer with --for"
+    assert best.advice == "go on with --resume --for 10m"
     assert summary.endswith(f"1. {best}\n  2. {second}\n  3. {third}")
     assert str(fourth) in summary_text(search, seconds=1, verbose=True)
+
+
+def test_a_search_without_seeds_left_is_not_advised_to_resume(search: Search) -> None:
+    summary = play(search, [[PASSED]] * 10)
+    assert "1. search again with --seeds 100 --for 10m" in summary
+    assert "--resume" not in summary
+
+
+def test_the_first_line_has_one_verdict_and_its_reason(search: Search) -> None:
+    summary = play(search, [[PASSED]])
+    assert summary.startswith("UNKNOWN too little was tested: ")
+    assert "VALID" not in summary
+
+
+@pytest.mark.parametrize(("passing", "first"), [(0, 'remove the cause of "no verdict"'), (5, "go on with --resume")])
+def test_the_cause_of_many_missing_verdicts_is_the_first_advice(search: Search, passing: int, first: str) -> None:
+    bypassed = [Finding("faults_hit", Verdict.UNKNOWN, "n3->n2 was bypassed")]
+    assert f"1. {first}" in play(search, [bypassed, *[[PASSED]] * passing])
+
+
+def test_a_resumed_search_goes_on_with_other_rounds(tmp_path: Path) -> None:
+    space = SearchSpace(system="etcd").with_rounds(ROUNDS.values())
+    played: list[str] = []
+
+    def submit(_: object, code: str, seeds: range, __: object, run: Any, *rest: object) -> Future[list[CaseResult]]:
+        """Play the first rounds of one and the same case, in the order of the search."""
+        rounds = list(islice(run.__self__.budget.order(space.case_of(0), lambda: True), 4))
+        played.extend(planned.name for planned in rounds if ROUNDS[planned.name].place == "any")
+        coverage = Coverage(rounds=tuple(RoundEnded(3, 0, planned) for planned in rounds))
+        future = Future[list[CaseResult]]()
+        future.set_result([CaseResult.of(space.case_of(seeds[0]), Run("case", tmp_path, (PASSED,), 1, None, coverage))])
+        return future
+
+    for _ in range(3):
+        search = Search(space, Live(tmp_path), ((0, 9),), resume=True)
+        list(search.run(Workers(cast("Executor", SimpleNamespace(submit=submit)), lambda _: 1), limit_s=0))
+        assert search.rounds_begun == 4
+    assert len(set(played)) == len(played) >= 9
 
 
 def test_caveats_stay_on_the_screen_and_only_verbose_lists_rounds_and_gaps(search: Search) -> None:
