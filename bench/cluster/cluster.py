@@ -770,7 +770,7 @@ class Cluster:
     def wait_until_deposed(self, leader: str, timeout_s: Seconds | None = None) -> None:
         """Wait until `leader` steps down or another node replaces it.
 
-        A leader that was replaced may still report that it leads.
+        A leader that was replaced may still report that it leads. Raises WaitTimeoutError after `timeout_s`.
         """
         leader = self.resolve(leader)
 
