@@ -9,10 +9,12 @@ from typing import Any
 
 import click
 
+from bench import PROGRAM
 from bench.commands.options import cluster_command
 from bench.commands.output import cluster_table, console, watch
 from bench.control import registry
 from bench.control.client import find, send_command
+from bench.runs.store import LOG
 from faults.errors import UserError
 from faults.links import CLIENT
 
@@ -62,6 +64,11 @@ def logs_command(follow: bool, node: str | None, name: str) -> None:
     """Print the logs of all nodes and applications in one stream, or those of NODE, which may be an application."""
     if node == CLIENT:
         raise UserError(f"{CLIENT} has no log; start your program with: spawn NAME -- COMMAND")
+    try:
+        find(name)
+    except UserError as error:
+        hint = f"for a finished run, read {LOG} in its folder; find that with: {PROGRAM} show last"
+        raise UserError(f"{error}; {hint}") from error
     prefix = ""
     if node:
         resolved = send_command(name, "resolve", node=node)["node"]

@@ -443,7 +443,8 @@ def find(folder: Path, name: str) -> StoredRun:
         case [] if os.path.isdir(name):  # noqa: PTH112  Path.is_dir raises for a name that is too long.
             return read(Path(name))
         case []:
-            raise UserError(f"there is no run {name!r} in {folder.absolute()}; see: {PROGRAM} runs")
+            hint = f"pytest keeps passing runs only with --cluster-runs; see: {PROGRAM} runs"
+            raise UserError(f"there is no run {name!r} in {folder.absolute()}; {hint}")
         case several:
             raise UserError(f"{name} is ambiguous: {' or '.join(str(run.folder) for run in several)}; name one of them")
 

@@ -60,6 +60,13 @@ def test_commands_report_that_no_cluster_is_running() -> None:
     assert (ended.exit_code, ended.output) == (0, "no cluster is running\n")
 
 
+def test_logs_without_a_cluster_points_to_the_log_of_a_finished_run() -> None:
+    result = bench("logs", "worker")
+    assert result.exit_code == 2
+    assert "no cluster named default is running" in result.output
+    assert "for a finished run, read cluster.log" in result.output
+
+
 def test_down_refuses_all_with_name() -> None:
     result = bench("down", "--all", "--name", "default")
     assert (result.exit_code, "use one of them" in result.output, len(result.output.splitlines())) == (2, True, 1)

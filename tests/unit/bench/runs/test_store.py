@@ -322,6 +322,11 @@ def test_invalid_node_name_gets_no_folder(name: str, tmp_path: Path) -> None:
         new(tmp_path).node_folder(name)
 
 
+def test_missing_run_names_the_option_that_keeps_passing_runs(tmp_path: Path) -> None:
+    with pytest.raises(UserError, match="pytest keeps passing runs only with --cluster-runs"):
+        store.find(tmp_path, "last")
+
+
 def test_run_is_found_by_id_folder_or_last(tmp_path: Path) -> None:
     first, second = finished_run(tmp_path), finished_run(tmp_path)
     assert store.find(tmp_path, first.name).folder == first
