@@ -408,7 +408,10 @@ def check_obligations(evidence: Evidence) -> list[Finding]:
         finding = Finding(CHECK, Verdict.UNKNOWN, f"{summarize(untried)}; {ADVICE.get(untried[0].duty, REPORT_IT)}")
     else:
         members = sorted(row.subject for row in rows if row.duty is Duty.RESTART)
-        reason = f"{len(rows) - len(untested)} of {len(rows)} met, with the members {', '.join(members)}"
+        counts = f"{len(rows) - len(untested)} met"
+        if untested:
+            counts += f" and {len(untested)} not tested"
+        reason = f"{counts}, with the members {', '.join(members)}"
         finding = Finding(CHECK, Verdict.VALID, reason)
     return [finding, *_not_tested(untested)]
 

@@ -14,7 +14,7 @@ from bench.core.periods import DECIMALS
 from bench.core.timeline import ScenarioEnded, Started
 
 MAX_LISTED = 4
-"""Limit on consecutive operations listed singly. A client with at most this many in total is never summarized."""
+"""Limit on consecutive operations listed singly. For a client with at most this many, only repeats are folded."""
 LOG_LINES = 2000
 """The most lines that `log` returns. It keeps the last ones, since a violation ends a simulated run."""
 
@@ -23,6 +23,7 @@ class _Row(NamedTuple):
     event: Event
     operation: Operation | None = None
     """The event's operation, if a summary may replace it."""
+    is_request: bool = False
 
 
 def lines(evidence: Evidence) -> list[str]:
@@ -34,8 +35,18 @@ def lines(evidence: Evidence) -> list[str]:
         if len(operations) > MAX_LISTED:
             shown.append(_summarize(operations))
         else:
-            shown.extend(row.event for row in rows)
+            shown.extend(_fold_repeats(rows))
     return [_line(event) for event in shown]
+
+
+def _fold_repeats(rows: Iterable[_Row]) -> Iterator[Event]:
+    """Yield the rows' events, with one event for a long run of identical operations, such as the polls of a wait."""
+    for (is_request, text), group in itertools.groupby(rows, key=lambda row: (row.is_request, row.event.text)):
+        events = [row.event for row in group]
+        if is_request and len(events) > MAX_LISTED:
+            yield Event(events[0].at_s, ("clients",), f"{text} ({len(events)} times until {events[-1].at_s:.4f})")
+        else:
+            yield from events
 
 
 def _rows(evidence: Evidence) -> list[_Row]:
@@ -44,7 +55,7 @@ def _rows(evidence: Evidence) -> list[_Row]:
     counts = Counter(operation.client for operation in evidence.history)
     for operation in evidence.history:
         is_busy_client = counts[operation.client] > MAX_LISTED
-        rows.append(_Row(_request(operation), operation if is_busy_client else None))
+        rows.append(_Row(_request(operation), operation if is_busy_client else None, is_request=True))
     end_s = next((end.at_s for end in evidence.records(ScenarioEnded)), math.inf)
     rows = [row for row in rows if row.event.at_s <= end_s]
     return sorted(rows, key=lambda row: row.event.at_s)

@@ -1,5 +1,6 @@
 """The table of obligations: a run loses its VALID with any part of its ending's evidence."""
 
+import re
 from collections.abc import Callable, Collection
 from dataclasses import replace
 
@@ -38,6 +39,7 @@ def test_a_whole_ending_is_valid_and_lists_what_it_did_not_test(evidence: Eviden
     finding, restart, functions = check_obligations(evidence)
 
     assert finding.verdict is Verdict.VALID
+    assert re.fullmatch(r"\d+ met and \d+ not tested, with the members n1, n2, n3", finding.reason)
     assert restart.verdict is functions.verdict is Verdict.SKIPPED
     assert "restart of all nodes" in restart.check
     assert "cas" in functions.reason

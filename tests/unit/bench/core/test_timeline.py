@@ -118,6 +118,19 @@ def test_busy_clients_are_summarized_between_other_events() -> None:
     ]
 
 
+def test_identical_operations_are_folded_until_the_response_changes_or_an_event_intervenes() -> None:
+    polls = [
+        Operation(client, "n1", Get("k"), Response(Outcome.OK, result=value), client, client + 0.001)
+        for client, value in enumerate("aaaaaab")
+    ]
+    assert split_lines(Killed(4.5, "n2"), history=tuple(polls)) == [
+        ["0.0000", "clients", "to n1: get k: ok, a (5 times until 4.0000)"],
+        ["4.5000", "n2", "was killed"],
+        ["5.0000", "client", "5  to n1: get k: ok, a"],
+        ["6.0000", "client", "6  to n1: get k: ok, b"],
+    ]
+
+
 def test_slow_and_missing_responses_are_marked() -> None:
     late = Operation(1, "n1", Put("k", "v"), Response(Outcome.OK, modify_index=9), 1.0, 2.5)
     never = Operation(2, "n1", Put("k", "v"), Response(Outcome.UNKNOWN, "no response yet"), 3.0, math.inf)
