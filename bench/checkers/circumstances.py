@@ -210,7 +210,8 @@ def _recent_fault_notes(finding: Finding, evidence: Evidence, since_s: float, at
             elif notes[fault.kind] != note and period.until_s >= at_s:
                 notes[note] = note
         elif not isinstance(fault, Stop):
-            note = f"{state} until {gap_s:.1f} s before"
+            gap = f"{gap_s:.1f} s" if round(gap_s, 1) else "just"
+            note = f"{state} until {gap} before"
             if gap_s < fault.delay_s:
                 note += ", so a call or message may still have been waiting"
             notes.setdefault(fault.kind, note)

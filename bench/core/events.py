@@ -129,6 +129,14 @@ KINDS: Mapping[type[Record], Kind] = {
 """The timeline's records that explanations show."""
 DIRECTIONS = ("with", "to", "from")
 """The words for links in both directions, outgoing links and incoming links, in order of preference."""
+CUT_ENDED = "regained the links"
+ONE_WAY_CUTS = {
+    (Cut.BEGAN, "to"): "could no longer send",
+    (Cut.BEGAN, "from"): "could no longer receive",
+    (CUT_ENDED, "to"): "could again send",
+    (CUT_ENDED, "from"): "could again receive",
+}
+"""Plainer words for the start and the end of a cut that has only one direction."""
 
 
 def phrase(record: TraceRecord) -> str:
@@ -296,7 +304,9 @@ def of_faults(records: Iterable[Record]) -> Iterator[Event]:
     for at_s, group in itertools.groupby(changes, key=lambda record: record.at_s):
         for (words, kind), links in _update_links(active, group).items():
             for nodes, peers in _by_party(links, outside):
-                yield Event(at_s, nodes, f"{words} {peers}", kind)
+                direction = peers.split()[0]
+                phrase = ONE_WAY_CUTS.get((words, direction), words)
+                yield Event(at_s, nodes, f"{phrase} {peers}", kind)
 
 
 def of_operators(history: Iterable[Operation], since_s: float = 0.0) -> Iterator[Event]:
@@ -361,7 +371,7 @@ def _update_links(
         for kind in now - earlier:
             changed[kind.BEGAN, Kind.FAULT].add(link)
         if link in was_cut and Cut not in now:
-            words = "regained the links" if Cut in earlier else "lost the messages in flight"
+            words = CUT_ENDED if Cut in earlier else "lost the messages in flight"
             changed[words, Kind.HEALED].add(link)
         elif earlier and not now:
             changed["regained healthy links", Kind.HEALED].add(link)

@@ -20,7 +20,7 @@ class LinkFault(Fault, frozen=True):
     """A fault on directed links. Its hits are measured at the links, such as the packets that it has dropped."""
 
     BEGAN: ClassVar[str]
-    """The words for the fault's start in an explanation, such as "lost the links" in "n1 lost the links to n2"."""
+    """The words for the fault's start in an explanation, such as "lost the links" in "n1 lost the links with n2"."""
 
     @property
     def effect(self) -> LinkState:

@@ -132,6 +132,12 @@ def test_a_violation_during_or_just_after_a_hold_says_that_this_is_no_partition(
         assert ("not a partition" in notes(verdict, *cut)) is (has_note and verdict.is_violation)
 
 
+@pytest.mark.parametrize(("until_s", "gap"), [(19.99, "just"), (19.9, "0.1 s")])
+def test_a_cut_that_has_ended_is_noted_with_the_time_since(until_s: float, gap: str) -> None:
+    cut = active(Cut(links=links("n1->n2")), 19, until_s)
+    assert notes(Verdict.INVALID, *cut).startswith(f"n1->n2 was cut (blackhole) until {gap} before")
+
+
 def test_a_reset_is_noted_as_an_event() -> None:
     assert notes(Verdict.OUTAGE, *active(Reset(links=links("n1->n2")), 19, 19)) == "at 19.0000 n1->n2 was reset"
 

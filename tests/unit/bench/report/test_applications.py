@@ -68,7 +68,7 @@ def test_the_explanation_of_a_failed_test_has_the_events_of_applications_and_cli
             "worker was paused",
             "worker regained the links with n1",
             "worker was no longer paused",
-            "client lost the links from n2",
+            "client could no longer receive from n2",
             "worker was killed",
             "worker started",
             "worker exited with status 3",

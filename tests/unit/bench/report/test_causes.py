@@ -140,8 +140,8 @@ def test_equal_events_and_link_cuts_are_merged() -> None:
     events = of_faults([*isolated, *cut(2.0, names=["n1->n2"]), ScenarioEnded(3.0)])
     assert list(map(str, events)) == [
         "n3 lost the links with n1 and n2",
-        "client lost the links to n3",
-        "n1 lost the links to n2",
+        "client could no longer send to n3",
+        "n1 could no longer send to n2",
     ]
     saves = [Event(2.0 + index, (node,), "was there", Kind.LOG_WRITE, (), (7,)) for index, node in enumerate(NODES)]
     assert lines_of(violation(indexes=(7,)), also=saves) == ["n1, n2 and n3 were there"]
@@ -227,7 +227,7 @@ def test_doubly_cut_link_recovers_when_both_cuts_heal() -> None:
 def test_replaced_cut_ends_while_delay_remains() -> None:
     delay = active(Delay(links=links("n1->n2"), latency_ms=9), 1)
     timeline = in_order(*delay, *cut(2, 3, ["n1->n2"]), *cut(3, 4, ["n1->n2"]))
-    assert str(list(of_faults(timeline))[-1]) == "n1 regained the links to n2"
+    assert str(list(of_faults(timeline))[-1]) == "n1 could again send to n2"
 
 
 def test_instant_cut_loses_messages_in_flight() -> None:
