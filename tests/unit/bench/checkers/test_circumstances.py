@@ -226,4 +226,4 @@ CHECKS: tuple[Check, ...] = (one_leader_at_a_time, acknowledged_writes_survive)
 def test_a_violation_after_a_disk_loss_stays_invalid(check: Check, loss: DiskLoss) -> None:
     _, finding = check_all([check], Evidence(HISTORY, TRACES, tuple(active(loss, 3, 3))))
     assert finding.verdict is Verdict.INVALID
-    assert f"at 3.0000 n3 was {loss.state}" in finding.notes[-1]
+    assert any(f"at 3.0000 n3 was {loss.state}" in note for note in finding.notes)
