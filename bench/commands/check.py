@@ -17,9 +17,9 @@ from bench.checkers.linearizability import Budget, LinearizabilityResult, check_
 from bench.checkers.models import ILLEGAL, READS, Call, Model, as_model
 from bench.checkers.sets_and_counters import check_in_one_pass
 from bench.commands.options import DEFAULT_NAME, Milliseconds, name_option, refuse, runs_path, system_option
-from bench.commands.output import VERDICT_COLOURS, console, print_lines
+from bench.commands.output import VERDICT_COLOURS, console, describe_split_brain, print_lines
 from bench.control import registry
-from bench.control.client import find
+from bench.control.client import find, send_command
 from bench.core.encodings import decode
 from bench.core.user_code.timeouts import TimeLimitError, time_limit
 from bench.core.verdict import Check, Verdict, distinct_violations
@@ -124,6 +124,7 @@ def _check_run(run: StoredRun, scenarios: Path | None, system: str | None) -> Ve
         print_lines(out, "the run was recorded by another version of the bench")
     comparison = ", same as the stored findings" if result.agrees else f", originally: {terminal.outcome(run)}"
     if state is RunState.RUNNING:
+        print_lines(out, _leaders_note(run))
         comparison = " so far; the cluster is still running"
     elif state is RunState.ENDED and run.manifest.verdict is None:
         comparison = ", checked only now"
@@ -131,6 +132,24 @@ def _check_run(run: StoredRun, scenarios: Path | None, system: str | None) -> Ve
             by_hand.store_result(run, result.findings)
     print_lines(out, comparison, beside=f"[{VERDICT_COLOURS[result.verdict]}]{result.verdict}[/]")
     return result.verdict
+
+
+def _leaders_note(run: StoredRun) -> str:
+    """Return a note if the run's cluster has several leaders now, or does not report its status. Else return ""."""
+    clusters = registry.running()
+    name = next((name for name in clusters if Path(clusters[name].folder).resolve() == run.folder.resolve()), None)
+    if name is None:
+        return ""
+    try:
+        split_brain = describe_split_brain(send_command(name, "status"))
+    except UserError as error:
+        return f"note: cannot tell which nodes lead now: {error}"
+    if not split_brain:
+        return ""
+    return (
+        f"note: {split_brain}; to see whether data was lost, run `heal`, wait until one leader is left, "
+        "read back with `get KEY --consistency consistent`, and `check` again"
+    )
 
 
 def _checks_of(file: Path, name: str) -> tuple[Check, ...]:

@@ -108,10 +108,8 @@ def cluster_table(status: Mapping[str, Any], *, with_events: bool = False) -> Re
     """Render a row per node, then further addresses, applications, faults, alerts and, optionally, recent events."""
     rows = status["nodes"]
     parts: list[RenderableType] = [_node_table(rows)]
-    leaders = [row["node"] for row in rows if row["role"] == "Leader"]
-    if len(leaders) > 1 and status.get("has_one_leader"):
-        quantifier = "both" if len(leaders) == 2 else "all"
-        parts.append(f"{listed(leaders)} {quantifier} report that they lead")
+    if split_brain := describe_split_brain(status):
+        parts.append(split_brain)
     parts += _other_addresses(rows)
     parts += map(_application_line, status.get("applications", ()))
     parts += [Text(f"{row['node']} runs {row['version']}") for row in rows if row.get("version")]
@@ -125,6 +123,15 @@ def cluster_table(status: Mapping[str, Any], *, with_events: bool = False) -> Re
     if with_events:
         parts += [_event_line(*event) for event in status["events"][-EVENTS_SHOWN:]]
     return Group(*parts)
+
+
+def describe_split_brain(status: Mapping[str, Any]) -> str:
+    """Name the nodes that report that they lead, if there are several in a system with one leader. Else return ""."""
+    leaders = [row["node"] for row in status["nodes"] if row["role"] == "Leader"]
+    if len(leaders) < 2 or not status.get("has_one_leader"):
+        return ""
+    quantifier = "both" if len(leaders) == 2 else "all"
+    return f"{listed(leaders)} {quantifier} report that they lead"
 
 
 def _other_addresses(rows: Iterable[Mapping[str, Any]]) -> list[Text]:

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
+from bench.commands import check
 from bench.commands.main import cli
 from bench.control import registry
 from bench.core.case import plan
@@ -77,6 +78,23 @@ def test_check_selects_a_running_cluster_by_name(clusters: dict[str, Recording])
     assert "check it when it has ended" in bench("check", "--name", "doomed").output
     assert "no cluster named absent is running" in bench("check", "--name", "absent").output
     assert "use one of them" in bench("check", "last", "--name", LONG_NAME).output
+
+
+@pytest.mark.parametrize(("role", "expected_notes"), [("Leader", 1), ("Follower", 0)])
+def test_check_notes_two_leaders_and_keeps_its_verdict(
+    clusters: dict[str, Recording], monkeypatch: pytest.MonkeyPatch, role: str, expected_notes: int
+) -> None:
+    without_status = bench("check", "--name", LONG_NAME)
+    assert "note: cannot tell which nodes lead now: " in without_status.output
+
+    rows = [{"node": "n1", "role": "Leader"}, {"node": "n3", "role": role}]
+    statuses = {LONG_NAME: {"nodes": rows, "has_one_leader": True}}
+    monkeypatch.setattr(check, "send_command", lambda name, _command: statuses[name])
+    result = bench("check", str(clusters[LONG_NAME].folder))
+    note = "note: n1 and n3 both report that they lead; to see whether data was lost, run `heal`"
+    assert result.output.count(note) == expected_notes
+    assert result.output.splitlines()[-1] == without_status.output.splitlines()[-1]
+    assert result.exit_code == without_status.exit_code
 
 
 def test_down_all_continues_after_a_failure(clusters: dict[str, Recording]) -> None:
