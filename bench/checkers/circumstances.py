@@ -235,7 +235,7 @@ def _earlier_fault_notes(finding: Finding, evidence: Evidence, at_s: float) -> I
     sent_s = last_right_s(finding, at_s)
     if finding.verdict is Verdict.INVALID and sent_s < at_s - AFTERMATH_S:
         for line in active_faults(evidence, sent_s)[:MAX_NOTES_OF_A_KIND]:
-            yield f"at the request of {sent_s:.4f}: {line}"
+            yield f"when the request was sent at {sent_s:.4f}: {line}"
     for period in fault_periods(evidence.timeline):
         if isinstance(period.fault, DiskLoss | DamagedFile) and period.since_s <= at_s:
             yield f"at {period.since_s:.4f} {period.target} was {period.state}; Raft assumes that synced data survives"

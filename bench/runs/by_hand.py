@@ -83,7 +83,8 @@ def as_test(run: StoredRun) -> str:
     manifest = run.manifest
     findings = run.findings() if manifest.verdict else checking.recheck(run).findings
     violation = first_violation(findings.all if findings else ())
-    about = [f"Recorded by hand on {manifest.system_title}, on {manifest.began:%Y-%m-%d}."]
+    system = "the bundled node" if manifest.plan.system == BUILT_IN else manifest.system_title
+    about = [f"Recorded by hand on {system}, on {manifest.began:%Y-%m-%d}."]
     if violation:
         about.append(f"That run's result was {violation.verdict}: {violation.reason}.")
     if case.applications:

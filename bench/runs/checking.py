@@ -69,8 +69,8 @@ DID_NOT_END = Finding(OUTCOME, Verdict.UNKNOWN, "the run did not end")
 NO_ENDING = Finding(
     "ending",
     Verdict.SKIPPED,
-    "none was played, so a lost write that no read has met and a node that does not recover go unseen; "
-    "`replay` and the test from `show --as-test` play one",
+    "the bench did not heal the faults and read everything back, so it can miss a lost write or a node that does not "
+    "recover; `replay` and the test from `show --as-test` do both",
 )
 
 RunCheck = Callable[[Check, Evidence], Finding]

@@ -151,7 +151,8 @@ def test_a_strand_for_ever_is_noted_until_its_link_is_reset() -> None:
 def test_a_write_that_is_missed_much_later_has_the_faults_of_its_own_time() -> None:
     pauses = in_order(*active(Pause("n1"), 1, 3), *active(Pause("n2"), 18, 19))
     lost = Finding("check", Verdict.INVALID, "lost write", 20.0, operations=(Cited(0, 2.0), Cited(1, 20.0)))
-    assert "at the request of 2.0000: since 1.0000 n1 is paused" in with_notes(lost, Evidence((), {}, pauses)).notes
+    notes = with_notes(lost, Evidence((), {}, pauses)).notes
+    assert "when the request was sent at 2.0000: since 1.0000 n1 is paused" in notes
 
 
 def test_an_interrupted_system_call_is_a_note() -> None:

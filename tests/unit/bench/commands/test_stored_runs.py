@@ -14,8 +14,9 @@ from bench.checkers import SAFETY
 from bench.cluster import Cluster
 from bench.commands import output
 from bench.commands.main import cli
-from bench.core.case import plan
+from bench.core.case import Case, plan
 from bench.core.evidence import Evidence
+from bench.core.steps import Wait
 from bench.core.timeline import Killed
 from bench.core.verdict import Finding, Verdict
 from bench.runs import checking, store
@@ -194,6 +195,13 @@ def test_check_of_a_cluster_that_is_up_stores_nothing(runs: Path) -> None:
         result = bench("check", "last")
         assert not (recording.folder / "verdict.json").exists()
     assert result.output.endswith("UNKNOWN so far; the cluster is still running\n")
+    assert "ending: the bench did not heal the faults and read everything back" in result.output
+
+
+def test_a_generated_test_names_the_bundled_node(runs: Path) -> None:
+    with start_up_run(runs) as recording:
+        (recording.folder / store.CASE).write_bytes(Case(steps=(Wait(1),)).to_json())
+        assert "Recorded by hand on the bundled node, on " in bench("show", "last", "--as-test").output
 
 
 def test_check_uses_partial_evidence_of_aborted_run(runs: Path) -> None:
