@@ -20,6 +20,9 @@ from faults.errors import printable
 MARKS = {"ok": "[green]ok[/]      ", "skipped": "[dim]skipped[/] ", "failed": "[bold red]FAILED[/]  "}
 INDENT = " " * 8
 """The width of the marks."""
+NOT_TESTED = """
+not tested: partitions, power loss and the loss of the leader
+  so stale reads, and writes that are not synced or not replicated, can pass these steps"""
 
 
 def print_checkup(system: str, patience: float | None) -> bool:
@@ -38,7 +41,8 @@ def print_checkup(system: str, patience: float | None) -> bool:
     if not checkup.passed:
         print_lines(out, f"the whole log is {_relative(str(checkup.folder / store.LOG))}")
         return False
-    print_lines(out, "\nthe description works; search for bugs with")
+    print_lines(out, NOT_TESTED)
+    print_lines(out, "the description works; search for bugs with")
     print_lines(out, f"  {PROGRAM} explore --system {shlex.quote(_relative(system))} --for 2m")
     if changes := description_changes(system):
         print_lines(out, f"next, {changes[0]}")

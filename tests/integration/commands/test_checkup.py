@@ -94,7 +94,7 @@ def test_the_http_template_works_once_it_is_filled_in(project: Project) -> None:
 
     (_, shown), *_ = commands("docs/guides/your-database.md", "checkup")
     assert steps_in(output) == steps_in("\n".join(shown))
-    assert missing_lines(shown[-3:], output) == []
+    assert missing_lines(shown[-5:], output) == []
     assert "next, add [leader]" in output
     assert "1 passed" in project.run("pytest -p bench.pytest_plugin test_mydb.py")
 
