@@ -72,3 +72,10 @@ def test_each_todo_is_reported_with_its_line_until_all_are_replaced() -> None:
             find_system("mydb.toml")
         description.write_text(text.replace(f"TODO: {todo}", "/{key}" if "path" in todo else "mydb"))
     assert find_system("mydb.toml").why_unsupported("workload") is None
+
+
+def test_the_templates_cover_a_system_without_failover_and_one_that_starts_in_steps() -> None:
+    bench("init --client")
+    written = files()
+    assert "cluster.restart(writer)" in written["test_mydb.py"]
+    assert re.findall(r"# def (\w+)\(db\):", written["mydb_client.py"]) == ["leader", "init", "ready"]
