@@ -38,6 +38,8 @@ def print_checkup(system: str, patience: float | None) -> bool:
             on_progress=lambda phrase: spinner.update(Text(printable(phrase), no_wrap=True, overflow="ellipsis")),
             on_result=lambda result: _print_step(out, result),
         )
+    for note in checkup.notes:
+        print_lines(out, f"note: {note}")
     if not checkup.passed:
         print_lines(out, f"the whole log is {_relative(str(checkup.folder / store.LOG))}")
         return False

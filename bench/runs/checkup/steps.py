@@ -9,7 +9,7 @@ from bench.core.case import Settings
 from bench.core.errors import DidNotStartError, UnsupportedError, WaitTimeoutError
 from bench.core.operations import Access
 from bench.core.phrases import counted, without_middle
-from bench.core.timeline import Record, Remark
+from bench.core.timeline import NotFollowed, Record, Remark, select
 from bench.core.verdict import Finding, Verdict, first_violation
 from bench.live.backend import LiveCluster
 from bench.live.log import LAST_LINES
@@ -44,6 +44,8 @@ class Checkup(NamedTuple):
     passed: bool
     folder: Path
     """The stored run, which has the nodes' whole log."""
+    notes: list[str]
+    """Each system call or kind of write that the nodes used and that escapes some faults, with the consequence."""
 
 
 def check_up(
@@ -71,7 +73,8 @@ def check_up(
                     outcome = Finding(checking.OUTCOME, Verdict.UNKNOWN, f"{result.step}: {result.summary}")
                     break
         conclude(scenario, cluster, recording, skipped, outcome)
-    return Checkup(outcome.verdict is Verdict.VALID, recording.folder)
+    notes = [f"{record.interface}: {record.effect}" for record in select(cluster.timeline, NotFollowed)]
+    return Checkup(outcome.verdict is Verdict.VALID, recording.folder, notes)
 
 
 class _Steps:

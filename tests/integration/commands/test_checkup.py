@@ -109,6 +109,17 @@ def test_the_cluster_log_has_no_colours(project: Project) -> None:
     assert "log: recovered 0 keys" in log.read_text()
 
 
+@pytest.mark.long
+def test_writes_that_escape_the_faults_get_a_note(project: Project) -> None:
+    project.run("bench init")
+    project.edit("mydb.toml", QUORUMDB)
+    opening = '        os.open(sys.argv[2] + "/synchronous", os.O_CREAT | os.O_WRONLY | os.O_SYNC)\n'
+    project.edit("quorumdb.py", {'        print(f"recovered': opening + '        print(f"recovered'})
+    output = project.run("bench doctor --system mydb.toml")
+    assert "note: O_SYNC: such writes are never lost" in output
+    assert "not tested: partitions, power loss" in output
+
+
 def test_the_guide_shows_the_edits_that_work() -> None:
     assert [edit for edit in QUORUMDB.values() if edit not in PAGES["docs/guides/your-database.md"]] == []
 
