@@ -237,7 +237,13 @@ class Obligations:
                 return State.MET, f"the majority of the write at {op.completed_s:.4f} needed it"
         if not tried:
             return State.NOT_TRIED, "was not needed for the majority of a new write"
-        detail = f"let no write succeed that needed it for its majority ({tried[-1].reason})"
+        leader = self.roster.leader
+        assert leader is not None
+        running = sorted(majorities[-1].nodes)
+        failure = f"{listed(running)} acknowledged no write"
+        if paused := sorted(set(leader.voters).difference(running)):
+            failure = f"with {listed(paused)} paused by the bench, {failure}"
+        detail = f"did not complete a majority: {failure} ({tried[-1].reason})"
         if any(self._evidence.records(timeline.Evicted)):
             detail += "; if a member has returned as a learner, report it in `learners` of [status]"
         return State.REFUSED, detail

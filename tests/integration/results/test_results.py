@@ -306,6 +306,9 @@ def test_a_node_that_no_wait_brings_back_is_an_outage(mode: str, rule: str, tmp_
     assert_outage(run, rule, "n3 ")
 
 
+STUCK_FOLLOWER = "n3 did not complete a majority: with n2 paused by the bench, n1 and n3 acknowledged no write"
+
+
 @pytest.mark.parametrize("is_stuck", [True, False])
 def test_a_stuck_follower_is_found_although_only_the_leader_serves(is_stuck: bool, tmp_path: Path) -> None:
     def play(cluster: Cluster) -> None:
@@ -317,7 +320,7 @@ def test_a_stuck_follower_is_found_although_only_the_leader_serves(is_stuck: boo
 
     run = run_toy(tmp_path, play, keys=TERMS + IMPATIENT * is_stuck)
     if is_stuck:
-        assert_outage(run, "only after a restart", "n3 let no write succeed that needed it")
+        assert_outage(run, "only after a restart", STUCK_FOLLOWER)
     else:
         assert run.verdict is Verdict.VALID, explain(run.stored)
         assert ("n1", "n3") in [majority.nodes for majority in run.stored.evidence().records(BareMajority)]
@@ -325,7 +328,7 @@ def test_a_stuck_follower_is_found_although_only_the_leader_serves(is_stuck: boo
 
 def test_a_restarted_follower_that_serves_but_no_longer_replicates_is_an_outage(tmp_path: Path) -> None:
     run = run_toy(tmp_path, lambda it: switch(it, it.restart("n3"), "deaf").touch(), keys=TERMS + IMPATIENT)
-    assert_outage(run, "only after a restart", "n3 let no write succeed that needed it")
+    assert_outage(run, "only after a restart", STUCK_FOLLOWER)
 
 
 def test_followers_that_served_must_serve_again_even_after_the_last_recovery(tmp_path: Path) -> None:
