@@ -38,6 +38,10 @@ LOAD_WRITES = 30
 """Enough for the load to send each kind of request several times."""
 MAX_LOG_CHARS = 200
 KEEP_DATA = "make `command` keep all of a node's data in {data}"
+START_IN_ORDER = (
+    "if the node exited while joining, start the nodes in order: give them roles with `after`, and set `ready` to the "
+    "log text of a node that others can join; see docs/guides/clusters.md#roles"
+)
 
 
 class Checkup(NamedTuple):
@@ -126,6 +130,9 @@ class _Steps:
         except StepError as error:
             log = self._log_of(error.node)
             return StepResult(step, "failed", str(error), [*error.evidence, *log], error.advice)
+        except DidNotStartError as error:  # Its message has the log of a node that has exited, or else the advice.
+            has_exited = not all(map(self._backend.processes.exists, self._cluster.nodes))
+            return StepResult(step, "failed", str(error), self._log_of(), START_IN_ORDER if has_exited else "")
         except UserError as error:  # Its message has the advice.
             return StepResult(step, "failed", str(error), self._log_of())
 

@@ -120,6 +120,20 @@ def test_writes_that_escape_the_faults_get_a_note(project: Project) -> None:
     assert "not tested: partitions, power loss" in output
 
 
+@pytest.mark.long
+def test_a_node_that_exits_after_opening_its_port_gets_advice_and_its_log(project: Project) -> None:
+    project.run("bench init")
+    project.edit("mydb.toml", QUORUMDB | {"# [leader]": '[leader]\npath = "/leader"\nname = "who"'})
+    exiting = """def do_GET(self):
+        if self.path == "/leader" and "doctor-" in str(replica.records):
+            print("cannot join", flush=True)
+            os._exit(1)"""
+    project.edit("quorumdb.py", {"def do_GET(self):": exiting})
+    output = project.run("bench doctor --system mydb.toml", status=1)
+    assert "cannot join" in output
+    assert "to fix: if the node exited while joining" in output
+
+
 def test_the_guide_shows_the_edits_that_work() -> None:
     assert [edit for edit in QUORUMDB.values() if edit not in PAGES["docs/guides/your-database.md"]] == []
 
