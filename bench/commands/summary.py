@@ -281,7 +281,10 @@ def _cases_and_rounds(search: Search, seconds: float) -> str:
     rows = round_rows(search)
     played = sum(row.played for row in rows)
     reached = sum(row.reached for row in rows)
-    return f"{cases} in {seconds:.0f} s; rounds that reached their state: {reached} of {played}"
+    line = f"{cases} in {seconds:.0f} s; rounds that reached their state: {reached} of {played}"
+    if search.interrupted:
+        line += "; the rounds and operations of interrupted cases are not counted"
+    return line
 
 
 def _table_of_rounds(search: Search) -> Iterator[str]:

@@ -128,7 +128,9 @@ def test_an_unknown_case_at_the_time_limit_is_counted_with_its_rounds(search: Se
 
 
 def test_a_case_in_flight_at_an_invalid_is_counted_as_interrupted(search: Search) -> None:
-    assert "2 cases (1 failed, 1 interrupted)" in play(search, [None, [Finding("outcome", Verdict.INVALID, "")]])
+    summary = play(search, [None, [Finding("outcome", Verdict.INVALID, "")]])
+    assert "2 cases (1 failed, 1 interrupted)" in summary
+    assert "interrupted cases are not counted" in summary
 
 
 def test_a_check_that_only_some_cases_skip_is_counted(search: Search) -> None:
