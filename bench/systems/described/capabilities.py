@@ -41,7 +41,7 @@ def _actions(names: str, capability: str, subject: str) -> Iterator[Requirement]
     actions = names.split()
 
     def row_for(missing: Sequence[str]) -> Requirement:
-        functions = "such functions" if len(missing) > 1 else "such a function"
+        functions = f"the functions {listed(missing)}" if len(missing) > 1 else f"a function {missing[0]}"
         tables = listed([f"[{name}]" for name in missing])
         row = _keys(names, capability, subject, f"add {tables}, or {functions}")
         has = row.has if len(missing) == len(actions) else ""
@@ -152,7 +152,7 @@ REQUIREMENTS = (
     *_actions("leave members leader", "leave", "removing nodes"),
     *_actions("transfer leader", "transfer", "leadership transfer"),
     _keys("operations", "perform", "operators' actions, such as a compaction", "add [operations.NAME]"),
-    _keys("snapshot", "snapshot", "taking snapshots", "add [snapshot] or such a function"),
+    _keys("snapshot", "snapshot", "taking snapshots", "add [snapshot] or a function snapshot"),
     _keys("snapshot_files", "snapshot_files", "snapshot files", "add snapshot_files"),
     _keys("konsul_metrics", "prometheus", "Konsul's metrics, which the alerts need"),
     _keys("data_files", "lost_files", "data files", "add data_files"),

@@ -581,7 +581,7 @@ class Description(_Table, frozen=True, kw_only=True):
         for name in self.operations.keys() & {*ACTIONS, *FUNCTIONS, "connect", "close"}:
             yield f"operations.{name}", f"the bench has its own {name}; choose another name"
         if self.join_arguments is not None and not (self.client or (self.join and self.leave)):
-            yield "join_arguments", "such a node needs [join] and [leave]; add them, or such functions"
+            yield "join_arguments", "such a node needs [join] and [leave]; add them, or the functions join and leave"
 
 
 class InlineDescription(Description, frozen=True, kw_only=True):

@@ -55,9 +55,10 @@ def test_a_system_without_a_leader_is_never_advised_to_describe_one(tmp_path: Pa
 
 def test_advice_names_only_the_missing_actions(tmp_path: Path) -> None:
     without = {change.advice for change in description_changes(describe(tmp_path / "without.toml", MINIMAL))}
-    assert "add [leave], [members] and [leader], or such functions" in without
+    assert "add [leave], [members] and [leader], or the functions leave, members and leader" in without
     advice = {change.advice for change in description_changes(describe(tmp_path / "with.toml", MINIMAL + LEADER))}
-    assert advice >= {"add [transfer], or such a function", "add [leave] and [members], or such functions"}
+    assert "add [transfer], or a function transfer" in advice
+    assert "add [leave] and [members], or the functions leave and members" in advice
 
 
 def test_changes_are_ranked_by_weight_and_not_by_number() -> None:
