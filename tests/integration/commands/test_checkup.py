@@ -89,12 +89,15 @@ def steps_in(output: str) -> list[tuple[str, str]]:
 def test_the_http_template_works_once_it_is_filled_in(project: Project) -> None:
     project.run("bench init")
     project.edit("mydb.toml", QUORUMDB)
+    opening = 'os.open(sys.argv[2] + "/synchronous", os.O_CREAT | os.O_WRONLY | os.O_SYNC)'
+    project.edit("quorumdb.py", {'print(f"recovered': f'{opening}\n        print(f"recovered'})
 
     output = project.run("bench doctor --system mydb.toml")
 
     (_, shown), *_ = commands("docs/guides/your-database.md", "checkup")
     assert steps_in(output) == steps_in("\n".join(shown))
     assert missing_lines(shown[-5:], output) == []
+    assert "note: O_SYNC: such writes are never lost" in output
     assert "next, add [leader]" in output
     assert "1 passed" in project.run("pytest -p bench.pytest_plugin test_mydb.py")
 
@@ -107,17 +110,6 @@ def test_the_cluster_log_has_no_colours(project: Project) -> None:
     project.run("bench doctor --system mydb.toml", status=1)
     (log,) = project.folder.glob("runs/doctor/*/cluster.log")
     assert "log: recovered 0 keys" in log.read_text()
-
-
-@pytest.mark.long
-def test_writes_that_escape_the_faults_get_a_note(project: Project) -> None:
-    project.run("bench init")
-    project.edit("mydb.toml", QUORUMDB)
-    opening = '        os.open(sys.argv[2] + "/synchronous", os.O_CREAT | os.O_WRONLY | os.O_SYNC)\n'
-    project.edit("quorumdb.py", {'        print(f"recovered': opening + '        print(f"recovered'})
-    output = project.run("bench doctor --system mydb.toml")
-    assert "note: O_SYNC: such writes are never lost" in output
-    assert "not tested: partitions, power loss" in output
 
 
 @pytest.mark.long
