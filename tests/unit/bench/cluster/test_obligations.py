@@ -12,7 +12,7 @@ from bench.cluster.obligations import check_obligations
 from bench.core.case import plan
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Outcome, Request, Response
-from bench.core.timeline import DigestFailed, Record, RoundsPlanned
+from bench.core.timeline import BareMajority, Converged, DigestFailed, Record, RoundsPlanned
 from bench.core.verdict import Verdict
 from bench.simulated.backend import SimulatedCluster
 from bench.workloads import WORKLOADS
@@ -94,3 +94,22 @@ def test_new_responses_extend_the_deadline_and_repeated_ones_do_not() -> None:
         cluster.wait_for_leader()
         with pytest.raises(StallError, match="did not serve get key-10"):
             FinalRequests(cluster.backend, workload, new_ending(cluster.backend, workload), timeout_s=1).run()
+
+
+def test_a_bare_majority_that_cannot_write_names_the_paused_node() -> None:
+    with SimulatedCluster(plan(3, seed=1)) as cluster:
+        leader = cluster.wait_for_leader()
+        follower, paused = cluster.others(leader)
+        cluster.restart(follower)
+        cluster.recover()
+        evidence = cluster.backend.evidence()
+    write = next(op for op in reversed(evidence.history) if op.request.access is Access.WRITE)
+    at_s = evidence.end_s
+    refused = msgspec.structs.replace(write, node=leader, response=REFUSED, invoked_s=at_s, completed_s=at_s)
+    records = [record for record in evidence.timeline if not isinstance(record, Converged)]
+    timeline = (BareMajority(at_s, at_s, (leader, follower)), *records)
+
+    finding, *_ = check_obligations(replace(evidence, history=(*evidence.history, refused), timeline=timeline))
+
+    running = " and ".join(sorted([leader, follower]))
+    assert f"with {paused} paused by the bench, {running} acknowledged no write" in finding.reason
