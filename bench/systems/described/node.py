@@ -24,7 +24,7 @@ from bench.systems.described.schema import Action, Description, LeaderAction, as
 from bench.systems.described.templates import fields_in, fill, fill_command, fill_table
 from bench.systems.described.tls import HandshakeErrors, Tls, address_of, request_url
 from bench.systems.direct_traffic import DirectTraffic
-from bench.systems.program import ProgramProcess
+from bench.systems.program import MAX_LINE_CHARS, ProgramProcess
 from bench.systems.protocol import NodePlan
 from bench.systems.sessions import ThreadLocalSession
 from faults.errors import UserError
@@ -308,7 +308,7 @@ class DescribedNode(ProgramProcess):
 
     def _on_line(self, line: str) -> None:
         if self.is_forming:
-            self.handshake_errors.scan(line)
+            self.handshake_errors.scan(line[:MAX_LINE_CHARS])  # Searching endless lines would block the program.
         if self.started_sign in line and not self._is_polled:
             self._has_started = True
         super()._on_line(line)
