@@ -18,6 +18,7 @@ from bench.core.schedule import AnyAction, Clients, Schedule
 from bench.core.timeline import StateDigest, select
 from bench.core.verdict import Verdict
 from bench.live.backend import LiveCluster
+from bench.live.waiting import wait_until
 from bench.report.terminal import explain
 from bench.runs.runner import run_case, run_scenario
 from bench.scenarios import SCENARIOS
@@ -157,4 +158,4 @@ def test_etcd_survives_random_faults_and_nothing_leaks(tmp_path: Path, toxiproxy
     case = Case(schedule=schedule, settings=settings, system=SYSTEM, workload="register", retries=False)
     done = run_case(case, runs=tmp_path, world="live")
     assert done.verdict is Verdict.VALID, explain(done.stored)
-    assert count_resources() == before
+    wait_until(lambda: count_resources() == before, "the idle threads of client calls have ended, and nothing is left")
