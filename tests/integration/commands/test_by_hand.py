@@ -164,6 +164,7 @@ def test_the_curl_that_up_prints_is_not_held_against_the_node_at_ctrl_c(terminal
         assert up.stdout is not None
         try:
             curl = next(line for line in up.stdout if "curl" in line)
+            bench(terminal, "put greeting hi")  # The checks leave out a key that only other clients write.
             subprocess.run([*shlex.split(curl), "--noproxy", "*"], check=True, capture_output=True)
             assert bench(terminal, "get greeting") == "hello"
         finally:
