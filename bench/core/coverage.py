@@ -56,7 +56,7 @@ class Coverage:
     writes: int = 0
     """The acknowledged writes of keys. Other workloads read every write at the end, and count none here."""
     verified_writes: int = 0
-    """Those of the `writes` whose loss would have shown."""
+    """The number of `writes` whose loss would have shown."""
     notes: tuple[str, ...] = ()
     """Observations without a verdict, such as a node whose descriptors only grow."""
 

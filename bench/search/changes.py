@@ -54,7 +54,7 @@ class Change(NamedTuple):
 
     @property
     def benefit(self) -> str:
-        """What the change would test, such as "17 more rounds" or "compare-and-set"."""
+        """The additional coverage, such as "17 more rounds" or "compare-and-set"."""
         parts = []
         rounds = [gap.name for gap in self.gaps if gap.kind == "round"]
         faults = [gap.name for gap in self.gaps if gap.kind == "fault"]

@@ -8,13 +8,13 @@ from faults.errors import UserError
 
 class StepResult(NamedTuple):
     step: str
-    """What the system was to do, such as "finds the leader"."""
+    """The name of the step, such as "finds the leader"."""
     state: Literal["ok", "skipped", "failed"]
     summary: str
     evidence: Sequence[str] = ()
-    """Of a failure, the requests, the responses and the last lines of a node's log."""
+    """The requests, the responses and a node's last log lines, if the step has failed."""
     advice: str = ""
-    """Of a failure, what to change."""
+    """The change that may fix a failed step."""
 
 
 class StepError(UserError):

@@ -289,8 +289,8 @@ class Description(_Table, frozen=True, kw_only=True):
     """Runs after every start of a node until it succeeds, for example to unseal the node. At the first start it runs
     after `init`."""
     ready: Action | str = ""
-    """As a table, an action that must succeed on every member before the first fault. As a string, the address, URL or
-    log text that shows that a node has started. Without it, an open port for clients shows that."""
+    """The sign that a node has started. A string is an address, a URL or a text in its log. A table is an action that
+    must succeed on every member before the first fault. By default, the sign is an open port for clients."""
     leader: LeaderAction | None = None
     """Returns the leader according to one node, within one second. Most scenarios and many rounds need it."""
     members: Action | None = None
@@ -337,8 +337,8 @@ class Description(_Table, frozen=True, kw_only=True):
     # Files and logs
 
     disk: DiskModel = "ext4"
-    """What a power loss can do. With `"posix"`, it also reorders unsynced blocks, and undoes changes to a folder that
-    was not synced. `--disk` overrides it."""
+    """The model of the disk in a power loss. `"posix"` also reorders unsynced blocks, and undoes changes to a folder
+    that was not synced. `--disk` overrides it."""
     compacts_after: Count | str = ""
     """The number of writes after which the system compacts its log, or an option such as `"{entries}"`. Rounds that
     need a snapshot write that much."""
