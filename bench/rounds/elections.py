@@ -77,7 +77,8 @@ def two_votes(cluster: Cluster, context: RoundContext, *, loses_power: bool = Fa
     if loses_power:
         cluster.wait_until(lambda: not cluster.armed(), "the trigger fires", 3 * context.election_s)
     else:
-        wait_for_victory(cluster, context, near)
+        first = wait_for_victory(cluster, context, near)
+        context.load.burst(first, 4)  # Its log must differ from the rival's.
         context.crash(voters)
 
     cluster.network.cut(cuts.split(near, voters))
@@ -85,7 +86,7 @@ def two_votes(cluster: Cluster, context: RoundContext, *, loses_power: bool = Fa
     is_next_term = highest_term(cluster, near) == old_term + 1
     cluster.start(voters + far, wait=False)
     second = context.wait_for_failover(near)
-    cluster.wait_for_writes(30)
+    cluster.wait_for_writes()  # Many more would compact the log, and a snapshot would repair the first winner.
     if not is_next_term and not loses_power:
         # Some systems report the term of their last applied entry. The first winner's lies below its successor's.
         is_next_term = old_term < highest_term(cluster, voters + far) <= old_term + 2
