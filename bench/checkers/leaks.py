@@ -2,7 +2,7 @@
 
 import itertools
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 from bench.core.evidence import Evidence
 from bench.core.timeline import ResourcesCounted, Started
@@ -13,10 +13,30 @@ MIN_RISES = 2
 """A single rise may be a pool that fills up."""
 NOISE = 0.1
 """The share by which a count may fall and still count as growing, because connections come and go."""
+STEADY_RISES = 5
+"""Under a steady load a count varies by chance, but it rarely rises this often in a row."""
+MIN_STEADY_GROWTH = 10
 
 
 def leak_notes(evidence: Evidence) -> tuple[str, ...]:
     """Describe the largest growth of descriptors, and of threads, that one process has never given back."""
+    notes = []
+    for resource in ("descriptors", "threads"):
+        growing = []
+        for node, is_steady, records in _series(evidence):
+            counts = [getattr(record, resource) for record in records]
+            if is_steady and _grows_steadily(counts):
+                growing.append((counts[-1], counts[0], node, "under a steady load"))
+            elif not is_steady and _grows(counts):
+                growing.append((counts[-1], counts[0], node, f"in {len(counts) - 1} rounds"))
+        if growing:
+            last, first, node, when = max(growing)
+            notes.append(f"the {resource} of {node} only grew, from {first} to {last} {when}, which may be a leak")
+    return tuple(notes)
+
+
+def _series(evidence: Evidence) -> Iterator[tuple[str, bool, list[ResourcesCounted]]]:
+    """Yield the counts of each process after the rounds, and those of each steady load, with their node."""
     starts: dict[str, float] = {}
     by_process: dict[tuple[str, float], list[ResourcesCounted]] = defaultdict(list)
     for record in evidence.timeline:
@@ -24,15 +44,16 @@ def leak_notes(evidence: Evidence) -> tuple[str, ...]:
             starts[record.node] = record.at_s
         elif isinstance(record, ResourcesCounted):
             by_process[record.node, starts.get(record.node, 0.0)].append(record)
-    notes = []
-    for resource in ("descriptors", "threads"):
-        series = {node: [getattr(record, resource) for record in records] for node, records in by_process.items()}
-        growing = [(counts[-1], counts[0], len(counts), node) for (node, _), counts in series.items() if _grows(counts)]
-        if growing:
-            last, first, samples, node = max(growing)
-            growth = f"from {first} to {last} in {samples - 1} rounds"
-            notes.append(f"the {resource} of {node} only grew, {growth}, which may be a leak")
-    return tuple(notes)
+    for (node, _), records in by_process.items():
+        yield node, False, [record for record in records if not record.is_steady]
+        for is_steady, in_a_row in itertools.groupby(records, lambda record: record.is_steady):
+            if is_steady:
+                yield node, True, list(in_a_row)
+
+
+def _grows_steadily(counts: Sequence[int]) -> bool:
+    always_rises = all(later > earlier for earlier, later in itertools.pairwise(counts))
+    return always_rises and len(counts) > STEADY_RISES and counts[-1] >= counts[0] + MIN_STEADY_GROWTH
 
 
 def _grows(counts: Sequence[int]) -> bool:

@@ -494,10 +494,12 @@ class Overloaded(Record, frozen=True):
 
 
 class ResourcesCounted(NodeRecord, frozen=True):
-    """The open file descriptors and the threads of all of a node's processes, between two rounds."""
+    """The open file descriptors and the threads of all of a node's processes."""
 
     descriptors: int
     threads: int
+    is_steady: bool = False
+    """Whether the same few clients have run since the last count, without a fault. Otherwise a round has ended."""
 
 
 class PortTaken(NodeRecord, frozen=True):

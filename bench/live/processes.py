@@ -236,13 +236,13 @@ class LiveProcesses(Processes):
         else:
             pause_all(programs)
 
-    def count_resources(self) -> None:
+    def count_resources(self, *, is_steady: bool = False) -> None:
         for name, node in self._nodes.items():
             with contextlib.suppress(psutil.Error):  # One of its processes has just exited.
                 if processes := [psutil.Process(pid) for pid in node.pids()]:
                     descriptors = sum(process.num_fds() for process in processes)
                     threads = sum(process.num_threads() for process in processes)
-                    self._timeline.record(ResourcesCounted(self._backend.now_s, name, descriptors, threads))
+                    self._timeline.record(ResourcesCounted(self._backend.now_s, name, descriptors, threads, is_steady))
 
     def why_clock_jump_missed(self, node: str) -> str:
         return self._program(node).why_clock_jump_missed()

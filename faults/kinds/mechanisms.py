@@ -77,7 +77,7 @@ class Processes(abc.ABC):
         """Kill the application for good: the end of its faults does not start it again."""
         raise NotImplementedError
 
-    def count_resources(self) -> None:  # noqa: B027
+    def count_resources(self, *, is_steady: bool = False) -> None:  # noqa: B027
         """Record the descriptors and threads of each node that has real processes."""
 
     def _enforce_all(self, previous: Mapping[str, NodeState]) -> None:

@@ -31,3 +31,23 @@ def test_descriptors_that_only_grow_get_a_note_and_no_verdict() -> None:
 )
 def test_other_growth_gets_none(processes: list[list[int]]) -> None:
     assert finding_for(*processes).notes == ()
+
+
+def notes_under_steady_load(*counts: int) -> tuple[str, ...]:
+    timeline = [ResourcesCounted(at_s, "n1", count, threads=10, is_steady=True) for at_s, count in enumerate(counts)]
+    (finding,) = crashes(Evidence((), {}, (Started(0, "n1"), *timeline)))
+    return finding.notes
+
+
+def test_a_slow_leak_shows_under_a_steady_load() -> None:
+    (note,) = notes_under_steady_load(30, 33, 35, 39, 41, 44)
+    assert note == "the descriptors of n1 only grew, from 30 to 44 under a steady load, which may be a leak"
+
+
+@pytest.mark.parametrize(
+    "counts",
+    [(30, 50, 60, 60, 61, 62), (30, 31, 32, 33, 34, 35), (30, 40, 50)],
+    ids=["a pool fills", "they grow little", "there are few counts"],
+)
+def test_other_growth_under_a_steady_load_gets_no_note(counts: tuple[int, ...]) -> None:
+    assert notes_under_steady_load(*counts) == ()
