@@ -1,5 +1,6 @@
 """One replicated stream is the log, and its sequence numbers are the positions."""
 
+import hashlib
 import json
 
 from nats import NATS
@@ -8,7 +9,7 @@ from nats import NATS
 END_OF_BATCH = "204"
 NO_MESSAGE = "404"
 
-STREAM = {"name": "LOG", "subjects": ["log"], "allow_direct": True}
+STREAM = {"name": "LOG", "subjects": ["log"], "allow_direct": True, "duplicate_window": 3600}
 
 
 async def connect(host: str, port: int, timeout_s: float) -> NATS:
@@ -23,7 +24,9 @@ async def init(nats: NATS, fields: dict[str, str]) -> None:
 
 
 async def append(nats: NATS, value: str) -> object:
-    acknowledgement = await nats.jetstream().publish("log", value.encode())
+    """Publish with an ID. Without one NATS promises only "at least once", and a change of leader can store it twice."""
+    headers = {"Nats-Msg-Id": hashlib.sha256(value.encode()).hexdigest()}
+    acknowledgement = await nats.jetstream().publish("log", value.encode(), headers=headers)
     return acknowledgement.seq
 
 
