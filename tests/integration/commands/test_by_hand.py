@@ -86,6 +86,21 @@ def test_a_stale_read_is_checked_stored_exported_replayed_and_kept(terminal: Ter
     assert "1 passed" in run_generated_test(terminal, "--cluster-system=etcd")
 
 
+@pytest.mark.usefixtures("interceptor")
+def test_a_split_brain_of_the_bundled_node_is_seen_and_kept(terminal: Terminal) -> None:
+    bench(terminal, "up 3 --flaw endless_lease --detach")
+    old = leader_of_majority(terminal)
+    bench(terminal, "put price 10")
+    bench(terminal, f"isolate {old}")
+    wait_until(lambda: "both report that they lead" in bench(terminal, "status"), "there are two leaders", 60)
+    bench(terminal, "put price 12")
+    assert bench(terminal, f"get price --node {old} --consistency leader") == "10"
+
+    assert "two leaders at once" in bench(terminal, "down")
+    assert "assert '10' == '12'" in run_generated_test(terminal)
+    assert "1 passed" in run_generated_test(terminal, "--cluster-flaw=none")
+
+
 @needs("etcd")
 @pytest.mark.usefixtures("interceptor")
 def test_a_stale_read_that_needs_latency_is_kept(terminal: Terminal) -> None:
