@@ -3,9 +3,9 @@
 import contextlib
 import math
 import signal
+import sys
 import threading
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import AbstractContextManager
 from typing import Any
 
 from faults.unpatched import time
@@ -14,6 +14,8 @@ TERMINATION_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 """Sent by Ctrl-C, a cancelled CI job and a closed terminal, respectively."""
 DEBOUNCE_S = 1.0
 """Signals within this time count as one: `timeout` signals its command and then its whole process group."""
+REPEAT_AFTER_S = 0.05
+"""The time that a finalizer gets to end, before a signal that it has swallowed is sent again."""
 _raised: list[int] = []
 """The signals for which `interrupting` has raised KeyboardInterrupt."""
 Handler = Callable[[int, Any], Any] | signal.Handlers
@@ -29,7 +31,8 @@ def handled(signums: Iterable[signal.Signals], handler: Handler) -> Iterator[Non
             signal.signal(signum, before)
 
 
-def interrupting() -> AbstractContextManager[None]:
+@contextlib.contextmanager
+def interrupting() -> Iterator[None]:
     """Raise KeyboardInterrupt(signum) on termination signals during the block.
 
     Ignored signals, such as SIGHUP under nohup, stay ignored. A quick second signal does not interrupt the cleanup.
@@ -43,8 +46,24 @@ def interrupting() -> AbstractContextManager[None]:
             _raised.append(signum)
             raise KeyboardInterrupt(signum)
 
+    def repeat_if_lost(unraisable: "sys.UnraisableHookArgs") -> None:
+        """Send the signal again if it arrived during a `__del__`, whose exceptions Python ignores."""
+        nonlocal raised_s
+        if isinstance(unraisable.exc_value, KeyboardInterrupt) and _raised:
+            raised_s = -math.inf
+            threading.Timer(REPEAT_AFTER_S, signal.pthread_kill, (main_thread, _raised[-1])).start()
+        else:
+            previous_hook(unraisable)
+
+    main_thread = threading.get_ident()
+    previous_hook = sys.unraisablehook
+    sys.unraisablehook = repeat_if_lost
     not_ignored = [signum for signum in TERMINATION_SIGNALS if signal.getsignal(signum) is not signal.SIG_IGN]
-    return handled(not_ignored, interrupt)
+    try:
+        with handled(not_ignored, interrupt):
+            yield
+    finally:
+        sys.unraisablehook = previous_hook
 
 
 @contextlib.contextmanager

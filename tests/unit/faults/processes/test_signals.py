@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import signal
+import threading
 from collections.abc import Iterator
 
 import pytest
@@ -40,3 +41,17 @@ def test_ignored_signal_stays_ignored() -> None:
     """Under nohup, closing the terminal must not stop the bench."""
     with handled([signal.SIGHUP], signal.SIG_IGN), interrupting():
         signal.raise_signal(signal.SIGHUP)
+
+
+def test_a_signal_that_arrives_during_a_finalizer_still_interrupts() -> None:
+    class Connection:
+        def __del__(self) -> None:
+            signal.raise_signal(signal.SIGTERM)
+
+    def drop_connection_and_wait() -> None:
+        Connection()
+        threading.Event().wait(60)
+
+    with pytest.raises(KeyboardInterrupt) as interrupt, interrupting():
+        drop_connection_and_wait()
+    assert interrupt.value.args == (signal.SIGTERM,)
