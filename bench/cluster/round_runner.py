@@ -162,9 +162,7 @@ class RoundRunner:
             if why_stop:
                 timeline.record(RoundsStopped(self._cluster.now_s, why_stop))
                 break
-            if budget and budget.progress:
-                with contextlib.suppress(FileNotFoundError):  # The search may just have ended.
-                    (budget.progress / str(case.seed)).write_text(planned.name)
+            _show_progress(budget, case, planned.name)
             missed = self.play(planned, rounds[planned.name])
             found = check() if missed else self._check_if_due(check)
             why_stop = self.why_not_serving
@@ -173,6 +171,7 @@ class RoundRunner:
             if found and (found.verdict is Verdict.INVALID or is_blocked or case.repeat > 1):
                 why_stop = f"the run was already {found.verdict}"
         found = check()
+        _show_progress(budget, case, f"the ending after {found.verdict}" if found else "the ending")
         if found and found.verdict is Verdict.INVALID:
             # The reads tell a stale read from a lost write. A diverged cluster would stall every further step.
             Recovery(self._backend, self._cluster.injector, self._workload).run(escalates=False)
@@ -330,6 +329,12 @@ class RoundRunner:
             cluster.wait_until(partial(is_back, node), f"{node} is back")
         if not self._clients.all_serve:  # A follower names its leader before it has caught up.
             cluster.wait(self._election_s / 2, until=cluster.written(10))
+
+
+def _show_progress(budget: Budget | None, case: Case, playing: str) -> None:
+    if budget and budget.progress:
+        with contextlib.suppress(FileNotFoundError):  # The search may just have ended.
+            (budget.progress / str(case.seed)).write_text(playing)
 
 
 def _assertion_before(error: BaseException) -> AssertionError | None:

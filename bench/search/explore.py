@@ -31,6 +31,8 @@ CHUNK_CPU_S = 2.0
 """The CPU time of a task of simulated seeds: long against the cost of sending it, and little to lose with a worker."""
 SAVE_EVERY_S = 5.0
 """The progress that a search loses at most if it is killed, apart from the cases in flight."""
+LONG_PLAY_S = 20.0
+"""Progress shows the time of a round that takes longer than this, because its cluster may have stalled."""
 MAX_UNKNOWN_AT_START = 10
 """After this many cases without any verdict, the cause is the setup and not bad luck."""
 
@@ -183,7 +185,7 @@ class Search:
                     results += map(receive, future.result())
             if budget.progress:
                 files = [budget.progress / str(chunk[0]) for chunk in running.values()]
-                self.playing = [file.read_text() for file in files if file.exists()]
+                self.playing = [_describe_play(file) for file in files if file.exists()]
             if self.space.rounds:
                 plays_earlier = sum(plays for _, plays, _ in self._played_earlier)
                 self.rounds_begun = self._order(budget).count_plays() - plays_earlier
@@ -274,3 +276,10 @@ def run_chunk(
         if result.finding.verdict is Verdict.INVALID and not keep_going:
             break
     return results
+
+
+def _describe_play(file: Path) -> str:
+    """Return the round that a case has noted in this file, with its time so far if that is unusually long."""
+    name = file.read_text()
+    spent_s = time.time() - file.stat().st_mtime
+    return f"{name} (for {spent_s:.0f} s)" if spent_s > LONG_PLAY_S else name

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import hashlib
 import itertools
+import math
 from collections.abc import Iterable
 from dataclasses import replace
 from pathlib import Path
@@ -115,9 +116,18 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     @property
     def how_to_go_on(self) -> str:
         """The advice for a longer search, with options to add to its command."""
+        limit = f"--for {self._minutes_for_the_rest()}m"
         if difference(self.seeds, self.done):
-            return "go on with --resume --for 10m"
-        return f"search again with --seeds {10 * count(self.all_seeds)} --for 10m"
+            return f"go on with --resume {limit}"
+        return f"search again with --seeds {10 * count(self.all_seeds)} {limit}"
+
+    def _minutes_for_the_rest(self) -> int:
+        """Return the time for one play of each round that has had none, at the pace so far, in tens of minutes."""
+        plays = sum(plays for plays, _ in self.rounds_played.values())
+        spent_s = sum(seconds for _, seconds in self.rounds_played.values())
+        unplayed = sum(spec.name not in self.rounds_played for spec in self.space.rounds)
+        minutes = unplayed * spent_s / max(plays, 1) / 60
+        return 10 * max(1, math.ceil(minutes / 10))
 
     @property
     def not_run(self) -> Ranges:

@@ -149,6 +149,11 @@ def test_a_short_search_is_advised_to_go_on_before_anything_else(search: Search)
     assert str(fourth) in summary_text(search, seconds=1, verbose=True)
 
 
+def test_a_slow_search_is_advised_to_go_on_for_longer(search: Search) -> None:
+    search.result.rounds_played = {spec.name: (1, 120.0) for spec in search.space.rounds[:-12]}
+    assert search.result.how_to_go_on == "go on with --resume --for 30m"
+
+
 def test_a_search_without_seeds_left_is_not_advised_to_resume(search: Search) -> None:
     summary = play(search, [[PASSED]] * 10)
     assert "1. search again with --seeds 100 --for 10m" in summary
