@@ -112,7 +112,8 @@ class _WrongRead:
         if source is None or seen is None:
             return None
         if self._op.modify_index and seen.modify_index:
-            is_repeated = self._op.modify_index > seen.modify_index
+            is_later = self._op.modify_index > seen.modify_index
+            is_repeated = is_later and self._op.modify_index != overwrite.log_index  # That index has one write.
         else:
             was_pending = not source.acknowledged or source.write.completed_s > overwrite.write.invoked_s
             later = _later_reads(self._history, self._read)

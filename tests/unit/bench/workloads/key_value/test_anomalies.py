@@ -36,6 +36,12 @@ HISTORIES = {
     "stale read: n2 returned an old value of k, 20 ms after n1 had acknowledged a newer one": STALE,
     "stale read: n2 returned no value": [OLD, fresh_read(2, None), NEW, fresh_read(31, "new")],
     "lost write: k = 'new'": [OLD, NEW, fresh_read(31, "old"), fresh_read(32, "old", node="n1")],
+    "lost write: k = 'second'": [
+        done(1, Put("k", "first"), 4),
+        at(2, Get("k", Freshness.LINEARIZABLE), Response(Outcome.OK, result="first", modify_index=4), node="n1"),
+        done(3, Put("k", "second"), 7),
+        at(4, Get("k", Freshness.LINEARIZABLE), Response(Outcome.OK, result="first", modify_index=7), node="n1"),
+    ],
     "replicas differ": [OLD, NEW, fresh_read(31, "old"), fresh_read(32, "new", node="n1"), fresh_read(40, "old")],
     "replicas differ: k = 'new'": [
         OLD,
