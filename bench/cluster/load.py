@@ -36,7 +36,7 @@ LATENCY_SAMPLE = 100
 """The number of recent writes that give the median latency: those of the last few seconds."""
 COMPARED_IN_BATCH = 40
 COMPARED_ONE_BY_ONE = 8
-"""The recent keys by which replicas are compared, with and without a read of several keys. Each costs check time."""
+"""The keys by which replicas are compared after a round, with and without a read of several keys."""
 RECENT_READS = 16
 OLDER_READS = 4
 """The keys of this round, and of earlier ones, that `review` samples. The ending reads all."""
@@ -321,10 +321,11 @@ class BackgroundClients:
             if self._workload.read:
                 self._backend.call(self._reader, node, self._workload.read(self._keys.newest))
 
-    def compare_replicas(self, since_s: float) -> None:
-        """Record each node's digest, and read the keys written since then from its own copy.
+    def compare_replicas(self, since_s: float, requests: int = 1) -> None:
+        """Record each node's digest, and read keys that were written since then from its own copy.
 
         The newest key comes first. A node that has it and lacks an older write has skipped that, and is not just late.
+        `requests` limits the reads of several keys on each node. Without such reads, each stands for a few single ones.
         """
         backend = self._backend
         backend.poll_statuses(at_once=True)
@@ -332,10 +333,12 @@ class BackgroundClients:
         if read_copy is None:
             return
         with self._keys.at_rest(since_s) as keys:
-            reads = [read_copy([key]) for key in keys[:COMPARED_ONE_BY_ONE]]
-            batch = read_copy(keys[:COMPARED_IN_BATCH])
-            if len(keys) > 1 and backend.supports(batch.function):
-                reads = [reads[0], batch]
+            has_batches = len(keys) > 1 and backend.supports(read_copy(keys).function)
+            size = COMPARED_IN_BATCH if has_batches else 1
+            chosen = self._sample(keys[1:], requests * (COMPARED_IN_BATCH if has_batches else COMPARED_ONE_BY_ONE))
+            groups = [chosen[start : start + size] for start in range(0, len(chosen), size)]
+            reads = [read_copy(keys[:1])] if keys else []
+            reads += [read_copy([keys[0], *group] if has_batches else group) for group in groups]
             for node in filter(backend.processes.is_running, self.nodes):
                 for read in reads:
                     if not backend.call(self._reader, node, read).ok:

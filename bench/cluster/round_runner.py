@@ -47,6 +47,8 @@ LAST_ROUND_S = 5.0
 """The time before the end of a search at which a case turns to its last round, which is about a round's length."""
 TRIES_ALONE = 3
 """A round can lose a race on a correct system, but rarely three times."""
+LAST_COMPARISON = 12
+"""The size of the comparison of replicas after the last round, as a multiple of that after any other."""
 WARM_UP_WRITES = 3
 """The writes per node before the first round. They give the latency, and show whether followers serve."""
 
@@ -170,6 +172,8 @@ class RoundRunner:
             is_blocked = bool(budget and missed and found and found.verdict is Verdict.OUTAGE)
             if found and (found.verdict is Verdict.INVALID or is_blocked or case.repeat > 1):
                 why_stop = f"the run was already {found.verdict}"
+        if not why_stop:  # The ending reads a node's own copy only if statuses show that the node has caught up.
+            self._clients.compare_replicas(0.0, LAST_COMPARISON)
         found = check()
         _show_progress(budget, case, f"the ending after {found.verdict}" if found else "the ending")
         if found and found.verdict is Verdict.INVALID:
