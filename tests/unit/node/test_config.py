@@ -30,42 +30,42 @@ def test_defaults_match_konsul() -> None:
     assert (config.raft.bootstrap, config.raft.peers, config.raft.trace_file) == (False, (), None)
 
 
+EVERY_VARIABLE = {
+    "KONSUL_HOST": "10.0.0.1",
+    "KONSUL_PORT": "8601",
+    "KONSUL_METRICS_PORT": "8602",
+    "KONSUL_HTTP_ADVERTISE_ADDR": "public.example:80",
+    "KONSUL_HTTP_ALLOWED_HOSTS": "raft.example, [fd00::7]",
+    "KONSUL_RAFT_ENABLED": "1",
+    "KONSUL_RAFT_NODE_ID": "n1",
+    "KONSUL_RAFT_BIND_ADDR": "0.0.0.0:7000",
+    "KONSUL_RAFT_ADVERTISE_ADDR": "n1.example:7001",
+    "KONSUL_RAFT_DIAL": "n2.example:7001=127.0.0.1:9002, n3.example:7001=127.0.0.1:9003",
+    "KONSUL_RAFT_DATA_DIR": "elsewhere",
+    "KONSUL_RAFT_BOOTSTRAP": "True",
+    "KONSUL_RAFT_PEERS": "n2@n2.example:7001,n1@n1.example:7001",
+    "KONSUL_RAFT_HEARTBEAT_TIMEOUT": "400ms",
+    "KONSUL_RAFT_ELECTION_TIMEOUT": "1m1.5s",
+    "KONSUL_RAFT_LEADER_LEASE_TIMEOUT": "300ms",
+    "KONSUL_RAFT_COMMIT_TIMEOUT": "20ms",
+    "KONSUL_RAFT_MAX_APPEND_ENTRIES": "11",
+    "KONSUL_RAFT_LIMITS": "bytes_per_message=21, entries_in_flight=22,bytes_in_flight=23,"
+    "entries_applied_at_once=24,snapshot_chunk_bytes=25,snapshot_bytes_in_flight=26,"
+    "unanswered_bytes=27,waiting_messages=28",
+    "KONSUL_RAFT_SNAPSHOT_INTERVAL": "12s",
+    "KONSUL_RAFT_SNAPSHOT_THRESHOLD": "13",
+    "KONSUL_RAFT_SNAPSHOT_RETENTION": "14",
+    "KONSUL_RAFT_TRAILING_LOGS": "15",
+    "KONSUL_RAFT_LOG_LEVEL": "warn",
+    "KONSUL_RAFT_TRACE_FILE": "n1.trace",
+    "KONSUL_RAFT_TRACE_ZERO": "1h23m45.25s",
+    "KONSUL_RAFT_FLAW": "forget_vote",
+}
+"""All values differ, so that swapped fields are detected."""
+
+
 def test_each_variable_sets_its_field() -> None:
-    """All values differ, so that swapped fields are detected."""
-    config = read_config(
-        {
-            "KONSUL_HOST": "10.0.0.1",
-            "KONSUL_PORT": "8601",
-            "KONSUL_METRICS_PORT": "8602",
-            "KONSUL_HTTP_ADVERTISE_ADDR": "public.example:80",
-            "KONSUL_HTTP_ALLOWED_HOSTS": "raft.example, [fd00::7]",
-            "KONSUL_RAFT_ENABLED": "1",
-            "KONSUL_RAFT_NODE_ID": "n1",
-            "KONSUL_RAFT_BIND_ADDR": "0.0.0.0:7000",
-            "KONSUL_RAFT_ADVERTISE_ADDR": "n1.example:7001",
-            "KONSUL_RAFT_DIAL": "n2.example:7001=127.0.0.1:9002, n3.example:7001=127.0.0.1:9003",
-            "KONSUL_RAFT_DATA_DIR": "elsewhere",
-            "KONSUL_RAFT_BOOTSTRAP": "True",
-            "KONSUL_RAFT_PEERS": "n2@n2.example:7001,n1@n1.example:7001",
-            "KONSUL_RAFT_HEARTBEAT_TIMEOUT": "400ms",
-            "KONSUL_RAFT_ELECTION_TIMEOUT": "1m1.5s",
-            "KONSUL_RAFT_LEADER_LEASE_TIMEOUT": "300ms",
-            "KONSUL_RAFT_COMMIT_TIMEOUT": "20ms",
-            "KONSUL_RAFT_MAX_APPEND_ENTRIES": "11",
-            "KONSUL_RAFT_LIMITS": "bytes_per_message=21, entries_in_flight=22,bytes_in_flight=23,"
-            "entries_applied_at_once=24,snapshot_chunk_bytes=25,snapshot_bytes_in_flight=26,"
-            "unanswered_bytes=27,waiting_messages=28",
-            "KONSUL_RAFT_SNAPSHOT_INTERVAL": "12s",
-            "KONSUL_RAFT_SNAPSHOT_THRESHOLD": "13",
-            "KONSUL_RAFT_SNAPSHOT_RETENTION": "14",
-            "KONSUL_RAFT_TRAILING_LOGS": "15",
-            "KONSUL_RAFT_LOG_LEVEL": "warn",
-            "KONSUL_RAFT_TRACE_FILE": "n1.trace",
-            "KONSUL_RAFT_TRACE_ZERO": "1h23m45.25s",
-            "KONSUL_RAFT_FLAW": "forget_vote",
-        }
-    )
-    assert config == Config(
+    assert read_config(EVERY_VARIABLE) == Config(
         host="10.0.0.1",
         http_port=8601,
         metrics_port=8602,
