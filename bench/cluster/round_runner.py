@@ -84,7 +84,7 @@ class Budget:
     points: tuple[tuple[str, str], ...] = ()
     """The round and the crash point of each fault that earlier cases have placed at one."""
     progress: Path | None = None
-    """A folder with a file for each running case, which names its present round."""
+    """A folder with a file for each running case, which names its present round and its violation so far."""
     order: RoundOrder = _as_listed
 
 
@@ -160,13 +160,15 @@ class RoundRunner:
         timeline.record(RoundsPlanned(self._cluster.now_s, 1 if budget else len(case.rounds)))
         to_play = self._within(budget, case) if budget else case.rounds * case.repeat
         why_stop = ""
+        worst = None
         for planned in to_play:
             if why_stop:
                 timeline.record(RoundsStopped(self._cluster.now_s, why_stop))
                 break
-            _show_progress(budget, case, planned.name)
+            _show_progress(budget, case, planned.name, worst)
             missed = self.play(planned, rounds[planned.name])
             found = check() if missed else self._check_if_due(check)
+            worst = found or worst
             why_stop = self.why_not_serving
             # An outage that made this round time out would do the same to the next ones, and delay its own report.
             is_blocked = bool(budget and missed and found and found.verdict is Verdict.OUTAGE)
@@ -175,7 +177,7 @@ class RoundRunner:
         if not why_stop:  # The ending reads a node's own copy only if statuses show that the node has caught up.
             self._clients.compare_replicas(0.0, LAST_COMPARISON)
         found = check()
-        _show_progress(budget, case, f"the ending after {found.verdict}" if found else "the ending")
+        _show_progress(budget, case, "the ending", found)
         if found and found.verdict is Verdict.INVALID:
             # The reads tell a stale read from a lost write. A diverged cluster would stall every further step.
             Recovery(self._backend, self._cluster.injector, self._workload).run(escalates=False)
@@ -335,10 +337,11 @@ class RoundRunner:
             cluster.wait(self._election_s / 2, until=cluster.written(10))
 
 
-def _show_progress(budget: Budget | None, case: Case, playing: str) -> None:
+def _show_progress(budget: Budget | None, case: Case, playing: str, found: Finding | None) -> None:
+    """Note what the case is playing, and after a tab the verdict of its violation so far."""
     if budget and budget.progress:
         with contextlib.suppress(FileNotFoundError):  # The search may just have ended.
-            (budget.progress / str(case.seed)).write_text(playing)
+            (budget.progress / str(case.seed)).write_text(f"{playing}\t{found.verdict if found else ''}")
 
 
 def _assertion_before(error: BaseException) -> AssertionError | None:

@@ -184,8 +184,7 @@ class Search:
                 else:
                     results += map(receive, future.result())
             if budget.progress:
-                files = [budget.progress / str(chunk[0]) for chunk in running.values()]
-                self.playing = [_describe_play(file) for file in files if file.exists()]
+                self._read_progress(budget.progress, [chunk[0] for chunk in running.values()])
             if self.space.rounds:
                 plays_earlier = sum(plays for _, plays, _ in self._played_earlier)
                 self.rounds_begun = self._order(budget).count_plays() - plays_earlier
@@ -195,6 +194,20 @@ class Search:
                 waiting = ()
             if left_s < 0 and not capacity:  # No worker is left to finish the cases in flight.
                 return
+
+    def _read_progress(self, folder: Path, seeds: Iterable[int]) -> None:
+        """Read what these running cases have noted in `Budget.progress`."""
+        self.playing = []
+        for seed in seeds:
+            file = folder / str(seed)
+            if not file.exists():
+                continue
+            playing, _, verdict = file.read_text().partition("\t")
+            if verdict:
+                playing += f" after {verdict}"
+                self.result.violated = union(self.result.violated, ranges_of([seed]))
+            spent_s = time.time() - file.stat().st_mtime
+            self.playing.append(f"{playing} (for {spent_s:.0f} s)" if spent_s > LONG_PLAY_S else playing)
 
     def _next_chunk(self, waiting: Ranges, capacity: int) -> range:
         """Return seeds for `CHUNK_CPU_S`, or a single one if their CPU time is unknown, as that of live cases is.
@@ -276,10 +289,3 @@ def run_chunk(
         if result.finding.verdict is Verdict.INVALID and not keep_going:
             break
     return results
-
-
-def _describe_play(file: Path) -> str:
-    """Return the round that a case has noted in this file, with its time so far if that is unusually long."""
-    name = file.read_text()
-    spent_s = time.time() - file.stat().st_mtime
-    return f"{name} (for {spent_s:.0f} s)" if spent_s > LONG_PLAY_S else name

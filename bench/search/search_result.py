@@ -19,6 +19,7 @@ from pathlib import Path
 
 import msgspec
 
+from bench import PROGRAM
 from bench.core.verdict import Verdict, worst
 from bench.runs import store
 from bench.search.case_result import CaseResult
@@ -56,6 +57,8 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     """The seeds that are VALID or have a violation."""
     unknown: Ranges = ()
     """The seeds that ran without a verdict. A resumed search tries them again."""
+    violated: Ranges = ()
+    """The seeds whose live case showed a violation while it ran. An interruption keeps it out of `failures`."""
     reported: Ranges = ()
     """The seeds of the shards that ended with at least one seed done."""
     failures: dict[str, CaseResult] = {}
@@ -70,7 +73,8 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     """The number of plays and the seconds of each round in those cases. A resumed search goes on from there."""
 
     def __post_init__(self) -> None:
-        ranges = (self.all_seeds, self.seeds, self.done, self.unknown, self.reported, *self.failing_seeds.values())
+        ranges: tuple[Ranges, ...] = (self.all_seeds, self.seeds, self.done, self.unknown, self.violated, self.reported)
+        ranges += tuple(self.failing_seeds.values())
         if not all(0 <= first <= last for first, last in itertools.chain(*ranges)):
             raise ValueError("a range of seeds is invalid")
         if self.failures.keys() != self.failing_seeds.keys() or not all(self.failing_seeds.values()):
@@ -94,6 +98,9 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         """Why the system has been tested too little to be VALID, or "" if that is not so."""
         if self.failures:
             return ""
+        if cut_short := difference(self.violated, union(self.done, self.unknown)):
+            seed, _ = cut_short[0]
+            return f"the case of seed {seed} had a violation when it was interrupted; find its run with: {PROGRAM} runs"
         if self.lacks_verdicts:
             return "too little was tested: more than a quarter of the cases have no verdict"
         rounds = self.space.rounds
@@ -172,6 +179,7 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         for name, played in other.rounds_played.items():
             self.rounds_played[name] = max(played, self.rounds_played.get(name, played))
         self.reported = union(self.reported, other.reported)
+        self.violated = union(self.violated, other.violated)
         self._add_seeds(other.done, other.unknown)
 
     def _add_seeds(self, done: Ranges, unknown: Ranges) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from concurrent.futures import Executor, Future
+from contextlib import closing
 from dataclasses import replace
 from itertools import islice
 from pathlib import Path
@@ -147,6 +148,19 @@ def test_a_short_search_is_advised_to_go_on_before_anything_else(search: Search)
     assert best.advice == "go on with --resume --for 10m"
     assert summary.endswith(f"1. {best}\n  2. {second}\n  3. {third}")
     assert str(fourth) in summary_text(search, seconds=1, verbose=True)
+
+
+def test_a_search_that_is_interrupted_after_a_violation_says_so_and_is_not_valid(search: Search) -> None:
+    def submit(_: object, code: str, seeds: range, space: object, run: Any, keep_going: bool) -> Future[object]:
+        (run.__self__.budget.progress / str(seeds[0])).write_text("the ending\tOUTAGE")
+        return Future()
+
+    executor = cast("Executor", SimpleNamespace(submit=submit))
+    with closing(search.run(Workers(executor, lambda _: 1))) as batches:
+        next(batches)
+    assert search.playing == ["the ending after OUTAGE"]
+    assert search.result.verdict is Verdict.UNKNOWN
+    assert search.result.why_too_little.startswith("the case of seed 0 had a violation when it was interrupted")
 
 
 def test_a_slow_search_is_advised_to_go_on_for_longer(search: Search) -> None:
