@@ -45,7 +45,13 @@ def _default_run(name: str) -> str:
     if name != DEFAULT_NAME:
         return find(name).folder
     running = registry.look_up(name)
-    return running.folder if running else "last"
+    if running:
+        return running.folder
+    latest = store.find(runs_path(), "last")
+    print_lines(
+        console(stderr=True), f"no cluster is running; checking the last run, {latest.manifest.name} {latest.id}"
+    )
+    return str(latest.folder)
 
 
 @click.command("check", epilog=f"Example: {PROGRAM} check history.edn --model register")

@@ -257,6 +257,11 @@ def user_file(tmp_path: Path) -> Path:
     return file
 
 
+def test_check_without_a_running_cluster_names_the_run_that_it_checks(runs: Path) -> None:
+    run = stored_run(runs, "three_nodes")
+    assert f"no cluster is running; checking the last run, three_nodes {run.name}" in bench("check").output
+
+
 def test_user_check_needs_scenarios_option(user_file: Path) -> None:
     without = bench("check", "last")
     assert (without.exit_code, "pass its file with --scenarios" in without.output) == (2, True)
