@@ -136,10 +136,12 @@ def overtaking_snapshots(cluster: Cluster, context: RoundContext) -> None:
     context.load.compact(2.2)
     first.observe()
 
-    with cluster.network.limited([Link(leader, node)], rate_kib_s=16):
+    links = [Link(leader, node)]
+    with cluster.network.limited(links, rate_kib_s=16):
         context.partition()
         cluster.wait(context.election_s / 2)
-        cluster.network.cut([Link(leader, node)], Mode.HOLD)
+        cluster.wait_until(lambda: cluster.has_hit(links), "the leader reaches the follower", 2 * context.election_s)
+        cluster.network.cut(links, Mode.HOLD)
     second = Compaction(cluster, context, [leader])
     context.load.compact()
     second.observe()
