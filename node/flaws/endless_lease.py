@@ -8,6 +8,5 @@ from node.raft import Raft
 
 
 class Flawed(Raft):
-    @property
-    def _lease_expiry_s(self) -> float:
+    def _majority_acked_s(self) -> float:
         return math.inf

@@ -101,18 +101,20 @@ def test_same(cluster): pass
 
 
 def test_the_documented_split_brain_fails_only_with_its_bug(pytester: pytest.Pytester) -> None:
-    page = PAGES["docs/tutorials/by-hand.md"]
-    ((flaw, mode),) = re.findall(r"--flaw (\w+) --detach\n.* isolate leader --mode (\w+)", page)
+    _, _, section = PAGES["docs/tutorials/by-hand.md"].partition("## Split brain")
+    (flaw,) = re.findall(r"--flaw (\w+) --detach", section)
     tests = f"""
 @pytest.mark.cluster(flaw="{flaw}", profile="default")
 def test_it(cluster):
     old_leader = cluster.wait_for_leader()
     cluster.wait_until_converged()
-    cluster.network.isolate(old_leader, mode="{mode}")
+    cluster.network.isolate(old_leader)
     cluster.wait_for_leader(other_than=old_leader)
 """
     seeds = "--cluster-seeds=0-4"
-    run(pytester, tests, seeds).stdout.fnmatch_lines(["INVALID one_leader_at_a_time: two leaders at once*"])
+    with_bug = run(pytester, tests, seeds)
+    with_bug.assert_outcomes(failed=5)
+    with_bug.stdout.fnmatch_lines(["INVALID one_leader_at_a_time: two leaders at once*"])
     run(pytester, tests, seeds, "--cluster-flaw=none").assert_outcomes(passed=5)
 
 
