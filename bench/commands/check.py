@@ -48,9 +48,8 @@ def _default_run(name: str) -> str:
     if running:
         return running.folder
     latest = store.find(runs_path(), "last")
-    print_lines(
-        console(stderr=True), f"no cluster is running; checking the last run, {latest.manifest.name} {latest.id}"
-    )
+    notice = f"no cluster is running; checking the last run, {latest.manifest.name} {latest.id}"
+    print_lines(console(stderr=True), notice)
     return str(latest.folder)
 
 
