@@ -33,6 +33,7 @@ class Control(NamedTuple):
     workload: str = "keys"
     forwards: str = "no"
     leaks: bool = False
+    turns: int = TURNS
 
 
 CONTROLS = {
@@ -43,7 +44,7 @@ CONTROLS = {
     "late_heartbeats": Control("any_response_confirms"),
     "two_halves": Control("half_is_a_quorum", nodes=4),
     "new_leader_reads": Control("early_read"),
-    "full_restart": Control("deleted_key_returns"),
+    "full_restart": Control("deleted_key_returns", turns=12),  # Few writes are deletions.
     "lost_response": Control("hidden_retry"),
     "lost_forwarded_response": Control("forwards_again", forwards="yes"),
     "clock_jumps": Control("orders_by_wall_clock", Verdict.OUTAGE),
@@ -79,10 +80,10 @@ NAMES = long_except({"old_leader_reads[cut]"}, CONTROLS)
 def play(name: str, bug: str, seed: int, runs: Path) -> Run:
     control = CONTROLS[name]
     system = f"{TOY}@bug={bug}@pre_votes={control.pre_votes}@forwards={control.forwards}"
-    count = TURNS if ROUNDS[name].place == "any" and control.verdict is not Verdict.OUTAGE else 1
+    count = control.turns if ROUNDS[name].place == "any" and control.verdict is not Verdict.OUTAGE else 1
     case = Case(
         system=f"{system},{system}@format=2" if "upgrades" in ROUNDS[name].needs else system,
-        rounds=tuple(PlannedRound(name, TURNS * seed + number) for number in range(count)),
+        rounds=tuple(PlannedRound(name, control.turns * seed + number) for number in range(count)),
         nodes=control.nodes,
         seed=seed,
         settings=SETTINGS,

@@ -158,4 +158,8 @@ def test_etcd_survives_random_faults_and_nothing_leaks(tmp_path: Path, toxiproxy
     case = Case(schedule=schedule, settings=settings, system=SYSTEM, workload="register", retries=False)
     done = run_case(case, runs=tmp_path, world="live")
     assert done.verdict is Verdict.VALID, explain(done.stored)
-    wait_until(lambda: count_resources() == before, "the idle threads of client calls have ended, and nothing is left")
+
+    def has_given_all_back() -> bool:  # There may be fewer: `before` includes the idle threads of earlier tests.
+        return all(now <= earlier for now, earlier in zip(count_resources(), before, strict=True))
+
+    wait_until(has_given_all_back, "the idle threads of client calls have ended, and nothing is left")
