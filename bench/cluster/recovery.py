@@ -22,9 +22,9 @@ from bench.core.timeline import (
     Stopped,
     select,
 )
-from bench.core.user_code.timeouts import TimeLimitError
 from bench.core.verdict import Verdict
 from bench.core.workload import OpGenerator, Rate, Workload
+from bench.user_code.timeouts import TimeLimitError
 from bench.workloads import default_workload
 from faults.kinds import Crash, DamagedFile
 from faults.links import Link

@@ -21,7 +21,6 @@ from bench.commands.output import VERDICT_COLOURS, console, describe_split_brain
 from bench.control import registry
 from bench.control.client import find, send_command
 from bench.core.encodings import decode
-from bench.core.user_code.timeouts import TimeLimitError, time_limit
 from bench.core.verdict import Check, Verdict, distinct_violations
 from bench.report import terminal
 from bench.runs import by_hand, store
@@ -29,6 +28,7 @@ from bench.runs.checking import recheck
 from bench.runs.manifest import RunKind, code_digest
 from bench.runs.store import RunState, StoredRun
 from bench.systems import find_system
+from bench.user_code.timeouts import TimeLimitError, time_limit
 from bench.workloads import default_workload, transactions
 from bench.workloads.key_value import history_formats
 from bench.workloads.key_value.linearizability import MODELS, calls_of
@@ -240,7 +240,7 @@ def _parse_file(file: str, parse: Callable[[str], T]) -> T:
 
 
 def _find_model(argument: str) -> Model:
-    from bench.core.user_code.loading import execute_file  # Slow to import.
+    from bench.user_code.loading import execute_file  # Slow to import.
 
     file, _, name = argument.rpartition("::")
     model = getattr(execute_file(Path(file).absolute()), name, None) if file else MODELS.get(name)

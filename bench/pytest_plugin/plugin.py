@@ -221,7 +221,7 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
         checked = pytest.CallInfo.from_call(check, call.when, reraise=(KeyboardInterrupt, pytest.exit.Exception))
         call.excinfo = checked.excinfo or call.excinfo
     if error and _runs_of(item):
-        from bench.core.user_code.tracebacks import drop_own_frames
+        from bench.user_code.tracebacks import drop_own_frames
 
         drop_own_frames(error)
 

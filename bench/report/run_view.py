@@ -8,7 +8,6 @@ import msgspec
 from bench.core.case import Case
 from bench.core.events import raw
 from bench.core.evidence import Evidence, TraceRecord
-from bench.core.user_code.timeouts import TimeLimitError, time_limit
 from bench.core.verdict import Finding, first_violation
 from bench.report.causes import Explanation
 from bench.report.chart import chart_of
@@ -16,6 +15,7 @@ from bench.report.explain import Replay, explain_stored_run, replay_with_causes
 from bench.report.shapes import Chart, Message
 from bench.runs.manifest import Manifest, code_digest
 from bench.runs.store import StoredRun
+from bench.user_code.timeouts import TimeLimitError, time_limit
 
 MAX_REPLAY_OPERATIONS = 10_000
 """Larger runs are not replayed: a replay takes a second per 1,000 to 2,000 operations."""

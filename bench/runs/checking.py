@@ -33,12 +33,12 @@ from bench.core.errors import ViolationError
 from bench.core.evidence import Evidence
 from bench.core.periods import fault_periods
 from bench.core.timeline import NotFollowed
-from bench.core.user_code.timeouts import TimeLimitError, time_limit
-from bench.core.user_code.tracebacks import line_of, user_traceback
 from bench.core.verdict import Check, Finding, Verdict, Visibility, combined
 from bench.core.workload import Workload
 from bench.runs.manifest import RunKind
 from bench.runs.store import Findings, RunState, StoredRun
+from bench.user_code.timeouts import TimeLimitError, time_limit
+from bench.user_code.tracebacks import line_of, user_traceback
 from bench.workloads import WORKLOADS, Provider, default_workload, supported_workloads
 from bench.workloads.key_value import CLIENTS, CONSISTENCY, PLAIN
 from bench.workloads.key_value.unrecorded import unchecked_reads, without_foreign_reads

@@ -35,8 +35,6 @@ from bench.core.operations import Outcome
 from bench.core.schedule import Admin
 from bench.core.steps import Wait
 from bench.core.timeline import PortTaken, Record, Remark, ScenarioFailed, select
-from bench.core.user_code.timeouts import TimeLimitError, time_limit
-from bench.core.user_code.tracebacks import error_details, headline, line_of, user_traceback
 from bench.core.verdict import (
     Check,
     Finding,
@@ -60,6 +58,8 @@ from bench.scenarios import SCENARIOS
 from bench.simulated.backend import SimulatedCluster, observer_for
 from bench.systems import BUILT_IN, find_system
 from bench.systems.protocol import System
+from bench.user_code.timeouts import TimeLimitError, time_limit
+from bench.user_code.tracebacks import error_details, headline, line_of, user_traceback
 from bench.workloads import find_workload, needs_of
 from bench.workloads.key_value.durability import acknowledged_writes_survive, count_verified
 from faults.disk.data_loss import DiskModel

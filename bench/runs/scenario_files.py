@@ -7,10 +7,10 @@ from pathlib import Path
 from bench import PROGRAM
 from bench.cluster.scenario import Scenario, find, gather
 from bench.core.capabilities import CAPABILITIES
-from bench.core.user_code.loading import execute_file
 from bench.rounds import ROUNDS, Round
 from bench.scenarios import SCENARIOS
 from bench.systems.protocol import System
+from bench.user_code.loading import execute_file
 from bench.workloads import FUNCTIONS
 from faults.errors import UserError
 

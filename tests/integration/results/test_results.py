@@ -30,7 +30,6 @@ from bench.core.timeline import (
     Status,
     select,
 )
-from bench.core.user_code.timeouts import TimeLimitError
 from bench.core.verdict import Finding, Verdict
 from bench.live.backend import LiveCluster
 from bench.live.waiting import wait_until
@@ -39,6 +38,7 @@ from bench.runs import store
 from bench.runs.runner import Run, run_case, run_scenario
 from bench.scenarios import SCENARIOS
 from bench.scenarios.crashes import inject_until_exit
+from bench.user_code.timeouts import TimeLimitError
 from faults.kinds import DamagedFile, FullDisk
 from tests.docs import ROOT
 from tests.integration.live import TOYS

@@ -13,8 +13,8 @@ from types import FrameType
 import psutil
 import pytest
 
-from bench.core.user_code import timeouts
-from bench.core.user_code.timeouts import SIGNAL, TimeLimitError, last_resort, time_limit
+from bench.user_code import timeouts
+from bench.user_code.timeouts import SIGNAL, TimeLimitError, last_resort, time_limit
 
 SHORT_S = 0.05
 LONG_S = 600.0
@@ -22,7 +22,7 @@ LONG_S = 600.0
 
 @pytest.fixture(autouse=True)
 def short_signal_interval(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("bench.core.user_code.timeouts.SIGNAL_INTERVAL_S", SHORT_S)
+    monkeypatch.setattr("bench.user_code.timeouts.SIGNAL_INTERVAL_S", SHORT_S)
 
 
 def sleeps() -> None:

@@ -10,7 +10,7 @@ from pathlib import Path
 from bench.core.errors import WaitTimeoutError
 from faults.errors import UserError
 
-ROOT = Path(__file__).resolve().parents[3]
+ROOT = Path(__file__).resolve().parents[2]
 OWN_PACKAGES = (ROOT / "bench", ROOT / "faults", ROOT / "node")
 SCENARIOS_FOLDER = ROOT / "bench" / "scenarios"
 """Built-in scenarios count as user code."""
