@@ -2,10 +2,10 @@
 
 from collections.abc import Callable, Iterable
 
+from bench.backend.protocol import Workers
 from bench.by_hand.parts import renamed
 from bench.cluster import Cluster
 from bench.core import steps
-from bench.core.backend import Workers
 from bench.core.history import as_declared
 from bench.core.steps import Step
 from bench.core.workload import Rate

@@ -1,4 +1,4 @@
-"""The cluster as tests see it, on top of a live or simulated `bench.core.backend.Backend`.
+"""The cluster as tests see it, on top of a live or simulated `bench.backend.protocol.Backend`.
 
 `bench.api` exports what users need of this.
 

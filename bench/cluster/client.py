@@ -7,7 +7,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from bench.core.backend import Backend
+from bench.backend.protocol import Backend
 from bench.core.history import as_declared
 from bench.core.operations import (
     Access,

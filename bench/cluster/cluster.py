@@ -12,14 +12,14 @@ from typing import Annotated, Any, Self, TypeVar
 
 import msgspec
 
+from bench.backend.injector import Injector
+from bench.backend.protocol import Backend, Monitor, Watch, Workers
 from bench.cluster.application import Application, check_name
 from bench.cluster.client import Client, Recorded, recording
 from bench.cluster.final_requests import FinalRequests, has_converged, new_ending
-from bench.cluster.injector import Injector
 from bench.cluster.network import Network
 from bench.cluster.recovery import Recovery
 from bench.cluster.restarts import await_restarted
-from bench.core.backend import Backend, Monitor, Watch, Workers
 from bench.core.capabilities import CAPABILITIES
 from bench.core.errors import NoSuchNodeError, WaitTimeoutError
 from bench.core.operations import Access, Invoke, Operation, Request

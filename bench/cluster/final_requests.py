@@ -9,9 +9,9 @@ from operator import length_hint
 
 import msgspec
 
+from bench.backend.protocol import RETRY_RATE, Backend
 from bench.checkers.liveness import liveness_deadline_s
 from bench.cluster.obligations import CLUSTER, Duty, Obligations, Row, State, summarize
-from bench.core.backend import RETRY_RATE, Backend
 from bench.core.errors import WaitTimeoutError
 from bench.core.operations import Join, Request
 from bench.core.status import NodeStatus, divergence, have_converged, lagging, leader_among

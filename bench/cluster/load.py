@@ -12,9 +12,9 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager
 from typing import NamedTuple
 
+from bench.backend.protocol import Workers
 from bench.cluster.cluster import Cluster
 from bench.cluster.keys import Keys
-from bench.core.backend import Workers
 from bench.core.case import LoadSize
 from bench.core.operations import TakeSnapshot
 from bench.core.workload import FULL_SPEED, OpGenerator, Rate, Workload, until_done

@@ -7,10 +7,10 @@ import itertools
 import random
 from collections.abc import Sequence
 
+from bench.backend.injector import Injector
+from bench.backend.protocol import Backend
 from bench.checkers.majorities import majorities
 from bench.cluster.final_requests import POLL_S, FinalRequests, StallError, new_ending, recovery_timeout_s
-from bench.cluster.injector import Injector
-from bench.core.backend import Backend
 from bench.core.timeline import (
     ApplicationStarted,
     Escalation,

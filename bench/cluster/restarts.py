@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from functools import partial
 
-from bench.core.backend import UP_DEADLINE_S, Backend
+from bench.backend.protocol import UP_DEADLINE_S, Backend
 from bench.core.errors import DidNotStartError, WaitTimeoutError
 from bench.core.timeline import FileDamaged, Remark, select
 from faults.links import Link

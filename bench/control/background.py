@@ -3,8 +3,8 @@
 import threading
 from typing import Any
 
+from bench.backend.protocol import Workers
 from bench.cluster import Cluster
-from bench.core.backend import Workers
 from bench.core.operations import Access
 from bench.core.phrases import counted
 from bench.core.workload import Rate

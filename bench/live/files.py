@@ -3,7 +3,7 @@
 from pathlib import Path
 from typing import Protocol
 
-from bench.core.backend import Recorder
+from bench.backend.protocol import Recorder
 from bench.core.evidence import Evidence
 
 

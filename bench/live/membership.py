@@ -7,7 +7,7 @@ the same way: the cluster removes the node, its data is deleted, the cluster add
 
 from collections.abc import Callable
 
-from bench.core.backend import Backend
+from bench.backend.protocol import Backend
 from bench.core.case import Plan
 from bench.core.errors import WaitTimeoutError
 from bench.core.operations import Join, Leave, Outcome, Request, Response

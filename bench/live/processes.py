@@ -10,8 +10,8 @@ from typing import Literal, TypeVar
 
 import psutil
 
+from bench.backend.protocol import Backend, Watch
 from bench.checkers.crashes import is_crash
-from bench.core.backend import Backend, Watch
 from bench.core.case import Plan
 from bench.core.errors import ClusterStoppedError, NodeCrashedError
 from bench.core.timeline import Exited, HeldBack, ResourcesCounted, Timeline, VersionSet

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Collection, Iterator
 from pathlib import Path
 
-from bench.core.backend import UP_DEADLINE_S, Backend
+from bench.backend.protocol import UP_DEADLINE_S, Backend
 from bench.core.errors import DidNotStartError, WaitTimeoutError
 from bench.core.timeline import Remark
 from faults.nodes import HEALTHY

@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from msgspec.structs import replace
 
-from bench.core.backend import Backend
+from bench.backend.protocol import Backend
 from bench.core.errors import NoDigestError
 from bench.core.timeline import DigestFailed, StateDigest, Status
 from faults.errors import UserError

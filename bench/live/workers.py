@@ -5,7 +5,7 @@ import random
 import threading
 from collections.abc import Callable, Sequence
 
-from bench.core.backend import Workers
+from bench.backend.protocol import Workers
 from bench.core.errors import ClusterStoppedError, NoSuchNodeError
 from bench.core.operations import Operation, Request
 from bench.core.workload import ClientState, OpGenerator, Rate

@@ -6,9 +6,9 @@ from typing import Any, TypeVar
 
 import msgspec
 
+from bench.backend.protocol import Backend, Recorder, Workers, new_history_and_timeline
 from bench.cluster import Cluster
 from bench.cluster.final_requests import has_converged
-from bench.core.backend import Backend, Recorder, Workers, new_history_and_timeline
 from bench.core.capabilities import NOT_SIMULATED
 from bench.core.case import Plan
 from bench.core.errors import ViolationError, WaitTimeoutError

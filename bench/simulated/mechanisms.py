@@ -9,8 +9,8 @@ from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
 
+from bench.backend.protocol import Backend
 from bench.checkers.clocks import drift_is_bounded
-from bench.core.backend import Backend
 from bench.core.case import Plan
 from bench.core.errors import UnsupportedError, ViolationError
 from bench.core.operations import Join, Outcome

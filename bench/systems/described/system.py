@@ -18,7 +18,7 @@ from typing import Literal, get_args
 
 from msgspec.structs import replace
 
-from bench.core.backend import UP_DEADLINE_S
+from bench.backend.protocol import UP_DEADLINE_S
 from bench.core.case import Plan
 from bench.core.errors import DidNotStartError, NoDigestError, UnsupportedError
 from bench.core.operations import AdminRequest, Outcome, Perform, Response, TakeSnapshot, Transfer

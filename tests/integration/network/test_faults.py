@@ -23,9 +23,9 @@ from unittest.mock import Mock
 import psutil
 import pytest
 
-from bench.cluster.injector import Injector
+from bench.backend.injector import Injector
+from bench.backend.protocol import Backend
 from bench.cluster.network import Network
-from bench.core.backend import Backend
 from bench.core.timeline import FaultBegan, FaultEnded, Record
 from bench.live.links import LiveLinks
 from bench.live.ports import Ports

@@ -10,7 +10,7 @@ from unittest.mock import MagicMock
 
 import pytest
 
-from bench.core.backend import Watch
+from bench.backend.protocol import Watch
 from bench.core.case import plan
 from bench.core.errors import NodeCrashedError, WaitTimeoutError
 from bench.core.history import History

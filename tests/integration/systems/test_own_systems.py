@@ -278,7 +278,7 @@ def test_a_failed_start_gives_the_reason_and_leaves_no_process(
     words: str,
 ) -> None:
     if error is WaitTimeoutError:
-        monkeypatch.setattr("bench.core.backend.UP_DEADLINE_S", 4.0)
+        monkeypatch.setattr("bench.backend.protocol.UP_DEADLINE_S", 4.0)
     typed = typed.replace("mydb", "sh")
     planned = plan(2, system=command_system_name(typed))
     with unopened(planned, here, toxiproxy) as found, pytest.raises(error, match=f"(?s){words}"), found:

@@ -12,10 +12,10 @@ import msgspec
 import pytest
 
 from bench import api
+from bench.backend.protocol import Workers
 from bench.cluster import Client
 from bench.cluster.load import Load
 from bench.cluster.network import Network
-from bench.core.backend import Workers
 from bench.core.case import plan
 from bench.core.operations import Request
 from bench.simulated.backend import SimulatedCluster

@@ -12,7 +12,7 @@ from typing import cast
 
 import msgspec
 
-from bench.core.backend import Backend, Watch
+from bench.backend.protocol import Backend, Watch
 from bench.core.errors import WaitTimeoutError
 from bench.core.phrases import counted
 from bench.core.roster import Standing

@@ -1,0 +1,5 @@
+"""The interface behind which a cluster runs, live or simulated.
+
+* `protocol`: `Backend`, which has the nodes, links, clients and clock of one cluster.
+* `injector`: the start and end of every fault on a backend, and their records.
+"""
