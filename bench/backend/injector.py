@@ -12,10 +12,10 @@ from typing import cast
 
 import msgspec
 
+from bench.analysis.roster import Standing
 from bench.backend.protocol import Backend, Watch
 from bench.core.errors import WaitTimeoutError
 from bench.core.phrases import counted
-from bench.core.roster import Standing
 from bench.core.status import members_of
 from bench.core.timeline import FaultArmed, FaultBegan, FaultEnded, ScenarioEnded, ScenarioFailed
 from faults.disk.file_calls import FileCall

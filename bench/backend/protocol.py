@@ -12,13 +12,13 @@ from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from typing import Protocol, TypeVar, runtime_checkable
 
+from bench.analysis.roster import Roster
 from bench.core.case import Plan
 from bench.core.errors import NoSuchNodeError, UnknownNodeError, UnsupportedError, ViolationError
 from bench.core.evidence import Evidence
 from bench.core.history import History, HistoryRecord
 from bench.core.operations import Operation, Request
 from bench.core.phrases import Blockers, no_node_has_role
-from bench.core.roster import Roster
 from bench.core.status import UNKNOWN_ROLE, NodeStatus, leader_among
 from bench.core.timeline import Record, Timeline
 from bench.core.workload import FULL_SPEED, OpGenerator, Rate, Workload, until_done

@@ -6,12 +6,12 @@ from collections.abc import Collection, Sequence
 
 from msgspec.structs import replace
 
+from bench.analysis.periods import Period, disturbances
 from bench.by_hand.parts import Parts, renamed
 from bench.core import steps
 from bench.core.case import Plan
 from bench.core.evidence import Evidence
 from bench.core.operations import Access
-from bench.core.periods import Period, disturbances
 from bench.core.steps import Command, Step
 from bench.core.timeline import Commanded, FaultArmed, FaultEnded, Started, Status, Stopped
 from faults import cuts

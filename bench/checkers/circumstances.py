@@ -6,10 +6,7 @@ from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
-from bench.checkers.fault_coverage import bypass_reason
-from bench.core.evidence import Evidence
-from bench.core.expected import Expected
-from bench.core.periods import (
+from bench.analysis.periods import (
     Period,
     active_faults,
     cluster_fault_periods,
@@ -18,6 +15,9 @@ from bench.core.periods import (
     likely_round,
     with_lasting_strands,
 )
+from bench.checkers.fault_coverage import bypass_reason
+from bench.core.evidence import Evidence
+from bench.core.expected import Expected
 from bench.core.timeline import (
     BenchFailed,
     Evicted,

@@ -7,8 +7,8 @@ expires first unless one clock runs too much faster than another.
 import math
 from collections.abc import Collection
 
+from bench.analysis.periods import fault_periods
 from bench.core.evidence import Evidence
-from bench.core.periods import fault_periods
 from faults.kinds import ClockDrift
 
 MAX_RATIO = 1.1

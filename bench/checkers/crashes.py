@@ -8,6 +8,8 @@ import re
 from dataclasses import replace
 from typing import Literal, NamedTuple
 
+from bench.analysis.periods import Period, fault_periods
+from bench.analysis.roster import Roster
 from bench.checkers.circumstances import aftermath_s, is_announced, recent_faults, with_suggestion
 from bench.checkers.leaks import leak_notes
 from bench.checkers.logs import (
@@ -20,9 +22,7 @@ from bench.checkers.logs import (
 )
 from bench.core.evidence import Evidence
 from bench.core.expected import FAULT_KINDS, Expected
-from bench.core.periods import Period, fault_periods
 from bench.core.phrases import counted
-from bench.core.roster import Roster
 from bench.core.timeline import Exit, Logged, PortTaken, ShutDown, Started, Stopped
 from bench.core.verdict import Finding, Verdict, passed
 from faults.kinds import DamagedFile, DiskLoss, FailedFsync, FullDisk, NoMemory

@@ -6,13 +6,13 @@ from bisect import bisect_left
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Sequence
 
+from bench.analysis.periods import Period, fault_periods
 from bench.checkers.availability import gaps_of
 from bench.checkers.leaks import leak_notes
 from bench.checkers.majorities import majorities
 from bench.core.coverage import Coverage, RoundResult, never_reached
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Outcome
-from bench.core.periods import Period, fault_periods
 from bench.core.phrases import counted
 from bench.core.timeline import (
     BenchFailed,

@@ -16,16 +16,16 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import Literal, NamedTuple
 
+from bench.analysis.backoff import backoff_periods
+from bench.analysis.periods import Period, cluster_fault_periods
 from bench.checkers.availability import MAX_RETRY_DELAY_S, gaps_of
 from bench.checkers.circumstances import RecentFault, causes_since_s, is_announced, recent_faults, with_suggestion
 from bench.checkers.leaderships import Leadership, leaderships
 from bench.checkers.majorities import ROUND_TRIPS, Majority, majorities, small_latencies
-from bench.core.backoff import backoff_periods
 from bench.core.case import Settings
 from bench.core.evidence import Evidence
 from bench.core.expected import FAULT_KINDS, Expected
 from bench.core.operations import Access, Operation
-from bench.core.periods import Period, cluster_fault_periods
 from bench.core.phrases import counted, in_term
 from bench.core.timeline import Escalation, FaultEnded, RecoveryEnded, Stall, Started, Status
 from bench.core.verdict import Finding, Verdict, cite, passed

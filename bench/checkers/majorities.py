@@ -15,9 +15,9 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
-from bench.core.backoff import backoff_periods
+from bench.analysis.backoff import backoff_periods
+from bench.analysis.periods import DECIMALS, Period, disturbances, fault_periods
 from bench.core.evidence import Evidence
-from bench.core.periods import DECIMALS, Period, disturbances, fault_periods
 from bench.core.timeline import Exited, FileDamaged, Ready, ShutDown, Started, Status
 from faults.kinds import Delay, Move, SlowDisk, Target
 from faults.links import Link

@@ -14,14 +14,14 @@ from enum import StrEnum
 from functools import cached_property
 from typing import NamedTuple
 
+from bench.analysis.periods import down_periods
+from bench.analysis.roster import Roster, Standing
 from bench.checkers.followers import followers_serve, leaders_between
 from bench.checkers.liveness import healed_s, service_recovers
 from bench.core import timeline
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Request
-from bench.core.periods import down_periods
 from bench.core.phrases import counted, describe_request
-from bench.core.roster import Roster, Standing
 from bench.core.timeline import EndingBegan, RecoveryEnded
 from bench.core.verdict import Finding, Verdict
 from bench.core.workload import Workload, each_served

@@ -6,11 +6,11 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
+from bench.analysis.periods import DECIMALS
 from bench.core import phrases
 from bench.core.events import Event, event_of, of_timeline
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation
-from bench.core.periods import DECIMALS
 from bench.core.timeline import ScenarioEnded, Started
 
 MAX_LISTED = 4

@@ -14,9 +14,9 @@ from typing import TypeVar
 
 import msgspec
 
+from bench.analysis.backoff import backoff_end_s
 from bench.backend.protocol import Backend, Watch, Workers, new_history_and_timeline
 from bench.cluster import Cluster
-from bench.core.backoff import backoff_end_s
 from bench.core.case import Plan
 from bench.core.errors import ClusterStoppedError, DidNotStartError, WaitTimeoutError
 from bench.core.evidence import Evidence

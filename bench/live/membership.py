@@ -19,7 +19,7 @@ from faults.nodes import DOWN
 
 
 class Membership:
-    """Adds nodes to the cluster, and notes those that it evicts. `bench.core.roster` decides who is a member."""
+    """Adds nodes to the cluster, and notes those that it evicts. `bench.analysis.roster` decides who is a member."""
 
     def __init__(self, plan: Plan, backend: Backend, *, joins_before_start: bool) -> None:
         self._backend = backend

@@ -7,8 +7,8 @@ import math
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 
+from bench.analysis.periods import round_of, shows_in_ending
 from bench.core.events import Kind
-from bench.core.periods import round_of, shows_in_ending
 from bench.core.timeline import RoundEnded
 from bench.core.verdict import Finding, Verdict, in_report_order
 from bench.report import terminal

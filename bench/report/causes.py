@@ -13,12 +13,12 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
+from bench.analysis.periods import DECIMALS, disturbances, fault_periods
 from bench.checkers.circumstances import causes_since_s
 from bench.core import phrases
 from bench.core.events import Event, Kind, of_black_box, of_faults, of_operators
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.operations import Operation, Outcome
-from bench.core.periods import DECIMALS, disturbances, fault_periods
 from bench.core.phrases import counted, describe_request, times
 from bench.core.timeline import Logged
 from bench.core.verdict import Finding, Verdict

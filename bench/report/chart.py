@@ -12,8 +12,8 @@ from typing import NamedTuple
 
 import msgspec
 
+from bench.analysis.periods import round_of
 from bench.core.evidence import Evidence
-from bench.core.periods import round_of
 from bench.core.timeline import RoundEnded
 from bench.core.verdict import Finding, distinct_violations, first_violation
 from bench.report import node_lanes

@@ -7,10 +7,10 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
+from bench.analysis.periods import describe_state, disturbances, fault_periods
 from bench.checkers import leaderships
 from bench.core.events import phrase
 from bench.core.evidence import Evidence, TraceRecord
-from bench.core.periods import describe_state, disturbances, fault_periods
 from bench.core.status import UNKNOWN_ROLE
 from bench.core.timeline import ApplicationStarted, ApplicationStopped, Exited, ShutDown, Status, VersionSet
 from bench.report.shapes import Group, Lane, Mark, Message, Span, Step

@@ -15,10 +15,10 @@ from typing import NamedTuple
 import jinja2
 from markupsafe import Markup
 
+from bench.analysis import periods
 from bench.checkers import traces
 from bench.checkers.trace_rules import BY_NAME
 from bench.cluster.obligations import Duty, Row, obligations
-from bench.core import periods
 from bench.core.timeline import RoundEnded
 from bench.core.verdict import (
     Finding,

@@ -8,13 +8,13 @@ from pathlib import Path
 from rich.filesize import decimal
 
 from bench import PROGRAM
+from bench.analysis.periods import active_faults
 from bench.by_hand.as_test import write_steps
 from bench.checkers.fault_coverage import REAL_PARTITIONS
 from bench.cluster.obligations import obligations
 from bench.core import event_listing
 from bench.core.case import Case
 from bench.core.evidence import Evidence
-from bench.core.periods import active_faults
 from bench.core.phrases import counted, times
 from bench.core.timeline import ApplicationStopped, RoundEnded
 from bench.core.verdict import (

@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from bench import checkers
+from bench.analysis.periods import fault_periods
 from bench.checkers import (
     SAFETY,
     faults_hit,
@@ -31,7 +32,6 @@ from bench.checkers.unrecorded import unless_explained
 from bench.cluster.obligations import check_obligations
 from bench.core.errors import ViolationError
 from bench.core.evidence import Evidence
-from bench.core.periods import fault_periods
 from bench.core.timeline import NotFollowed
 from bench.core.verdict import Check, Finding, Verdict, Visibility, combined
 from bench.core.workload import Workload

@@ -3,9 +3,9 @@
 from collections.abc import Iterator
 from typing import NamedTuple
 
+from bench.analysis.periods import round_of, shows_in_ending
 from bench.checkers.fault_coverage import NOT_REACHED
 from bench.core.coverage import Coverage, never_reached
-from bench.core.periods import round_of, shows_in_ending
 from bench.core.phrases import counted
 from bench.core.verdict import Finding, Verdict
 from bench.runs.scenario_files import known_rounds

@@ -15,9 +15,9 @@ from typing import ClassVar
 
 import msgspec
 
+from bench.analysis.periods import likely_round
 from bench.cluster.round_runner import Budget
 from bench.core.case import Case
-from bench.core.periods import likely_round
 from bench.core.verdict import Verdict, Visibility
 from bench.runs import store
 from bench.runs.runner import Run, run_case

@@ -11,14 +11,14 @@ from functools import partial
 from random import Random
 from typing import NamedTuple
 
+from bench.analysis.backoff import backoff_end_s
+from bench.analysis.periods import cluster_fault_periods
+from bench.analysis.roster import Roster, Standing
 from bench.checkers.calls import violation
 from bench.checkers.liveness import Outage, first_unexpected, healed_s, settling_s
-from bench.core.backoff import backoff_end_s
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Request
-from bench.core.periods import cluster_fault_periods
 from bench.core.phrases import counted, short
-from bench.core.roster import Roster, Standing
 from bench.core.verdict import Anomaly, Finding, Verdict, passed
 from bench.core.workload import OpGenerator, Workload
 from bench.workloads.key_value.anomalies import shown_value

@@ -12,9 +12,9 @@ from functools import partial
 from random import Random
 from typing import Any, ClassVar, Literal
 
+from bench.analysis.backoff import backoff_end_s
 from bench.checkers.calls import violation
 from bench.checkers.liveness import healed_s, settling_s
-from bench.core.backoff import backoff_end_s
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Outcome, Request, Response
 from bench.core.phrases import counted, short, some_of, times

@@ -12,10 +12,10 @@ Most wrong reads return an old value, and the later reads of the key decide the 
 import math
 from dataclasses import replace
 
+from bench.analysis.periods import cluster_fault_periods
 from bench.checkers.calls import violation
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation
-from bench.core.periods import cluster_fault_periods
 from bench.core.phrases import short
 from bench.core.timeline import Status, Stopped, UnrecordedRequest
 from bench.core.verdict import Anomaly, Finding

@@ -15,9 +15,9 @@ from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 from functools import partial
 
+from bench.analysis.periods import fault_periods
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Outcome, Request
-from bench.core.periods import fault_periods
 from bench.core.phrases import counted
 from bench.core.timeline import Commanded, Converged, FaultBegan, RecoveryEnded, RoundEnded
 from bench.core.verdict import Anomaly, Finding, Verdict, by_precedence

@@ -9,9 +9,9 @@ from contextlib import ExitStack
 import pytest
 from msgspec.structs import replace
 
+from bench.analysis.periods import fault_periods
 from bench.core.case import Case, Settings, plan
 from bench.core.errors import NoSuchNodeError
-from bench.core.periods import fault_periods
 from bench.core.schedule import AnyAction, Clients, Schedule
 from bench.core.timeline import FaultEnded, select
 from bench.scenarios.crashes import inject_until_exit

@@ -9,6 +9,7 @@ from unittest.mock import MagicMock
 
 import pytest
 
+from bench.analysis.periods import fault_periods
 from bench.api import CLIENT, Cluster, Crash, Cut, Delay, Get, Link, Pause, Put, cuts
 from bench.by_hand.as_test import write_steps, write_test
 from bench.by_hand.derivation import derive_steps
@@ -17,7 +18,6 @@ from bench.control.command_log import recording_commands
 from bench.core import steps
 from bench.core.case import Case, plan
 from bench.core.operations import Invoke, Request, TakeSnapshot, Transfer
-from bench.core.periods import fault_periods
 from bench.runs import case_file
 from bench.simulated.backend import SimulatedCluster
 from bench.workloads.key_value.requests import Freshness

@@ -4,10 +4,10 @@ from pathlib import Path
 
 import pytest
 
+from bench.analysis.periods import round_of
 from bench.api import Cluster, Verdict, fault_round
 from bench.cluster.fault_round import SETTINGS
 from bench.core.case import Case, PlannedRound
-from bench.core.periods import round_of
 from bench.core.verdict import Visibility
 from bench.runs.runner import Run, run_case, run_scenario
 from bench.runs.scenario_files import load

@@ -7,12 +7,12 @@ import math
 import msgspec
 import pytest
 
+from bench.analysis.periods import active_faults
 from bench.core import event_listing
 from bench.core.case import plan
 from bench.core.events import Event, event_of
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.operations import Operation, Outcome, Response
-from bench.core.periods import active_faults
 from bench.core.timeline import (
     BenchFailed,
     Bypassed,

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from bench.analysis.periods import active_faults
 from bench.checkers.circumstances import with_notes
 from bench.core.evidence import Evidence
-from bench.core.periods import active_faults
 from bench.core.timeline import ApplicationStarted, ApplicationStopped, ScenarioEnded, Status
 from bench.core.verdict import Finding, Verdict
 from bench.report.brief import events

@@ -9,10 +9,10 @@ from typing import get_args
 import msgspec
 import pytest
 
+from bench.analysis.periods import fault_periods
 from bench.core.case import plan
 from bench.core.errors import UnsupportedError
 from bench.core.expected import FAULT_KINDS
-from bench.core.periods import fault_periods
 from bench.live.capabilities import UNSUPPORTED
 from bench.simulated.backend import SimulatedCluster
 from faults import kinds

@@ -2,8 +2,8 @@
 
 import pytest
 
+from bench.analysis.roster import Roster, Standing
 from bench.core.operations import Join, Leave, Operation, Outcome, Request, Response
-from bench.core.roster import Roster, Standing
 from bench.core.timeline import HeldBack, Started, Status
 
 STARTS = (Started(0, "n1"), Started(0, "n2"))

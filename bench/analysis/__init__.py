@@ -1,0 +1,6 @@
+"""Analyses of a run's evidence that several checks and reports share. All are pure functions.
+
+* `roster`: the nodes that are members, and must therefore return to service.
+* `periods`: the times in which faults were active and nodes were down.
+* `backoff`: the time after a fault in which TCP may keep a link silent.
+"""
