@@ -1,8 +1,11 @@
-"""Names of nodes and links, joined for display."""
+"""Counts, and lists of names and links, for display."""
 
 from collections.abc import Iterable, Sequence
 
 from faults.links import Link
+
+MAX_NAMES = 3
+"""The number of names that `some_of` lists."""
 
 
 def listed(names: Sequence[str], conjunction: str = "and") -> str:
@@ -26,3 +29,26 @@ def describe_links(directed: Iterable[Link]) -> str:
 def describe_target(name: str) -> str:
     """Return a node's name, or a role with its article."""
     return {"leader": "the leader", "follower": "a follower", "any": "any node"}.get(name, name)
+
+
+def some_of(names: Sequence[str]) -> str:
+    """Return the first three names, and the number of the others."""
+    shown = ", ".join(names[:MAX_NAMES])
+    if len(names) > MAX_NAMES:
+        return f"{shown} and {len(names) - MAX_NAMES} more"
+    return shown
+
+
+def counted(number: int, singular: str, plural: str = "") -> str:
+    """Return a count with its noun, such as ``3 nodes``. Pass `plural` for an irregular noun."""
+    if number == 1:
+        return f"{number} {singular}"
+    return f"{number} {plural or singular + 's'}"
+
+
+def times(number: int) -> str:
+    return "once" if number == 1 else f"{number} times"
+
+
+def in_term(term: int | None) -> str:
+    return f" in term {term}" if term else ""

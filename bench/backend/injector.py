@@ -15,7 +15,6 @@ import msgspec
 from bench.analysis.roster import Standing
 from bench.backend.protocol import Backend, Watch
 from bench.core.errors import WaitTimeoutError
-from bench.core.phrases import counted
 from bench.core.status import members_of
 from bench.core.timeline import FaultArmed, FaultBegan, FaultEnded, ScenarioEnded, ScenarioFailed
 from faults.disk.file_calls import FileCall
@@ -25,7 +24,7 @@ from faults.kinds import AnyFault, ClockJump, Cut, DamagedFile, Fault, LinkFault
 from faults.kinds.base import ANY, ROLES, Handle, combined_hits
 from faults.kinds.mechanisms import Hits, Launch, Mechanisms
 from faults.links import CLIENT, Link
-from faults.phrases import listed
+from faults.phrases import counted, listed
 
 MAX_CALLS_SHOWN = 12
 """The kinds of file calls that the message of a missed trigger lists. More would not fit a line."""

@@ -18,10 +18,10 @@ from bench.core.errors import NoSuchNodeError, UnknownNodeError, UnsupportedErro
 from bench.core.evidence import Evidence
 from bench.core.history import History, HistoryRecord
 from bench.core.operations import Operation, Request
-from bench.core.phrases import Blockers, no_node_has_role
 from bench.core.status import UNKNOWN_ROLE, NodeStatus, leader_among
 from bench.core.timeline import Record, Timeline
 from bench.core.workload import FULL_SPEED, OpGenerator, Rate, Workload, until_done
+from bench.text.phrases import Blockers, no_node_has_role
 from faults.disk.file_calls import FileCall
 from faults.kinds.base import ANY, ROLES, Trigger
 from faults.kinds.mechanisms import Mechanisms

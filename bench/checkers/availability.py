@@ -9,8 +9,8 @@ from typing import NamedTuple
 
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation
-from bench.core.phrases import counted
 from bench.core.verdict import Finding, Verdict
+from faults.phrases import counted
 
 MAX_RETRY_DELAY_S = 1.0
 """The longest pause after a failed write that still counts as part of an outage. Workload clients pause less."""

@@ -5,10 +5,10 @@ from dataclasses import replace
 
 from bench.checkers.linearizability import Budget, check_linearizable
 from bench.checkers.models import Call, Model
-from bench.core import phrases
-from bench.core.event_listing import line
 from bench.core.operations import Access, Operation, Outcome
 from bench.core.verdict import Cited, Finding, Verdict
+from bench.text import phrases
+from bench.text.event_listing import line
 
 BUDGET = Budget(steps=500_000, in_memory=300_000)
 """A few seconds at most. A typical run needs milliseconds."""

@@ -22,10 +22,10 @@ from bench.checkers.logs import (
 )
 from bench.core.evidence import Evidence
 from bench.core.expected import FAULT_KINDS, Expected
-from bench.core.phrases import counted
 from bench.core.timeline import Exit, Logged, PortTaken, ShutDown, Started, Stopped
 from bench.core.verdict import Finding, Verdict, passed
 from faults.kinds import DamagedFile, DiskLoss, FailedFsync, FullDisk, NoMemory
+from faults.phrases import counted
 
 CHECK = "no_node_crashes"
 SIGNALS = {-4: "SIGILL", -6: "SIGABRT", -7: "SIGBUS", -8: "SIGFPE", -9: "SIGKILL", -11: "SIGSEGV"}

@@ -8,8 +8,8 @@ from collections.abc import Iterable, Iterator
 from bench.checkers.clocks import drift_bounded_until_s
 from bench.checkers.leaderships import leaderships
 from bench.core.evidence import Evidence, TraceRecord
-from bench.core.phrases import counted
 from bench.core.verdict import Finding, Verdict
+from faults.phrases import counted
 
 OVERLAP = "any overlap matters: a leader with a lease serves reads by itself, and can miss the other leader's writes"
 

@@ -13,7 +13,6 @@ from bench.checkers.majorities import majorities
 from bench.core.coverage import Coverage, RoundResult, never_reached
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Outcome
-from bench.core.phrases import counted
 from bench.core.timeline import (
     BenchFailed,
     Bypassed,
@@ -34,7 +33,7 @@ from faults.kinds import Cut, Fault, LinkFault, MessageFaults, Reset, Target
 from faults.kinds.base import NODE, combined_hits
 from faults.kinds.mechanisms import Hits
 from faults.links import CLIENT, Link, Mode
-from faults.phrases import describe_links, listed
+from faults.phrases import counted, describe_links, listed
 
 MAX_LOSSES_SHOWN = 3
 """The losses of unsynced data that fit in a finding's one-line reason. Its details have all."""

@@ -13,8 +13,9 @@ from typing import Any
 
 from bench.checkers.models import Call, Model, format_value
 from bench.checkers.order_search import Cost, ModelFailedError, Part, Search, Stuck, breadth_first, depth_first
-from bench.core import phrases
 from bench.core.verdict import Verdict
+from bench.text import phrases
+from faults.phrases import counted
 
 FIRST_SLICE_STEPS = 4096
 """The searches alternate in slices. The first slice has this many steps, and each later one is twice as long."""
@@ -204,7 +205,7 @@ class _Check:
                 reason = counterexample.summary
             else:
                 verdict = Verdict.VALID
-                reason = f"{phrases.counted(sum(sizes.values()), 'call has', 'calls have')} a legal order"
+                reason = f"{counted(sum(sizes.values()), 'call has', 'calls have')} a legal order"
                 if len(sizes) > 1:
                     reason += f", checked in {len(sizes)} parts"
         return LinearizabilityResult(verdict, reason, sizes, counterexample, self._steps)

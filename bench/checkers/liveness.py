@@ -26,12 +26,11 @@ from bench.core.case import Settings
 from bench.core.evidence import Evidence
 from bench.core.expected import FAULT_KINDS, Expected
 from bench.core.operations import Access, Operation
-from bench.core.phrases import counted, in_term
 from bench.core.timeline import Escalation, FaultEnded, RecoveryEnded, Stall, Started, Status
 from bench.core.verdict import Finding, Verdict, cite, passed
 from faults.kinds import Bandwidth, ClockDrift, ClockJump, Delay, MessageFaults, PacketLoss, SlowDisk
 from faults.links import CLIENT
-from faults.phrases import listed
+from faults.phrases import counted, in_term, listed
 
 CHECK = "healthy_majority_is_available"
 RECOVERY = "service_recovers"

@@ -10,8 +10,8 @@ from collections.abc import Iterator, Sequence
 
 from bench.checkers.linearizability import Budget, LinearizabilityResult, check_linearizable, why_malformed
 from bench.checkers.models import READS, Call, Model, amount, by_key, counter, format_value, set_model
-from bench.core.phrases import counted
 from bench.core.verdict import Verdict
+from faults.phrases import counted
 
 MAX_UNKNOWN_IN_SEARCH = 200
 """A counter with more unknown outcomes gets no search, because each one multiplies the possible orders."""

@@ -16,10 +16,10 @@ from bench.checkers.clocks import drift_bounded_until_s
 from bench.checkers.leaderships import reported_leaderships
 from bench.core.evidence import Evidence
 from bench.core.operations import Join
-from bench.core.phrases import counted, in_term
 from bench.core.timeline import FaultBegan, Record, Started, StateDigest, Status
 from bench.core.verdict import Anomaly, Finding, Verdict, passed
 from faults.kinds import DamagedFile, DiskLoss
+from faults.phrases import counted, in_term
 
 CHECK = "statuses_are_consistent"
 STALE_ROLE = "which is no proof: one of them had just led an earlier term, and may not have updated its role"

@@ -11,12 +11,12 @@ from typing import NamedTuple
 
 from bench.checkers.trace_rules import RULES, Rule
 from bench.checkers.trace_state import LEADER, ClusterState, NodeState, advance
-from bench.core.events import phrase, raw
 from bench.core.evidence import Evidence, TraceRecord
-from bench.core.phrases import counted
 from bench.core.timeline import FaultBegan, FileDamaged
 from bench.core.verdict import Finding, Verdict
+from bench.text.events import phrase, raw
 from faults.kinds import ClockDrift, DiskLoss
+from faults.phrases import counted
 
 CHECK = "traces_follow_raft"
 ROUNDING_S = 1e-6

@@ -10,9 +10,9 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from bench.core.evidence import Evidence
-from bench.core.phrases import counted
 from bench.core.timeline import UnrecordedRequest, UnrecordedResponse
 from bench.core.verdict import Finding, Verdict
+from faults.phrases import counted
 
 ADVICE = "write with `put`, or in a test inside `cluster.record`; leave the keys of an application to it alone"
 IF_RECORDED = "if every write is recorded and the rest are heartbeats, connect to client_address(node, recorded=True)"

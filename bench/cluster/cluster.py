@@ -23,10 +23,10 @@ from bench.cluster.restarts import await_restarted
 from bench.core.capabilities import CAPABILITIES
 from bench.core.errors import NoSuchNodeError, WaitTimeoutError
 from bench.core.operations import Access, Invoke, Operation, Request
-from bench.core.phrases import counted, describe_blockers
 from bench.core.status import NodeStatus, elected_leader
 from bench.core.timeline import Logged, Remark, select
 from bench.core.workload import FULL_SPEED, OpGenerator, Rate
+from bench.text.phrases import describe_blockers
 from bench.workloads import FUNCTIONS, default_workload, find_workload, make_generator, needs_of
 from faults.arguments import converts_method_arguments
 from faults.disk.file_calls import FileCall
@@ -49,6 +49,7 @@ from faults.kinds import (
 from faults.kinds.base import ROLES, Seconds
 from faults.kinds.mechanisms import Launch
 from faults.links import CLIENT, UP, Address, Link, peer_links
+from faults.phrases import counted
 
 T = TypeVar("T")
 

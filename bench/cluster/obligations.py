@@ -21,13 +21,12 @@ from bench.checkers.liveness import healed_s, service_recovers
 from bench.core import timeline
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Request
-from bench.core.phrases import counted, describe_request
 from bench.core.timeline import EndingBegan, RecoveryEnded
 from bench.core.verdict import Finding, Verdict
 from bench.core.workload import Workload, each_served
 from bench.workloads import WORKLOADS
 from bench.workloads.key_value import KEY_VALUE
-from faults.phrases import listed
+from faults.phrases import counted, listed
 
 CHECK = "obligations_are_met"
 CLUSTER = "the cluster"
@@ -297,7 +296,7 @@ class Obligations:
 
 
 def _unserved(unread: Sequence[Request], sent: Sequence[Operation]) -> Result:
-    reads = describe_request(unread[0])
+    reads = unread[0].describe_with_sequence()
     if len(unread) > 1:
         reads += f" and {counted(len(unread) - 1, 'more read')}"
     if not sent:

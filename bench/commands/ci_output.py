@@ -17,12 +17,12 @@ import psutil
 
 from bench import PROGRAM
 from bench.cluster.scenario import Scenario
-from bench.core.phrases import xml_safe
 from bench.core.verdict import Verdict, worst
 from bench.report import terminal
 from bench.runs.checking import OUTCOME
 from bench.runs.runner import Run
 from bench.runs.store import write_atomically
+from bench.text.phrases import xml_safe
 from bench.user_code.timeouts import last_resort
 
 junit_option = click.option("--junit", type=click.Path(path_type=Path), metavar="FILE", help="Also write JUnit XML.")

@@ -4,10 +4,11 @@ import click
 
 from bench.commands.options import cluster_command
 from bench.control.client import send_command
-from bench.core.phrases import counted, short
+from bench.text.phrases import short
 from bench.workloads import WORKLOADS
 from bench.workloads.key_value.requests import Freshness, Put, check_key
 from bench.workloads.own import OWN
+from faults.phrases import counted
 
 CONSISTENCIES = {"default": Freshness.STALE, "leader": Freshness.LEASE, "consistent": Freshness.LINEARIZABLE}
 """The read modes, by their names in the node's HTTP API."""

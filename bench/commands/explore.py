@@ -30,7 +30,6 @@ from bench.commands.progress import showing
 from bench.commands.replay import follow, keep_report, prepare_world, print_case_result
 from bench.commands.shrink import shrink_and_save
 from bench.commands.summary import result_text, summary_as_json, times_real_time, write_summary_page
-from bench.core.phrases import counted
 from bench.core.verdict import Verdict, Visibility
 from bench.live.capabilities import unsupported_live
 from bench.report import terminal
@@ -44,6 +43,7 @@ from bench.search.selection import CHECKSUM_ROUNDS, faults_left_out, select_roun
 from bench.systems import BUILT_IN, find_system
 from faults.disk.data_loss import DiskModel
 from faults.errors import UserError
+from faults.phrases import counted
 from faults.processes.signals import preserving_interrupt
 
 

@@ -10,7 +10,6 @@ import msgspec
 from bench.commands.options import Milliseconds, cluster_command, mode_option
 from bench.control import handover
 from bench.control.client import find, send_command
-from bench.core.phrases import counted
 from bench.systems import absolute_name
 from faults import cuts
 from faults.disk.file_calls import KINDS
@@ -39,7 +38,7 @@ from faults.kinds import (
 )
 from faults.kinds.base import ANY
 from faults.links import CLIENT, Link, Mode
-from faults.phrases import listed
+from faults.phrases import counted, listed
 
 HEALABLE = {"cut": Cut, "delay": Delay, "limit": Bandwidth, "drop": PacketLoss, "strand": Strand}
 """The fault for each value of `heal --only`."""

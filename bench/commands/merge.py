@@ -10,12 +10,12 @@ from rich.console import Console
 from bench import PROGRAM
 from bench.commands.options import json_option, runs_folder, runs_path
 from bench.commands.output import console, print_lines
-from bench.core.phrases import counted
 from bench.core.verdict import worst
 from bench.report import terminal
 from bench.search.reductions import size
 from bench.search.search_result import SearchResult, merge_shards
 from bench.search.seeds import count, format_ranges
+from faults.phrases import counted
 
 
 @click.command("merge", epilog=f"Example: {PROGRAM} runs merge shards/*")

@@ -26,7 +26,6 @@ from bench.commands.output import console, print_lines, write_report
 from bench.commands.prerequisites import fetch_programs
 from bench.commands.progress import showing
 from bench.core.case import Case
-from bench.core.phrases import counted
 from bench.core.verdict import Verdict, Visibility, worst
 from bench.report import terminal
 from bench.report.brief import brief, notable
@@ -40,6 +39,7 @@ from bench.search.case_result import CaseResult
 from bench.search.worlds import Live, Simulated, World
 from faults.disk.data_loss import DiskModel
 from faults.errors import UserError
+from faults.phrases import counted
 
 round_file_option = click.option(
     "--rounds", "round_file", metavar="FILE.py", help="Your own rounds, if the case has any."

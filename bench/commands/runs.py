@@ -14,13 +14,13 @@ from bench import PROGRAM
 from bench.commands.merge import merge_command
 from bench.commands.options import refuse, runs_path
 from bench.commands.output import VERDICT_COLOURS, console, print_lines
-from bench.core.phrases import counted
 from bench.report import drawing, page, terminal, writer
 from bench.report.export import export
 from bench.runs import by_hand, store
 from bench.runs.manifest import RunKind
 from bench.runs.store import RunState, StoredRun
 from faults.errors import printable
+from faults.phrases import counted
 
 UNIT_SECONDS = {"d": 86_400, "h": 3_600, "min": 60, "s": 1}
 """The units for the age of a run, the largest first."""

@@ -15,7 +15,6 @@ from bench.commands.output import console, print_lines, write_report
 from bench.commands.progress import showing
 from bench.commands.replay import find_case, follow, prepare_world, print_run, round_file_option
 from bench.core.case import Case
-from bench.core.phrases import counted
 from bench.core.verdict import Verdict, Visibility
 from bench.report import terminal
 from bench.runs import store
@@ -25,6 +24,7 @@ from bench.search.shrink import ShrinkProgress
 from bench.search.worlds import REPRODUCTION_TRIES, Live, World
 from faults.disk.data_loss import DiskModel
 from faults.errors import UserError
+from faults.phrases import counted
 
 REPLAY_SHARE = 0.5
 """The time for counting how often the smallest live case fails, as a share of the time for shrinking."""

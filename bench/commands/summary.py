@@ -16,7 +16,6 @@ from pathlib import Path
 from bench.checkers.fault_coverage import REAL_PARTITIONS
 from bench.commands.merge import replay_command
 from bench.core.coverage import Coverage
-from bench.core.phrases import counted
 from bench.core.verdict import Finding, Verdict
 from bench.report import terminal
 from bench.report.brief import ROWS, brief, height
@@ -36,6 +35,7 @@ from bench.search.summary import (
     total_coverage,
     where_it_showed,
 )
+from faults.phrases import counted
 
 MAX_UNDECIDED_SHOWN = 2
 """The UNKNOWN cases whose reason is on the screen. The totals count all."""

@@ -6,8 +6,8 @@ from typing import Any
 from bench.backend.protocol import Workers
 from bench.cluster import Cluster
 from bench.core.operations import Access
-from bench.core.phrases import counted
 from bench.core.workload import Rate
+from faults.phrases import counted
 
 RATE_WINDOW_S = 1.0
 """One second, so that the number of operations in the window is their rate."""

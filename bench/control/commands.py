@@ -11,14 +11,15 @@ from bench.control import handover
 from bench.control.background import BackgroundWorkload
 from bench.control.command_log import recording_commands, with_fields
 from bench.control.event_feed import EventFeed
-from bench.core import phrases, steps
+from bench.core import steps
 from bench.core.operations import AdminRequest, Invoke, Join, Leave, Operation, Outcome, TakeSnapshot, Transfer
-from bench.core.phrases import describe_blockers
 from bench.core.status import NodeStatus, leader_among, members_of
 from bench.core.timeline import FaultEnded, FileDamaged, Triggered, UnsyncedDataLost, select
 from bench.live.backend import LiveCluster
 from bench.report.link_matrix import groups_of, link_label
 from bench.systems import is_shipped, versions_of
+from bench.text import phrases
+from bench.text.phrases import describe_blockers
 from bench.workloads.key_value.requests import Delete, Freshness, Get, Put, not_served
 from faults.errors import require_known
 from faults.kinds import (

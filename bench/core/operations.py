@@ -95,6 +95,10 @@ class Request(
         """Return the request as a short phrase."""
         return " ".join([self.function, *map(reprlib.repr, self.arguments)])
 
+    def describe_with_sequence(self) -> str:
+        """Return `describe`, followed by the sequence number of a write that has one."""
+        return f"{self.describe()} (write {self.sequence})" if self.sequence else self.describe()
+
     def renamed(self, rename: Callable[[str], str]) -> Self:
         """Return the request with `rename` applied to the node that it concerns, if any."""
         match self:

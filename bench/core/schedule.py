@@ -15,7 +15,6 @@ from typing import Annotated, ClassVar
 import msgspec
 
 from bench.core.operations import AdminRequest, Join, Leave, Transfer
-from bench.core.phrases import describe_request
 from faults.errors import UserError
 from faults.kinds import AnyFault, Fault
 from faults.kinds.base import ANY, ROLES, Action, Name, Seconds
@@ -67,7 +66,7 @@ class Admin(Action, frozen=True, kw_only=True):
 
     @property
     def phrase(self) -> str:
-        return f"{describe_target(self.node)} gets the request: {describe_request(self.request)}"
+        return f"{describe_target(self.node)} gets the request: {self.request.describe_with_sequence()}"
 
 
 AnyAction = AnyFault | Clients | Admin

@@ -4,9 +4,8 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
-from bench.core.phrases import in_term
 from bench.core.timeline import Status
-from faults.phrases import listed
+from faults.phrases import in_term, listed
 
 UNKNOWN_ROLE = "Unknown"
 """Placeholder for a node that does not report its role."""

@@ -10,14 +10,13 @@ from typing import Any, Literal, TypeVar
 
 import msgspec
 
-from bench.core import phrases
 from bench.core.case import PlannedRound
 from bench.core.steps import Command
 from faults.disk.data_loss import DataLoss, DiskModel
 from faults.kinds import AnyFault, Target, Trigger
 from faults.kinds.mechanisms import Hits
 from faults.links import Link
-from faults.phrases import listed
+from faults.phrases import counted, listed, some_of
 
 
 class Record(msgspec.Struct, frozen=True, tag_field="event", tag=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -141,19 +140,19 @@ class UnsyncedDataLost(NodeRecord, frozen=True):
         loss = self.loss
         effects = []
         if loss.lost_bytes:
-            amount = phrases.counted(sum(loss.lost_bytes.values()), "unsynced byte")
+            amount = counted(sum(loss.lost_bytes.values()), "unsynced byte")
             by_loss = sorted(loss.lost_bytes, key=lambda file: loss.lost_bytes[file])
-            effects.append(f"lost {amount} of {phrases.some_of(by_loss[::-1])}")
+            effects.append(f"lost {amount} of {some_of(by_loss[::-1])}")
         if loss.undone:
-            effects.append(f"lost the unsynced creation, renaming or removal of {phrases.some_of(loss.undone)}")
+            effects.append(f"lost the unsynced creation, renaming or removal of {some_of(loss.undone)}")
         if loss.skipped:
-            effects.append(f"kept its changes to {phrases.some_of(list(loss.skipped))}, which the bench could not undo")
+            effects.append(f"kept its changes to {some_of(list(loss.skipped))}, which the bench could not undo")
         if not loss.files:
             effects.append("had no file")
         if not effects:
             effects.append("had synced all its data")
         if loss.too_large:
-            effects.append(f"has files that are too large to track: {phrases.some_of(loss.too_large)}")
+            effects.append(f"has files that are too large to track: {some_of(loss.too_large)}")
         return f"{', and '.join(effects)} [{self.model} model]"
 
 
@@ -177,7 +176,7 @@ class FileDamaged(NodeRecord, frozen=True):
 
     @property
     def phrase(self) -> str:
-        return f"had {phrases.counted(self.length, 'byte')} of {self.file} damaged, at offset {self.offset}"
+        return f"had {counted(self.length, 'byte')} of {self.file} damaged, at offset {self.offset}"
 
 
 class VersionSet(NodeRecord, frozen=True):

@@ -8,7 +8,6 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 
 from bench.analysis.periods import round_of, shows_in_ending
-from bench.core.events import Kind
 from bench.core.timeline import RoundEnded
 from bench.core.verdict import Finding, Verdict, in_report_order
 from bench.report import terminal
@@ -17,6 +16,7 @@ from bench.report.explain import explain_stored_run
 from bench.report.log_excerpts import application_excerpts, node_excerpts
 from bench.report.run_view import RunView
 from bench.runs.runner import LEFT_OUT
+from bench.text.events import Kind
 
 COLUMNS = 120
 ROWS = 25

@@ -15,15 +15,15 @@ from dataclasses import dataclass, replace
 
 from bench.analysis.periods import DECIMALS, disturbances, fault_periods
 from bench.checkers.circumstances import causes_since_s
-from bench.core import phrases
-from bench.core.events import Event, Kind, of_black_box, of_faults, of_operators
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.operations import Operation, Outcome
-from bench.core.phrases import counted, describe_request, times
 from bench.core.timeline import Logged
 from bench.core.verdict import Finding, Verdict
+from bench.text import phrases
+from bench.text.events import Event, Kind, of_black_box, of_faults, of_operators
 from faults.kinds import Pause
 from faults.links import CLIENT
+from faults.phrases import counted, times
 
 WIDTH = 100
 """The columns at which an explanation wraps."""
@@ -264,7 +264,7 @@ def _unserved_request(history: Sequence[Operation]) -> Iterator[Event]:
     last = max(history, key=lambda operation: operation.invoked_s)
     tries = [op for op in history if (op.client, op.request) == (last.client, last.request)]
     if all(op.outcome is not Outcome.OK for op in tries):
-        request = describe_request(last.request)
+        request = last.request.describe_with_sequence()
         text = f"failed to serve client {last.client}'s {request} {times(len(tries))}: {tries[0].reason}"
         nodes = tuple(dict.fromkeys(op.node for op in tries))
         yield Event(tries[0].invoked_s, nodes, text, Kind.SUMMARY)

@@ -13,12 +13,13 @@ from statistics import median
 import msgspec
 
 from bench.checkers.availability import gaps_of
-from bench.core import phrases
-from bench.core.event_listing import MAX_LISTED
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome
 from bench.core.verdict import Cited, Finding
 from bench.report.shapes import Column, Group, Lane, Level, Span
+from bench.text import phrases
+from bench.text.event_listing import MAX_LISTED
+from faults.phrases import counted
 
 MAX_OWN_LANES = 8
 """The limit for cited operations with their own lanes, and that for a scenario's operations."""
@@ -83,7 +84,7 @@ class Clients:
         outcomes = Counter(phrases.outcome(op.response) for op in operations)
         summary = ", ".join(f"{count} {outcome}" for outcome, count in outcomes.most_common())
         until_s = min(max(op.completed_s for op in operations), self._to_s)
-        text = f"{phrases.counted(len(operations), 'operation')}: {summary}"
+        text = f"{counted(len(operations), 'operation')}: {summary}"
         style, _ = Counter(_style(op) for op in operations).most_common(1)[0]
         return Span(operations[0].invoked_s, until_s, f"{style} many", text)
 
@@ -148,7 +149,7 @@ def _floor_log10(seconds: float) -> int:
 def _latency_tooltip(latencies: Sequence[float]) -> str:
     typical = _format_duration(median(latencies))
     longest = _format_duration(max(latencies))
-    return f"{phrases.counted(len(latencies), 'response')}, half of them within {typical}, all within {longest}"
+    return f"{counted(len(latencies), 'response')}, half of them within {typical}, all within {longest}"
 
 
 def _format_duration(seconds: float) -> str:

@@ -8,7 +8,6 @@ from typing import NamedTuple
 from bench.checkers.liveness import RECOVERY
 from bench.core.case import Case
 from bench.core.errors import ViolationError
-from bench.core.events import Event, Kind, of_states, of_traces
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.timeline import Exited, Started
 from bench.core.verdict import Finding, Verdict, Visibility, first_violation
@@ -18,6 +17,7 @@ from bench.runs.manifest import Manifest
 from bench.simulated.backend import SimulatedCluster, observer_for
 from bench.simulated.causal_recorder import CausalRecorder, ObserverGroup, Sent
 from bench.systems import BUILT_IN
+from bench.text.events import Event, Kind, of_states, of_traces
 
 
 class Replay(NamedTuple):

@@ -11,7 +11,6 @@ from msgspec import structs, to_builtins
 
 from bench import PROGRAM, __version__
 from bench.core.case import Case
-from bench.core.events import of_operators, of_timeline
 from bench.core.timeline import RoundEnded, StateDigest
 from bench.core.verdict import Finding, first_violation
 from bench.report import page, terminal
@@ -26,6 +25,7 @@ from bench.systems import SHIPPED, description_path
 from bench.systems.bundle import Bundle
 from bench.systems.described import schema
 from bench.systems.described.templates import fields_in, settings_fields
+from bench.text.events import of_operators, of_timeline
 from faults.errors import UserError
 
 SYSTEM = Path("system")

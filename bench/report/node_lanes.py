@@ -9,11 +9,11 @@ from typing import NamedTuple
 
 from bench.analysis.periods import describe_state, disturbances, fault_periods
 from bench.checkers import leaderships
-from bench.core.events import phrase
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.status import UNKNOWN_ROLE
 from bench.core.timeline import ApplicationStarted, ApplicationStopped, Exited, ShutDown, Status, VersionSet
 from bench.report.shapes import Group, Lane, Mark, Message, Span, Step
+from bench.text.events import phrase
 from faults.kinds import Cut, Fault, Pause, Stop, Target
 
 COMMIT_BUCKETS = 400

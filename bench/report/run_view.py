@@ -6,7 +6,6 @@ from dataclasses import dataclass, replace
 import msgspec
 
 from bench.core.case import Case
-from bench.core.events import raw
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.verdict import Finding, first_violation
 from bench.report.causes import Explanation
@@ -15,6 +14,7 @@ from bench.report.explain import Replay, explain_stored_run, replay_with_causes
 from bench.report.shapes import Chart, Message
 from bench.runs.manifest import Manifest, code_digest
 from bench.runs.store import StoredRun
+from bench.text.events import raw
 from bench.user_code.timeouts import TimeLimitError, time_limit
 
 MAX_REPLAY_OPERATIONS = 10_000

@@ -12,10 +12,8 @@ from bench.analysis.periods import active_faults
 from bench.by_hand.as_test import write_steps
 from bench.checkers.fault_coverage import REAL_PARTITIONS
 from bench.cluster.obligations import obligations
-from bench.core import event_listing
 from bench.core.case import Case
 from bench.core.evidence import Evidence
-from bench.core.phrases import counted, times
 from bench.core.timeline import ApplicationStopped, RoundEnded
 from bench.core.verdict import (
     Finding,
@@ -32,7 +30,8 @@ from bench.rounds import ROUNDS
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.store import CASE, RunState, StoredRun
 from bench.systems import BUILT_IN
-from faults.phrases import listed
+from bench.text import event_listing
+from faults.phrases import counted, listed, times
 
 DEFAULT_PROFILE = "low-latency"
 """The default profile of `run`; suggested commands omit it."""

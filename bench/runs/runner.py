@@ -27,7 +27,6 @@ from bench.cluster.nemesis import Nemesis
 from bench.cluster.recovery import Recovery
 from bench.cluster.round_runner import Budget, NeverServedError, RoundRunner
 from bench.cluster.scenario import LIMIT_S, Scenario
-from bench.core import event_listing
 from bench.core.case import Case, Settings
 from bench.core.coverage import Coverage
 from bench.core.errors import DidNotStartError, NodeCrashedError, UnsupportedError, ViolationError, WaitTimeoutError
@@ -58,6 +57,7 @@ from bench.scenarios import SCENARIOS
 from bench.simulated.backend import SimulatedCluster, observer_for
 from bench.systems import BUILT_IN, find_system
 from bench.systems.protocol import System
+from bench.text import event_listing
 from bench.user_code.timeouts import TimeLimitError, time_limit
 from bench.user_code.tracebacks import error_details, headline, line_of, user_traceback
 from bench.workloads import find_workload, needs_of

@@ -7,13 +7,12 @@ from collections.abc import Collection, Iterable, Iterator
 from typing import NamedTuple
 
 from bench import PROGRAM
-from bench.core.phrases import counted
 from bench.live.capabilities import UNSUPPORTED, why_unsupported_here
 from bench.rounds import ROUNDS, Round
 from bench.search.selection import FAULTS
 from bench.systems import find_system
 from bench.systems.described.capabilities import CHANGES
-from faults.phrases import listed
+from faults.phrases import counted, listed
 
 NEVER_PLAYED = ("disk_loss", "older_disk", "lost_files", "memory_limit")
 """The faults that only scenarios inject."""

@@ -8,11 +8,11 @@ from contextlib import ExitStack, contextmanager
 from typing import Any, TypeVar
 from urllib.parse import urlsplit
 
-from bench.core.phrases import counted
 from bench.runs.manifest import code_digest
 from bench.search.pool import Workers
 from bench.search.worlds import World
 from faults.errors import UserError
+from faults.phrases import counted
 from faults.processes.signals import handled
 
 T = TypeVar("T")

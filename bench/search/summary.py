@@ -6,7 +6,6 @@ from typing import NamedTuple
 from bench.analysis.periods import round_of, shows_in_ending
 from bench.checkers.fault_coverage import NOT_REACHED
 from bench.core.coverage import Coverage, never_reached
-from bench.core.phrases import counted
 from bench.core.verdict import Finding, Verdict
 from bench.runs.scenario_files import known_rounds
 from bench.search.case_result import CaseResult
@@ -27,6 +26,7 @@ from bench.search.selection import CHECKSUM_ROUNDS, FAULTS
 from bench.systems import find_system
 from bench.systems.described.capabilities import COMPACTIONS, FOLDER_SYNCS
 from bench.workloads import supported_workloads
+from faults.phrases import counted
 
 NOT_CHOSEN = "not chosen; see --rounds and --nodes"
 CHOOSE_ALL = "search without --rounds and --nodes"

@@ -14,7 +14,6 @@ from bench.core.case import Plan
 from bench.core.errors import ViolationError, WaitTimeoutError
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Request
-from bench.core.phrases import describe_request
 from bench.core.status import NodeStatus
 from bench.core.timeline import Status
 from bench.core.verdict import Visibility
@@ -167,7 +166,7 @@ class SimulatedBackend(Backend):
         completed: list[Operation] = []
         self.world.call(client, node, request, completed.append)
         # This wait always succeeds, because a client timeout also completes the operation.
-        return self.wait_until(lambda: completed, f"a response to {describe_request(request)}", math.inf)[0]
+        return self.wait_until(lambda: completed, f"a response to {request.describe_with_sequence()}", math.inf)[0]
 
     def _create_workers(self, clients: Sequence[tuple[int, OpGenerator]], nodes: Sequence[str], rate: Rate) -> Workers:
         return SimulatedWorkers(self.world, clients, nodes, rate=rate, resolve=self.resolve)

@@ -10,10 +10,8 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from bench.core.events import Event, Kind, event_of, of_traces
 from bench.core.evidence import TraceRecord
 from bench.core.operations import Outcome, Response
-from bench.core.phrases import describe_request, short
 from bench.core.timeline import Record, Stopped, select
 from bench.simulated.clock import DriftingClock
 from bench.simulated.digest import DigestEvent
@@ -21,6 +19,8 @@ from bench.simulated.disk import Save
 from bench.simulated.invariants.ledger import Disk, parts
 from bench.simulated.observer import Observer, PeerItem
 from bench.simulated.requests import ClientCall
+from bench.text.events import Event, Kind, event_of, of_traces
+from bench.text.phrases import short
 from bench.workloads.key_value.requests import WriteRequest
 from faults.phrases import listed
 from node.machine.kv import Command, Decision, DeleteKey, KeyValueStore, Result, SetKey
@@ -241,7 +241,7 @@ class CausalRecorder(Observer):
         ok = response.outcome is Outcome.OK
         index = response.modify_index if ok else self._write_indexes.get((write.client_id, write.sequence))
         if index is not None:
-            text = f"{'acknowledged' if ok else 'rejected'} client {request.client}'s {describe_request(write)}"
+            text = f"{'acknowledged' if ok else 'rejected'} client {request.client}'s {write.describe_with_sequence()}"
             self._events.append(Event(at_s, (name,), text, Kind.RESPONSE, entries=(index,)))
 
     # Disk writes

@@ -3,7 +3,6 @@
 from collections.abc import Collection, Iterable
 
 from bench.core.case import Settings
-from bench.core.events import Event
 from bench.core.operations import Response
 from bench.simulated import requests
 from bench.simulated.digest import RunDigest
@@ -11,6 +10,7 @@ from bench.simulated.engine import Engine
 from bench.simulated.network import Bounds, SimulatedNetwork
 from bench.simulated.observer import Observer
 from bench.simulated.requests import ClientCall
+from bench.text.events import Event
 from node.flaws import Parts
 
 

@@ -18,15 +18,15 @@ from bench.checkers.calls import violation
 from bench.checkers.liveness import Outage, first_unexpected, healed_s, settling_s
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Request
-from bench.core.phrases import counted, short
 from bench.core.verdict import Anomaly, Finding, Verdict, passed
 from bench.core.workload import OpGenerator, Workload
+from bench.text.phrases import short
 from bench.workloads.key_value.anomalies import shown_value
 from bench.workloads.key_value.histories import KeyHistory, key_histories
 from bench.workloads.key_value.requests import NO_KEY, Delete, Get, Put
 from bench.workloads.key_value.sessions import stale_reads_were_written
 from faults.kinds import ClockJump
-from faults.phrases import listed
+from faults.phrases import counted, listed
 
 SHARED_KEYS = ("e0", "e1", "e2", "e3")
 """The keys that all clients write. There are few, so that writes conflict."""

@@ -17,9 +17,10 @@ from bench.checkers.calls import violation
 from bench.checkers.liveness import healed_s, settling_s
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Outcome, Request, Response
-from bench.core.phrases import counted, short, some_of, times
 from bench.core.verdict import Anomaly, Finding, Verdict, passed
 from bench.core.workload import OpGenerator, Workload
+from bench.text.phrases import short
+from faults.phrases import counted, some_of, times
 
 DEQUEUES_PER_ENQUEUE = 0.8
 """Less than one, so that faults find messages in the queue."""

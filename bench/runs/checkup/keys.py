@@ -13,11 +13,11 @@ import msgspec
 
 from bench.core.errors import DidNotStartError, WaitTimeoutError
 from bench.core.operations import Access, Outcome, Request, Response
-from bench.core.phrases import short
 from bench.live.backend import LiveCluster
 from bench.runs.checkup.results import StepError
 from bench.systems.described.http import DescribedConnection, templates_of
 from bench.systems.described.system import DescribedSystem
+from bench.text.phrases import short
 from bench.workloads.key_value.requests import Cas, Freshness, Get, Put
 from faults.phrases import listed
 

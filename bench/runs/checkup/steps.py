@@ -8,7 +8,6 @@ from bench.cluster.scenario import Scenario
 from bench.core.case import Settings
 from bench.core.errors import DidNotStartError, UnsupportedError, WaitTimeoutError
 from bench.core.operations import Access
-from bench.core.phrases import counted, without_middle
 from bench.core.timeline import NotFollowed, Record, Remark, select
 from bench.core.verdict import Finding, Verdict, first_violation
 from bench.live.backend import LiveCluster
@@ -20,10 +19,11 @@ from bench.runs.checkup.results import StepError, StepResult
 from bench.runs.runner import conclude, new_cluster, prepare
 from bench.runs.store import Recording
 from bench.systems.described.system import DescribedSystem, Stage
+from bench.text.phrases import without_middle
 from bench.workloads import default_workload, supported_workloads
 from faults.errors import UserError
 from faults.kinds import DiskLoss
-from faults.phrases import listed
+from faults.phrases import counted, listed
 
 SCENARIO = Scenario(
     name="doctor",

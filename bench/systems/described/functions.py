@@ -16,8 +16,8 @@ from typing import Any
 
 from bench.core.errors import UnsupportedError
 from bench.core.operations import Outcome, Request, Response
-from bench.core.phrases import without_middle
 from bench.systems.described.threads import in_thread
+from bench.text.phrases import without_middle
 from bench.workloads.own import own_workload
 from faults.errors import UserCodeError, UserError
 from faults.links import Address

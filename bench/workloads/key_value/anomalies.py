@@ -16,9 +16,9 @@ from bench.analysis.periods import cluster_fault_periods
 from bench.checkers.calls import violation
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation
-from bench.core.phrases import short
 from bench.core.timeline import Status, Stopped, UnrecordedRequest
 from bench.core.verdict import Anomaly, Finding
+from bench.text.phrases import short
 from bench.workloads.key_value.histories import Effect, KeyHistory, Read
 from bench.workloads.key_value.requests import MISMATCH, Cas
 from faults.phrases import listed

@@ -18,13 +18,12 @@ from functools import partial
 from bench.analysis.periods import fault_periods
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Outcome, Request
-from bench.core.phrases import counted
 from bench.core.timeline import Commanded, Converged, FaultBegan, RecoveryEnded, RoundEnded
 from bench.core.verdict import Anomaly, Finding, Verdict, by_precedence
 from bench.workloads.key_value.anomalies import name_wrong_read
 from bench.workloads.key_value.histories import Effect, KeyHistory, Read, Replicas, key_histories
 from bench.workloads.key_value.requests import Cas, Delete, Freshness, Get, GetAll, WriteRequest
-from faults.phrases import listed
+from faults.phrases import counted, listed
 
 CHECK = "acknowledged_writes_survive"
 KEYS_PER_READ = 500

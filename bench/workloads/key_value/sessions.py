@@ -19,12 +19,12 @@ from typing import NamedTuple
 from bench.checkers.calls import violation
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation
-from bench.core.phrases import counted, short
 from bench.core.verdict import Anomaly, Finding, Verdict, passed
+from bench.text.phrases import short
 from bench.workloads.key_value.anomalies import name_wrong_read
 from bench.workloads.key_value.histories import KeyHistory, Read, Replicas, key_histories
 from bench.workloads.key_value.requests import Cas, Get, GetAll
-from faults.phrases import listed
+from faults.phrases import counted, listed
 
 
 class Span(NamedTuple):

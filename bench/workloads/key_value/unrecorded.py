@@ -17,11 +17,11 @@ from msgspec.structs import replace
 from bench.checkers.unrecorded import UnrecordedWrites
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome
-from bench.core.phrases import counted
 from bench.core.timeline import UnrecordedRequest
 from bench.core.verdict import Check, Finding, Verdict
 from bench.workloads.key_value.histories import Replicas, fresh_reads, key_histories
 from bench.workloads.key_value.requests import Delete, DeleteAll, Get, GetAll, Item, SetAll, WriteRequest
+from faults.phrases import counted
 
 MAX_KEYS_NAMED = 3
 

@@ -10,8 +10,8 @@ from dataclasses import replace
 from bench.checkers.calls import violation
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation
-from bench.core.phrases import counted, short
 from bench.core.verdict import Anomaly, Finding, Verdict
+from bench.text.phrases import short
 from bench.workloads.log.requests import (
     Read,
     acknowledged_appends,
@@ -21,7 +21,7 @@ from bench.workloads.log.requests import (
     start_of,
     value_of,
 )
-from faults.phrases import listed
+from faults.phrases import counted, listed
 
 CHECK = "acknowledged_entries_survive"
 MARKER = "end-"

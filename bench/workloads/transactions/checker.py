@@ -26,10 +26,10 @@ from typing import Any, NamedTuple
 import msgspec
 
 from bench.core.operations import Outcome
-from bench.core.phrases import counted
 from bench.core.verdict import Edge, Verdict
 from bench.workloads.transactions.cycles import AFTER_RW, JUNCTION, MAIN, WIDTH, Edges, on_cycles, smallest_cycle
 from faults.errors import UserError, require_known
+from faults.phrases import counted
 
 BASE_LEVELS = ("read-uncommitted", "read-committed", "snapshot-isolation", "serializable")
 UNCOMMITTED, COMMITTED, SNAPSHOT, SERIALIZABLE = range(len(BASE_LEVELS))

@@ -14,10 +14,10 @@ from bench.checkers.calls import violation
 from bench.checkers.liveness import healed_s
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Outcome, Request, Response
-from bench.core.phrases import counted
 from bench.core.verdict import Anomaly, Check, Finding, Verdict
 from bench.core.workload import OpGenerator, Workload
 from bench.workloads.transactions.checker import LEVELS, Append, Atom, Read, Steps, Transaction, check_transactions
+from faults.phrases import counted
 
 ACTIVE_KEYS = 4
 """The number of keys that a client uses at a time. Few keys make transactions conflict."""

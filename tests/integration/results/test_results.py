@@ -17,7 +17,6 @@ from bench.cluster.final_requests import FinalRequests
 from bench.cluster.scenario import Scenario
 from bench.commands.main import cli
 from bench.core.case import Case, PlannedRound
-from bench.core.phrases import times
 from bench.core.schedule import AnyAction, Clients, Schedule
 from bench.core.timeline import (
     BareMajority,
@@ -40,6 +39,7 @@ from bench.scenarios import SCENARIOS
 from bench.scenarios.crashes import inject_until_exit
 from bench.user_code.timeouts import TimeLimitError
 from faults.kinds import DamagedFile, FullDisk
+from faults.phrases import times
 from tests.docs import ROOT
 from tests.integration.live import TOYS
 from tests.unit.bench.rounds.test_cases import write_rounds

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from bench.core import phrases
 from bench.core.operations import Join, Leave, Request, TakeSnapshot, Transfer
 from bench.core.schedule import Admin, AnyAction, Clients
 from bench.workloads.key_value.requests import Cas, Delete, DeleteAll, Freshness, Get, GetAll, Item, Put, SetAll
@@ -43,7 +42,7 @@ from faults.links import Mode
     ],
 )
 def test_a_request_has_a_phrase(client_request: Request, phrase: str) -> None:
-    assert phrases.describe_request(client_request) == phrase
+    assert client_request.describe_with_sequence() == phrase
 
 
 @pytest.mark.parametrize(

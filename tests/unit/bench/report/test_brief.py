@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from bench.core.events import Event, Kind
 from bench.core.verdict import Finding, Verdict
 from bench.report.brief import events
 from bench.report.causes import Explanation
+from bench.text.events import Event, Kind
 
 WRITE = Event(1, ("client 1",), "wrote x", Kind.RESPONSE)
 FAULTS = [Event(at_s, ("n1",), f"was paused {at_s}", Kind.FAULT) for at_s in range(2, 12)]

@@ -7,7 +7,6 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import Any
 
-from bench.core.events import Event, Kind, of_faults, of_states, of_traces
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.operations import Leave, Operation, Outcome, Response
 from bench.core.timeline import (
@@ -20,6 +19,7 @@ from bench.core.timeline import (
 )
 from bench.core.verdict import Finding, Verdict
 from bench.report.causes import Explanation, black_box_causes, select_causes
+from bench.text.events import Event, Kind, of_faults, of_states, of_traces
 from faults.kinds import (
     Cut,
     Delay,

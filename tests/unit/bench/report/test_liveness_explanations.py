@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from bench.core.events import Event, Kind, of_traces
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.operations import Outcome, Response
 from bench.core.timeline import (
@@ -11,6 +10,7 @@ from bench.core.timeline import (
 )
 from bench.core.verdict import Finding, Verdict
 from bench.report.causes import select_causes
+from bench.text.events import Event, Kind, of_traces
 from bench.workloads.key_value.requests import Freshness, Get
 from faults.kinds import (
     Cut,

@@ -6,7 +6,6 @@ from collections.abc import Iterator
 
 import pytest
 
-from bench.core.events import EVENTS
 from bench.core.operations import Outcome, Response
 from bench.core.verdict import Visibility
 from bench.report.explain import explain_case
@@ -16,6 +15,7 @@ from bench.search.case_result import detect, simulate
 from bench.simulated.causal_recorder import CausalRecorder
 from bench.simulated.disk import Save
 from bench.simulated.requests import ClientCall
+from bench.text.events import EVENTS
 from bench.workloads.key_value.requests import Put
 from node.raft import Entry, EntryKind
 

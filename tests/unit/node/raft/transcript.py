@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator, Sequence
 
 import msgspec
 
-from bench.core.events import phrase
+from bench.text.events import phrase
 from node.raft import (
     AppendEntries,
     AppendEntriesResponse,

@@ -8,9 +8,7 @@ import msgspec
 import pytest
 
 from bench.analysis.periods import active_faults
-from bench.core import event_listing
 from bench.core.case import plan
-from bench.core.events import Event, event_of
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.operations import Operation, Outcome, Response
 from bench.core.timeline import (
@@ -25,6 +23,8 @@ from bench.core.timeline import (
     Started,
 )
 from bench.simulated.backend import SimulatedCluster
+from bench.text import event_listing
+from bench.text.events import Event, event_of
 from bench.workloads.key_value.requests import Get, Put
 from faults.kinds import (
     ClockDrift,

@@ -7,8 +7,8 @@ import pytest
 from bench.core.case import plan
 from bench.core.errors import NoSuchNodeError, WaitTimeoutError
 from bench.core.operations import Operation, Outcome, Request, Response
-from bench.core.phrases import Blockers, describe_blockers, no_node_has_role
 from bench.simulated.backend import SimulatedCluster
+from bench.text.phrases import Blockers, describe_blockers, no_node_has_role
 from bench.workloads.key_value.requests import Delete, Freshness, Get, Put, not_served
 from faults.cuts import between, isolate, split
 from faults.links import Link

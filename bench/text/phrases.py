@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from bench.core.operations import Access, Operation, Outcome, Request, Response
+from bench.core.operations import Access, Operation, Outcome, Response
 from faults.links import Link
 from faults.phrases import listed
 
@@ -14,32 +14,8 @@ SLOW_S = 0.05
 """Operations that take at least this long are shown with their latency."""
 MAX_VALUE_CHARS = 20
 """Longer values are cut, so that an operation fits on a line."""
-MAX_NAMES = 3
-"""The number of names that `some_of` lists."""
 NOT_IN_XML = re.compile("[^\t\n\r\u0020-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
 """Characters that XML 1.0 does not allow (production 2)."""
-
-
-def counted(number: int, singular: str, plural: str = "") -> str:
-    """Return a count with its noun, such as ``3 nodes``. Pass `plural` for an irregular noun."""
-    if number == 1:
-        return f"{number} {singular}"
-    return f"{number} {plural or singular + 's'}"
-
-
-def times(number: int) -> str:
-    return "once" if number == 1 else f"{number} times"
-
-
-def in_term(term: int | None) -> str:
-    return f" in term {term}" if term else ""
-
-
-def describe_request(request: Request) -> str:
-    """Describe a request, including a write's sequence number."""
-    if request.sequence:
-        return f"{request.describe()} (write {request.sequence})"
-    return request.describe()
 
 
 def operation(op: Operation) -> str:
@@ -50,7 +26,7 @@ def operation(op: Operation) -> str:
     is_read = op.request.access in (Access.FRESH_READ, Access.STALE_READ)
     found_nothing = is_read and op.ok and op.value is None
     result = "ok, no value" if found_nothing else outcome(op.response, with_result=True)
-    return f"to {op.node}: {describe_request(op.request)}: {result}{took}{tries}"
+    return f"to {op.node}: {op.request.describe_with_sequence()}: {result}{took}{tries}"
 
 
 def outcome(response: Response, *, with_result: bool = False) -> str:
@@ -139,11 +115,3 @@ def _cuts_by_node(cut: Sequence[Link]) -> Iterator[tuple[str, list[str]]]:
         of_hub = {pair for pair in pairs if hub in pair}
         yield hub, sorted(other for pair in of_hub for other in pair - {hub})
         pairs -= of_hub
-
-
-def some_of(names: Sequence[str]) -> str:
-    """Return the first three names, and the number of the others."""
-    shown = ", ".join(names[:MAX_NAMES])
-    if len(names) > MAX_NAMES:
-        return f"{shown} and {len(names) - MAX_NAMES} more"
-    return shown

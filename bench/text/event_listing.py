@@ -7,11 +7,11 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from bench.analysis.periods import DECIMALS
-from bench.core import phrases
-from bench.core.events import Event, event_of, of_timeline
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation
 from bench.core.timeline import ScenarioEnded, Started
+from bench.text import phrases
+from bench.text.events import Event, event_of, of_timeline
 
 MAX_LISTED = 4
 """Limit on consecutive operations listed singly. For a client with at most this many, only repeats are folded."""

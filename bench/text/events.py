@@ -12,14 +12,15 @@ from typing import NamedTuple
 
 import msgspec
 
-from bench.core import phrases, timeline
+from bench.core import timeline
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.operations import Access, Operation, Outcome
 from bench.core.timeline import FaultBegan, FaultEnded, NodeRecord, Record, select
+from bench.text import phrases
 from faults.kinds import Cut, DiskLoss, Fault, LinkFault, PowerLoss, Stop, Strand
 from faults.kinds.base import NODE
 from faults.links import CLIENT, Link
-from faults.phrases import describe_links, describe_target, listed
+from faults.phrases import counted, describe_links, describe_target, listed
 
 
 class Kind(StrEnum):
@@ -196,7 +197,7 @@ def _of_fault(record: FaultBegan | FaultEnded, began: FaultBegan) -> Iterator[Ev
     state = fault.state if is_start or _is_irreversible(fault) else f"no longer {fault.state}"
     hits = record.hits if isinstance(record, FaultEnded) else None
     if hits and hits.unit != NODE:
-        state += f"; that had affected {phrases.counted(hits.amount, hits.unit)}"
+        state += f"; that had affected {counted(hits.amount, hits.unit)}"
     if isinstance(fault, LinkFault):
         links = describe_links(link for link in record.targets if isinstance(link, Link))
         verb = "were" if len(record.targets) > 1 else "was"
