@@ -16,9 +16,7 @@ from bench.backend.injector import Injector
 from bench.backend.protocol import Backend, Monitor, Watch, Workers
 from bench.cluster.application import Application, check_name
 from bench.cluster.client import Client, Recorded, recording
-from bench.cluster.final_requests import FinalRequests, has_converged, new_ending
 from bench.cluster.network import Network
-from bench.cluster.recovery import Recovery
 from bench.cluster.restarts import await_restarted
 from bench.core.capabilities import CAPABILITIES
 from bench.core.errors import NoSuchNodeError, WaitTimeoutError
@@ -26,6 +24,8 @@ from bench.core.operations import Access, Invoke, Operation, Request
 from bench.core.status import NodeStatus, elected_leader
 from bench.core.timeline import Logged, Remark, select
 from bench.core.workload import FULL_SPEED, OpGenerator, Rate
+from bench.ending.attempt import FinalRequests, has_converged, new_ending
+from bench.ending.ending import Recovery
 from bench.text.phrases import describe_blockers
 from bench.workloads import FUNCTIONS, default_workload, find_workload, make_generator, needs_of
 from faults.arguments import converts_method_arguments

@@ -18,7 +18,6 @@ from markupsafe import Markup
 from bench.analysis import periods
 from bench.checkers import traces
 from bench.checkers.trace_rules import BY_NAME
-from bench.cluster.obligations import Duty, Row, obligations
 from bench.core.timeline import RoundEnded
 from bench.core.verdict import (
     Finding,
@@ -29,6 +28,7 @@ from bench.core.verdict import (
     in_report_order,
     leading_violation,
 )
+from bench.ending.obligations import Duty, Row, obligations
 from bench.report import terminal
 from bench.report.drawing import svg
 from bench.report.run_view import RunView

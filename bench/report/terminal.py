@@ -11,7 +11,6 @@ from bench import PROGRAM
 from bench.analysis.periods import active_faults
 from bench.by_hand.as_test import write_steps
 from bench.checkers.fault_coverage import REAL_PARTITIONS
-from bench.cluster.obligations import obligations
 from bench.core.case import Case
 from bench.core.evidence import Evidence
 from bench.core.timeline import ApplicationStopped, RoundEnded
@@ -24,6 +23,7 @@ from bench.core.verdict import (
     in_report_order,
     leading_violation,
 )
+from bench.ending.obligations import obligations
 from bench.report.causes import black_box_causes
 from bench.report.log_excerpts import log_excerpts
 from bench.rounds import ROUNDS

@@ -29,12 +29,12 @@ from bench.checkers.circumstances import with_consequences, with_notes
 from bench.checkers.crashes import crashes
 from bench.checkers.fault_coverage import bypass_reason, unreached_rounds, without_packet_drops
 from bench.checkers.unrecorded import unless_explained
-from bench.cluster.obligations import check_obligations
 from bench.core.errors import ViolationError
 from bench.core.evidence import Evidence
 from bench.core.timeline import NotFollowed
 from bench.core.verdict import Check, Finding, Verdict, Visibility, combined
 from bench.core.workload import Workload
+from bench.ending.obligations import check_obligations
 from bench.runs.manifest import RunKind
 from bench.runs.store import Findings, RunState, StoredRun
 from bench.user_code.timeouts import TimeLimitError, time_limit

@@ -2,10 +2,10 @@
 
 from bench.checkers import some_fault_hit, traces_follow_raft
 from bench.cluster.nemesis import Nemesis
-from bench.cluster.recovery import Recovery
 from bench.core.case import Case
 from bench.core.errors import ViolationError
 from bench.core.verdict import Finding, Visibility
+from bench.ending.ending import Recovery
 from bench.runs import checking
 from bench.simulated.backend import SimulatedCluster
 from bench.workloads import WORKLOADS

@@ -24,7 +24,6 @@ from bench.checkers.circumstances import with_notes
 from bench.checkers.fault_coverage import coverage_of
 from bench.cluster import Cluster
 from bench.cluster.nemesis import Nemesis
-from bench.cluster.recovery import Recovery
 from bench.cluster.round_runner import Budget, NeverServedError, RoundRunner
 from bench.cluster.scenario import LIMIT_S, Scenario
 from bench.core.case import Case, Settings
@@ -46,6 +45,7 @@ from bench.core.verdict import (
     leading_violation,
 )
 from bench.core.workload import Workload
+from bench.ending.ending import Recovery
 from bench.live.backend import LiveCluster
 from bench.rounds import Round
 from bench.runs import checking, store

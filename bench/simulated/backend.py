@@ -8,7 +8,6 @@ import msgspec
 
 from bench.backend.protocol import Backend, Recorder, Workers, new_history_and_timeline
 from bench.cluster import Cluster
-from bench.cluster.final_requests import has_converged
 from bench.core.capabilities import NOT_SIMULATED
 from bench.core.case import Plan
 from bench.core.errors import ViolationError, WaitTimeoutError
@@ -18,6 +17,7 @@ from bench.core.status import NodeStatus
 from bench.core.timeline import Status
 from bench.core.verdict import Visibility
 from bench.core.workload import OpGenerator, Rate
+from bench.ending.attempt import has_converged
 from bench.simulated.clients import SimulatedWorkers
 from bench.simulated.invariants import Invariants
 from bench.simulated.mechanisms import SimulatedDisks, SimulatedLinks, SimulatedProcesses

@@ -5,9 +5,9 @@ from collections.abc import Iterable
 
 import pytest
 
-from bench.cluster.obligations import State
 from bench.core.operations import Outcome
 from bench.core.verdict import Anomaly, Verdict
+from bench.ending.obligations import State
 from bench.search.selection import FAULTS
 from faults.links import Mode
 from tests.docs import PAGES

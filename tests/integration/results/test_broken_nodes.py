@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from bench.cluster.obligations import State, obligations
 from bench.core.case import Case, PlannedRound, Settings
 from bench.core.verdict import Verdict
+from bench.ending.obligations import State, obligations
 from bench.report.terminal import explain
 from bench.runs.runner import Run, run_case
 from tests.integration.live import TOYS

@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from bench.cluster import Cluster
-from bench.cluster.final_requests import FinalRequests, StallError, new_ending
 from bench.core.verdict import Verdict
+from bench.ending.attempt import FinalRequests, StallError, new_ending
 from bench.live.backend import LiveCluster
 from bench.live.waiting import wait_until
 from bench.report.terminal import explain

@@ -13,7 +13,6 @@ import pytest
 from click.testing import CliRunner, Result
 
 from bench.cluster import Cluster
-from bench.cluster.final_requests import FinalRequests
 from bench.cluster.scenario import Scenario
 from bench.commands.main import cli
 from bench.core.case import Case, PlannedRound
@@ -30,6 +29,7 @@ from bench.core.timeline import (
     select,
 )
 from bench.core.verdict import Finding, Verdict
+from bench.ending.attempt import FinalRequests
 from bench.live.backend import LiveCluster
 from bench.live.waiting import wait_until
 from bench.report.terminal import explain

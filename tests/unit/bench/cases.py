@@ -10,10 +10,10 @@ from bench.checkers import service_recovers
 from bench.checkers.crashes import crashes
 from bench.cluster import Cluster
 from bench.cluster.nemesis import Nemesis
-from bench.cluster.recovery import Recovery
 from bench.core.case import Case
 from bench.core.evidence import Evidence
 from bench.core.verdict import Verdict
+from bench.ending.ending import Recovery
 from bench.scenarios.random_schedules import generate
 from bench.search.cases import LENGTHS_S
 from bench.simulated.backend import SimulatedCluster

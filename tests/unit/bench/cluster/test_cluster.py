@@ -10,11 +10,11 @@ from typing import Any
 import pytest
 
 from bench.cluster import Cluster
-from bench.cluster.final_requests import has_converged
 from bench.core.case import Settings, plan
 from bench.core.errors import ViolationError, WaitTimeoutError
 from bench.core.status import NodeStatus, leader_among, members_of
 from bench.core.timeline import Remark, select
+from bench.ending.attempt import has_converged
 from bench.simulated.backend import SimulatedBackend, SimulatedCluster
 from faults.cuts import between
 from faults.errors import UserError

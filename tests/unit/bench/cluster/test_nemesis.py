@@ -9,13 +9,13 @@ import pytest
 from bench.analysis.periods import fault_periods
 from bench.checkers import service_recovers
 from bench.cluster import Cluster
-from bench.cluster.final_requests import recovery_timeout_s
 from bench.core.case import Case, Settings
 from bench.core.operations import AdminRequest, Join, Leave, TakeSnapshot, Transfer
 from bench.core.schedule import Admin, AnyAction, Clients, Schedule
 from bench.core.status import NodeStatus
 from bench.core.timeline import Converged, EndingBegan, Killed, RecoveryEnded, select
 from bench.core.verdict import Verdict, by_precedence
+from bench.ending.attempt import recovery_timeout_s
 from bench.runs.checking import check_all
 from bench.simulated.backend import SimulatedBackend
 from bench.workloads.key_value.durability import acknowledged_writes_survive

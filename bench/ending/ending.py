@@ -10,7 +10,6 @@ from collections.abc import Sequence
 from bench.backend.injector import Injector
 from bench.backend.protocol import Backend
 from bench.checkers.majorities import majorities
-from bench.cluster.final_requests import POLL_S, FinalRequests, StallError, new_ending, recovery_timeout_s
 from bench.core.timeline import (
     ApplicationStarted,
     Escalation,
@@ -24,6 +23,7 @@ from bench.core.timeline import (
 )
 from bench.core.verdict import Verdict
 from bench.core.workload import OpGenerator, Rate, Workload
+from bench.ending.attempt import POLL_S, FinalRequests, StallError, new_ending, recovery_timeout_s
 from bench.user_code.timeouts import TimeLimitError
 from bench.workloads import default_workload
 from faults.kinds import Crash, DamagedFile

@@ -11,12 +11,12 @@ import msgspec
 
 from bench.backend.protocol import RETRY_RATE, Backend
 from bench.checkers.liveness import liveness_deadline_s
-from bench.cluster.obligations import CLUSTER, Duty, Obligations, Row, State, summarize
 from bench.core.errors import WaitTimeoutError
 from bench.core.operations import Join, Request
 from bench.core.status import NodeStatus, divergence, have_converged, lagging, leader_among
 from bench.core.timeline import BareMajority, Converged, EndingBegan, Stall
 from bench.core.workload import NextRead, OpGenerator, Rate, Workload, until_done
+from bench.ending.obligations import CLUSTER, Duty, Obligations, Row, State, summarize
 from faults.nodes import NodeState
 from faults.phrases import listed
 

@@ -7,13 +7,13 @@ from dataclasses import replace
 import msgspec
 import pytest
 
-from bench.cluster.final_requests import FinalRequests, StallError, new_ending
-from bench.cluster.obligations import check_obligations
 from bench.core.case import plan
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Outcome, Request, Response
 from bench.core.timeline import BareMajority, Converged, DigestFailed, Record, RoundsPlanned
 from bench.core.verdict import Verdict
+from bench.ending.attempt import FinalRequests, StallError, new_ending
+from bench.ending.obligations import check_obligations
 from bench.simulated.backend import SimulatedCluster
 from bench.workloads import WORKLOADS
 from bench.workloads.key_value.requests import Cas, Get

@@ -1,0 +1,8 @@
+"""The ending of every run, which heals all faults and makes each member show that it serves the right data.
+
+* `ending`: its steps. If the cluster stalls, it waits longer, and then restarts all nodes.
+* `obligations`: the table of what each member must show, and the check of that table.
+* `attempt`: the requests for the open rows of that table.
+
+docs/reference/results.md describes the ending for users.
+"""
