@@ -1,6 +1,6 @@
 """The protocol that the live and the simulated world implement.
 
-The nemesis, the recovery and the user's `bench.cluster.Cluster` reach time, statuses and clients only through a
+The nemesis, the ending and the user's `bench.cluster.Cluster` reach time, statuses and clients only through a
 `Backend`, and faults reach only its `processes`, `disks` and `links`.
 """
 

@@ -20,13 +20,13 @@ from bench.core.evidence import Evidence
 from bench.core.expected import Expected
 from bench.core.timeline import (
     BenchFailed,
+    EndingFinished,
     Evicted,
     Exited,
     Logged,
     NoPacketDrops,
     Overloaded,
     PortTaken,
-    RecoveryEnded,
     RoundEnded,
     Started,
     Triggered,
@@ -111,7 +111,7 @@ def with_suggestion(finding: Finding, evidence: Evidence, *entries: Expected) ->
 
 def with_consequences(findings: Sequence[Finding], evidence: Evidence) -> list[Finding]:
     """Make an outage of the ending a note on the violation that has led to it. One event gives one finding."""
-    endings_s = {ended.since_s for ended in evidence.records(RecoveryEnded)}
+    endings_s = {ended.since_s for ended in evidence.records(EndingFinished)}
     outages = (finding for finding in findings if finding.verdict is Verdict.OUTAGE)
     stall = next((outage for outage in outages if outage.since_s in endings_s), None)
     cause = None if stall is None else _cause_of_stall(stall, findings, evidence)

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation
-from bench.core.timeline import FaultBegan, RecoveryEnded, Started, Status, Stopped
+from bench.core.timeline import EndingFinished, FaultBegan, Started, Status, Stopped
 
 SIDE_BY_SIDE_S = 0.25
 """Two nodes that serve one object within this time do so side by side. A failover takes longer."""
@@ -42,7 +42,7 @@ def followers_serve(refused: Operation, evidence: Evidence, healed_s: float) -> 
 def _quiet_intervals(evidence: Evidence, healed_s: float) -> Iterator[tuple[float, float]]:
     """Yield the time before the first fault, each earlier ending that did not stall, and the last ending."""
     yield 0.0, min(_first_disturbance_s(evidence), healed_s)
-    for ended in evidence.records(RecoveryEnded):
+    for ended in evidence.records(EndingFinished):
         if not ended.stall:
             yield ended.since_s, ended.at_s
     yield healed_s, math.inf

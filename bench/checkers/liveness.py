@@ -26,7 +26,7 @@ from bench.core.case import Settings
 from bench.core.evidence import Evidence
 from bench.core.expected import FAULT_KINDS, Expected
 from bench.core.operations import Access, Operation
-from bench.core.timeline import Escalation, FaultEnded, RecoveryEnded, Stall, Started, Status
+from bench.core.timeline import EndingFinished, Escalation, FaultEnded, Stall, Started, Status
 from bench.core.verdict import Finding, Verdict, cite, passed
 from faults.kinds import Bandwidth, ClockDrift, ClockJump, Delay, MessageFaults, PacketLoss, SlowDisk
 from faults.links import CLIENT
@@ -151,7 +151,7 @@ def _grouped(outages: Sequence[Outage], evidence: Evidence) -> Iterable[list[Out
 
 def _is_in_stalled_recovery(outage: Outage, evidence: Evidence) -> bool:
     at_s = outage.finding.at_s or 0
-    stalled = (ended for ended in evidence.records(RecoveryEnded) if ended.escalation in ESCALATIONS)
+    stalled = (ended for ended in evidence.records(EndingFinished) if ended.escalation in ESCALATIONS)
     return any(ended.since_s <= at_s <= ended.at_s for ended in stalled)
 
 
@@ -160,7 +160,7 @@ def service_recovers(evidence: Evidence) -> Finding:
     outages = []
     expected = []
     in_time_s = []
-    for ended in evidence.records(RecoveryEnded):
+    for ended in evidence.records(EndingFinished):
         if ended.stall is None:
             in_time_s.append(ended.at_s - ended.since_s)
         elif ended.escalation == "without damaged nodes":
@@ -172,7 +172,7 @@ def service_recovers(evidence: Evidence) -> Finding:
     return first_unexpected(outages, evidence, replace(otherwise, expected=tuple(expected)))
 
 
-def _outage_of_recovery(ended: RecoveryEnded, stall: Stall) -> Outage:
+def _outage_of_recovery(ended: EndingFinished, stall: Stall) -> Outage:
     kind, phrase = ESCALATIONS[ended.escalation]
     lasted_s = ended.at_s - ended.since_s
     reason = f"{phrase.format(lasted_s)}: {stall.reason}"

@@ -24,8 +24,8 @@ from bench.core.operations import Access, Invoke, Operation, Request
 from bench.core.status import NodeStatus, elected_leader
 from bench.core.timeline import Logged, Remark, select
 from bench.core.workload import FULL_SPEED, OpGenerator, Rate
-from bench.ending.attempt import FinalRequests, has_converged, new_ending
-from bench.ending.ending import Recovery
+from bench.ending.attempt import Attempt, has_converged, new_ending
+from bench.ending.ending import Ending
 from bench.text.phrases import describe_blockers
 from bench.workloads import FUNCTIONS, default_workload, find_workload, make_generator, needs_of
 from faults.arguments import converts_method_arguments
@@ -116,8 +116,8 @@ class Cluster:
         """Patterns of log lines that announce an outage. A wait gives up soon after one."""
         self.background_clients: list[Workers] = []
         """The results of `start_clients`."""
-        self.after_recovery: Callable[[], None] | None = None
-        """Starts the load of a round again, which `recover` has stopped."""
+        self.after_ending: Callable[[], None] | None = None
+        """Starts the load of a round again, which `play_ending` has stopped."""
         self._exits = contextlib.ExitStack()
         self._client_by_thread: dict[int, int] = {}
         self._generator_numbers = itertools.count()
@@ -664,17 +664,17 @@ class Cluster:
         The results go to the history, where the checks see them.
         """
         workload = default_workload(self.backend)
-        FinalRequests(self.backend, workload, new_ending(self.backend, workload)).read_what_is_served()
+        Attempt(self.backend, workload, new_ending(self.backend, workload)).read_what_is_served()
 
-    def recover(self) -> None:
+    def play_ending(self) -> None:
         """Stop background clients and applications, heal, wait for convergence, and read back every acknowledged write.
 
         Every run ends like this, so only a test that continues afterwards needs the call. If the cluster stalls, this
         waits longer and then restarts all nodes, and the run is an OUTAGE. The load of a round continues afterwards.
         """
-        Recovery(self.backend, self.injector).run()
-        if self.after_recovery:
-            self.after_recovery()
+        Ending(self.backend, self.injector).run()
+        if self.after_ending:
+            self.after_ending()
 
     # Waiting
 

@@ -27,7 +27,7 @@ from bench.core.operations import Access
 from bench.core.timeline import RoundEnded, RoundsPlanned, RoundsStopped
 from bench.core.verdict import Finding, Verdict
 from bench.core.workload import Workload
-from bench.ending.ending import Recovery
+from bench.ending.ending import Ending
 from bench.workloads import default_workload
 from faults.disk.file_calls import FileCall
 from faults.errors import UserError
@@ -114,7 +114,7 @@ class RoundRunner:
         cluster.default_timeout_s = outage_proof_s(settings) / settings.patience  # Each wait multiplies it again.
         expected = self._backend.evidence().expected or ()
         cluster.outage_logs = {entry.log for entry in expected if entry.outage == "any" and not entry.fault}
-        cluster.after_recovery = self._clients.restart
+        cluster.after_ending = self._clients.restart
         self._backend.links.scans_rarely = True
         self._start_load()
         self._backend.processes.count_resources()
@@ -180,7 +180,7 @@ class RoundRunner:
         _show_progress(budget, case, "the ending", found)
         if found and found.verdict is Verdict.INVALID:
             # The reads tell a stale read from a lost write. A diverged cluster would stall every further step.
-            Recovery(self._backend, self._cluster.injector, self._workload).run(escalates=False)
+            Ending(self._backend, self._cluster.injector, self._workload).run(escalates=False)
         else:
             self.end()
 
@@ -218,13 +218,13 @@ class RoundRunner:
 
     def end(self) -> None:
         """Play the ending. Repeat it after a restart of all nodes, because damage on a disk shows only then."""
-        recovery = Recovery(self._backend, self._cluster.injector, self._workload)
+        ending = Ending(self._backend, self._cluster.injector, self._workload)
         can_restart = all(map(self._backend.supports, ("crash", "restart", "full_restart")))
-        is_in_service = recovery.run(precedes_restart=can_restart)
+        is_in_service = ending.run(precedes_restart=can_restart)
         if is_in_service and can_restart:
             self._cluster.annotate("restarting all nodes, to read again what is on their disks")
             self._cluster.kill(self._backend.roster().members)
-            recovery.run()
+            ending.run()
 
     # One round
 

@@ -112,7 +112,7 @@ class Settings(msgspec.Struct, omit_defaults=True, frozen=True, kw_only=True, fo
     patience: Patience = 1.0
     """The factor on every deadline for the cluster: to start, elect a leader, converge and serve again."""
     escalates: bool = True
-    """Whether a stalled recovery goes on to a longer wait and a restart of all nodes."""
+    """Whether a stalled ending goes on to a longer wait and a restart of all nodes."""
     disk: DiskModel | None = None
     """The model for a power loss of a live node. None means the model in the system's description."""
 

@@ -432,8 +432,8 @@ Escalation = Literal["without damaged nodes", "longer wait", "restart", "no rest
 """The step that ended a stall. The last value means that nodes served, and the reads waited for a lost write."""
 
 
-class RecoveryEnded(Record, frozen=True):
-    """The result of a recovery that had healed all faults at `since_s`."""
+class EndingFinished(Record, frozen=True):
+    """The result of an ending that had healed all faults at `since_s`."""
 
     since_s: float
     stall: Stall | None = None

@@ -52,7 +52,7 @@ def _running_statuses(backend: Backend) -> dict[str, NodeStatus | None]:
     return {node: backend.status(node) for node in backend.nodes if backend.processes.is_running(node)}
 
 
-def recovery_timeout_s(backend: Backend) -> float:
+def stall_timeout_s(backend: Backend) -> float:
     """Return the time in which a healed cluster must make progress: twice the deadline of an outage."""
     return 2 * liveness_deadline_s(backend.plan.settings)
 
@@ -75,7 +75,7 @@ def new_ending(backend: Backend, workload: Workload, *, precedes_restart: bool =
     return EndingBegan(backend.now_s, workload.name, first_client, tuple(lacks), precedes_restart, functions)
 
 
-class FinalRequests:
+class Attempt:
     """The requests of the ending that `began`, to a cluster that must make progress every `timeout_s` seconds."""
 
     def __init__(self, backend: Backend, workload: Workload, began: EndingBegan, timeout_s: float = 0) -> None:
@@ -83,7 +83,7 @@ class FinalRequests:
         self._processes = backend.processes
         self._workload = workload
         self._began = began
-        self._timeout_s = timeout_s or recovery_timeout_s(backend)
+        self._timeout_s = timeout_s or stall_timeout_s(backend)
         self._deadline_s = backend.deadline_s(self._timeout_s)
         self._progress: set[object] = set()
         """The reads that were served, and the rows that were met. Each new one extends the deadline."""

@@ -1,6 +1,6 @@
 """The ending of every run: heal, and work off the obligations. If that stalls, wait longer, and restart all nodes.
 
-The recovery decides nothing. It records which step helped, and `bench.checkers.liveness` turns that into a finding.
+The ending decides nothing. It records which step helped, and `bench.checkers.liveness` turns that into a finding.
 """
 
 import itertools
@@ -12,9 +12,9 @@ from bench.backend.protocol import Backend
 from bench.checkers.majorities import majorities
 from bench.core.timeline import (
     ApplicationStarted,
+    EndingFinished,
     Escalation,
     FaultBegan,
-    RecoveryEnded,
     Remark,
     Stall,
     Started,
@@ -23,7 +23,7 @@ from bench.core.timeline import (
 )
 from bench.core.verdict import Verdict
 from bench.core.workload import OpGenerator, Rate, Workload
-from bench.ending.attempt import POLL_S, FinalRequests, StallError, new_ending, recovery_timeout_s
+from bench.ending.attempt import POLL_S, Attempt, StallError, new_ending, stall_timeout_s
 from bench.user_code.timeouts import TimeLimitError
 from bench.workloads import default_workload
 from faults.kinds import Crash, DamagedFile
@@ -35,8 +35,8 @@ WRITE_RATE = Rate(0.05)
 """A refused write is repeated soon, so that the history shows when the service returned."""
 
 
-class Recovery:
-    """The recovery of one cluster. `workload` supplies the requests; by default, it is the system's first."""
+class Ending:
+    """The ending of one cluster. `workload` supplies the requests; by default, it is the system's first."""
 
     def __init__(self, backend: Backend, injector: Injector, workload: Workload | None = None) -> None:
         self._backend = backend
@@ -47,12 +47,12 @@ class Recovery:
         """When the last attempt found no open obligation, if it did."""
 
     def is_done(self) -> bool:
-        """Return whether a recovery has ended, and no fault, start, exit or request has followed."""
+        """Return whether an ending has ended, and no fault, start, exit or request has followed."""
         backend = self._backend
         self._processes.reap()
-        changes = RecoveryEnded | FaultBegan | Started | Stopped | ApplicationStarted
+        changes = EndingFinished | FaultBegan | Started | Stopped | ApplicationStarted
         last = next((record for record in reversed(backend.timeline) if isinstance(record, changes)), None)
-        return isinstance(last, RecoveryEnded) and all(op.invoked_s < last.at_s for op in backend.history)
+        return isinstance(last, EndingFinished) and all(op.invoked_s < last.at_s for op in backend.history)
 
     def probe_majority(self) -> None:
         """Write under the present faults if a majority is healthy, so that the history shows whether it serves.
@@ -74,7 +74,7 @@ class Recovery:
             self._await_write(nodes)
 
     def run(self, *, precedes_restart: bool = False, escalates: bool = True) -> bool:
-        """Run the whole recovery, record its result, and return whether the cluster is back in service.
+        """Run the whole ending, record its result, and return whether the cluster is back in service.
 
         With `precedes_restart`, the caller restarts all nodes next. Without `escalates`, the first stall ends it.
         Raises ViolationError for an invariant of the simulator.
@@ -92,10 +92,10 @@ class Recovery:
                 escalation = self._escalate(escalates and backend.plan.settings.escalates) if stall else None
             except TimeLimitError:
                 if not backend.roster().damaged:  # A damaged node may stay out. The time limit makes the run UNKNOWN.
-                    backend.timeline.record(RecoveryEnded(backend.now_s, self._began.at_s, stall, "no time"))
+                    backend.timeline.record(EndingFinished(backend.now_s, self._began.at_s, stall, "no time"))
                 raise
             ended_s = backend.now_s if self._served_s is None else self._served_s
-            backend.timeline.record(RecoveryEnded(ended_s, self._began.at_s, stall, escalation))
+            backend.timeline.record(EndingFinished(ended_s, self._began.at_s, stall, escalation))
         return self._served_s is not None
 
     def _heal(self) -> None:
@@ -113,13 +113,13 @@ class Recovery:
     def _attempt(self, factor: int = 1) -> Stall | None:
         backend = self._backend
         delays_s = sum(began.fault.delay_s for began in select(backend.timeline, FaultBegan))
-        timeout_s = factor * recovery_timeout_s(backend) + delays_s
-        requests = FinalRequests(backend, self._workload, self._began, timeout_s)
+        timeout_s = factor * stall_timeout_s(backend) + delays_s
+        attempt = Attempt(backend, self._workload, self._began, timeout_s)
         self._served_s = None
         try:
-            self._served_s = requests.run()
+            self._served_s = attempt.run()
         except StallError as error:
-            requests.read_what_is_served()  # Each further step can erase the evidence of a wrong value.
+            attempt.read_what_is_served()  # Each further step can erase the evidence of a wrong value.
             return error.stall
         return None
 
@@ -175,7 +175,7 @@ class Recovery:
 
         if not all(map(backend.supports, workload.needs)):
             return False
-        deadline_s = backend.deadline_s(recovery_timeout_s(backend))
+        deadline_s = backend.deadline_s(stall_timeout_s(backend))
         targets = backend.with_clients(nodes or backend.nodes)
         writers = [backend.workers([new_writer()], [node], WRITE_RATE) for node in targets]
         for writer in writers:

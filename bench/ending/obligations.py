@@ -21,7 +21,7 @@ from bench.checkers.liveness import healed_s, service_recovers
 from bench.core import timeline
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Request
-from bench.core.timeline import EndingBegan, RecoveryEnded
+from bench.core.timeline import EndingBegan, EndingFinished
 from bench.core.verdict import Finding, Verdict
 from bench.core.workload import Workload, each_served
 from bench.workloads import WORKLOADS
@@ -374,9 +374,9 @@ def _round_rows(evidence: Evidence) -> Iterator[Row]:
 
 def obligations(evidence: Evidence) -> list[Row]:
     """Return the table as the run's last ending has left it, or no rows unless that ending has finished."""
-    records = [record for record in evidence.timeline if isinstance(record, EndingBegan | RecoveryEnded)]
+    records = [record for record in evidence.timeline if isinstance(record, EndingBegan | EndingFinished)]
     match records[-2:]:
-        case [EndingBegan() as began, RecoveryEnded() as ended]:
+        case [EndingBegan() as began, EndingFinished() as ended]:
             evidence = evidence.until(ended.at_s)
             return Obligations(evidence, began, WORKLOADS.get(began.workload) or _own(began, evidence)).rows()
     return []
@@ -398,7 +398,7 @@ def check_obligations(evidence: Evidence) -> list[Finding]:
     rows = obligations(evidence)
     if not rows:
         return []
-    *_, ended = evidence.records(RecoveryEnded)
+    *_, ended = evidence.records(EndingFinished)
     refused = [row for row in rows if row.state is State.REFUSED]
     untried = [row for row in rows if row.state is State.NOT_TRIED]
     untested = [row for row in rows if row.state is State.NOT_TESTED]

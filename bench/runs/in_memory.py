@@ -5,7 +5,7 @@ from bench.cluster.nemesis import Nemesis
 from bench.core.case import Case
 from bench.core.errors import ViolationError
 from bench.core.verdict import Finding, Visibility
-from bench.ending.ending import Recovery
+from bench.ending.ending import Ending
 from bench.runs import checking
 from bench.simulated.backend import SimulatedCluster
 from bench.workloads import WORKLOADS
@@ -20,7 +20,7 @@ def play(cluster: SimulatedCluster, case: Case, visibility: Visibility) -> tuple
     try:
         with preserving_interrupt(), cluster.backend.opened():
             Nemesis(cluster, case).play()
-            Recovery(backend, cluster.injector, workload).run()
+            Ending(backend, cluster.injector, workload).run()
             backend.check_clients()
     except ViolationError as error:
         # As in `bench.runs.runner`, prefer the original violation to one raised during cleanup.

@@ -45,7 +45,7 @@ from bench.core.verdict import (
     leading_violation,
 )
 from bench.core.workload import Workload
-from bench.ending.ending import Recovery
+from bench.ending.ending import Ending
 from bench.live.backend import LiveCluster
 from bench.rounds import Round
 from bench.runs import checking, store
@@ -439,7 +439,7 @@ def _start_play_stop(
     """Return the scenario's outcome. Each phase has a time limit, and no process is left running."""
     outcome: Finding | None = None
     limit_s = _extended(START_STOP_LIMIT_S, cluster.plan.settings)
-    # The faults of a built-in scenario outlast a failed wait, so that `recover` can see whether a majority serves.
+    # The faults of a built-in scenario outlast a failed wait, so that `play_ending` can see whether a majority serves.
     cluster.injector.keep_on_failure.enabled = on_failure is not None or scenario.name in SCENARIOS
     try:
         with ExitStack() as stop_limit, ExitStack() as running:
@@ -515,7 +515,7 @@ def recover(scenario: Scenario, cluster: Cluster, outcome: Finding) -> Finding:
         return outcome
 
     def end(_: Cluster) -> None:
-        recovery = Recovery(backend, cluster.injector, checking.workload_of(scenario.checks, backend))
+        recovery = Ending(backend, cluster.injector, checking.workload_of(scenario.checks, backend))
         if outcome.rule == FAILED_WAIT:
             recovery.probe_majority()
         if not recovery.is_done():

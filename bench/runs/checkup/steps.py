@@ -252,7 +252,7 @@ class _Steps:
 
     def _check(self) -> str:
         """Play the ending, which reads every write back, and run all checks."""
-        self._cluster.recover()
+        self._cluster.play_ending()
         self._backend.links.scan_bypasses()
         findings = checking.check_all(self._checks, self._backend.evidence())
         undecided = next((finding for finding in findings if finding.verdict is Verdict.UNKNOWN), None)

@@ -18,7 +18,7 @@ from functools import partial
 from bench.analysis.periods import fault_periods
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Outcome, Request
-from bench.core.timeline import Commanded, Converged, FaultBegan, RecoveryEnded, RoundEnded
+from bench.core.timeline import Commanded, Converged, EndingFinished, FaultBegan, RoundEnded
 from bench.core.verdict import Anomaly, Finding, Verdict, by_precedence
 from bench.workloads.key_value.anomalies import name_wrong_read
 from bench.workloads.key_value.histories import Effect, KeyHistory, Read, Replicas, key_histories
@@ -124,7 +124,7 @@ def wrong_reads(check: str, evidence: Evidence) -> list[Finding]:
 
 def _ending_s(evidence: Evidence) -> float:
     """Return the time from which all faults were healed, or infinity. A run may have stopped before its recovery."""
-    if recoveries := list(evidence.records(RecoveryEnded)):
+    if recoveries := list(evidence.records(EndingFinished)):
         return max(recovery.since_s for recovery in recoveries)
     last_fault_s = max((began.at_s for began in evidence.records(FaultBegan)), default=0.0)
     round_ends_s = [ended.at_s for ended in evidence.records(RoundEnded) if ended.at_s > last_fault_s]

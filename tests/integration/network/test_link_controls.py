@@ -90,15 +90,15 @@ CONTROLS = {
 
 
 def run_forwarder(folder: Path, play: Play, arguments: str = "") -> Run:
-    def play_and_recover(cluster: Cluster) -> None:
+    def play_with_ending(cluster: Cluster) -> None:
         play(cluster)
-        cluster.recover()
+        cluster.play_ending()
 
     (system := folder / "forwarder.toml").write_text(f"""
         command = "{{python}} -S '{FORWARDER}' {{client.port}} {{peer.port}} {{members...}} {arguments}"
         put = {{ path = "/{{key}}", body = "{{value}}", failed_statuses = [409] }}
         get = {{ path = "/{{key}}" }}""")
-    scenario = Scenario(name="control", family="control", description="", play=play_and_recover, nodes=2)
+    scenario = Scenario(name="control", family="control", description="", play=play_with_ending, nodes=2)
     return run_scenario(scenario, runs=folder / "runs", world="live", system=str(system))
 
 

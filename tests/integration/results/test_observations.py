@@ -13,7 +13,7 @@ import pytest
 
 from bench.cluster import Cluster
 from bench.core.verdict import Verdict
-from bench.ending.attempt import FinalRequests, StallError, new_ending
+from bench.ending.attempt import Attempt, StallError, new_ending
 from bench.live.backend import LiveCluster
 from bench.live.waiting import wait_until
 from bench.report.terminal import explain
@@ -94,7 +94,7 @@ def test_every_member_must_serve_or_redirect(
         if stall:
             keys = WORKLOADS["keys"]
             with pytest.raises(StallError, match=stall):
-                FinalRequests(cluster.backend, keys, new_ending(cluster.backend, keys), timeout_s=1).run()
+                Attempt(cluster.backend, keys, new_ending(cluster.backend, keys), timeout_s=1).run()
             for node in statuses:
                 (cluster.backend.processes[node].plan.folder / "refuse").unlink()
 

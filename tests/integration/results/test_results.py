@@ -19,17 +19,17 @@ from bench.core.case import Case, PlannedRound
 from bench.core.schedule import AnyAction, Clients, Schedule
 from bench.core.timeline import (
     BareMajority,
+    EndingFinished,
     Exited,
     FileDamaged,
     Overloaded,
-    RecoveryEnded,
     Remark,
     Started,
     Status,
     select,
 )
 from bench.core.verdict import Finding, Verdict
-from bench.ending.attempt import FinalRequests
+from bench.ending.attempt import Attempt
 from bench.live.backend import LiveCluster
 from bench.live.waiting import wait_until
 from bench.report.terminal import explain
@@ -135,7 +135,7 @@ def segfault(cluster: Cluster) -> None:
     cluster.wait_until(lambda: False, "the crash ends this wait")
 
 
-@pytest.mark.parametrize("end", [Cluster.recover, fail_a_wait, segfault])
+@pytest.mark.parametrize("end", [Cluster.play_ending, fail_a_wait, segfault])
 def test_a_lost_write_is_found_however_the_scenario_ends(end: Play, tmp_path: Path) -> None:
     def play(cluster: Cluster) -> None:
         for node in NODES:
@@ -214,7 +214,7 @@ def test_a_node_that_crashes_during_a_case_is_restarted_at_once(tmp_path: Path) 
     (exited,), (*_, restarted), (recovery,) = (
         evidence.records(Exited),
         evidence.records(Started),
-        evidence.records(RecoveryEnded),
+        evidence.records(EndingFinished),
     )
     assert exited.at_s <= restarted.at_s < recovery.since_s - 0.5
 
@@ -271,14 +271,14 @@ def test_a_node_that_returns_just_after_the_longer_wait_needs_no_restart(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def play(cluster: Cluster) -> None:
-        def return_and_read(reads: FinalRequests) -> None:
+        def return_and_read(reads: Attempt) -> None:
             if "waited longer" in str([*select(cluster.timeline, Remark)]):
                 refuses.unlink()
             read(reads)
 
         (refuses := switch(cluster, "n3", "refuses")).touch()
-        read = FinalRequests.read_what_is_served
-        monkeypatch.setattr(FinalRequests, "read_what_is_served", return_and_read)
+        read = Attempt.read_what_is_served
+        monkeypatch.setattr(Attempt, "read_what_is_served", return_and_read)
 
     assert_outage(run_toy(tmp_path, play, keys=IMPATIENT), "late", "served only after")
 
@@ -333,7 +333,7 @@ def test_a_restarted_follower_that_serves_but_no_longer_replicates_is_an_outage(
 
 def test_followers_that_served_must_serve_again_even_after_the_last_recovery(tmp_path: Path) -> None:
     def play(cluster: Cluster) -> None:
-        cluster.recover()
+        cluster.play_ending()
         for follower in "n2", "n3":
             switch(cluster, follower, "wedged").touch()
         cluster.client("n2").get("x")

@@ -17,7 +17,7 @@ import psutil
 import pytest
 
 from bench.core.case import Case, LoadSize, PlannedRound, Settings
-from bench.core.timeline import RecoveryEnded
+from bench.core.timeline import EndingFinished
 from bench.live.waiting import wait_until
 from bench.runs import case_file, store
 from bench.search.cases import case_of
@@ -182,7 +182,7 @@ def test_only_the_first_and_the_last_run_of_shrinking_wait_out_an_outage(bench: 
     shrink = bench("shrink", file, "--system", describe(tmp_path), "--rounds", rounds, "--jobs", "1")
     output, _ = shrink.communicate(timeout=240)
     escalations = [
-        it.escalation for run in store.runs_in(tmp_path).runs for it in run.evidence().records(RecoveryEnded)
+        it.escalation for run in store.runs_in(tmp_path).runs for it in run.evidence().records(EndingFinished)
     ]
     assert escalations == ["none", "no restart", "no restart", "none"], output
     (smallest,) = map(case_file.read, tmp_path.rglob("smallest.json"))

@@ -134,7 +134,7 @@ def test_a_node_that_the_recovery_leaves_behind_must_not_serve_wrong_data(why: s
         (astray := next(tmp_path.glob("runs/*/*/shared")) / "astray").touch()
         if why == "damaged":
             cluster.begin(DamagedFile("n2", Damage.FLIP, "open"))
-            cluster.recover()
+            cluster.play_ending()
             astray.unlink()
 
     members = ["n1", "n3"] if why == "evicted" else ["n1", "n2", "n3"]

@@ -13,7 +13,7 @@ from bench.cluster.nemesis import Nemesis
 from bench.core.case import Case
 from bench.core.evidence import Evidence
 from bench.core.verdict import Verdict
-from bench.ending.ending import Recovery
+from bench.ending.ending import Ending
 from bench.scenarios.random_schedules import generate
 from bench.search.cases import LENGTHS_S
 from bench.simulated.backend import SimulatedCluster
@@ -25,9 +25,9 @@ def shorten_schedules(monkeypatch: pytest.MonkeyPatch, length_s: float) -> None:
     monkeypatch.setattr("bench.search.cases.LENGTHS_S", (float(length_s),) * len(LENGTHS_S))
 
 
-def play_and_recover(cluster: Cluster, case: Case) -> None:
+def play_with_ending(cluster: Cluster, case: Case) -> None:
     Nemesis(cluster, case).play()
-    Recovery(cluster.backend, cluster.injector, WORKLOADS[case.workload]).run()
+    Ending(cluster.backend, cluster.injector, WORKLOADS[case.workload]).run()
 
 
 def assert_recovered(cluster: Cluster) -> None:
@@ -43,5 +43,5 @@ def under_random_faults(workload: str, *, seed: int) -> Evidence:
     case = Case(schedule=schedule, seed=seed, workload=workload, rate_per_s=20.0)
     cluster = SimulatedCluster(case.plan)
     with cluster.backend.opened():
-        play_and_recover(cluster, case)
+        play_with_ending(cluster, case)
     return cluster.backend.evidence()

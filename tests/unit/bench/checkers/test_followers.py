@@ -4,12 +4,12 @@ import pytest
 
 from bench.checkers.followers import followers_serve
 from bench.core.operations import Operation, Outcome, Response
-from bench.core.timeline import Killed, RecoveryEnded, Status
+from bench.core.timeline import EndingFinished, Killed, Status
 from bench.workloads.key_value.requests import Put
 from tests.unit.bench.operations import as_evidence
 
 HEALED_S = 30
-FAULTS = (Killed(5, "n3"), RecoveryEnded(20, 15, None, None), Killed(21, "n3"))
+FAULTS = (Killed(5, "n3"), EndingFinished(20, 15, None, None), Killed(21, "n3"))
 REFUSED = Operation(0, "n3", Put("x", "1"), Response(Outcome.FAILED), 31, 32)
 
 

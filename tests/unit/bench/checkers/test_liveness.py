@@ -22,13 +22,13 @@ from bench.core.timeline import (
     ApplicationStarted,
     BenchFailed,
     Bypassed,
+    EndingFinished,
     Escalation,
     Exited,
     Killed,
     Logged,
     Ready,
     Record,
-    RecoveryEnded,
     ScenarioEnded,
     ShutDown,
     Stall,
@@ -65,7 +65,7 @@ from faults.kinds import (
 from faults.links import CLIENT, Link, Mode, peer_links
 from node.flaws import Parts, load
 from node.raft import Raft
-from tests.unit.bench.cases import play_and_recover
+from tests.unit.bench.cases import play_with_ending
 from tests.unit.bench.checkers.expectations import entries, suggested
 from tests.unit.bench.records import active, in_order, links
 
@@ -432,7 +432,7 @@ def test_until_restart_covers_no_outage_after_the_restart(
 ) -> None:
     expected = entries("expected = [{ outage = 'any', log = 'x', until = 'restart' }]")
     lines = [Logged(at_s, "n2", "x", matches=("x",)) for at_s in logged_s]
-    ended = RecoveryEnded(51.0, 10.0, Stall(30.0, "n2 did not respond", ("n2",)), escalation)
+    ended = EndingFinished(51.0, 10.0, Stall(30.0, "n2 did not respond", ("n2",)), escalation)
     assert service_recovers(Evidence((), {}, (*lines, Started(40, "n2"), ended), expected=expected)).verdict == verdict
 
 
@@ -501,11 +501,11 @@ def hang_disk(cluster: SimulatedCluster, leader: str) -> None:
     cluster.begin(SlowDisk(leader, 60_000))
 
 
-# Recovery
+# Ending
 
 
 def check_recovery(escalation: Escalation | None, expected: tuple[Expected, ...] = ()) -> Finding:
-    ended = RecoveryEnded(51.0, 10.0, Stall(30.0, "n2 did not respond") if escalation else None, escalation)
+    ended = EndingFinished(51.0, 10.0, Stall(30.0, "n2 did not respond") if escalation else None, escalation)
     return service_recovers(Evidence((), {}, (ended,), expected=expected))
 
 
@@ -618,7 +618,7 @@ def check_case(seed: int, flaw: str | None = None) -> Finding:
     case = case_of(seed, 5, flaw, length_s=30.0)
     cluster = SimulatedCluster(case.plan, observer=Observer())
     with contextlib.suppress(ViolationError), cluster.backend.opened():
-        play_and_recover(cluster, case)
+        play_with_ending(cluster, case)
     return healthy_majority_is_available(cluster.backend.evidence())
 
 

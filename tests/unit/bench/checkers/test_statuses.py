@@ -28,7 +28,7 @@ from faults.kinds import (
 )
 from node.flaws import Parts
 from node.raft import Raft, Role
-from tests.unit.bench.cases import play_and_recover
+from tests.unit.bench.cases import play_with_ending
 from tests.unit.bench.records import active
 
 
@@ -179,5 +179,5 @@ def simulate(seed: int, core: type[Raft]) -> Evidence:
     case = case_of(seed, 5)
     cluster = SimulatedCluster(case.plan, parts=Parts(raft=core))
     with contextlib.suppress(ViolationError), cluster.backend.opened():
-        play_and_recover(cluster, case)
+        play_with_ending(cluster, case)
     return cluster.backend.black_box_evidence()

@@ -22,7 +22,7 @@ from faults.kinds import (
     ClockDrift,
     DiskLoss,
 )
-from tests.unit.bench.cases import assert_recovered, play_and_recover
+from tests.unit.bench.cases import assert_recovered, play_with_ending
 from tests.unit.bench.records import active
 
 Line = tuple[str, TraceRecord]
@@ -355,7 +355,7 @@ def simulate(seed: int, flaw: str | None = None) -> Evidence:
     cluster = SimulatedCluster(case.plan)
     try:
         with cluster.backend.opened():
-            play_and_recover(cluster, case)
+            play_with_ending(cluster, case)
             assert_recovered(cluster)
     except (ViolationError, AssertionError):
         assert flaw is not None

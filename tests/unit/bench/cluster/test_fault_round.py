@@ -39,7 +39,7 @@ def test_one_fault_misses(cluster):
 @fault_round
 def test_recovers_and_leaves_clients(cluster):
     cluster.kill("follower")
-    cluster.recover()
+    cluster.play_ending()
     cluster.wait_for_writes()
     cluster.start_clients("register")
 

@@ -13,15 +13,15 @@ from bench.core.case import Case, Settings
 from bench.core.operations import AdminRequest, Join, Leave, TakeSnapshot, Transfer
 from bench.core.schedule import Admin, AnyAction, Clients, Schedule
 from bench.core.status import NodeStatus
-from bench.core.timeline import Converged, EndingBegan, Killed, RecoveryEnded, select
+from bench.core.timeline import Converged, EndingBegan, EndingFinished, Killed, select
 from bench.core.verdict import Verdict, by_precedence
-from bench.ending.attempt import recovery_timeout_s
+from bench.ending.attempt import stall_timeout_s
 from bench.runs.checking import check_all
 from bench.simulated.backend import SimulatedBackend
 from bench.workloads.key_value.durability import acknowledged_writes_survive
 from bench.workloads.key_value.requests import WriteRequest
 from faults.kinds import Crash
-from tests.unit.bench.cases import assert_recovered, play_and_recover
+from tests.unit.bench.cases import assert_recovered, play_with_ending
 
 THREE = ("n1", "n2", "n3")
 BEFORE_S = 3.0
@@ -35,7 +35,7 @@ def run_faults(
     cluster = Cluster(backend := kind(case.plan))
     with cluster.backend.opened():
         backend.pass_time(BEFORE_S)
-        play_and_recover(cluster, case)
+        play_with_ending(cluster, case)
         if recovers:
             assert_recovered(cluster)
     return backend
@@ -90,7 +90,7 @@ class Starved(SimulatedBackend):
 
 def test_served_requests_extend_the_recovery_deadline() -> None:
     backend = run_faults(Clients(at_s=0.5, for_s=1.5, number=1), kind=Starved)
-    assert backend.now_s > BEFORE_S + 3 + recovery_timeout_s(backend)
+    assert backend.now_s > BEFORE_S + 3 + stall_timeout_s(backend)
 
 
 @pytest.mark.parametrize("what", [Leave("leader"), Leave("follower"), Join("follower"), Transfer("follower")])
@@ -154,5 +154,5 @@ def test_recovery_records_the_step_that_helped(silent_s: float, restart_helps: b
             return super().status(node) if is_over or node != "n2" else None
 
     backend = run_faults(Clients(at_s=0.5, for_s=1.5, number=2), kind=SilentNode, recovers=False)
-    assert [ended.escalation for ended in select(backend.timeline, RecoveryEnded)] == [escalation]
+    assert [ended.escalation for ended in select(backend.timeline, EndingFinished)] == [escalation]
     assert acknowledged_writes_survive(backend.evidence()).verdict is Verdict.VALID

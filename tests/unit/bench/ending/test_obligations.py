@@ -12,7 +12,7 @@ from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Outcome, Request, Response
 from bench.core.timeline import BareMajority, Converged, DigestFailed, Record, RoundsPlanned
 from bench.core.verdict import Verdict
-from bench.ending.attempt import FinalRequests, StallError, new_ending
+from bench.ending.attempt import Attempt, StallError, new_ending
 from bench.ending.obligations import check_obligations
 from bench.simulated.backend import SimulatedCluster
 from bench.workloads import WORKLOADS
@@ -31,7 +31,7 @@ PARTS: dict[str, Selector] = {
 def evidence() -> Evidence:
     with SimulatedCluster(plan(3, seed=1)) as cluster:
         cluster.put("x", "1")
-        cluster.recover()
+        cluster.play_ending()
         return cluster.backend.evidence()
 
 
@@ -93,7 +93,7 @@ def test_new_responses_extend_the_deadline_and_repeated_ones_do_not() -> None:
     with SimulatedCluster(plan(3, seed=1)) as cluster:
         cluster.wait_for_leader()
         with pytest.raises(StallError, match="did not serve get key-10"):
-            FinalRequests(cluster.backend, workload, new_ending(cluster.backend, workload), timeout_s=1).run()
+            Attempt(cluster.backend, workload, new_ending(cluster.backend, workload), timeout_s=1).run()
 
 
 def test_a_bare_majority_that_cannot_write_names_the_paused_node() -> None:
@@ -101,7 +101,7 @@ def test_a_bare_majority_that_cannot_write_names_the_paused_node() -> None:
         leader = cluster.wait_for_leader()
         follower, paused = cluster.others(leader)
         cluster.restart(follower)
-        cluster.recover()
+        cluster.play_ending()
         evidence = cluster.backend.evidence()
     write = next(op for op in reversed(evidence.history) if op.request.access is Access.WRITE)
     at_s = evidence.end_s

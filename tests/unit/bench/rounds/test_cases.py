@@ -14,7 +14,7 @@ from bench.cluster.fault_round import SETTINGS
 from bench.cluster.round_runner import Budget, RoundRunner
 from bench.core.case import Case, LoadSize, PlannedRound
 from bench.core.operations import Outcome
-from bench.core.timeline import Killed, RecoveryEnded
+from bench.core.timeline import EndingFinished, Killed
 from bench.core.verdict import Verdict, Visibility
 from bench.core.workload import Workload
 from bench.report.terminal import explain
@@ -148,7 +148,7 @@ def test_the_ending_reads_unknown_writes_too_and_again_after_a_restart_of_all_no
         for outcome in (Outcome.OK, Outcome.UNKNOWN)
     )
     assert unknown - acknowledged
-    first, second = evidence.records(RecoveryEnded)
+    first, second = evidence.records(EndingFinished)
     assert {it.node for it in evidence.records(Killed) if first.at_s <= it.at_s <= second.since_s} == {"n1", "n2", "n3"}
     for ending in first, second:
         served = [op for op in evidence.history if op.ok and ending.since_s <= op.invoked_s <= ending.at_s]
@@ -209,7 +209,7 @@ def test_the_end_of_a_search_stops_further_rounds_but_no_ending(ends_at: float, 
     run = run_case(case, runs=tmp_path, world="simulated", round_file=write_rounds(tmp_path), budget=Budget(ends_at))
     assert run.verdict is Verdict.VALID, explain(run.stored)
     assert [ended.missed for ended in run.coverage.rounds] == [""] * rounds
-    assert len(list(run.stored.evidence().records(RecoveryEnded))) == 2
+    assert len(list(run.stored.evidence().records(EndingFinished))) == 2
 
 
 def test_a_cluster_that_never_serves_says_why_and_gets_no_ending(
@@ -223,7 +223,7 @@ def test_a_cluster_that_never_serves_says_why_and_gets_no_ending(
     run = play(case_of("harmless"), tmp_path)
     assert run.verdict is Verdict.UNKNOWN
     assert re.match("the cluster never started: .*most common error: .*n1: .*led by nobody", run.decisive.reason)
-    assert not list(run.stored.evidence().records(RecoveryEnded))
+    assert not list(run.stored.evidence().records(EndingFinished))
 
 
 def test_in_a_sharded_system_a_writer_gives_up_a_key_that_its_node_refuses() -> None:

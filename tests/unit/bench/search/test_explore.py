@@ -39,7 +39,7 @@ from node.client_requests import Read
 from node.machine.kv import Command, Decision, KeyValueStore, Result, Session
 from node.machine.state_machine import FrozenState, StateMachine
 from node.raft import Role
-from tests.unit.bench.cases import assert_recovered, play_and_recover
+from tests.unit.bench.cases import assert_recovered, play_with_ending
 
 NODES = ("n1", "n2", "n3")
 
@@ -87,7 +87,7 @@ def run_faults(*faults: AnyAction, length_s: float = 4.0) -> tuple[VirtualWorld,
     cluster = SimulatedCluster(case.plan, observer=Invariants())
     sampler = Sampler(cluster.backend.world)
     with cluster.backend.opened():
-        play_and_recover(cluster, case)
+        play_with_ending(cluster, case)
         assert_recovered(cluster)
     return cluster.backend.world, sampler
 

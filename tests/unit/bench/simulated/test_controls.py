@@ -43,7 +43,7 @@ def read_from_frozen_leader(cluster: Cluster) -> None:
     with cluster.inject(ClockDrift(old, 0)), cluster.network.partitioned([old], others):
         cluster.put("x", "new", among=others)
         assert not cluster.client(old).get("x", consistent=True).ok, "a stale read"
-    cluster.recover()
+    cluster.play_ending()
 
 
 def move_a_follower(cluster: Cluster) -> None:
@@ -51,7 +51,7 @@ def move_a_follower(cluster: Cluster) -> None:
     with cluster.inject(Move(node, for_s=30)):
         write(cluster, "a")
         cluster.wait_until(lambda: cluster.caught_up(node), f"{node} has caught up at its new address")
-    cluster.recover()
+    cluster.play_ending()
 
 
 def join_at_wrong_address(cluster: Cluster) -> None:
@@ -61,7 +61,7 @@ def join_at_wrong_address(cluster: Cluster) -> None:
     with cluster.inject(JoinAtWrongAddress(node, for_s=30)):
         cluster.backend.pass_time(cluster.now_s + 2)
         write(cluster, "a")
-    cluster.recover()
+    cluster.play_ending()
 
 
 @pytest.mark.parametrize(

@@ -21,7 +21,7 @@ ROOT = Path(__file__).parents[4]
 def digest(seed: int, scenario: str = "kill_leader") -> str:
     with SimulatedCluster(plan(SCENARIOS[scenario].nodes, seed=seed, profile="low-latency")) as cluster:
         SCENARIOS[scenario].play(cluster)
-        cluster.recover()
+        cluster.play_ending()
     return cluster.backend.world.run_digest.digest()
 
 

@@ -104,7 +104,7 @@ def test_fault_begins_and_ends_in_the_simulator_or_is_refused(fault: AnyFault) -
             {HEALTHY},
             {UP},
         )
-        cluster.recover()
+        cluster.play_ending()
         assert_recovered(cluster)
 
 

@@ -9,10 +9,10 @@ from bench.core.case import PlannedRound
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome, Response
 from bench.core.timeline import (
+    EndingFinished,
     Exited,
     Killed,
     Record,
-    RecoveryEnded,
     RoundEnded,
     ScenarioEnded,
     Stall,
@@ -101,7 +101,7 @@ def test_the_headline_names_the_anomaly(headline: str) -> None:
     assert finding.reason.startswith(headline)
 
 
-@pytest.mark.parametrize("healed", [RecoveryEnded(42, 40, None, "none"), RoundEnded(40, 0, PlannedRound("last"))])
+@pytest.mark.parametrize("healed", [EndingFinished(42, 40, None, "none"), RoundEnded(40, 0, PlannedRound("last"))])
 def test_reads_after_the_last_fault_decide_whether_a_write_is_lost(healed: Record) -> None:
     split_brain = fresh_read(31, "old"), fresh_read(32, "new", node="n1")
     (finding,) = findings_of([OLD, NEW, *split_brain, fresh_read(41, "old")], healed)
@@ -125,7 +125,7 @@ def test_one_read_in_an_unfinished_round_proves_no_lost_write(events: list[Recor
 
 def test_a_local_read_in_the_ending_shows_that_an_old_value_did_not_stay() -> None:
     local_read = at(41, Get("k", Freshness.STALE), Response(Outcome.OK, result="new"), node="n2")
-    (finding,) = findings_of([OLD, NEW, fresh_read(31, "old"), local_read], RecoveryEnded(42, 40))
+    (finding,) = findings_of([OLD, NEW, fresh_read(31, "old"), local_read], EndingFinished(42, 40))
     assert finding.reason.startswith("stale read: ")
 
 
@@ -149,7 +149,7 @@ def test_the_notes_leave_out_the_faults_of_earlier_rounds() -> None:
 
 @pytest.mark.parametrize(("exit_s", "verdicts"), [(11, ["CRASH"]), (2, ["CRASH", "OUTAGE"])])
 def test_only_a_node_that_keeps_crashing_explains_an_outage(exit_s: float, verdicts: list[str]) -> None:
-    ending = RecoveryEnded(60, 10, Stall(30, "n1 did not serve", ("n1",)), "none")
+    ending = EndingFinished(60, 10, Stall(30, "n1 did not serve", ("n1",)), "none")
     found = findings_of([OLD], Started(0, "n1"), Exited(exit_s, "n1", 1, "fatal: bad record"), ending)
     assert [finding.verdict for finding in found] == verdicts
     assert found[0].reason == "n1 exited with status 1 after it logged: fatal: bad record"
@@ -159,7 +159,7 @@ def test_only_a_node_that_keeps_crashing_explains_an_outage(exit_s: float, verdi
 def test_an_outage_shows_what_each_node_responded() -> None:
     refusal = Response(Outcome.UNKNOWN, "status 503", message="no leader")
     history = [OLD, *(at(at_s, Put("k", "x"), refusal, node="n3") for at_s in (11, 12))]
-    (finding,) = findings_of(history, RecoveryEnded(60, 10, Stall(30, "n3 did not serve", ("n3",)), "none"))
+    (finding,) = findings_of(history, EndingFinished(60, 10, Stall(30, "n3 did not serve", ("n3",)), "none"))
     assert [*map(str.strip, finding.details)] == ["requests to n3 meanwhile", "2 x put: status 503: no leader"]
 
 
