@@ -18,9 +18,6 @@ docs/guides/scenarios.md is the guide.
 from bench.checkers.models import ILLEGAL
 from bench.cluster import Cluster
 from bench.cluster.application import Application
-from bench.cluster.fault_round import fault_round
-from bench.cluster.load import Load
-from bench.cluster.round_context import RoundContext, Sides
 from bench.cluster.scenario import scenario
 from bench.core.case import Settings
 from bench.core.errors import WaitTimeoutError
@@ -29,6 +26,9 @@ from bench.core.operations import Access, Join, Leave, Operation, Outcome, Perfo
 from bench.core.status import NodeStatus
 from bench.core.verdict import Finding, Verdict
 from bench.core.workload import Rate
+from bench.round_engine.context import RoundContext, Sides
+from bench.round_engine.fault_round import fault_round
+from bench.round_engine.load import Load
 from bench.workloads.key_value.requests import Delete, Get, Put
 from bench.workloads.own import linearizable_as
 from faults import cuts

@@ -4,12 +4,8 @@
 
 * `cluster`: `Cluster`, which pytest tests, scenarios, rounds and commands use. `network`, `client`, `application` and
   `restarts` are parts of it.
-* `scenario`, `fault_round`: the decorators that declare a test.
-* `round_context`, `load`: what only a round has. `keys`: what the load writes.
-* `nemesis`, `round_runner`: the runners of a case's schedule, and of its rounds.
-* `injector`: the start and end of every fault, and their records.
-* `recovery`: the ending of every run: heal, wait, wait longer, restart all nodes.
-* `obligations`: the table of what the ending must show, and its check. `final_requests` works off its open rows.
+* `scenario`: the decorator that declares a test as a function of a `Cluster`.
+* `nemesis`: the runner of a schedule of faults.
 """
 
 from bench.cluster.client import Client

@@ -6,8 +6,8 @@ only `bench.api`, so any of them can be copied into a file of your own.
 Each module has the rounds of one topic. `observations` has the signs that a round has reached its state.
 """
 
-from bench.cluster.fault_round import Round
 from bench.cluster.scenario import gather
+from bench.round_engine.fault_round import Round
 from bench.rounds import commits, connections, crash_points, disks, elections, logs, members, random_faults, reads
 
 MODULES = (commits, reads, logs, elections, connections, members, disks, crash_points, random_faults)

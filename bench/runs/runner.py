@@ -24,7 +24,6 @@ from bench.checkers.circumstances import with_notes
 from bench.checkers.fault_coverage import coverage_of
 from bench.cluster import Cluster
 from bench.cluster.nemesis import Nemesis
-from bench.cluster.round_runner import Budget, NeverServedError, RoundRunner
 from bench.cluster.scenario import LIMIT_S, Scenario
 from bench.core.case import Case, Settings
 from bench.core.coverage import Coverage
@@ -47,6 +46,7 @@ from bench.core.verdict import (
 from bench.core.workload import Workload
 from bench.ending.ending import Ending
 from bench.live.backend import LiveCluster
+from bench.round_engine.runner import Budget, NeverServedError, RoundRunner
 from bench.rounds import Round
 from bench.runs import checking, store
 from bench.runs.checking import OUTCOME

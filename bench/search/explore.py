@@ -9,8 +9,8 @@ from contextlib import AbstractContextManager
 from dataclasses import replace
 from pathlib import Path
 
-from bench.cluster.round_runner import Budget
 from bench.core.verdict import Verdict
+from bench.round_engine.runner import Budget
 from bench.runs import case_file
 from bench.runs.manifest import code_digest
 from bench.runs.runner import Run

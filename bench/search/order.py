@@ -36,7 +36,7 @@ def plan_rounds(seed: int, rounds: Sequence[RoundSpec]) -> tuple[PlannedRound, .
 
 @dataclass(frozen=True)
 class Order:
-    """A `bench.cluster.round_runner.RoundOrder` for the `rounds` of one search. Workers receive it as a pickle."""
+    """A `bench.round_engine.runner.RoundOrder` for the `rounds` of one search. Workers receive it as a pickle."""
 
     rounds: tuple[RoundSpec, ...]
     log: Path | None = None

@@ -16,9 +16,9 @@ from typing import ClassVar
 import msgspec
 
 from bench.analysis.periods import likely_round
-from bench.cluster.round_runner import Budget
 from bench.core.case import Case
 from bench.core.verdict import Verdict, Visibility
+from bench.round_engine.runner import Budget
 from bench.runs import store
 from bench.runs.runner import Run, run_case
 from bench.search.case_result import CaseResult, fails_with_most_seeds, simulate

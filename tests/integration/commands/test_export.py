@@ -18,7 +18,7 @@ from bench.runs.manifest import ROOT
 from bench.runs.runner import Run, run_case
 from bench.scenarios.known_bugs import BUGS
 from tests.integration.results.test_results import DIGESTS, describe
-from tests.unit.bench.rounds.test_cases import FAILING, case_of, write_rounds
+from tests.unit.bench.round_engine.test_runner import FAILING, case_of, write_rounds
 
 
 @pytest.fixture

@@ -42,7 +42,7 @@ from faults.kinds import DamagedFile, FullDisk
 from faults.phrases import times
 from tests.docs import ROOT
 from tests.integration.live import TOYS
-from tests.unit.bench.rounds.test_cases import write_rounds
+from tests.unit.bench.round_engine.test_runner import write_rounds
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
 

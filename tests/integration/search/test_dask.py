@@ -27,7 +27,7 @@ from bench.search.worlds import Live, Simulated
 from tests.integration.live import TOYS, find_by_env
 from tests.integration.shell import BASE
 from tests.marks import require_tool
-from tests.unit.bench.rounds.test_cases import write_rounds
+from tests.unit.bench.round_engine.test_runner import write_rounds
 
 require_tool("distributed")
 

@@ -24,7 +24,7 @@ from bench.search.cases import case_of
 from tests.docs import ROOT
 from tests.integration.live import TOYS
 from tests.integration.results.test_results import DIGESTS, describe
-from tests.unit.bench.rounds.test_cases import write_rounds
+from tests.unit.bench.round_engine.test_runner import write_rounds
 
 RELIABLE_CASE = ROOT / "bench" / "scenarios" / "known_bugs" / "cases" / "forget_vote.json"
 """A single node that loses its vote when it is killed."""

@@ -6,11 +6,11 @@ from typing import NamedTuple
 import pytest
 
 from bench.checkers.leaks import leak_notes
-from bench.cluster.round_runner import Budget
 from bench.core.case import Case, PlannedRound, Settings
 from bench.core.timeline import RoundEnded
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
+from bench.round_engine.runner import Budget
 from bench.rounds import ROUNDS
 from bench.runs.runner import Run, run_case
 from tests.integration.live import TOYS

@@ -9,8 +9,8 @@ import pytest
 
 from bench import api, rounds
 from bench.cluster import Client
-from bench.cluster.load import Load
 from bench.cluster.network import Network
+from bench.round_engine.load import Load
 from tests.docs import PAGES
 
 ROUND_FILES = sorted(set(Path(rounds.__file__).parent.glob("*.py")) - {Path(rounds.__file__)})

@@ -14,10 +14,10 @@ import pytest
 from bench import api
 from bench.backend.protocol import Workers
 from bench.cluster import Client
-from bench.cluster.load import Load
 from bench.cluster.network import Network
 from bench.core.case import plan
 from bench.core.operations import Request
+from bench.round_engine.load import Load
 from bench.simulated.backend import SimulatedCluster
 from bench.workloads.key_value.generators import distinct_writes
 from bench.workloads.key_value.requests import Item

@@ -97,7 +97,7 @@ def test_the_round_reaches_its_state_on_the_correct_node(name: str, nodes: int, 
 
 
 def test_no_snapshot_is_observed_on_a_node_that_takes_none(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("bench.cluster.load.Load.compact", lambda *_: None)
+    monkeypatch.setattr("bench.round_engine.load.Load.compact", lambda *_: None)
     case = Case(rounds=(PlannedRound("tail_meets_snapshot"),), settings=SETTINGS, left_out=("snapshot",))
     (result,) = run_case(case, runs=tmp_path, world="simulated").coverage.results
     assert result.why_not_reached == "completed, but it was not observed that the log is compacted"

@@ -17,7 +17,7 @@ from bench.scenarios.known_bugs import THIRD_PARTY_BUGS
 from bench.search.pool import THIS_PROCESS
 from bench.search.worlds import Live
 from tests.docs import PROGRESS
-from tests.unit.bench.rounds.test_cases import FAILING, case_of, write_rounds
+from tests.unit.bench.round_engine.test_runner import FAILING, case_of, write_rounds
 from tests.unit.bench.search.test_stored_searches import bench
 
 EXPLORE = "explore --world live --black-box --nodes 3 --no-shrink --json"

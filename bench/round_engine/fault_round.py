@@ -10,13 +10,13 @@ from typing import Any, Literal, overload
 
 from bench.checkers import some_fault_hit
 from bench.cluster.cluster import Cluster
-from bench.cluster.round_context import RoundContext
-from bench.cluster.round_runner import RoundFunction, play_alone
 from bench.cluster.scenario import SCENARIOS_ATTRIBUTE, Body, Scenario, scenario, scenarios_of, value_for
 from bench.core.capabilities import STOPS
 from bench.core.case import Settings
 from bench.core.errors import UnsupportedError
 from bench.core.timeline import FaultArmed, FaultBegan
+from bench.round_engine.context import RoundContext
+from bench.round_engine.runner import RoundFunction, play_alone
 from faults.arguments import converts_arguments
 from faults.errors import UserError
 

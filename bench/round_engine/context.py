@@ -8,10 +8,10 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from bench.cluster.cluster import Cluster
-from bench.cluster.load import Load
 from bench.cluster.nemesis import Nemesis
 from bench.core.case import Case, PlannedRound
 from bench.core.schedule import AnyAction, Schedule
+from bench.round_engine.load import Load
 from faults import cuts
 from faults.arguments import converts_method_arguments
 from faults.disk.file_calls import FileCall

@@ -10,14 +10,14 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from bench.cluster.fault_round import SETTINGS
-from bench.cluster.round_runner import Budget, RoundRunner
 from bench.core.case import Case, LoadSize, PlannedRound
 from bench.core.operations import Outcome
 from bench.core.timeline import EndingFinished, Killed
 from bench.core.verdict import Verdict, Visibility
 from bench.core.workload import Workload
 from bench.report.terminal import explain
+from bench.round_engine.fault_round import SETTINGS
+from bench.round_engine.runner import Budget, RoundRunner
 from bench.rounds import ROUNDS
 from bench.runs.checking import recheck
 from bench.runs.runner import Run, run_case

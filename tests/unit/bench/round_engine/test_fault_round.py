@@ -6,9 +6,9 @@ import pytest
 
 from bench.analysis.periods import round_of
 from bench.api import Cluster, Verdict, fault_round
-from bench.cluster.fault_round import SETTINGS
 from bench.core.case import Case, PlannedRound
 from bench.core.verdict import Visibility
+from bench.round_engine.fault_round import SETTINGS
 from bench.runs.runner import Run, run_case, run_scenario
 from bench.runs.scenario_files import load
 from faults.errors import UserError

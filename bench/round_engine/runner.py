@@ -19,8 +19,6 @@ from msgspec.structs import replace
 
 from bench.checkers.liveness import liveness_deadline_s
 from bench.cluster.cluster import Cluster
-from bench.cluster.load import BackgroundClients, Load
-from bench.cluster.round_context import Experience, RoundContext, usual_election_s
 from bench.core.case import Case, LoadSize, PlannedRound, Settings
 from bench.core.errors import NoSuchNodeError, UnknownNodeError, UnsupportedError, ViolationError, WaitTimeoutError
 from bench.core.operations import Access
@@ -28,6 +26,8 @@ from bench.core.timeline import RoundEnded, RoundsPlanned, RoundsStopped
 from bench.core.verdict import Finding, Verdict
 from bench.core.workload import Workload
 from bench.ending.ending import Ending
+from bench.round_engine.context import Experience, RoundContext, usual_election_s
+from bench.round_engine.load import BackgroundClients, Load
 from bench.workloads import default_workload
 from faults.disk.file_calls import FileCall
 from faults.errors import UserError

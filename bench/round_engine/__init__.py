@@ -1,0 +1,7 @@
+"""The code that plays rounds on a cluster under load. The rounds themselves are in `bench.rounds`.
+
+* `fault_round`: the decorator that declares a round.
+* `runner`: the loop that plays one round after the other, and heals the cluster in between.
+* `context`: the `RoundContext` that a round gets beside its `Cluster`.
+* `load`: the clients that run through all rounds. `keys` chooses what they write.
+"""
