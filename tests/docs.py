@@ -6,7 +6,7 @@
 * `live`: each command must print the lines below it, with a cluster of three running.
 * `tutorial`: shell commands in a copy of docs/tutorials/quorumdb. The `outline` of their output must match.
 * `pytest`: a pytest command on the page's files, whose output must match as for `run`.
-* `checkup`: the steps that `doctor` shows for the tutorial's store (tests/integration/commands/test_checkup.py).
+* `checkup`: the steps that `doctor` shows for the tutorial's store (tests/live/commands/test_checkup.py).
 """
 
 from __future__ import annotations

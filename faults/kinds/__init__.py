@@ -33,7 +33,7 @@ Adding a fault
 6. Add an instance to `EXAMPLES` in tests/unit/faults/kinds/test_kinds.py. Unless random schedules generate it, add it
    to `only_in_rounds` or `only_by_hand` in tests/unit/bench/core/test_schedule.py.
 7. Give it a control: a bug that it finds, and the corrected twin. See tests/unit/bench/simulated/test_controls.py, or
-   tests/integration/disks/test_controls.py for real processes.
+   tests/live/disks/test_controls.py for real processes.
 """
 
 from typing import get_args

@@ -26,7 +26,7 @@ from bench.simulated.backend import SimulatedCluster
 from bench.systems import command_system_name
 from faults.errors import UserError
 from tests.docs import ROOT
-from tests.integration.live import run_pytest
+from tests.live.clusters import run_pytest
 
 CASE = Case.from_json(BUGS["startup_read"].case_file.read_bytes())
 WITH_COMMAND = Case(steps=(Spawn("alice", ("./program",)),))

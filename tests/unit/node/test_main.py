@@ -1,6 +1,6 @@
 """Node wiring, startup and shutdown, with recording fakes for the driver and sockets.
 
-`tests/integration/bundled_node/test_node_process.py` tests the real process.
+`tests/live/bundled_node/test_node_process.py` tests the real process.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Controls in the simulator: a round passes the correct node, and finds a seeded bug of its kind.
 
-The other rounds have their controls in tests/integration/search/test_rounds.py.
+The other rounds have their controls in tests/live/search/test_rounds.py.
 """
 
 from collections.abc import Iterable

@@ -23,7 +23,7 @@ from faults.kinds import (
     NodeFault,
 )
 from node.raft import Raft
-from tests.integration.disks import test_controls as live_controls
+from tests.live.disks import test_controls as live_controls
 
 
 def test_every_fault_of_nodes_has_a_control() -> None:

@@ -1,0 +1,96 @@
+"""Each application in examples/ fails its own assertion with its bug, and is VALID with its fix."""
+
+import shutil
+from pathlib import Path
+from xml.etree import ElementTree
+
+import pytest
+
+from bench.systems import find_system
+from faults.errors import UserError
+from tests.docs import ROOT, write_files
+from tests.live.clusters import run_pytest
+from tests.marks import long_except
+
+pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor", "packet_drops")
+
+EXAMPLES = ROOT / "examples"
+ASSERTIONS = {
+    "sentinel_failover": "the counter still waits for n",
+    "lost_reply": "one visit was counted 2 times",
+    "fenced_lock": "alice overwrote bob's report without the lock",
+    "stalled_lease": "the lock is gone",
+}
+ETCD_WITH_FIX = (3, 4, 31)
+"""The first release of 3.4 that keeps the lease."""
+
+
+def require(system: str) -> tuple[int, ...]:
+    """Return the version of the system, or skip the test if it is not installed."""
+    adapter = find_system(system)
+    try:
+        adapter.fetch(print)
+    except UserError as error:
+        pytest.skip(str(error))
+    return tuple(int(part) for part in adapter.find_version().split(".") if part.isdigit())
+
+
+def require_example(example: str, variant: str) -> None:
+    if example == "sentinel_failover":
+        if require("redis") < (7,):
+            pytest.skip("this needs Redis 7 or newer")
+        if not shutil.which("node") or not (EXAMPLES / example / "node_modules").is_dir():
+            pytest.skip(f"this needs Node.js, and `npm ci` in examples/{example}")
+    elif example == "lost_reply":
+        require("redis")
+    elif example == "fenced_lock":
+        require("zookeeper")
+    elif variant == "fixed":
+        require("etcd@3.7.4")
+    elif require("etcd") >= ETCD_WITH_FIX:
+        pytest.skip("the etcd on PATH may have the fix; this needs a release before 3.4.31")
+
+
+def results_of(folder: Path, *arguments: str) -> tuple[dict[str, tuple[str, str]], str]:
+    """Run pytest. Return the verdict and the failure of each test by its name, and the output."""
+    output = run_pytest(folder, "--junitxml=results.xml", *arguments)
+    results = {}
+    for test in ElementTree.parse(folder / "results.xml").iter("testcase"):
+        verdict = test.find("properties/property[@name='cluster_verdict']")
+        assert verdict is not None, output
+        failure = test.find("failure")
+        message = "" if failure is None else failure.attrib["message"]
+        results[test.attrib["name"]] = (verdict.attrib["value"], message)
+    return results, output
+
+
+@pytest.mark.timeout(900)  # A release of etcd may have to be built.
+@pytest.mark.parametrize("variant", ["bug", "fixed"])
+@pytest.mark.parametrize("example", long_except(ASSERTIONS.keys() - {"stalled_lease"}, ASSERTIONS))
+def test_the_bug_fails_and_the_fix_is_valid(example: str, variant: str, tmp_path: Path) -> None:
+    require_example(example, variant)
+    shutil.copytree(EXAMPLES / example, tmp_path, dirs_exist_ok=True)
+
+    results, output = results_of(tmp_path, "-k", f"[{variant}]")
+
+    ((verdict, failure),) = results.values()
+    if variant == "bug":
+        assert verdict == "FAILED", output
+        assert failure.startswith(f"AssertionError: {ASSERTIONS[example]}"), output
+    else:
+        assert (verdict, failure) == ("VALID", ""), output
+
+
+@pytest.mark.long
+def test_the_steps_of_the_guide_pass_until_they_reach_the_bug(tmp_path: Path) -> None:
+    require_example("sentinel_failover", "bug")
+    shutil.copytree(EXAMPLES / "sentinel_failover/node_modules", tmp_path / "node_modules")
+    shutil.copy(EXAMPLES / "sentinel_failover/counter.js", tmp_path)
+    write_files("docs/tutorials/your-application.md", tmp_path)
+
+    results, output = results_of(tmp_path)
+
+    verdict, failure = results.pop("test_the_counter_follows_a_failover")
+    assert verdict == "FAILED", output
+    assert ASSERTIONS["sentinel_failover"] in failure, output
+    assert set(results.values()) == {("VALID", "")}, output

@@ -1,0 +1,31 @@
+"""Each test file at the top of tests/integration fails with the option that its docstring names."""
+
+import re
+import shutil
+from pathlib import Path
+
+import pytest
+
+from tests.docs import ROOT
+from tests.live.clusters import run_pytest
+
+FAILURES = {
+    "test_three_nodes.py": ("single_leader", "election_requires_majority"),
+    "test_kill_leader.py": ("takes_over", "did not start"),
+    "test_split_brain.py": ("isolated_leader", "Put(key='price', value='11'): ok"),
+    "test_latency.py": ("stable and high", "waiting until: clients make 15 more writes"),
+}
+"""For each file, one of its tests, and a part of that test's failure."""
+
+
+@pytest.mark.usefixtures("toxiproxy")
+@pytest.mark.parametrize("file", sorted(ROOT.glob("tests/integration/test_*.py")), ids=lambda file: file.name)
+def test_the_file_fails_for_a_seeded_bug_or_a_wrong_setting(file: Path, tmp_path: Path) -> None:
+    (option,) = re.findall(r"To see a failure, add (--\S+ \w+)", file.read_text())
+    test, failure = FAILURES[file.name]
+    shutil.copy(file, tmp_path)
+
+    output = run_pytest(tmp_path, "-k", test, "--cluster-patience=0.5", *option.split())
+
+    assert output.splitlines()[-1].startswith("1 failed"), output
+    assert failure in output

@@ -1,0 +1,93 @@
+"""`python -m node`, started directly without the bench."""
+
+from __future__ import annotations
+
+import socket
+import subprocess
+import sys
+
+import pytest
+import requests
+
+from bench.live.waiting import wait_until
+from tests.live.clusters import under_one_leader
+from tests.live.shell import ROOT, Cluster, Shell, leader_of
+
+
+def test_cluster_grows_to_three_and_survives_leader_kill(shell: Shell) -> None:
+    """Start one node, join two, write through a follower, kill the leader, and read."""
+    cluster = Cluster(shell, 3)
+
+    def steps(leader: str) -> None:
+        peers = cluster.call(leader, "GET", "/cluster/peers").json()["peers"]
+        assert [(peer["id"], peer["state"]) for peer in peers] == [("n1", "Voter"), ("n2", "Voter"), ("n3", "Voter")]
+        follower = min(cluster.urls.keys() - {leader})
+        followed = requests.put(f"{cluster.urls[follower]}/kv/a", data='{"value": "1"}', timeout=10)
+        assert [response.status_code for response in (*followed.history, followed)] == [307, 200]
+
+    under_one_leader(cluster.leadership, steps)
+    killed = cluster.leader()
+    cluster.kill(killed)
+    (follower,) = cluster.urls.keys() - {killed, cluster.leader()}
+    # A default read is local, and a follower gets the commit index only with the next message.
+    wait_until(lambda: cluster.call(follower, "GET", "/kv/a").json().get("value") == "1", "the value")
+
+
+def test_node_exits_cleanly_on_sigterm(shell: Shell) -> None:
+    process, _ = shell.start("node1", shell.free_port(), KONSUL_RAFT_BOOTSTRAP="true")
+    process.terminate()
+    assert process.wait(20) == 0
+
+
+def test_node_skips_port_reserved_by_a_bench(shell: Shell) -> None:
+    """Regression: with two suites running, a node took a link's reserved port before Toxiproxy bound it."""
+    held = shell.ports.first_free(8500)
+    _, url = shell.start("node1", shell.free_port(), KONSUL_RAFT_BOOTSTRAP="true")
+    assert url != f"http://{held}"
+
+
+def test_port_in_use_is_reported(shell: Shell) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        port = taken.getsockname()[1]
+        error = shell.refused(KONSUL_PORT=str(port))
+    assert f"cannot listen on 127.0.0.1:{port}" in error
+    assert "KONSUL_PORT" in error
+
+
+def test_every_port_accepts_only_allowed_hosts(shell: Shell) -> None:
+    raft, metrics = shell.free_port(), shell.free_port()
+    variables = {"KONSUL_METRICS_PORT": str(metrics), "KONSUL_HTTP_ALLOWED_HOSTS": "raft.example"}
+    _, url = shell.start("node1", raft, KONSUL_RAFT_BOOTSTRAP="true", **variables)
+    for endpoint in (f"{url}/health", f"http://127.0.0.1:{raft}/raft/identity", f"http://127.0.0.1:{metrics}/metrics"):
+        assert requests.get(endpoint, headers={"Host": "raft.example:80"}, timeout=5).status_code == 200, endpoint
+        assert requests.get(endpoint, headers={"Host": "evil.example:80"}, timeout=5).status_code == 421, endpoint
+
+
+def test_missing_variable_is_reported(shell: Shell) -> None:
+    assert "KONSUL_RAFT_NODE_ID" in shell.refused(KONSUL_RAFT_ENABLED="true")
+
+
+def test_damaged_data_and_data_of_another_node_are_rejected(shell: Shell) -> None:
+    process, url = shell.start("node1", shell.free_port(), KONSUL_RAFT_BOOTSTRAP="true")
+    wait_until(lambda: leader_of(url), "a leader")
+    process.terminate()
+    process.wait()
+    start = {
+        "KONSUL_RAFT_ENABLED": "true",
+        "KONSUL_RAFT_ADVERTISE_ADDR": f"127.0.0.1:{shell.free_port()}",
+        "KONSUL_RAFT_DATA_DIR": "data/raft/node1",
+    }
+    assert "belongs to node node1, not node2" in shell.refused(**start, KONSUL_RAFT_NODE_ID="node2")
+    database = shell.folder / "data/raft/node1/raft.db"
+    database.write_bytes(database.read_bytes()[:1000])
+    assert "raft.db is damaged" in shell.refused(**start, KONSUL_RAFT_NODE_ID="node1")
+
+
+@pytest.mark.parametrize(("argument", "status"), [("--help", 0), ("bogus", 2)])
+def test_arguments_print_usage(argument: str, status: int) -> None:
+    """Regression: --help started the node instead."""
+    result = subprocess.run(
+        [sys.executable, "-m", "node", argument], cwd=ROOT, capture_output=True, text=True, timeout=60, check=False
+    )
+    assert result.returncode == status
+    assert "KONSUL_RAFT_NODE_ID" in result.stdout + result.stderr

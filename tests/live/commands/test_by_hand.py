@@ -1,0 +1,209 @@
+"""A bug made by hand gets a result, replays, and becomes a test that passes on a safe twin."""
+
+from __future__ import annotations
+
+import shlex
+import shutil
+import signal
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import pytest
+
+from bench.control.client import find
+from bench.live.waiting import wait_until
+from tests.docs import PAGES, outline
+from tests.live.clusters import run_pytest
+from tests.live.commands.live_page import Page
+from tests.live.commands.test_commands import Terminal, terminal_in
+from tests.live.systems.test_databases import require
+
+if TYPE_CHECKING:
+    from selenium.webdriver import Chrome
+
+
+def needs(program: str) -> pytest.MarkDecorator:
+    return pytest.mark.skipif(shutil.which(program) is None, reason=f"there is no {program} on PATH")
+
+
+@pytest.fixture
+def terminal(tmp_path: Path, toxiproxy: Path) -> Iterator[Terminal]:
+    with terminal_in(tmp_path, toxiproxy) as terminal:
+        yield terminal
+
+
+def bench(terminal: Terminal, command: str, status: int = 0) -> str:
+    done = terminal.run(*shlex.split(command))
+    assert done.returncode == status, done.stdout + done.stderr
+    return (done.stdout + done.stderr).strip()
+
+
+def leader_of_majority(terminal: Terminal, other_than: str = "") -> str:
+    def find_leader() -> str | None:
+        status = terminal.status()
+        followers = [row for row in status["nodes"] if row["leader"] == status["leader"] != other_than]
+        return status["leader"] if len(followers) > 1 else None
+
+    return wait_until(find_leader, "a leader that a majority follows", 60)
+
+
+def wait_for_price(terminal: Terminal, node: str) -> None:
+    wait_until(lambda: terminal.run("get", "price", "--node", node).stdout, f"{node} has the price")
+
+
+def run_generated_test(terminal: Terminal, *options: str) -> str:
+    source = bench(terminal, f"show {min(terminal.folder.glob('runs/up-default/*'))} --as-test")
+    (terminal.folder / "test_by_hand.py").write_text(source)
+    return run_pytest(terminal.folder, "test_by_hand.py", *options)
+
+
+@needs("etcd")
+@pytest.mark.usefixtures("interceptor")
+def test_a_stale_read_is_checked_stored_exported_replayed_and_kept(terminal: Terminal) -> None:
+    bench(terminal, "up 3 --system etcd@reads=serializable --detach")
+    old = leader_of_majority(terminal)
+    bench(terminal, "put price 10")
+    bench(terminal, f"isolate {old}")
+    leader_of_majority(terminal, other_than=old)
+    bench(terminal, "put price 12")
+    assert bench(terminal, "check").endswith("VALID so far; the cluster is still running")
+    assert bench(terminal, f"get price --node {old} --consistency consistent") == "10"
+
+    assert bench(terminal, "check", 1).count(": stale read: ") == 1
+    down = bench(terminal, "down")
+    assert ": stale read: " in down
+    shown = PAGES["docs/tutorials/by-hand.md"].partition("$ python -m bench down\n")[2].partition("```")[0]
+    assert outline(down.splitlines())[1:] == outline(shown.splitlines())[1:]
+    assert bench(terminal, "check last", 1).endswith("INVALID, same as the stored findings")
+
+    bench(terminal, f"show last --export {terminal.folder}/bug")
+    assert "cluster.network.isolate(old_leader)" in (terminal.folder / "bug/ISSUE.md").read_text()
+    assert "bench replay case.json --system etcd@reads=serializable" in (terminal.folder / "bug/replay.sh").read_text()
+    assert ": stale read: " in bench(terminal, "replay last", 1)
+    assert "assert '10' == '12'" in run_generated_test(terminal)
+    assert "1 passed" in run_generated_test(terminal, "--cluster-system=etcd")
+
+
+@pytest.mark.usefixtures("interceptor")
+def test_a_split_brain_of_the_bundled_node_is_seen_and_kept(terminal: Terminal) -> None:
+    bench(terminal, "up 3 --flaw endless_lease --detach")
+    old = leader_of_majority(terminal)
+    bench(terminal, "put price 10")
+    bench(terminal, f"isolate {old}")
+    wait_until(lambda: "both report that they lead" in bench(terminal, "status"), "there are two leaders", 60)
+    bench(terminal, "put price 12")
+    assert bench(terminal, f"get price --node {old} --consistency leader") == "10"
+
+    assert "two leaders at once" in bench(terminal, "down")
+    assert "assert '10' == '12'" in run_generated_test(terminal)
+    assert "1 passed" in run_generated_test(terminal, "--cluster-flaw=none")
+
+
+@needs("etcd")
+@pytest.mark.usefixtures("interceptor")
+def test_a_stale_read_that_needs_latency_is_kept(terminal: Terminal) -> None:
+    bench(terminal, "up 3 --system etcd@reads=serializable --detach")
+    follower = min({"n1", "n2"} - {leader_of_majority(terminal)})
+    bench(terminal, "put price 10")
+    wait_for_price(terminal, follower)
+    bench(terminal, f"delay {follower} 3s")
+    bench(terminal, "put price 12")
+    bench(terminal, f"get price --node {follower} --consistency consistent")
+
+    assert ": stale read: " in bench(terminal, "down")
+    assert "1 failed" in run_generated_test(terminal)
+    assert "1 passed" in run_generated_test(terminal, "--cluster-system=etcd")
+
+
+@pytest.mark.usefixtures("interceptor")
+@pytest.mark.timeout(240)  # Sentinel takes up to 20 s to demote an old master, and does so twice.
+def test_a_lost_write_on_redis_is_kept(terminal: Terminal) -> None:
+    require("redis")
+    bench(terminal, "up 3 --system redis --detach")
+    old = leader_of_majority(terminal)
+    bench(terminal, "put price 10")
+    for node in ("n1", "n2", "n3"):
+        wait_for_price(terminal, node)
+    bench(terminal, f"isolate {old}")
+    bench(terminal, f"put price 12 --node {old}")
+    leader_of_majority(terminal, other_than=old)
+    bench(terminal, "heal")
+    wait_until(lambda: len({row["leader"] for row in terminal.status()["nodes"]}) == 1, "one master is left", 60)
+    assert bench(terminal, "get price --consistency consistent") == "10"
+
+    assert ": lost write: " in bench(terminal, "down")
+    assert ": lost write: price = '12'" in run_generated_test(terminal)
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("interceptor")
+def test_an_isolated_redis_master_with_min_replicas_still_leads_but_refuses_writes(terminal: Terminal) -> None:
+    require("redis")
+    bench(terminal, "up 3 --system redis@min_replicas=1 --detach")
+    old = leader_of_majority(terminal)
+    bench(terminal, f"isolate {old}")
+    wait_until(lambda: "both report that they lead" in bench(terminal, "status"), "two nodes lead", 60)
+    refusal = wait_until(lambda: terminal.run("put", "price", "12", "--node", old).stderr, "a write fails", 60)
+    assert f"{old} refused: " in refusal
+    assert "NOREPLICAS" in refusal
+
+
+def test_a_seeded_bug_shows_on_the_live_page_and_its_clicks_are_kept(
+    terminal: Terminal, browser: Chrome, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("BENCH_STATE_DIR", terminal.environment["BENCH_STATE_DIR"])
+    bench(terminal, "up 3 --flaw ack_on_append --detach")
+    page = Page(browser, find("default").page())
+    old = leader_of_majority(terminal)
+    page.find("#request [value=put]").click()
+    page.until(lambda: "acknowledged 10" in page.find("#request output").text, "the write is acknowledged")
+    page.choose("#workload select", "keys")
+    page.find("#workload button").click()
+    page.until(lambda: "3 clients running" in page.find("#rate").text, "the clients run")
+    assert not page.find("#violation").is_displayed()
+
+    page.find("#split input").send_keys(f"{old} {','.join({'n1', 'n2', 'n3'} - {old})}\n")
+    page.until(lambda: page.find("#violation").text.startswith("INVALID"), "the page shows the violation")
+
+    browser.get("about:blank")
+    assert "INVALID" in bench(terminal, "down")
+    assert "1 failed" in run_generated_test(terminal)
+    assert "1 passed" in run_generated_test(terminal, "--cluster-flaw=none")
+
+
+@needs("curl")
+def test_the_curl_that_up_prints_is_not_held_against_the_node_at_ctrl_c(terminal: Terminal) -> None:
+    with terminal.start("up", "1") as up:
+        assert up.stdout is not None
+        try:
+            curl = next(line for line in up.stdout if "curl" in line)
+            bench(terminal, "put greeting hi")  # The checks leave out a key that only other clients write.
+            subprocess.run([*shlex.split(curl), "--noproxy", "*"], check=True, capture_output=True)
+            assert bench(terminal, "get greeting") == "hello"
+        finally:
+            up.send_signal(signal.SIGINT)
+        output = up.stdout.read()
+    assert "UNKNOWN" in output
+    assert "cluster.record" in output
+    assert bench(terminal, "check last", 2).endswith("UNKNOWN, same as the stored findings")
+    assert "such as curl, also sent requests" in bench(terminal, "show last --as-test")
+
+
+def test_commands_take_one_node_groups_and_all(terminal: Terminal) -> None:
+    bench(terminal, "up 3 --detach")
+    assert bench(terminal, "delay leader 2ms").count("->") == 4
+    assert bench(terminal, "delay n1,n2 n3 8ms") == "delayed by 8 ms: n1->n3, n2->n3, n3->n1, n3->n2"
+    assert bench(terminal, "delay all 10ms").count("->") == 6
+    assert bench(terminal, "cut client n1").endswith(": client->n1, n1->client")
+    bench(terminal, "heal n1")
+    assert terminal.status()["links"] == {"n2->n3": "10ms", "n3->n2": "10ms"}
+
+    assert "there is no node n9" in bench(terminal, "kill n1 n9", 2)
+    assert bench(terminal, "kill n1 n2") == "n1 is killed\nn2 is killed"
+    assert "`restart NODE` starts a node" in bench(terminal, "start n1", 2)
+    assert bench(terminal, "restart n1,n2") == "n1 is restarted\nn2 is restarted"
+
+    bench(terminal, "down")
+    assert "1 passed" in run_generated_test(terminal)

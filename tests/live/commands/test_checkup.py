@@ -1,0 +1,238 @@
+"""From `init` to a description that works: `doctor --system` passes a right one, and explains a wrong one."""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import subprocess
+import sys
+from collections.abc import Mapping
+from pathlib import Path
+
+import pytest
+
+from bench.live.waiting import wait_until
+from bench.systems import SHIPPED
+from tests.docs import PAGES, ROOT, commands, missing_lines
+from tests.live.clusters import TOYS, find_by_env
+
+pytestmark = pytest.mark.usefixtures("interceptor")
+needs_etcd = pytest.mark.skipif(shutil.which("etcd") is None, reason="there is no etcd on PATH")
+
+QUORUMDB = {
+    "TODO: the command that runs one node": "{python} quorumdb.py {client.port} {data} {peers...}",
+    'ports = { client = "clients", peer = "peers" }': 'ports = { client = "clients and peers" }',
+    "TODO: the path of a write, such as /kv/{key}": "/{key}",
+    '\nbody = "{value}"': '\nbody = { value = "{value}" }',
+    "TODO: the path of a read, such as /kv/{key}": "/{key}",
+    '# value = "items.0.value"': 'value = "value"',
+}
+"""The edits that make the template describe the tutorial's store."""
+RAFT = {
+    "TODO: the command that runs one node": "{python} -S raft.py {client} {peer} {peers} {data} 1 no no --bug none",
+}
+RAFT_CLIENT = {
+    "DEFINITELY_FAILED = ()": "import sys\nsys.path.append('.')\nimport raft_client",
+    'raise NotImplementedError("TODO: return a connection to host and port")': (
+        "return raft_client.connect(host, port, timeout_s)"
+    ),
+    'raise NotImplementedError("TODO: write the value")': 'raft_client.call(db, "put", key, value)',
+    'raise NotImplementedError("TODO: return the key\'s value, or None")': 'return raft_client.call(db, "get", key)',
+    "# Optional,": 'def leader(db):\n    return raft_client.call(db, "status")["leader"]\n# Optional,',
+}
+
+
+class Project:
+    """A user's folder, with the tutorial's store and a toy that speaks no HTTP."""
+
+    def __init__(self, folder: Path, toxiproxy: Path) -> None:
+        self.folder = folder
+        self._environment = os.environ | {
+            "PYTHONPATH": str(ROOT),
+            "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1",
+            "BENCH_STATE_DIR": str(folder / "state"),
+            "BENCH_RUNS": str(folder / "runs"),
+            "TOXIPROXY_SERVER": str(toxiproxy),
+            "GITHUB_STEP_SUMMARY": "",
+        }
+        for file in (ROOT / "docs/tutorials/quorumdb/quorumdb.py", TOYS / "raft.py", TOYS / "raft_client.py"):
+            shutil.copy(file, folder)
+
+    def run(self, command: str, status: int = 0) -> str:
+        """Run ``python -m COMMAND``, check its exit status and that it leaves no process, and return its output."""
+        arguments = [sys.executable, "-m", *command.split()]
+        done = subprocess.run(arguments, cwd=self.folder, env=self._environment, capture_output=True, text=True)
+        output = done.stdout + done.stderr
+        assert done.returncode == status, output
+        wait_until(lambda: not find_by_env("BENCH_RUNS", str(self.folder / "runs")), "every process has exited")
+        return output
+
+    def edit(self, name: str, edits: Mapping[str, str]) -> None:
+        file = self.folder / name
+        text = file.read_text()
+        for old, new in edits.items():
+            assert old in text
+            text = text.replace(old, new)
+        file.write_text(text)
+
+
+@pytest.fixture
+def project(tmp_path: Path, toxiproxy: Path) -> Project:
+    return Project(tmp_path, toxiproxy)
+
+
+def steps_in(output: str) -> list[tuple[str, str]]:
+    return re.findall(r"(?m)^(ok|skipped|FAILED) +([^:]+):", output)
+
+
+def test_the_http_template_works_once_it_is_filled_in(project: Project) -> None:
+    project.run("bench init")
+    project.edit("mydb.toml", QUORUMDB)
+    opening = 'os.open(sys.argv[2] + "/synchronous", os.O_CREAT | os.O_WRONLY | os.O_SYNC)'
+    project.edit("quorumdb.py", {'print(f"recovered': f'{opening}\n        print(f"recovered'})
+
+    output = project.run("bench doctor --system mydb.toml")
+
+    (_, shown), *_ = commands("docs/guides/your-database.md", "checkup")
+    assert steps_in(output) == steps_in("\n".join(shown))
+    assert missing_lines(shown[-5:], output) == []
+    assert "note: O_SYNC: such writes are never lost" in output
+    assert "next, add [leader]" in output
+    assert "1 passed" in project.run("pytest -p bench.pytest_plugin test_mydb.py")
+
+
+@pytest.mark.long
+def test_the_cluster_log_has_no_colours(project: Project) -> None:
+    project.run("bench init")
+    project.edit("mydb.toml", QUORUMDB | {'value = "value"': 'value = "data"'})
+    project.edit("quorumdb.py", {'f"recovered {': r'f"\x1b[32mrecovered\x1b[0m {'})
+    project.run("bench doctor --system mydb.toml", status=1)
+    (log,) = project.folder.glob("runs/doctor/*/cluster.log")
+    assert "log: recovered 0 keys" in log.read_text()
+
+
+@pytest.mark.long
+def test_a_node_that_exits_after_opening_its_port_gets_advice_and_its_log(project: Project) -> None:
+    project.run("bench init")
+    project.edit("mydb.toml", QUORUMDB | {"# [leader]": '[leader]\npath = "/leader"\nname = "who"'})
+    exiting = """def do_GET(self):
+        if self.path == "/leader" and "doctor-" in str(replica.records):
+            print("cannot join", flush=True)
+            os._exit(1)"""
+    project.edit("quorumdb.py", {"def do_GET(self):": exiting})
+    output = project.run("bench doctor --system mydb.toml", status=1)
+    assert "cannot join" in output
+    assert "to fix: if the node exited while joining" in output
+
+
+def test_the_guide_shows_the_edits_that_work() -> None:
+    assert [edit for edit in QUORUMDB.values() if edit not in PAGES["docs/guides/your-database.md"]] == []
+
+
+@pytest.mark.long
+def test_the_client_template_names_its_todo_and_works_once_it_is_filled_in(project: Project) -> None:
+    project.run("bench init --client")
+    project.edit("mydb.toml", RAFT)
+    output = project.run("bench doctor --system mydb.toml", status=1)
+    assert re.search(r"mydb_client.py:\d+: .*TODO: return a connection", output), output
+
+    project.edit("mydb_client.py", RAFT_CLIENT)
+    output = project.run("bench doctor --system mydb.toml")
+    assert ("ok", "finds the leader") in steps_in(output)
+    assert "next, add [leader]" not in output
+    assert "1 passed" in project.run("pytest -p bench.pytest_plugin test_mydb.py")
+
+
+def mistake(name: str, old: str, new: str, step: str, *shown: str, is_long: bool = True) -> object:
+    return pytest.param(old, new, step, shown, id=name, marks=[pytest.mark.long] if is_long else [])
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "step", "shown"),
+    [
+        mistake("exits", "{client.port} {data}", "{client} {data}", "starts", "ValueError", "mydb.toml:14: correct"),
+        mistake("write_method", '"PUT"', '"PATCH"', "writes", "PATCH /doctor-", "501", "ok_statuses"),
+        mistake(
+            "value_path",
+            'value = "value"',
+            'value = "data"',
+            "reads",
+            "request to n1: GET /doctor-",
+            'response of n1: 200 {"value": "hello"}',
+            "recovered 0 keys",
+            'set value = "value"',
+            is_long=False,
+        ),
+        mistake("missing_key", "absent = [404]", "absent = [410]", "reads", "404", "`absent`"),
+        mistake("one_key", 'path = "/{key}"', 'path = "/key"', "reads", "the value of another key"),
+        mistake("separate_clusters", " {peers...}", " {client}", "reads", "n2 returned no value", "one cluster"),
+        mistake("leader_path", "# [leader]", '[leader]\npath = "/x"\nname = "who"', "finds the leader", "`who`"),
+        mistake(
+            "data_elsewhere", "{client.port} {data}", "{client.port} {folder}", "keeps its data in {data}", "newer"
+        ),
+    ],
+)
+def test_a_wrong_description_fails_at_its_step(
+    project: Project, old: str, new: str, step: str, shown: tuple[str, ...]
+) -> None:
+    project.run("bench init")
+    project.edit("mydb.toml", QUORUMDB)
+    project.edit("mydb.toml", {old: new})
+
+    output = project.run("bench doctor --system mydb.toml", status=1)
+
+    assert steps_in(output)[-1] == ("FAILED", step), output
+    assert [text for text in shown if text not in output] == [], output
+
+
+@pytest.mark.long
+def test_a_store_that_forgets_its_data_fails_at_the_restart(project: Project) -> None:
+    project.run("bench init")
+    project.edit("mydb.toml", QUORUMDB)
+    project.edit("quorumdb.py", {'open("ab")': 'open("wb")'})
+    output = project.run("bench doctor --system mydb.toml", status=1)
+    assert steps_in(output)[-1] == ("FAILED", "restarts"), output
+    assert "turn on its persistence" in output
+
+
+@pytest.mark.long
+def test_errors_after_the_restart_are_not_blamed_on_persistence(project: Project) -> None:
+    project.run("bench init")
+    project.edit("mydb.toml", QUORUMDB)
+    refusal = "\n        if replica.has_restarted:\n            return self.respond(503, {})"
+    edits = {
+        '        print(f"recovered': '        self.has_restarted = bool(self.records)\n        print(f"recovered',
+        "def do_GET(self):": f"def do_GET(self):{refusal}",
+    }
+    project.edit("quorumdb.py", edits)
+    output = project.run("bench doctor --system mydb.toml", status=1)
+    assert "restarts: the cluster did not form again" in output
+    assert "`started` action" in output
+    assert "persistence" not in output
+
+
+@pytest.mark.long
+def test_a_description_without_requests_does_not_pass(project: Project) -> None:
+    (project.folder / "mydb.toml").write_text('command = "{python} quorumdb.py {client.port} {data}"')
+    assert "add [put]" in project.run("bench doctor --system mydb.toml", status=1)
+
+
+@pytest.mark.long
+@needs_etcd
+def test_a_queue_passes_unless_its_client_loses_messages(project: Project) -> None:
+    shutil.copytree(SHIPPED["etcd"], project.folder / "db")
+    project.run("bench doctor --system db --workload queue")
+
+    project.edit("db/client.py", {'f"queue/{uuid.uuid4()}"': '"queue/one"'})
+    output = project.run("bench doctor --system db --workload queue", status=1)
+    assert re.search(r"FAILED +reads: INVALID: lost message", output), output
+
+
+@pytest.mark.long
+@needs_etcd
+def test_a_compare_and_set_that_ignores_its_result_fails(project: Project) -> None:
+    shutil.copy(TOYS / "etcd.toml", project.folder)
+    project.edit("etcd.toml", {'succeeded = "succeeded"\n': ""})
+    output = project.run("bench doctor --system etcd.toml", status=1)
+    assert steps_in(output)[-1] == ("FAILED", "compares and sets"), output

@@ -1,0 +1,98 @@
+"""`show --export`: a folder that has nothing of this machine, and replays on another."""
+
+import base64
+import os
+import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner, Result
+
+from bench.commands.main import cli
+from bench.core.case import Case, PlannedRound
+from bench.runs import case_file, store
+from bench.runs.manifest import ROOT
+from bench.runs.runner import Run, run_case
+from bench.scenarios.known_bugs import BUGS
+from tests.live.results.test_results import DIGESTS, describe
+from tests.unit.bench.round_engine.test_runner import FAILING, case_of, write_rounds
+
+
+@pytest.fixture
+def run(tmp_path: Path) -> Run:
+    return run_case(case_file.load(BUGS["forget_vote"].case_file), runs=tmp_path / "runs", world="simulated")
+
+
+def export(run: Run, folder: Path) -> Result:
+    return CliRunner().invoke(cli, ["show", str(run.folder), "--export", str(folder)], env={"CI_TOKEN": "hunter2-env"})
+
+
+def all_text(folder: Path) -> str:
+    text = "".join(file.read_text() for file in folder.rglob("*") if file.is_file())
+    return text + "".join(base64.b64decode(it).decode() for it in re.findall(r"json;base64,([\w+/=]+)", text))
+
+
+def test_paths_and_tokens_are_removed(run: Run, tmp_path: Path) -> None:
+    store.pack(run.folder, f"etcd@{tmp_path}/etcd@reads=serializable", None)
+    manifest = run.folder / store.MANIFEST
+    manifest.write_text(manifest.read_text().replace('"simulated"', '"live"'))
+    paths = [f"{Path.home()}/a", sys.executable, "/var/cache/b", str(tmp_path)]
+    secrets = 'hunter2-env {"root_token": "hunter2-json"} --password hunter2-flag Bearer hunter2-header'
+    (run.folder / store.LOG).write_text(f"GET /v1/sys/leader {' '.join(paths)} {secrets}")
+    assert export(run, tmp_path / "sent").exit_code == 0
+    text = all_text(tmp_path / "sent")
+    assert [it for it in (*paths, "hunter2") if it in text] == []
+    assert "GET /v1/sys/leader" in text
+    assert "--system etcd@build1/etcd@reads=serializable" in text
+    assert "`reads` is `serializable`" in text
+
+
+def test_a_private_key_that_the_description_names_is_left_out(run: Run, tmp_path: Path) -> None:
+    (tmp_path / "client.key").write_text("-----BEGIN EC PRIVATE KEY-----\nhunter2")
+    description = tmp_path / "mydb.toml"
+    description.write_text('command = "mydb"\ntls = { cert = "client.key" }')
+    store.pack(run.folder, str(description), None)
+    manifest = run.folder / store.MANIFEST
+    manifest.write_text(manifest.read_text().replace('"simulated"', '"live"'))
+    assert "client.key: left out" in export(run, tmp_path / "sent").output
+    assert "hunter2" not in all_text(tmp_path / "sent")
+
+
+def test_a_folder_with_files_is_refused(run: Run, tmp_path: Path) -> None:
+    assert "not empty" in export(run, tmp_path).stderr
+    assert not (tmp_path / "ISSUE.md").exists()
+
+
+def test_a_forged_run_cannot_export_a_private_file(run: Run, tmp_path: Path) -> None:
+    (private := tmp_path / "private.toml").write_text('key = "hunter2"')
+    for system, file in (str(private), None), ("konsul", private):
+        store.pack(run.folder, system, file)
+        assert (export(run, tmp_path / "sent").exit_code, (tmp_path / "sent").exists()) == (2, False)
+
+
+def test_the_smallest_case_is_exported_with_its_own_evidence(run: Run, tmp_path: Path) -> None:
+    case = case_of(FAILING, flaw="ack_on_append")
+    smallest = run_case(case, runs=tmp_path / "runs", world="simulated")
+    (run.folder / store.SMALLEST).write_bytes(case.repeated(4).to_json())
+    export(run, tmp_path / "sent")
+    assert case_file.read(tmp_path / "sent/case.json").repeat == 4
+    assert (tmp_path / "sent/ISSUE.md").read_text().startswith(f"# {smallest.decisive.reason}")
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("interceptor")
+def test_an_own_system_and_round_replay_elsewhere_with_an_empty_home(tmp_path: Path, toxiproxy: Path) -> None:
+    for folder in (project := tmp_path / "project"), (home := tmp_path / "home"):
+        folder.mkdir()
+    case = Case(system=describe(project, "diverges", DIGESTS), rounds=(PlannedRound("harmless"),), workload="plain")
+    export(run_case(case, runs=project, world="live", round_file=write_rounds(project)), tmp_path / "sent")
+    shutil.rmtree(project)
+    assert str(tmp_path) not in all_text(tmp_path / "sent")
+    (program := tmp_path / "python").write_text(f'#!/bin/sh\nPYTHONPATH="{ROOT}" "{sys.executable}" "$@"')
+    program.chmod(0o755)
+    env = {"HOME": str(home), "PATH": f"{tmp_path}:{os.defpath}", "TOXIPROXY_SERVER": str(toxiproxy)}
+    done = subprocess.run(["sh", "../sent/replay.sh"], cwd=home, env=env, capture_output=True, text=True, check=False)
+    assert (done.returncode, "INVALID" in done.stdout) == (1, True), done

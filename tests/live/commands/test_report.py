@@ -1,0 +1,148 @@
+"""The report of a seeded bug in a real browser."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+pytest.importorskip("selenium", reason="selenium is not installed; run: pip install -r requirements-dev.txt")
+
+from selenium.webdriver import Chrome
+from selenium.webdriver.common.by import By
+from selenium.webdriver.remote.webelement import WebElement
+from selenium.webdriver.support.wait import WebDriverWait
+
+from bench.api import Cluster
+from bench.core.case import PlannedRound
+from bench.core.timeline import FaultBegan, FaultEnded, RoundEnded
+from bench.core.verdict import Finding, Verdict, Visibility
+from bench.report.writer import write
+from bench.runs import case_file
+from bench.runs.runner import run_case, run_scenario
+from bench.scenarios import SCENARIOS
+from bench.scenarios.known_bugs import BUGS
+from bench.workloads.key_value.requests import Put
+from faults.kinds import ClockJump
+from tests.live.browser import errors
+
+DEADLINE_S = 20
+CLIPPED_LABELS = """
+const plot = document.querySelector(".plot").getBoundingClientRect();
+const beyond = (box) => box.width && (box.right > plot.right + 1 || box.left < plot.left - 1);
+const words = [...document.querySelectorAll(".words text")];
+return words.filter((word) => beyond(word.getBoundingClientRect())).map((word) => word.textContent)
+"""
+"""A script that returns the clipped labels."""
+
+
+@pytest.fixture
+def report(browser: Chrome, tmp_path: Path) -> Chrome:
+    """Open the report of a stale read."""
+    case = case_file.load(BUGS["local_read"].case_file)
+    run = run_case(case, runs=tmp_path, world="simulated", name="local_read", visibility=Visibility.BLACK_BOX)
+    write(run.stored)
+    browser.get(run.stored.report.as_uri())
+    return browser
+
+
+def find(page: Chrome, selector: str) -> WebElement:
+    return page.find_element(By.CSS_SELECTOR, selector)
+
+
+def in_view(page: Chrome, selector: str) -> bool:
+    """Return whether the element's whole top edge is in the viewport."""
+    script = """const box = document.querySelector(arguments[0]).getBoundingClientRect();
+        return box.left >= 0 && box.right <= innerWidth && box.top >= 0 && box.top < innerHeight"""
+    return bool(page.execute_script(script, selector))
+
+
+def width_of(page: Chrome, selector: str) -> float:
+    return float(find(page, selector).rect["width"])
+
+
+def eventually(page: Chrome, condition: Callable[[], bool]) -> None:
+    WebDriverWait(page, DEADLINE_S, poll_frequency=0.05).until(lambda _: condition())
+
+
+def test_report_opens_with_violation_in_view(report: Chrome) -> None:
+    assert in_view(report, "h1 a")
+    assert in_view(report, ".chart .pin")
+    assert "stale read: n5 returned no value of p3" in find(report, ".chart .words").text
+    assert errors(report) == []
+
+
+def test_report_of_forty_rounds_opens_on_the_one_that_failed(browser: Chrome, tmp_path: Path) -> None:
+    def forty_rounds(cluster: Cluster) -> None:
+        cluster.backend.pass_time(40)
+        for at_s in range(40):
+            cluster.timeline.record(FaultBegan(at_s + 0.1, at_s, ClockJump("n2", offset_s=at_s + 1), ("n2",)))
+            cluster.timeline.record(FaultEnded(at_s + 0.101, at_s, ("n2",)))
+            cluster.timeline.record(RoundEnded(at_s + 1, at_s, PlannedRound("jump")))
+
+    finding = Finding("fresh", Verdict.INVALID, "stale read", 29.8)
+    scenario = replace(SCENARIOS["three_nodes"], play=forty_rounds, checks=(lambda _: finding,))
+    run = run_scenario(scenario, runs=tmp_path, world="simulated")
+    write(run.stored)
+    browser.get(run.stored.report.as_uri())
+    assert "in round 30 of 40, jump" in find(browser, "header").text
+    assert in_view(browser, "rect.suspect")
+    assert width_of(browser, "rect.suspect") > width_of(browser, "svg.chart") / 2
+    for part in ("header", ".words"):
+        assert "n2 is on a wall clock that is off by +30 s" in find(browser, part).text
+        assert "+29 s" not in find(browser, part).text
+    assert errors(browser) == []
+
+
+def test_buttons_and_keys_zoom_and_reset(report: Chrome) -> None:
+    bar = ".chart .cut"
+    find(report, ".chart-tools button[title^='The whole']").click()
+    whole = width_of(report, bar)
+    find(report, ".chart-tools button[title='Zoom in']").click()
+    assert width_of(report, bar) == pytest.approx(2 * whole, rel=0.01)
+    find(report, "svg.chart").send_keys("+")
+    assert width_of(report, bar) == pytest.approx(4 * whole, rel=0.01)
+    find(report, "svg.chart").send_keys("0")
+    assert width_of(report, bar) == pytest.approx(whole, rel=0.01)
+    assert errors(report) == []
+
+
+def test_button_zooms_to_the_violation(report: Chrome) -> None:
+    whole = width_of(report, ".chart .cut")
+    report.find_element(By.XPATH, "//button[text()='where it broke']").click()
+    assert width_of(report, ".chart .cut") > 1.2 * whole
+    assert in_view(report, ".chart .pin")
+
+
+def test_clicking_a_finding_moves_cursor_to_its_time(report: Chrome) -> None:
+    link = find(report, "h1 a")
+    at_s = float(link.get_attribute("data-at") or "nan")
+    link.click()
+    readout = find(report, ".chart-tools output").text
+    assert float(readout.split()[0]) == pytest.approx(at_s, abs=0.001)
+    eventually(report, lambda: in_view(report, ".chart .cursor"))
+
+
+def test_labels_are_not_clipped_at_any_width(report: Chrome) -> None:
+    for width in (1280, 800):
+        report.set_window_size(width, 900)
+        eventually(report, lambda: width_of(report, "svg.chart") < report.execute_script("return innerWidth"))
+        assert report.execute_script(CLIPPED_LABELS) == []
+
+
+def test_client_values_are_never_executed(browser: Chrome, tmp_path: Path) -> None:
+    key, value = "<script>document.title='run'", "</script><img src=x onerror=document.title='run'>"
+
+    def hostile(cluster: Cluster) -> None:
+        op = cluster.client(cluster.wait_for_leader()).call(Put(key, value))
+        raise AssertionError(f"{op.request}")
+
+    scenario = replace(SCENARIOS["three_nodes"], name="hostile", play=hostile)
+    run = run_scenario(scenario, runs=tmp_path, world="simulated")
+    write(run.stored)
+    browser.get(run.stored.report.as_uri())
+    assert key in find(browser, "header").text
+    assert browser.title == "konsul, hostile: FAILED"
+    assert errors(browser) == []

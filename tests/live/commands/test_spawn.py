@@ -1,0 +1,195 @@
+"""An application on a cluster of `up`: its commands, its status, its end, and its test."""
+
+from __future__ import annotations
+
+import shlex
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import psutil
+import pytest
+
+from bench.control.client import find
+from bench.live.waiting import wait_until
+from faults.processes.managed import is_alive
+from tests.live.browser import errors
+from tests.live.clusters import run_pytest
+from tests.live.commands.live_page import Page
+from tests.live.commands.test_by_hand import bench, leader_of_majority, run_generated_test
+from tests.live.commands.test_commands import Terminal, terminal_in, with_cluster
+from tests.live.systems.test_databases import require
+
+if TYPE_CHECKING:
+    from selenium.webdriver import Chrome
+
+pytestmark = pytest.mark.usefixtures("interceptor")
+
+POLLER = """
+import os, sys, time, urllib.request
+print("has", os.environ.get("OF_UP"), os.environ.get("OF_SPAWN"))
+opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+while True:
+    try:
+        opener.open(f"{sys.argv[1]}/cluster/status", timeout=1)
+        print("reached")
+    except OSError:
+        print("missed")
+    time.sleep(0.1)
+"""
+
+
+@pytest.fixture
+def terminal(tmp_path: Path, toxiproxy: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Terminal]:
+    """Yield a terminal in another folder than that of `up`."""
+    monkeypatch.chdir(tmp_path)
+    Path("poller.py").write_text(POLLER)
+    with terminal_in(tmp_path, toxiproxy) as terminal:
+        monkeypatch.setenv("BENCH_STATE_DIR", terminal.environment["BENCH_STATE_DIR"])
+        yield terminal
+
+
+def spawn_poller(terminal: Terminal, url: str = "http://{client:n1}") -> None:
+    bench(terminal, f"spawn alice -- {shlex.quote(sys.executable)} poller.py {url}")
+    wait_for_last_line(terminal, "reached")
+
+
+def wait_for_last_line(terminal: Terminal, line: str) -> None:
+    wait_until(lambda: bench(terminal, "logs alice").endswith(line), f"alice prints {line}")
+
+
+def alice(terminal: Terminal) -> dict[str, Any]:
+    (row,) = terminal.status()["applications"]
+    return dict(row)
+
+
+def test_commands_take_an_application_and_become_a_test(terminal: Terminal) -> None:
+    terminal.environment["OF_UP"] = "1"
+    with_cluster(terminal)
+    del terminal.environment["OF_UP"]
+    terminal.environment["OF_SPAWN"] = "hunter2"
+    leader = leader_of_majority(terminal)
+    spawn_poller(terminal, next(row["http"] for row in terminal.status()["nodes"] if row["node"] == leader))
+    assert "has None hunter2" in bench(terminal, "logs alice")
+
+    assert bench(terminal, "isolate alice").count("->") == 6
+    wait_for_last_line(terminal, "missed")
+    assert "partition: {n1 n2 n3} | {alice}" in bench(terminal, "status")
+    assert bench(terminal, "heal alice").count("->") == 6
+    wait_for_last_line(terminal, "reached")
+    assert bench(terminal, f"isolate {leader} --clients").count("->") == 8
+    wait_for_last_line(terminal, "missed")
+    assert bench(terminal, f"heal {leader}").count("->") == 8
+    wait_for_last_line(terminal, "reached")
+
+    bench(terminal, "clock alice +1h")
+    assert bench(terminal, "pause alice") == "alice is paused"
+    assert "application alice: paused" in bench(terminal, "status")
+    assert len(alice(terminal)["faults"]) == 1
+    assert bench(terminal, "resume") == "alice is resumed"
+    bench(terminal, "clock alice 0s")
+    bench(terminal, "kill alice")
+    assert (alice(terminal)["state"], alice(terminal)["exit_code"]) == ("down", -9)
+    assert bench(terminal, "restart alice") == "alice is restarted"
+
+    pid = alice(terminal)["pid"]
+    assert "n3, alice, Toxiproxy" in bench(terminal, "down")
+    assert not is_alive(pid)
+    source = bench(terminal, "show last --as-test")
+    assert '"poller.py", f"http://{{client:{' in source
+    assert 'cluster.network.isolate("alice")' in source
+    assert "hunter2" not in source
+    assert "--as-test" in bench(terminal, "replay last", 2)
+    assert "1 passed" in run_generated_test(terminal)
+
+
+def test_impossible_commands_are_refused_and_a_killed_bench_leaves_no_application(terminal: Terminal) -> None:
+    spawn_poller(with_cluster(terminal))
+    for command, reason in {
+        "spawn alice -- true": "it is running",
+        "spawn n1 -- true": "has a meaning already",
+        "spawn bob -- no-such-program": "there is no program",
+        "spawn bob -- true {nope:n1}": "has no port",
+        "disk alice full": "an application can only be",
+        "disk alice slow 0s": "alice is no node",
+        "power-off alice": "an application can only be",
+        "restart alice --wipe": "an application can only be",
+        "damage alice truncate": "an application can only be",
+        "kill alice --on-log x": "only nodes have triggers",
+        "kill client": "spawn NAME",
+        "clock client 0s": "spawn NAME",
+        "logs client": "spawn NAME",
+    }.items():
+        (line,) = bench(terminal, command, 2).splitlines()
+        assert reason in line, command
+    assert not list(terminal.control_file().parent.glob("*.handover"))
+
+    bench(terminal, "pause alice")
+    application = psutil.Process(alice(terminal)["pid"])
+    terminal.bench().kill()
+    wait_until(lambda: not is_alive(application.pid), "alice has ended")
+
+
+def test_further_client_ports_have_addresses_and_cuts(terminal: Terminal) -> None:
+    require("redis")
+    printed = bench(terminal, "up 3 --system redis --detach")
+    address = terminal.status()["nodes"][0]["other_addresses"]["sentinel"]
+    assert f"port sentinel: n1 {address}, n2 " in printed
+    host, port = address.split(":")
+    bench(terminal, f"spawn alice -- redis-cli -h {host} -p {port} -r -1 -i 0.1 ping")
+    wait_for_last_line(terminal, "PONG")
+    assert bench(terminal, "cut n1 client --one-way --port sentinel").endswith(": n1->client")
+    bench(terminal, "cut n1 alice --one-way --port sentinel")
+    assert terminal.status()["link_labels"] == {"n1->client": ["cut:sentinel"], "n1->alice": ["cut:sentinel"]}
+    assert '"-p", f"{{sentinel.port:{' in bench(terminal, "show last --as-test")
+
+
+@pytest.mark.long
+def test_the_live_page_shows_and_controls_an_application(terminal: Terminal, browser: Chrome) -> None:
+    with_cluster(terminal)
+    page = Page(browser, find("default").page())
+    assert not page.find("#applications").is_displayed()
+    spawn_poller(terminal)
+    page.until(lambda: "alice running" in page.find("#applications").text, "the page shows alice")
+    page.find("#one-way").click()
+    page.find('#matrix [data-from="n1"][data-to="alice"]').click()
+    page.find('#matrix [data-from="n2"][data-to="client"]').click()
+    page.until(lambda: terminal.status()["links"].keys() == {"n1->alice", "n2->client"}, "both links are cut")
+    page.find("#applications button:last-child").click()
+    page.until(lambda: "alice paused" in page.find("#applications").text, "alice is paused")
+    page.until(lambda: "alice" in page.find("#picture").text, "alice has a lane")
+    assert errors(browser) == []
+
+
+SCENARIO = """
+import os
+from bench.api import scenario
+
+@scenario(nodes=1)
+def private(cluster):
+    'Fails.'
+    alice = cluster.spawn("alice", ["sh", "-c", "echo $0; sleep 60", os.environ["WORD"]])
+    alice.wait_for_line()
+    assert False
+
+def test_private(cluster):
+    cluster.spawn("alice", ["echo", os.environ["WORD"]]).wait_for_line()
+    assert False
+"""
+
+
+def test_a_failure_quotes_an_application_but_its_export_does_not(
+    terminal: Terminal, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("WORD", "hunter2")
+    Path("own_application.py").write_text(SCENARIO)
+    for output in (
+        run_pytest(terminal.folder, "own_application.py::test_private"),
+        bench(terminal, "run own_application.py --world live", 1),
+    ):
+        assert "hunter2" in output.partition("the last lines of alice")[2]
+    bench(terminal, "show last --export bug")
+    exported = [file.read_text() for file in Path("bug").rglob("*") if file.is_file()]
+    assert any("alice started" in text for text in exported)
+    assert not any("hunter2" in text for text in exported)

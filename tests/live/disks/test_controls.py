@@ -1,0 +1,253 @@
+"""Positive controls: each fault finds the bug that it exists for in a toy store, and passes the store without it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+from typing import NamedTuple
+
+import psutil
+import pytest
+
+from bench.cluster import Cluster
+from bench.cluster.scenario import Scenario
+from bench.core.verdict import Verdict
+from bench.live.backend import LiveCluster
+from bench.live.waiting import wait_until
+from bench.report.terminal import explain
+from bench.runs.runner import Run, run_scenario
+from bench.workloads.key_value.requests import Put
+from faults.kinds import (
+    AnyFault,
+    ClockJump,
+    Crash,
+    Damage,
+    DamagedFile,
+    DiskLoss,
+    FailedFsync,
+    FullDisk,
+    NoMemory,
+    Pause,
+    PowerLoss,
+    Shutdown,
+    SlowDisk,
+)
+from tests.live.clusters import TOYS
+
+pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
+
+STORE = TOYS / "store.py"
+
+
+def write(cluster: Cluster, *keys: str) -> None:
+    for key in keys:
+        cluster.client("n1").put(key, "value")
+
+
+def power_loss(cluster: Cluster) -> None:
+    write(cluster, "a", "b", "c")
+    cluster.power_off(["n1"])
+
+
+def power_loss_during_fsync(cluster: Cluster) -> None:
+    write(cluster, "first")
+    for key in "abcdef":  # Not every power loss tears the write.
+        with cluster.inject(Crash("n1", during_fsync=True)):
+            write(cluster, key)
+            cluster.begin(PowerLoss(("n1",)))
+        cluster.restart("n1")
+    write(cluster, "last")
+
+
+def kill_during_fsync(cluster: Cluster) -> None:
+    write(cluster, "a")
+    with cluster.inject(Crash("n1", during_fsync=True)):
+        write(cluster, "b")
+
+
+def graceful_stop(cluster: Cluster) -> None:
+    write(cluster, "a")
+    cluster.shut_down("n1")
+
+
+def failed_fsync_then_power_loss(cluster: Cluster) -> None:
+    write(cluster, "a")
+    with cluster.inject(FailedFsync("n1")):
+        write(cluster, "b")
+    cluster.begin(PowerLoss(("n1",)))
+
+
+def write_to_full_disk(cluster: Cluster, value: str = "value") -> None:
+    cluster.client("n1").put("long", value)
+    write(cluster, "a")
+    with cluster.inject(FullDisk("n1")):
+        # The fault restarts n1, so the first request may fail before it reaches the disk.
+        cluster.wait_until(lambda: cluster.client("n1").get("a").value == "value", "n1 serves again")
+        cluster.client("n1").put("b", value)
+        cluster.begin(PowerLoss(("n1",)))
+
+
+def write_during(fault: AnyFault, cluster: Cluster) -> None:
+    write(cluster, "a")
+    with cluster.inject(fault):
+        write(cluster, "b")
+        cluster.begin(PowerLoss(("n1",)))
+
+
+def write_without_memory(cluster: Cluster) -> None:
+    write(cluster, "a")
+    with cluster.inject(NoMemory("n1")):
+        # The store may lack even the memory to read a request.
+        cluster.wait_until(
+            lambda: cluster.client("n1").put("b", "value").ok or not cluster.is_running("n1"), "a result"
+        )
+        cluster.begin(PowerLoss(("n1",)))
+
+
+def damage(kind: Damage, cluster: Cluster) -> None:
+    for number in range(30):
+        cluster.client("n1").put(f"key-{number}", "v" * 2000)
+    cluster.begin(DamagedFile("n2", kind, "log"))
+
+
+def restart_after(fault: AnyFault, cluster: Cluster) -> None:
+    write(cluster, "a")
+    cluster.begin(fault)
+
+
+def pause(cluster: Cluster) -> None:
+    """The correct store does not respond until n2 is resumed."""
+    cluster.begin(Pause("n2"))
+    response = cluster.send("n1", Put("a", "value"))
+    cluster.wait(0.8, until=response)
+    cluster.resume("n2")
+    cluster.wait_until(response, "n1 responds")
+    cluster.client("n2").get("a", consistent=True)
+
+
+def clock_jump(cluster: Cluster) -> None:
+    write(cluster, "a")
+    with cluster.inject(ClockJump("n1", -3600)):
+        cluster.client("n1").put("a", "newer")
+
+
+def upgrade(cluster: Cluster) -> None:
+    write(cluster, "a")
+    cluster.set_version(cluster.shut_down("n1"), f"{cluster.plan.system}@version=2")
+
+
+class Control(NamedTuple):
+    """A scenario, and a bug of the store for which it must report `symptom`. `keys` extends the description."""
+
+    play: Callable[[Cluster], None]
+    bug: str
+    symptom: str
+    layout: str = "Appended"
+    keys: str = ""
+    nodes: int = 1
+    verdict: Verdict = Verdict.INVALID
+
+
+LOST = "unsynced bytes of log [ext4 model]"
+A_IS_LOST, B_IS_LOST = "a = 'value' was acknowledged", "b = 'value' was acknowledged"
+VERSIONS = 'options = { version = "1" }\nenv = { VERSION = "{version}" }'
+CONTROLS = {
+    "kill": Control(partial(restart_after, Crash("n1")), "late_write", A_IS_LOST),
+    "lossy stop": Control(partial(restart_after, Shutdown("n1")), "hasty_exit", A_IS_LOST),
+    "pause": Control(pause, "silent_is_dead", A_IS_LOST, nodes=2),
+    "clock jump": Control(clock_jump, "last_write_wins", "a = 'newer' was acknowledged"),
+    "upgrade": Control(upgrade, "new_format", A_IS_LOST, keys=VERSIONS),
+    "power loss, appended": Control(power_loss, "no_sync", LOST),
+    "power loss, preallocated": Control(power_loss, "no_sync", LOST, "Preallocated"),
+    "power loss, in place": Control(power_loss, "no_sync", LOST, "InPlace"),
+    "power loss, mmap": Control(power_loss, "no_sync", LOST, "Mapped"),
+    "torn write": Control(power_loss_during_fsync, "torn_tail", "n1 exited with status 1", verdict=Verdict.CRASH),
+    "undone rename": Control(power_loss, "no_folder_sync", "of log [posix model]", "Renamed", 'disk = "posix"'),
+    "uncommitted rename": Control(power_loss, "no_folder_sync", "of log, new [ext4 model]", "Renamed"),
+    "range of an msync": Control(power_loss, "short_msync", LOST, "Mapped"),
+    "short write": Control(partial(write_to_full_disk, value="v" * 5000), "ignores_short_write", "b = 'vvv"),
+    "failed fsync": Control(failed_fsync_then_power_loss, "fsync_retried", B_IS_LOST),
+    "kill during fsync": Control(
+        kill_during_fsync, "torn_tail", "n1 exited with status 1", "InHalves", verdict=Verdict.CRASH
+    ),
+    "graceful stop": Control(
+        graceful_stop, "stop_hangs", "n1 hung at a graceful stop", keys="patience = 0.3", verdict=Verdict.CRASH
+    ),
+    "full disk": Control(write_to_full_disk, "ignores_full_disk", B_IS_LOST),
+    "slow disk": Control(partial(write_during, SlowDisk("n1", 3000)), "impatient_sync", B_IS_LOST),
+    "out of memory": Control(write_without_memory, "ignores_no_memory", B_IS_LOST),
+    "flipped bit": Control(partial(damage, Damage.FLIP), "no_checksum", "key-", nodes=3),
+    "zeroed block": Control(partial(damage, Damage.ZERO), "skips_bad_records", "key-", nodes=3),
+    "truncated file": Control(partial(damage, Damage.TRUNCATE), "no_catch_up", "key-", nodes=3),
+    "lost disk": Control(partial(restart_after, DiskLoss("n2")), "no_catch_up", A_IS_LOST, nodes=3),
+}
+
+
+def run_store(folder: Path, play: Callable[[Cluster], None], arguments: str, keys: str = "", nodes: int = 1) -> Run:
+    (system := folder / "store.toml").write_text(f"""
+        command = "{{python}} -S '{STORE}' {{client.port}} {arguments} --peers {{peers...}}"
+        ports = {{ client = "clients and peers" }}
+        put = {{ path = "/{{key}}", body = "{{value}}" }}
+        get = {{ path = "/{{key}}" }}
+        {keys}""")
+    scenario = Scenario(name="control", family="control", description="", play=play, nodes=nodes)
+    return run_scenario(scenario, runs=folder / "runs", world="live", system=str(system))
+
+
+@pytest.mark.parametrize("name", CONTROLS)
+def test_the_fault_finds_its_bug(name: str, tmp_path: Path) -> None:
+    play, bug, symptom, layout, keys, nodes, verdict = CONTROLS[name]
+    run = run_store(tmp_path, play, f"{{data}} --layout {layout} --bug {bug}", keys, nodes)
+    assert run.verdict is verdict, explain(run.stored)
+    assert symptom in "\n".join((run.decisive.reason, *run.decisive.notes))
+
+
+@pytest.mark.parametrize("name", CONTROLS)
+def test_the_corrected_store_passes(name: str, tmp_path: Path) -> None:
+    control = CONTROLS[name]
+    run = run_store(tmp_path, control.play, f"{{data}} --layout {control.layout}", control.keys, control.nodes)
+    assert run.verdict is Verdict.VALID, explain(run.stored)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "verdict", "words"),
+    [
+        ("{data}", Verdict.VALID, "n1 had synced all its data [ext4 model]"),
+        ("{folder} --bug no_sync", Verdict.UNKNOWN, "found no file in the data folder of n1"),
+    ],
+)
+def test_a_power_loss_says_what_it_reached(arguments: str, verdict: Verdict, words: str, tmp_path: Path) -> None:
+    run = run_store(tmp_path, power_loss, arguments)
+    (finding,) = (finding for finding in run.findings if finding.check == "faults_hit")
+    assert (run.verdict, finding.verdict) == (verdict, verdict), explain(run.stored)
+    assert words in finding.reason
+
+
+def test_a_kind_of_write_that_escapes_a_fault_is_named_as_not_tested(tmp_path: Path) -> None:
+    run = run_store(tmp_path, power_loss, "{data} --layout Mapped")
+    assert "mmap: a full disk does not fail" in explain(run.stored, whole=True).partition("not tested")[2]
+
+
+@pytest.mark.parametrize(
+    ("fault", "words"),
+    [(Crash("n1", during_fsync=True), "n1 was not killed: it made no fsync"), (DiskLoss("n1"), "n1 lost nothing")],
+)
+def test_a_fault_that_changed_nothing_is_unknown(fault: AnyFault, words: str, tmp_path: Path) -> None:
+    run = run_store(tmp_path, partial(restart_after, fault), "{folder}")
+    assert run.verdict is Verdict.UNKNOWN, explain(run.stored)
+    assert words in run.decisive.reason
+
+
+def test_a_node_that_exits_just_after_a_disk_fault_is_restarted_even_if_the_next_fault_meets_it(tmp_path: Path) -> None:
+    def play(cluster: Cluster) -> None:
+        assert isinstance(cluster, LiveCluster)
+        with cluster.inject(FailedFsync("n1")):
+            cluster.client("n1").put("a", "lost")
+        psutil.Process(cluster.backend.processes["n1"].pid).terminate()
+        wait_until(lambda: not cluster.is_running("n1"), "n1 exits", 20)
+        cluster.begin(SlowDisk("n1", 1))
+        cluster.wait_until(lambda: cluster.client("n1").put("a", "value").ok, "n1 serves again")
+
+    run = run_store(tmp_path, play, "{data} --bug fsync_retried")
+    assert not run.verdict.is_violation, explain(run.stored)

@@ -1,0 +1,99 @@
+"""Faults that begin at a file call or a log line, and the search for crash points, on the toy store."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from bench.cluster import Cluster
+from bench.core.case import Case, PlannedRound, Settings
+from bench.core.timeline import Killed, Triggered, select
+from bench.core.verdict import Verdict
+from bench.report.terminal import explain
+from bench.runs.runner import Run, run_case
+from faults.kinds import Crash, Pause, Trigger
+from tests.live.disks.test_controls import STORE, run_store, write
+
+pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
+
+
+@pytest.mark.parametrize(("after", "files"), [(False, {"log", "new"}), (True, {"log"})])
+def test_a_crash_falls_right_before_or_after_its_call(after: bool, files: set[str], tmp_path: Path) -> None:
+    def play(cluster: Cluster) -> None:
+        write(cluster, "a")
+        with cluster.crash_at("rename", "new", after=after):
+            assert not cluster.client("n1").put("b", "value").ok
+            cluster.wait_until(lambda: any(select(cluster.timeline, Killed)), "n1 is killed")
+            assert {file.name for file in tmp_path.glob("runs/*/*/**/data/*")} == files
+
+    run = run_store(tmp_path, play, "{data} --layout Renamed")
+    assert run.verdict is Verdict.VALID, explain(run.stored)
+
+
+def test_a_call_runs_once_if_its_process_survives_the_fault(tmp_path: Path) -> None:
+    def play(cluster: Cluster) -> None:
+        with cluster.run_clients(clients=1) as load:
+            for after in (False, True):
+                with cluster.inject(Pause("any", on=Trigger("rename", after=after))):
+                    pass
+                goal = load.acknowledged() + 2
+                cluster.wait_until(lambda: load.acknowledged() >= goal, "writes go on")  # noqa: B023
+
+    run = run_store(tmp_path, play, "{data} --layout Renamed")
+    assert run.verdict is Verdict.VALID, explain(run.stored)
+
+
+def test_a_trigger_outlasts_a_restart_and_sees_the_log(tmp_path: Path) -> None:
+    def play(cluster: Cluster) -> None:
+        write(cluster, "a")
+        with cluster.inject(Crash("n1", on=Trigger(log="loaded * keys"))):
+            cluster.restart("n1")
+            cluster.wait_until(lambda: len(list(select(cluster.timeline, Killed))) == 2, "n1 is killed again")
+
+    run = run_store(tmp_path, play, "{data}")
+    assert run.verdict is Verdict.VALID, explain(run.stored)
+
+
+def test_a_trigger_that_never_fires_is_unknown_and_lists_the_calls(tmp_path: Path) -> None:
+    def play(cluster: Cluster) -> None:
+        with cluster.injector.during(Crash("any", on=Trigger("rename", "snap/*"))):
+            write(cluster, "a")
+
+    run = run_store(tmp_path, play, "{data} --layout Renamed")
+    assert run.verdict is Verdict.UNKNOWN
+    assert "calls were: create new, sync new, rename new log, sync ." in run.decisive.reason
+
+
+def search(folder: Path, arguments: str, *points: str) -> Run:
+    (system := folder / "store.toml").write_text(f"""
+        command = "{{python}} -S '{STORE}' {{client.port}} {{data}} {arguments}"
+        ports = {{ client = "clients and peers" }}
+        compacts_after = 4
+        put = {{ path = "/{{key}}", body = "{{value}}" }}
+        get = {{ path = "/{{key}}" }}""")
+    turns = tuple(PlannedRound("all_crash_while_compacting", point=point) for point in points)
+    settings = Settings().with_profile("low-latency")
+    case = Case(rounds=turns, nodes=1, settings=settings, workload="keys", system=str(system))
+    return run_case(case, runs=folder / "runs", world="live")
+
+
+def test_crash_points_find_a_file_that_is_replaced_in_two_steps(tmp_path: Path) -> None:
+    run = search(tmp_path, "--layout Renamed --bug removes_first", "remove *")
+    assert run.verdict is Verdict.INVALID, explain(run.stored)
+    assert "n1 had just made the call `remove log`" in "\n".join(run.decisive.notes)
+
+
+def test_a_crash_point_that_no_node_reaches_is_unknown(tmp_path: Path) -> None:
+    run = search(tmp_path, "", "remove snapshot")
+    assert (run.verdict, "no call remove snapshot" in run.decisive.reason) == (Verdict.UNKNOWN, True), explain(
+        run.stored
+    )
+
+
+def test_the_corrected_store_passes_at_each_crash_point(tmp_path: Path) -> None:
+    run = search(tmp_path, "--layout Renamed", "", "")
+    assert run.verdict is Verdict.VALID, explain(run.stored)
+    assert {it.round.point for it in run.coverage.rounds if not it.missed} == {"create new", "rename new log"}
+    first = next(record for record in run.stored.evidence().timeline if isinstance(record, Triggered | Killed))
+    assert isinstance(first, Triggered), "the first round ended before it watched any call"

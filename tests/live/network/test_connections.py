@@ -1,0 +1,246 @@
+"""Faults of connections and ports through the public API, as the nodes and a user's own sockets see them."""
+
+import contextlib
+import socket
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from bench.api import CLIENT, Cluster, Finding, Link, Mode, Settings, Verdict, cuts
+from bench.cluster.scenario import Scenario
+from bench.report.terminal import explain
+from bench.runs.runner import Run, run_scenario
+from faults.errors import UserError
+from tests.live.clusters import TOYS
+from tests.live.network.messenger import MESSENGER, SILENCE_S, Session, call
+
+pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
+drops_packets = pytest.mark.usefixtures("packet_drops")
+
+PEERS = cuts.between("n1", "n2")
+CLIENTS = [Link(CLIENT, "n1")]
+
+
+def run_messengers(play: Callable[[Cluster], None], runs: Path, system: str = MESSENGER) -> Run:
+    scenario = Scenario(name="connections", family="connections", description="", play=play, nodes=2)
+    return run_scenario(scenario, runs=runs, world="live", system=system)
+
+
+def finding_of(run: Run, check: str) -> Finding:
+    """Return one check's finding. The run's verdict is always UNKNOWN, because these nodes serve no workload."""
+    return next(finding for finding in run.findings if finding.check == check)
+
+
+def assert_passes(play: Callable[[Cluster], None], runs: Path) -> None:
+    """Assert that the scenario's assertions hold, that its faults hit, and that the bench does not fail."""
+    run = run_messengers(play, runs)
+    for check in ("outcome", "faults_hit", "no_bench_failure"):
+        assert finding_of(run, check).verdict is Verdict.VALID, explain(run.stored)
+
+
+# Between nodes
+
+
+@drops_packets
+def test_a_stranded_connection_is_overtaken_by_a_new_one_and_delivers_after_the_heal(tmp_path: Path) -> None:
+    def play(cluster: Cluster) -> None:
+        n1 = cluster.client_address("n1")
+        with Session(n1, "bulk") as old:
+            old.call("first")
+            with cluster.network.stranded(PEERS):
+                old.request("late")
+                cluster.wait_until_faults_hit()
+                assert call(n1, "new", "bulk") == "first new"
+            assert old.response() == "first new late"
+
+    assert_passes(play, tmp_path)
+
+
+@drops_packets
+def test_a_connection_that_is_stranded_for_ever_stays_silent_until_a_reset(tmp_path: Path) -> None:
+    def play(cluster: Cluster) -> None:
+        n1 = cluster.client_address("n1")
+        with Session(n1, "bulk") as busy, Session(n1, "bulk") as idle:
+            busy.call("first")
+            idle.call("second")
+            cluster.network.strand(PEERS, forever=True)
+            busy.request("lost")
+            cluster.wait_until_faults_hit()
+            cluster.network.heal()
+            idle.request("lost")
+            assert idle.is_silent()
+            cluster.network.reset(PEERS)
+            assert idle.response() == "ConnectionResetError"
+        assert call(n1, "new", "bulk") == "first second new"
+
+    assert_passes(play, tmp_path)
+
+
+@drops_packets
+def test_a_reset_ends_open_connections_and_needs_no_heal(tmp_path: Path) -> None:
+    def play(cluster: Cluster) -> None:
+        n1 = cluster.client_address("n1")
+        with Session(n1, "bulk") as old:
+            old.call("first")
+            cluster.network.reset(PEERS)
+            assert old.call("lost") == "ConnectionResetError"
+        assert call(n1, "new", "bulk") == "first new"
+
+    assert_passes(play, tmp_path)
+
+
+@drops_packets
+def test_the_bytes_of_a_cut_arrive_after_the_heal_unless_a_reset_loses_them(tmp_path: Path) -> None:
+    def play(cluster: Cluster) -> None:
+        n1 = cluster.client_address("n1")
+        with Session(n1, "bulk") as old:
+            old.call("first")
+            with cluster.network.cutting(PEERS):
+                old.request("late")
+                cluster.wait_until_faults_hit()
+            assert old.response() == "first late"
+            with cluster.network.cutting(PEERS):
+                old.request("lost")
+                cluster.wait_until_faults_hit()
+                cluster.network.reset(PEERS)
+                assert old.is_silent()
+            assert old.response() == "ConnectionResetError"
+        assert call(n1, "new", "bulk") == "first late new"
+
+    assert_passes(play, tmp_path)
+
+
+@pytest.mark.parametrize("mode", list(Mode))
+def test_a_cut_of_one_port_spares_the_others(mode: Mode, tmp_path: Path) -> None:
+    def play(cluster: Cluster) -> None:
+        n1 = cluster.client_address("n1")
+        with Session(n1, "bulk") as bulk, Session(n1, "control") as control:
+            bulk.call("first")
+            control.call("second")
+            with cluster.network.isolated("n1", mode, port="bulk"):
+                bulk.request("cut")
+                cluster.wait_until_faults_hit()
+                call(n1, "datagram", "gossip")
+                cluster.wait_until(lambda: "datagram" in call(cluster.client_address("n2")), "the datagram arrives")
+                assert control.call("third") == "first second datagram third"
+        assert "healed" in call(n1, "healed", "bulk")
+
+    assert_passes(play, tmp_path)
+
+
+def test_a_cut_of_a_udp_port_drops_only_datagrams(tmp_path: Path) -> None:
+    def play(cluster: Cluster) -> None:
+        n1 = cluster.client_address("n1")
+        n2 = cluster.client_address("n2")
+        with cluster.network.partitioned(["n1"], ["n2"], port="gossip"):
+            call(n1, "lost", "gossip")
+            call(n1, "stream", "bulk")
+        call(n1, "healed", "gossip")
+        cluster.wait_until(lambda: "healed" in call(n2), "the datagram arrives")
+        assert call(n2) == "stream healed"
+
+    assert_passes(play, tmp_path)
+
+
+def test_a_port_that_the_link_lacks_is_refused_and_nothing_is_cut(tmp_path: Path) -> None:
+    def play(cluster: Cluster) -> None:
+        with pytest.raises(UserError, match=r"bluk.*bulk"):
+            cluster.network.cut(PEERS, port="bluk")
+        with pytest.raises(UserError, match=r"bulk.*client"):
+            cluster.network.cut(CLIENTS, port="bulk")
+        assert call(cluster.client_address("n1"), "passes", "bulk") == "passes"
+
+    run = run_messengers(play, tmp_path)
+    assert finding_of(run, "outcome").verdict is Verdict.VALID, explain(run.stored)
+
+
+@drops_packets
+def test_bytes_that_cross_a_cut_are_a_failure_of_the_bench(tmp_path: Path) -> None:
+    def play(cluster: Cluster) -> None:
+        with Session(cluster.client_address("n1"), "bulk") as old:
+            old.call("first")
+            with cluster.network.cutting(PEERS):
+                assert old.is_silent()  # The kernel's timestamps cannot place bytes within the cut's first 20 ms.
+                old.request("leaked")
+                cluster.wait_until(lambda: "leaked" in call(cluster.client_address("n2")), "the word crosses the cut")
+
+    run = run_messengers(play, tmp_path, f"{MESSENGER}@ttl=255")
+    assert finding_of(run, "no_bench_failure").verdict is Verdict.UNKNOWN, explain(run.stored)
+    assert "bytes crossed a cut on a connection n1->n2" in run.decisive.reason
+    assert "TTL of 255" in run.decisive.reason
+
+
+def test_the_error_of_a_cluster_that_half_closes_names_that_limit(tmp_path: Path) -> None:
+    scenario = Scenario(
+        name="start", family="start", description="", play=lambda _: None, nodes=3, settings=Settings(patience=0.1)
+    )
+    run = run_scenario(scenario, runs=tmp_path, world="live", system=f"{TOYS / 'quorum.toml'}@bug=half_close")
+    assert run.verdict is Verdict.UNKNOWN, explain(run.stored)
+    assert "a request that ends with a half-close loses its response" in run.decisive.reason
+
+
+# Client links
+
+
+@drops_packets
+@pytest.mark.parametrize("recorded", [False, True])
+def test_a_blackhole_on_a_client_link_drops_connects_and_delays_requests(recorded: bool, tmp_path: Path) -> None:
+    def play(cluster: Cluster) -> None:
+        n1 = cluster.client_address("n1", recorded=recorded)
+        with Session(n1) as old:
+            old.call("first")
+            with cluster.network.cutting(CLIENTS):
+                old.request("late")
+                with pytest.raises(TimeoutError):
+                    socket.create_connection(n1, SILENCE_S)
+                assert call(cluster.client_address("n2"), "peer", "bulk") == "first peer"
+            assert old.response() == "first peer late"
+        assert call(n1) == "first peer late"
+
+    assert_passes(play, tmp_path)
+
+
+@drops_packets
+@pytest.mark.parametrize("recorded", [False, True])
+def test_a_client_notices_a_power_cycle_only_when_it_sends(recorded: bool, tmp_path: Path) -> None:
+    def play(cluster: Cluster) -> None:
+        n1 = cluster.client_address("n1", recorded=recorded)
+        with Session(n1) as old:
+            old.call("first")
+            cluster.power_off(["n1"])
+            with pytest.raises(TimeoutError):
+                socket.create_connection(n1, SILENCE_S)
+            cluster.restart("n1")
+            assert call(n1, "new") == "new"
+            assert old.is_silent()
+            old.request("lost")
+            with contextlib.suppress(ConnectionResetError):  # Toxiproxy may pass the RST on as an orderly close.
+                assert old.recv(1) == b""
+
+    assert_passes(play, tmp_path)
+
+
+@pytest.mark.parametrize("closes", [False, True])
+def test_a_delay_that_only_the_users_own_socket_meets_has_hit(closes: bool, tmp_path: Path) -> None:
+    def play(cluster: Cluster) -> None:
+        with Session(cluster.client_address("n1")) as own:
+            own.call("first")
+            with cluster.network.delayed(CLIENTS, 20):
+                own.call("slow")
+                if closes:
+                    own.shutdown(socket.SHUT_WR)
+                    assert own.recv(1) == b""
+
+    assert_passes(play, tmp_path)
+
+
+def test_a_delay_that_an_idle_socket_does_not_meet_has_missed(tmp_path: Path) -> None:
+    def play(cluster: Cluster) -> None:
+        with Session(cluster.client_address("n1")) as own:
+            own.call("first")
+            with cluster.network.delayed(CLIENTS, 20):
+                call(cluster.client_address("n2"))
+
+    run = run_messengers(play, tmp_path)
+    assert "nothing was sent over client->n1 while it was delayed" in finding_of(run, "faults_hit").reason

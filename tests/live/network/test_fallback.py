@@ -1,0 +1,99 @@
+"""Where pidfd_getfd is forbidden, the bench works with toxics, and each result says so."""
+
+import shlex
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.docs import ROOT
+from tests.live.commands.test_commands import Terminal, terminal_in
+from tests.live.network import without_pidfd_getfd
+
+pytestmark = pytest.mark.usefixtures("interceptor")  # It shows that this machine takes seccomp filters.
+
+REASON = "pidfd_getfd is not available"
+NOTE = f"a blackhole is only a stalled proxy here, and a power loss closes connections: {REASON}"
+USERS_TESTS = """
+from bench.api import peer_links
+
+def test_write(cluster):
+    cluster.put("greeting", "hello")
+
+def test_strand(cluster):
+    with cluster.network.stranded(peer_links(cluster.nodes)):
+        pass
+"""
+
+
+@pytest.fixture
+def terminal(tmp_path: Path, toxiproxy: Path) -> Iterator[Terminal]:
+    with terminal_in(tmp_path, toxiproxy) as terminal:
+        yield terminal
+
+
+def output_of(done: subprocess.CompletedProcess[str], status: int = 0) -> str:
+    """Return the output of a command that must have this exit status, as one line."""
+    output = done.stdout + done.stderr
+    assert done.returncode == status, output
+    return " ".join(output.split())
+
+
+def restricted(terminal: Terminal, command: str) -> str:
+    """Run ``python -m COMMAND`` under the filter, and return its output."""
+    arguments = [sys.executable, "-m", without_pidfd_getfd.__name__, "-m", *shlex.split(command)]
+    environment = terminal.environment | {"PYTHONPATH": str(ROOT), "GITHUB_STEP_SUMMARY": ""}
+    return output_of(subprocess.run(arguments, cwd=terminal.folder, env=environment, capture_output=True, text=True))
+
+
+def test_doctor_names_the_fallback_and_its_remedy(terminal: Terminal) -> None:
+    output = restricted(terminal, "bench doctor --system konsul")
+    assert NOTE in output
+    assert "--cap-add SYS_PTRACE" in output
+
+
+@pytest.mark.usefixtures("packet_drops")
+def test_doctor_names_no_fallback_without_the_filter(terminal: Terminal) -> None:
+    assert "cuts and power losses drop packets" in output_of(terminal.run("doctor", "--system", "konsul"))
+
+
+def test_a_cluster_of_up_takes_every_fault_but_strand(terminal: Terminal) -> None:
+    assert NOTE in restricted(terminal, "bench up 3 --detach --profile low-latency")
+    assert REASON in output_of(terminal.run("strand", "n1"), 2)
+    for command in ("reset n1", "isolate leader", "heal", "power-off n2", "restart n2"):
+        terminal.succeed(*command.split())
+        terminal.succeed("put", "after", command)
+    assert NOTE in output_of(terminal.run("check"))
+    assert NOTE in output_of(terminal.run("down"))
+
+
+def test_the_three_scenarios_are_valid_and_a_strand_is_skipped(terminal: Terminal) -> None:
+    scenarios = "three_nodes kill_leader split_brain[leader_alone-both_ways-blackhole]"
+    output = restricted(terminal, f"bench run {scenarios} late_connections")
+    assert "3 of 4 VALID, 1 SKIPPED" in output
+    assert NOTE in output
+    for name in ("three_nodes", "kill_leader", "split_brain"):
+        (folder,) = terminal.folder.glob(f"runs/{name}*/*")
+        assert NOTE in output_of(terminal.run("show", str(folder)))
+        assert NOTE in output_of(terminal.run("check", str(folder)))
+    (skipped,) = terminal.folder.glob("runs/late_connections/*")
+    assert REASON in output_of(terminal.run("show", str(skipped)))
+
+
+def test_pytest_warns_of_the_fallback_and_skips_a_strand(terminal: Terminal) -> None:
+    (terminal.folder / "test_mine.py").write_text(USERS_TESTS)
+    terminal.environment["PYTEST_DISABLE_PLUGIN_AUTOLOAD"] = "1"
+    output = restricted(terminal, "pytest -q -rs -p bench.pytest_plugin test_mine.py")
+    assert "1 passed, 1 skipped" in output
+    assert NOTE in output
+    assert REASON in output.partition("short test summary")[2]
+
+
+@pytest.mark.long
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("name", ["three_nodes", "kill_leader", "split_brain"])
+def test_the_example_tests_pass(name: str, terminal: Terminal) -> None:
+    file = ROOT / f"tests/integration/test_{name}.py"
+    assert NOTE in restricted(terminal, f"pytest -q -n0 '{file}'")

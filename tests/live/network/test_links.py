@@ -1,0 +1,165 @@
+"""Cuts between live nodes work for any spelling of an address, and bypasses are detected."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from bench.checkers import faults_hit
+from bench.control.commands import Commands
+from bench.core.case import Plan
+from bench.core.evidence import Evidence
+from bench.core.operations import Join, Outcome
+from bench.core.timeline import Bypassed, FaultEnded, select
+from bench.core.verdict import Finding, Verdict
+from bench.live.backend import LiveCluster
+from bench.live.waiting import wait_until
+from bench.scenarios.steps import write
+from bench.systems.konsul import KonsulSystem
+from bench.systems.module import NodeProcess
+from bench.systems.protocol import NodePlan
+from faults import cuts
+from faults.kinds.mechanisms import Hits
+from faults.links import Link, Mode
+from tests.live.clusters import leadership_of, under_one_leader, unopened
+
+PLAN = Plan(nodes=("ada", "bo", "cy"), members=("ada", "bo", "cy"))
+
+
+@pytest.fixture
+def cluster(tmp_path: Path, toxiproxy: Path) -> Iterator[LiveCluster]:
+    with unopened(PLAN, tmp_path, toxiproxy) as live, live:
+        yield live
+
+
+def follower_of(cluster: LiveCluster) -> str:
+    leader = cluster.wait_for_leader()
+    return next(node for node in cluster.nodes if node != leader)
+
+
+def check_coverage(cluster: LiveCluster) -> Finding:
+    return faults_hit(Evidence((), {}, tuple(cluster.timeline)))
+
+
+def applied(cluster: LiveCluster, node: str) -> int:
+    return cluster.wait_until(lambda: cluster.status(node), f"{node} answers").applied_index
+
+
+@pytest.mark.parametrize(("host", "mode"), [("LOCALHOST", Mode.BLACKHOLE), ("127.0.0.93", Mode.REFUSE)])
+def test_cut_isolates_a_member_that_rejoined_under_another_host_name(
+    cluster: LiveCluster, host: str, mode: Mode
+) -> None:
+    """Regression: links matched only one spelling of the address, so the node bypassed the cut."""
+    victim = follower_of(cluster)
+    rejoin = Join(victim, f"{host}:{cluster.backend.processes[victim].plan.peer.port}")
+    others = [node for node in cluster.nodes if node != victim]
+    cluster.wait_until(lambda: cluster.client(cluster.wait_for_leader()).call(rejoin).ok, "the join succeeds")
+    cluster.wait_until_converged()
+    with cluster.network.isolated(victim, mode):
+        before = applied(cluster, victim)
+        for number in range(4):
+            write(cluster, f"unheard-{number}", among=others)
+        assert applied(cluster, victim) == before
+    cluster.wait_until_converged()
+    assert applied(cluster, victim) > before
+    assert check_coverage(cluster).verdict is Verdict.VALID, cluster.timeline
+    assert list(select(cluster.timeline, Bypassed)) == []
+
+
+def test_join_at_an_address_without_a_link_is_rejected(cluster: LiveCluster) -> None:
+    """This includes the client port, which is reachable but has no link between nodes."""
+
+    def steps(leader: str) -> None:
+        victim = follower_of(cluster)
+        for port in (cluster.backend.processes[victim].plan.listen.port, 9):
+            refused = cluster.client(leader).call(Join(victim, f"localhost:{port}"))
+            assert (refused.outcome, refused.reason) == (Outcome.FAILED, "unreachable")
+
+    under_one_leader(leadership_of(cluster), steps)
+
+
+class BypassingSystem(KonsulSystem):
+    """A system in which the node `stray` dials its peers directly."""
+
+    def __init__(self, stray: str) -> None:
+        super().__init__()
+        self._stray = stray
+
+    def start(
+        self, node: NodePlan, cluster: Plan, *, peers: Mapping[str, NodePlan], bootstrap: bool, stream: logging.Handler
+    ) -> NodeProcess:
+        node_plan = replace(node, dial={}) if node.name == self._stray else node
+        return super().start(node_plan, cluster, peers=peers, bootstrap=bootstrap, stream=stream)
+
+
+@pytest.fixture
+def bypassing(tmp_path: Path, toxiproxy: Path) -> Iterator[LiveCluster]:
+    with unopened(PLAN, tmp_path, toxiproxy) as live:
+        live.backend.system = BypassingSystem("cy")
+        with live:
+            yield live
+
+
+def make_leader(cluster: LiveCluster, node: str) -> None:
+    cluster.transfer_leadership(node)
+    cluster.wait_until_converged()
+
+
+def test_bypass_of_a_cut_is_reported_and_makes_the_verdict_unknown(bypassing: LiveCluster) -> None:
+    commands = Commands(bypassing, lambda _: None)
+
+    def leadership() -> tuple[str, int] | None:
+        make_leader(bypassing, "cy")
+        return leadership_of(bypassing)()
+
+    def steps(_: str) -> None:
+        with bypassing.network.isolated("bo"):
+            before = applied(bypassing, "bo")
+            write(bypassing, "heard", among=["cy", "ada"])
+            bypassing.wait_until(lambda: applied(bypassing, "bo") > before, "bo applies the write despite the cut")
+            assert commands.status()["links"]["cy->bo"] == "cut (blackhole), bypassed"
+            assert commands.status()["links"]["ada->bo"] == "cut (blackhole)"
+            assert commands.heal(links=(Link("cy", "bo"),))["bypassed"] == ["cy->bo"]
+
+    under_one_leader(leadership, steps)
+    bo = bypassing.backend.processes["bo"].plan.peer
+    bypasses = [record for record in select(bypassing.timeline, Bypassed) if record.link == Link("cy", "bo")]
+    assert {record.detail.partition(";")[0] for record in bypasses} == {f"TCP {bo}"}
+    finding = check_coverage(bypassing)
+    assert finding.verdict is Verdict.UNKNOWN
+    assert bypasses[0].detail in finding.reason
+
+
+@pytest.mark.parametrize("end", ["heal", "kill", "kill the other", "stop", "down"])
+def test_bypass_is_detected_on_heal_or_node_exit(bypassing: LiveCluster, end: str) -> None:
+    make_leader(bypassing, "cy")
+    bypassing.network.cut(cuts.isolate("bo", PLAN.nodes))
+    write(bypassing, "heard", among=["cy", "ada"])
+    ends: dict[str, Callable[[], object]] = {
+        "heal": bypassing.network.heal,
+        "kill": lambda: bypassing.kill("cy"),
+        "kill the other": lambda: bypassing.kill("bo"),
+        "stop": lambda: bypassing.shut_down("cy"),
+        "down": bypassing.close,
+    }
+    ends[end]()
+
+    def recorded() -> bool:
+        return any(record.link == Link("cy", "bo") for record in select(bypassing.timeline, Bypassed))
+
+    # A heal scans in the background; stopping a node scans first.
+    assert wait_until(recorded, "the bypass is recorded") if end == "heal" else recorded()
+    assert check_coverage(bypassing).verdict is Verdict.UNKNOWN
+
+
+def test_bypassing_messages_do_not_count_as_affected_by_the_fault(bypassing: LiveCluster) -> None:
+    make_leader(bypassing, "cy")
+    # A blackhole would hit: it also drops cy's packets on the connection that bo has opened.
+    with bypassing.network.cutting([Link("cy", "bo")], Mode.HOLD):
+        write(bypassing, "heard", among=["cy", "ada"])
+    (healed,) = select(bypassing.timeline, FaultEnded)
+    assert healed.hits == Hits(0, "byte")

@@ -1,0 +1,566 @@
+"""The live cluster: processes, logs, files, node faults and clients."""
+
+from __future__ import annotations
+
+import ipaddress
+import os
+import signal
+import socket
+import threading
+from collections.abc import Iterator
+from contextlib import ExitStack
+from functools import partial
+from pathlib import Path
+
+import psutil
+import pytest
+
+from bench.api import SlowDisk
+from bench.checkers import leadership_transfer_is_prompt, no_bench_failure
+from bench.checkers.crashes import crashes
+from bench.core.case import Plan, plan
+from bench.core.errors import (
+    DidNotStartError,
+    NoSuchNodeError,
+    UnsupportedError,
+    WaitTimeoutError,
+)
+from bench.core.evidence import Evidence
+from bench.core.operations import Operation, Outcome
+from bench.core.timeline import BenchFailed, Exited, FaultBegan, FaultEnded, Killed, UnsyncedDataLost, select
+from bench.core.verdict import Verdict
+from bench.core.workload import OpGenerator
+from bench.live.backend import LiveCluster
+from bench.live.waiting import wait_until
+from bench.scenarios.steps import write
+from bench.workloads.key_value.durability import acknowledged_writes_survive
+from bench.workloads.key_value.generators import distinct_writes
+from bench.workloads.key_value.requests import Freshness, Get, Put
+from faults.kinds import ClockDrift, Crash, FailedFsync, FullDisk, Pause
+from faults.links import CLIENT, UP, Address, Link, peer_links
+from faults.network.toxiproxy import ToxiproxyError
+from faults.nodes import NodeState
+from faults.processes import syscall_probe
+from faults.processes.managed import launch
+from tests.live.clusters import leadership_of, under_one_leader, unopened
+
+
+@pytest.fixture
+def cluster(tmp_path: Path, toxiproxy: Path) -> Iterator[LiveCluster]:
+    with unopened(plan(3, profile="low-latency"), tmp_path, toxiproxy) as live, live:
+        yield live
+
+
+def follower_of(cluster: LiveCluster) -> str:
+    leader = cluster.wait_for_leader()
+    return next(node for node in cluster.nodes if node != leader)
+
+
+# Processes and files
+
+
+def test_killed_and_paused_nodes_do_not_block_the_merged_log(cluster: LiveCluster) -> None:
+    log = cluster.backend.recording.log
+    for _ in range(2):
+        leader = cluster.wait_for_leader()
+        elections = log.read_text().count("Leader in term")
+        victim = cluster.kill(leader)
+        survivor = cluster.wait_for_leader(other_than=victim)
+        paused = next(node for node in cluster.nodes if node not in (victim, survivor))
+        cluster.pause(paused)
+        cluster.wait_until(partial(_has_new_election, log, elections), "the election in the merged log")
+        cluster.resume(paused)
+        cluster.restart(victim)
+
+
+def _has_new_election(log: Path, elections: int) -> bool:
+    return log.read_text().count("Leader in term") > elections
+
+
+def test_each_node_has_its_own_process_and_files(cluster: LiveCluster) -> None:
+    pids = {cluster.backend.processes[node].pid for node in cluster.nodes}
+    assert len(pids) == 3
+    for node in cluster.nodes:
+        files = {path.name for path in cluster.backend.processes[node].plan.folder.iterdir()}
+        assert {"data", "node.log", "stdout.log", "trace.jsonl"} <= files
+
+
+def test_everything_listens_only_on_loopback(cluster: LiveCluster) -> None:
+    children = psutil.Process().children(recursive=True)
+    listening = [c for p in children for c in p.net_connections("inet") if c.status == psutil.CONN_LISTEN]
+    assert listening
+    assert [c for c in listening if not ipaddress.ip_address(c.laddr.ip).is_loopback] == []
+
+
+def test_hits_of_a_cut_survive_kill_and_pause_of_the_sender(cluster: LiveCluster) -> None:
+    leader = cluster.wait_for_leader()
+    target, *others = sorted(cluster.nodes, key=lambda node: node == leader)
+    for silence in (cluster.restart, cluster.pause):
+        with cluster.network.cutting([Link(node, target) for node in others]):
+            writer = write(cluster, "k", among=others)
+            silence(writer)
+    with cluster.network.cutting([Link(CLIENT, target)]):
+        cluster.resume(writer)
+    heals = cluster.backend.recording.evidence().records(FaultEnded)
+    restarted, paused, of_clients = (it.hits.amount for it in heals if it.hits and it.hits.unit == "packet")
+    assert min(restarted, paused) > 0
+    assert of_clients == 0, "no client has used that link"
+
+
+def test_wiped_node_catches_up(cluster: LiveCluster) -> None:
+    leader = write(cluster, "k")
+    follower = next(node for node in cluster.nodes if node != leader)
+    cluster.restart(follower, wipe=True)
+    cluster.wait_until_converged()
+    kept = [op.request.key for op in cluster.history if isinstance(op.request, Put) and op.outcome is Outcome.OK]
+    assert [cluster.client(follower).get(key).value for key in kept] == ["kept"]
+
+
+def test_state_distinguishes_paused_from_down(cluster: LiveCluster) -> None:
+    cluster.pause("n2")
+    cluster.kill("n3")
+    assert [cluster.backend.processes[node].state for node in cluster.nodes] == ["running", "paused", "down"]
+    with pytest.raises(NoSuchNodeError, match="n3 is down"):
+        cluster.pause("n3")
+    cluster.resume("n2")
+    assert [record.fault for record in select(cluster.timeline, FaultBegan)] == [Pause("n2"), Crash("n3")]
+    assert [record.node for record in select(cluster.timeline, Killed)] == ["n3"]
+    assert [record.targets for record in select(cluster.timeline, FaultEnded)] == [("n2",)]
+
+
+def test_wait_timeout_reports_the_condition_and_node_states(cluster: LiveCluster) -> None:
+    cluster.kill("n3")
+
+    def steps(_: str) -> None:
+        with pytest.raises(WaitTimeoutError, match="pigs fly") as raised:
+            cluster.wait_until(lambda: False, "pigs fly", timeout_s=0.1)
+        _, *seen = str(raised.value).splitlines()
+        assert [line.split()[0] for line in seen] == ["n1:", "n2:", "n3:"]
+        assert "Leader in term" in "".join(seen)
+        assert seen[2].endswith("down, no response")
+
+    under_one_leader(leadership_of(cluster), steps)
+
+
+def test_cluster_works_over_delayed_links(cluster: LiveCluster) -> None:
+    links = [Link(a, b) for a in cluster.nodes for b in cluster.nodes if a != b]
+    cluster.wait_for_leader()
+    with cluster.network.delayed(links, 40):
+        write(cluster, "slow-but-sure")
+    cluster.wait_until_converged()
+
+
+def test_nodes_use_planned_names_and_a_spare_waits_to_join(tmp_path: Path, toxiproxy: Path) -> None:
+    planned = Plan(nodes=("alpha", "b-2", "C_3"), members=("b-2", "alpha"))
+    with unopened(planned, tmp_path, toxiproxy) as cluster, cluster:
+        leader = cluster.wait_for_leader()
+        assert sorted(cluster.wait_until(lambda: cluster.status(leader), "a status").members) == ["alpha", "b-2"]
+        assert cluster.wait_until(lambda: cluster.status("C_3"), "a status").members == ()
+        cluster.add_member("C_3")
+        cluster.wait_until_converged()
+        addresses = cluster.wait_until(lambda: cluster.status(leader), "a status").addresses
+        assert addresses == {node: cluster.backend.processes.address(node) for node in planned.nodes}
+
+
+def test_start_failure_includes_the_node_output(tmp_path: Path, toxiproxy: Path) -> None:
+    planned = plan(1, flaw="no_such_flaw")
+    with (
+        unopened(planned, tmp_path, toxiproxy) as cluster,
+        pytest.raises(
+            WaitTimeoutError,
+            match=r"n\d did not start; last output: konsul: KONSUL_RAFT_FLAW is 'no_such_flaw'",
+        ),
+    ):
+        cluster.__enter__()
+    assert cluster.backend.processes["n1"].pid is None
+
+
+def test_node_logs_its_seeded_bug(tmp_path: Path, toxiproxy: Path) -> None:
+    with unopened(plan(1, flaw="forget_vote"), tmp_path, toxiproxy) as cluster, cluster:
+        write(cluster, "k")
+    assert "breaks a rule of Raft on purpose" in cluster.backend.recording.log.read_text()
+
+
+def test_unsupported_faults_are_rejected_with_a_reason(tmp_path: Path, toxiproxy: Path) -> None:
+    with unopened(plan(1), tmp_path, toxiproxy) as cluster:
+        with pytest.raises(UnsupportedError, match="have one monotonic clock"):
+            cluster.begin(ClockDrift("n1", 2))
+        for need in ("clock_drift", "message_faults", "moves"):
+            assert cluster.backend.why_unsupported(need)
+        for need in ("full_disk", "memory_limit", "snapshot_files", "flaws", "join", "set_all"):
+            assert cluster.backend.why_unsupported(need) is None
+
+
+def test_without_the_interceptor_only_features_that_need_it_are_rejected(
+    tmp_path: Path, toxiproxy: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(syscall_probe, "why_unavailable", lambda: "the kernel is too old")
+    with unopened(plan(1), tmp_path / "konsul", toxiproxy) as cluster, cluster:
+        write(cluster, "k")
+        with pytest.raises(UnsupportedError, match="the kernel is too old"):
+            cluster.begin(SlowDisk("n1", 10))
+
+
+# Node faults
+
+
+def test_node_restarts_when_its_full_disk_heals(cluster: LiveCluster) -> None:
+    node = follower_of(cluster)
+    with cluster.run_clients():
+        with cluster.inject(FullDisk(node)):
+            cluster.wait_until(
+                lambda: cluster.backend.processes[node].state == "down", f"{node} stops because its disk is full"
+            )
+            with cluster.inject(Pause(node)):
+                assert cluster.backend.processes[node].state == "down"
+        cluster.wait_until(partial(cluster.caught_up, node), f"{node} has caught up")
+    cluster.wait_until_converged()
+    assert exits(cluster) == [(node, 1)]
+    assert crash_reasons(cluster) == []
+
+
+def test_node_that_exits_after_its_full_disk_healed_is_restarted(cluster: LiveCluster) -> None:
+    for node in cluster.nodes:
+        cluster.backend.disks.prepare_full_disk(node)  # This restarts the node, which would depose the leader later.
+    cluster.wait_until_converged()
+    node = cluster.wait_for_leader()
+    with cluster.inject(FullDisk(node)):
+        cluster.client(node).put("k", "v")  # If it was deposed, it fails on the new leader's first entry.
+    back = "it has died because its disk was full, and runs again"
+    cluster.wait_until(lambda: node in dict(exits(cluster)) and cluster.is_running(node), back)
+    cluster.wait_until(partial(cluster.caught_up, node), f"{node} has caught up")
+    assert crash_reasons(cluster) == []
+
+
+def exits(cluster: LiveCluster) -> list[tuple[str, int | None]]:
+    """Return the node and status of each exit that the bench did not cause."""
+    return [(record.node, record.exit_code) for record in select(cluster.timeline, Exited)]
+
+
+def crash_reasons(cluster: LiveCluster) -> list[str]:
+    cluster.backend.processes.reap()
+    return [finding.reason for finding in crashes(cluster.backend.evidence()) if finding.verdict is Verdict.CRASH]
+
+
+def test_crash_is_a_violation_even_after_a_restart(cluster: LiveCluster) -> None:
+    node = follower_of(cluster)
+    pid = cluster.backend.processes[node].pid
+    assert pid is not None
+    os.kill(pid, signal.SIGABRT)
+    cluster.wait_until(lambda: cluster.backend.processes[node].state == "down", f"{node} is dead")
+    assert exits(cluster) == [], "the crash has not been detected yet"
+    cluster.restart(node)
+    assert crash_reasons(cluster) == [f"{node} died of SIGABRT"]
+
+
+def test_idle_node_survives_a_full_disk(cluster: LiveCluster) -> None:
+    def steps(_: str) -> None:
+        node = follower_of(cluster)
+        cluster.wait_until_converged()
+        cluster.backend.disks.prepare_full_disk(node)
+        cluster.wait_until_converged()
+        before = cluster.backend.processes[node].pid
+        with cluster.inject(FullDisk(node)):
+            pass
+        write(cluster, "k")
+        cluster.wait_until_converged()
+        assert cluster.backend.processes[node].pid == before
+
+    under_one_leader(leadership_of(cluster), steps)
+
+
+@pytest.mark.usefixtures("interceptor")
+def test_node_killed_during_fsync_stays_down_until_healed(cluster: LiveCluster) -> None:
+    node = follower_of(cluster)
+    with cluster.run_clients():
+        with cluster.inject(Crash(node, during_fsync=True)):
+            cluster.wait_until(
+                lambda: cluster.backend.processes[node].state == "down", f"{node} dies during its next fsync"
+            )
+            with cluster.inject(Pause(node)):
+                pass
+            assert cluster.backend.processes[node].state == "down"
+        cluster.wait_until(partial(cluster.caught_up, node), f"{node} has caught up")
+    cluster.wait_until_converged()
+    assert crash_reasons(cluster) == []
+
+
+@pytest.mark.usefixtures("interceptor")
+def test_healing_cancels_a_pending_kill_during_fsync(cluster: LiveCluster) -> None:
+    def steps(_: str) -> None:
+        node = follower_of(cluster)
+        cluster.wait_until_converged()
+        before = cluster.backend.processes[node].pid
+        with cluster.inject(Crash(node, during_fsync=True)):
+            pass
+        write(cluster, "k")
+        cluster.wait_until_converged()
+        assert cluster.backend.processes[node].pid == before
+
+    under_one_leader(leadership_of(cluster), steps)
+
+
+@pytest.mark.usefixtures("interceptor")
+def test_node_started_on_a_failing_disk_stops_at_its_first_fsync(cluster: LiveCluster) -> None:
+    node = follower_of(cluster)
+    with ExitStack() as failing, cluster.run_clients():
+        with cluster.inject(Crash(node)):
+            failing.enter_context(cluster.inject(FailedFsync(node)))
+        cluster.wait_until(lambda: cluster.backend.processes[node].state == "down", f"{node} stops")
+    cluster.restart(node)
+    cluster.wait_until_converged()
+    assert crash_reasons(cluster) == []
+
+
+@pytest.mark.usefixtures("interceptor")
+def test_acknowledged_writes_survive_power_loss_on_all_nodes(cluster: LiveCluster) -> None:
+    with cluster.run_clients() as load:
+        cluster.wait_until(lambda: load.acknowledged() > 20, "some writes")
+        cluster.power_off(cluster.nodes)
+        assert {record.node for record in select(cluster.timeline, UnsyncedDataLost)} == set(cluster.nodes)
+        cluster.start(cluster.nodes)
+        cluster.wait_for_leader()
+    cluster.wait_until_converged()
+    cluster.read_back()
+    assert acknowledged_writes_survive(cluster.backend.recording.evidence()).verdict is Verdict.VALID
+
+
+def test_down_and_paused_node_starts_when_both_faults_heal(cluster: LiveCluster) -> None:
+    for first_over in ("the crash", "the pause"):
+        with ExitStack() as crash, ExitStack() as pause:
+            pause.enter_context(cluster.inject(Pause("n3")))
+            assert cluster.backend.processes["n3"].state == "paused"
+            crash.enter_context(cluster.inject(Crash("n3")))
+            assert cluster.backend.processes["n3"].state == "down"
+            (crash if first_over == "the crash" else pause).close()
+            assert cluster.backend.processes["n3"].state == "down"
+        assert cluster.backend.processes["n3"].state == "running"
+        cluster.wait_until(partial(cluster.caught_up, "n3"), "n3 has caught up")
+
+
+def test_node_that_dies_while_being_paused_restarts_on_heal(
+    cluster: LiveCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node = follower_of(cluster)
+    pid = cluster.backend.processes[node].pid
+    assert pid is not None
+
+    def dies(_: NodeState, state: NodeState) -> None:
+        """Kill the node just before the pause."""
+        if state.paused:
+            os.kill(pid, signal.SIGKILL)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(cluster.backend.processes[node], "enforce_on_disk", dies)
+        with cluster.inject(Pause(node)):
+            assert cluster.backend.processes[node].state == "down"
+    cluster.wait_until_converged()
+    assert cluster.is_running(node)
+
+
+def test_cluster_forms_when_the_bootstrap_node_starts_last(tmp_path: Path, toxiproxy: Path) -> None:
+    with unopened(plan(3, profile="low-latency"), tmp_path, toxiproxy) as cluster, cluster.backend.opened():
+        with cluster.inject(Crash("n1")):
+            for node in cluster.nodes:
+                cluster.backend.processes.start(node)
+            assert [cluster.backend.processes[node].state for node in cluster.nodes] == ["down", "running", "running"]
+            assert cluster.wait_until(lambda: cluster.status("n2"), "a status").members == ()
+        write(cluster, "k")
+
+
+# Clients
+
+
+def test_operation_is_recorded_before_its_response(cluster: LiveCluster) -> None:
+    """The history must include pending operations even if the bench is killed."""
+    leader = cluster.wait_for_leader()
+    cluster.pause(leader)
+    workers = cluster.backend.workers([distinct_writes(0, 0)], [leader])
+    workers.start(at_once=True)
+
+    def written() -> list[Operation]:
+        return [op for op in cluster.backend.recording.evidence().history if op.node == leader]
+
+    (pending,) = cluster.wait_until(written, "the operation is recorded")
+    assert (pending.request, pending.outcome) == (Put("w0-0-0", "0-0"), Outcome.UNKNOWN)
+    assert pending.completed_s == float("inf")
+    workers.stop()
+    assert not workers.idle
+    cluster.resume(leader)
+    cluster.wait_until(lambda: workers.idle, "the last response")
+    (completed,) = written()
+    assert completed.completed_s < float("inf")
+
+
+def test_every_read_mode_returns_the_written_value(cluster: LiveCluster) -> None:
+    def read() -> list[str | None]:
+        client = cluster.client(cluster.wait_for_leader())
+        client.put("k", "v")
+        reads = [client.call(Get("k", freshness)) for freshness in Freshness]
+        return [op.value for op in reads] if all(op.outcome is Outcome.OK for op in reads) else []
+
+    assert cluster.wait_until(read, "a leader answers all") == ["v", "v", "v"]
+
+
+def test_client_retries_until_there_is_a_leader(cluster: LiveCluster) -> None:
+    cluster.kill(cluster.wait_for_leader())
+    with cluster.run_clients([distinct_writes(0, 0)], nodes=["leader"]) as workers:
+        cluster.wait_until(lambda: workers.acknowledged() > 3, "a leader is found, and takes writes")
+
+
+def test_generator_error_is_raised_in_the_waiting_thread(cluster: LiveCluster) -> None:
+    def broken() -> OpGenerator:
+        yield Get("k")
+        raise ValueError("a bug in the generator")
+
+    with pytest.raises(ValueError, match="a bug in the generator"), cluster.run_clients([broken()]) as workers:
+        cluster.wait_until(lambda: workers.idle, "its end")
+
+
+# Shutdown
+
+
+def forked() -> set[psutil.Process]:
+    """Return the processes started by the forkserver, which is a child of this process."""
+    return {process for child in psutil.Process().children() for process in child.children(recursive=True)}
+
+
+@pytest.fixture
+def forkserver() -> None:
+    """Start the forkserver, which the first launch creates and which outlives every cluster."""
+    launch(print, (), name="first").join()
+
+
+@pytest.mark.usefixtures("forkserver")
+def test_leaving_the_block_leaves_no_process(tmp_path: Path, toxiproxy: Path) -> None:
+    before = forked()
+    with unopened(plan(2), tmp_path, toxiproxy) as cluster, cluster:
+        assert len(forked() - before) == 10, "two nodes, a Toxiproxy for each and for clients, and their keepers"
+    assert forked() <= before
+
+
+def connections() -> set[tuple[object, object]]:
+    """Return the local and remote address of each TCP connection of this process."""
+    return {(c.laddr, c.raddr) for c in psutil.Process().net_connections("tcp") if c.raddr}
+
+
+@pytest.mark.usefixtures("forkserver")
+def test_leftover_clients_and_faults_end_with_the_cluster(tmp_path: Path, toxiproxy: Path) -> None:
+    # Earlier tests may have left connections to the same ports for the garbage collector.
+    threads, before, earlier = set(threading.enumerate()), forked(), connections()
+    with unopened(plan(2), tmp_path, toxiproxy) as cluster, ExitStack() as pause, ExitStack() as cut:
+        with cluster:
+            leader = cluster.wait_for_leader()
+            workers = cluster.backend.workers([distinct_writes(0, 0)], ["leader"])
+            workers.start()
+            client = cluster.client(leader)
+            client.put("k", "v")
+            cluster.wait_until(workers.acknowledged, "a write")
+            cut.enter_context(cluster.network.isolated("n2"))
+            pause.enter_context(cluster.inject(Pause("n2")))
+            ours = {tuple(cluster.backend.processes[node].plan.proxy) for node in cluster.nodes}
+        assert workers.idle
+        assert [thread for thread in set(threading.enumerate()) - threads if thread.name.startswith("client-")] == []
+        assert {remote for _, remote in connections() - earlier} & ours == set()
+        for late in (lambda: client.put("late", "1"), lambda: cluster.backend.processes.start("n1")):
+            with pytest.raises(UnsupportedError, match="has been stopped"):
+                late()
+        with pytest.raises(UnsupportedError, match="has been stopped"):
+            pause.close()
+        with pytest.raises(ToxiproxyError, match="was stopped"):
+            cut.close()
+        assert forked() <= before
+
+
+# Bench failures
+
+
+def last_toxiproxy() -> psutil.Process:
+    servers = [child for child in psutil.Process().children(recursive=True) if "toxiproxy" in child.name()]
+    return max(servers, key=psutil.Process.create_time)
+
+
+def test_a_suspended_toxiproxy_makes_the_run_unknown(cluster: LiveCluster) -> None:
+    last_toxiproxy().suspend()
+    cluster.wait_until(lambda: "suspended Toxiproxy" in str(cluster.timeline), "the bench has noticed")
+    assert no_bench_failure(Evidence((), {}, tuple(cluster.timeline))).verdict is Verdict.UNKNOWN
+
+
+def test_dead_toxiproxy_is_restarted_and_reported_without_a_link_change(cluster: LiveCluster) -> None:
+    last_toxiproxy().kill()
+    cluster.wait_until(lambda: cluster.backend.warnings, "the bench has noticed")
+    restarts = [
+        record for record in select(cluster.timeline, BenchFailed) if "Toxiproxy was restarted" in record.detail
+    ]
+    assert len(restarts) == len(cluster.backend.warnings) == 1
+    assert cluster.backend.warnings[0] in cluster.backend.recording.log.read_text()
+    assert no_bench_failure(Evidence((), {}, tuple(cluster.timeline))).verdict is Verdict.UNKNOWN
+
+
+@pytest.mark.parametrize("end", ["kill", "stop", "die"])
+def test_links_to_a_node_refuse_connections_until_it_listens_again(cluster: LiveCluster, end: str) -> None:
+    victim, peer = "n2", "n1"
+    node_plan = cluster.backend.processes[victim].plan
+    listeners = [node_plan.proxy, cluster.backend.processes[peer].plan.dial[node_plan.peer]]
+
+    def refuses(listener: Address) -> bool:
+        try:
+            socket.create_connection(listener).close()
+        except ConnectionRefusedError:
+            return True
+        return False
+
+    if end == "die":
+        pid = cluster.backend.processes[victim].pid
+        assert pid is not None
+        os.kill(pid, signal.SIGKILL)
+        wait_until(lambda: all(map(refuses, listeners)), "its links refuse")
+    else:
+        {"kill": cluster.kill, "stop": cluster.shut_down}[end](victim)
+    assert [refuses(listener) for listener in listeners] == [True, True]
+    assert set(cluster.network.state().values()) == {UP}
+    cluster.restart(victim)
+    cluster.wait_until(lambda: cluster.status(victim), "it answers")
+    assert [refuses(listener) for listener in listeners] == [False, False]
+
+
+def test_a_leader_keeps_its_links_until_it_has_handed_over(cluster: LiveCluster) -> None:
+    with cluster.network.delayed(peer_links(cluster.nodes), 30):
+        cluster.wait_until_converged()
+        cluster.shut_down(cluster.wait_for_leader())
+        cluster.wait_for_leader()
+    assert leadership_transfer_is_prompt(cluster.backend.recording.evidence()).verdict is Verdict.VALID
+
+
+def test_restart_raises_if_the_node_refuses_to_start(cluster: LiveCluster) -> None:
+    victim = follower_of(cluster)
+    cluster.kill(victim)
+    for file in cluster.backend.processes[victim].plan.data.glob("raft.db*"):
+        file.write_bytes(b"no database")
+    with pytest.raises(DidNotStartError, match=f"{victim} did not start; last output: konsul: .*raft.db is damaged"):
+        cluster.restart(victim)
+    cluster.restart(victim, wipe=True)
+    cluster.wait_until_converged()
+
+
+@pytest.fixture
+def tolerate_stalls(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Keep CPU starvation from being reported ahead of the failure under test."""
+    monkeypatch.setattr("bench.live.watchdog.STARVED_S", 60.0)
+
+
+@pytest.mark.usefixtures("tolerate_stalls")
+def test_stolen_port_is_a_bench_failure_not_a_node_crash(cluster: LiveCluster) -> None:
+    victim = follower_of(cluster)
+    cluster.kill(victim)
+    with (
+        socket.create_server(cluster.backend.processes[victim].plan.listen),
+        pytest.raises(DidNotStartError, match="cannot listen on"),
+    ):
+        cluster.restart(victim)
+    cluster.restart(victim)
+    cluster.wait_until_converged()
+    assert crash_reasons(cluster) == []
+    finding = no_bench_failure(Evidence((), {}, tuple(cluster.timeline)))
+    assert (finding.verdict, f"(pid {os.getpid()})" in finding.reason) == (Verdict.UNKNOWN, True)
+    assert "cannot listen on" in "".join(finding.details)

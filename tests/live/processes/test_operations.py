@@ -1,0 +1,122 @@
+"""Clock jumps, graceful restarts, versions and errors in logs, on a toy server."""
+
+from __future__ import annotations
+
+import time
+from pathlib import Path
+from typing import Any
+
+import pytest
+import requests
+
+from bench.cluster import Cluster
+from bench.cluster.scenario import Scenario
+from bench.core.case import plan
+from bench.runs.runner import run_scenario
+from faults.errors import UserError
+from faults.kinds import ClockJump, Shutdown
+from faults.processes import wall_clock
+from tests.live.clusters import unopened
+
+pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
+
+SERVER = """
+import ctypes, json, sys, time, urllib.parse
+from http.server import BaseHTTPRequestHandler, HTTPServer
+class Handler(BaseHTTPRequestHandler):
+    def do_GET(self):
+        print(urllib.parse.unquote(self.path[1:]), flush=True)
+        libc, now = ctypes.CDLL(None), (ctypes.c_long * 2)()
+        libc.gettimeofday(now, None)
+        wall = [time.time(), time.clock_gettime(5), time.clock_gettime(time.CLOCK_TAI), libc.time(None), now[0]]
+        self.send_response_only(200)
+        self.end_headers()
+        self.wfile.write(json.dumps({"wall": wall, "monotonic": time.monotonic(), "version": sys.argv[2]}).encode())
+HTTPServer(("127.0.0.1", int(sys.argv[1])), Handler).serve_forever()
+"""
+
+
+@pytest.fixture
+def system(tmp_path: Path) -> str:
+    (tmp_path / "server.py").write_text(SERVER)
+    (tmp_path / "system.toml").write_text('command = "{python} server.py {client.port} {v}"\noptions = { v = "1" }\n')
+    return str(tmp_path)
+
+
+def query(cluster: Cluster, node: str, log_line: str = "") -> Any:
+    return requests.get(f"http://{cluster.client_address(node)}/{log_line}", timeout=30).json()
+
+
+def hours_off(cluster: Cluster, node: str) -> set[int]:
+    clocks = query(cluster, node)
+    assert round((clocks["monotonic"] - time.monotonic()) / 3600) == 0
+    return {round((wall_s - time.time()) / 3600) for wall_s in clocks["wall"]}
+
+
+def test_clock_offsets_add_up_survive_restarts_and_end(system: str, tmp_path: Path, toxiproxy: Path) -> None:
+    if reason := wall_clock.why_unavailable():
+        assert "no effect" not in reason
+        pytest.skip(reason)
+    with unopened(plan(2, system=system), tmp_path / "runs", toxiproxy) as cluster, cluster:
+        cluster.pause("n1")
+        with cluster.inject(ClockJump("n1", 2 * 3600)):
+            assert cluster.backend.processes["n1"].state == "paused"
+            cluster.resume("n1")
+            assert (hours_off(cluster, "n1"), hours_off(cluster, "n2")) == ({2}, {0})
+            with cluster.inject(ClockJump("n1", -24 * 3600)):
+                cluster.restart("n1")
+                assert hours_off(cluster, "n1") == {-22}
+        assert hours_off(cluster, "n1") == {0}
+
+
+WITHOUT_VDSO = """
+import ctypes, os
+reader, writer = os.pipe()
+if os.fork() == 0:
+    libc = ctypes.CDLL(None)
+    addresses = next(line for line in open("/proc/self/maps") if "[vdso]" in line).split()[0]
+    start, end = (int(address, 16) for address in addresses.split("-"))
+    os.write(writer, b"%d" % libc.munmap(ctypes.c_void_p(start), end - start))
+    libc.pause()
+open("unmapped", "wb").write(os.read(reader, 9))
+"""
+
+
+def test_a_clock_jump_that_misses_a_process_is_unknown(system: str, tmp_path: Path) -> None:
+    if reason := wall_clock.why_unavailable():
+        pytest.skip(reason)
+    (tmp_path / "server.py").write_text(WITHOUT_VDSO + SERVER)
+
+    def play(cluster: Cluster) -> None:
+        cluster.begin(ClockJump("n1", 60))
+
+    scenario = Scenario(name="jump", family="jump", description="", play=play, nodes=1)
+    run = run_scenario(scenario, runs=tmp_path / "runs", world="live", system=system)
+    if (tmp_path / "unmapped").read_text() != "0":
+        pytest.skip("this kernel seals the vDSO")
+    (finding,) = (finding for finding in run.findings if finding.check == "faults_hit")
+    assert (finding.verdict, "did not reach a process of n1" in finding.reason) == ("UNKNOWN", True)
+
+
+@pytest.mark.parametrize(("listed", "initial"), [("12", ["1", "2"]), ("132", ["1", "1"])])
+def test_nodes_run_their_versions(
+    system: str, tmp_path: Path, toxiproxy: Path, listed: str, initial: list[str]
+) -> None:
+    planned = plan(2, system=",".join(f"{system}@v={version}" for version in listed))
+    with unopened(planned, tmp_path / "runs", toxiproxy) as cluster, cluster:
+        assert [query(cluster, node)["version"] for node in cluster.nodes] == initial
+        with cluster.inject(Shutdown("n1")):
+            cluster.set_version("n1")
+        cluster.wait_until_converged()
+        assert query(cluster, "n1")["version"] == "2"
+        with pytest.raises(UserError, match="etcd: it is not another version"):
+            cluster.set_version("n1", "etcd")
+
+
+def test_a_panic_in_a_log_is_a_crash(system: str, tmp_path: Path) -> None:
+    def play(cluster: Cluster) -> None:
+        query(cluster, "n1", "panic: oh")
+
+    scenario = Scenario(name="panic", family="panic", description="nothing happens", play=play, nodes=1)
+    run = run_scenario(scenario, runs=tmp_path / "runs", world="live", system=system)
+    assert (run.verdict, run.decisive.reason) == ("CRASH", "n1 logged: panic: oh")

@@ -1,0 +1,68 @@
+"""Every workload against every kind of broken node. The node breaks only at the ending's restart of all nodes."""
+
+import shutil
+from pathlib import Path
+
+import pytest
+
+from bench.core.case import Case, PlannedRound, Settings
+from bench.core.verdict import Verdict
+from bench.ending.obligations import State, obligations
+from bench.report.terminal import explain
+from bench.runs.runner import Run, run_case
+from tests.live.clusters import TOYS
+from tests.live.toys.lists import BUGS
+
+pytestmark = pytest.mark.usefixtures("toxiproxy")
+
+VERDICTS = {
+    # In the order of BUGS: dead, evicted, read-only, partly unreadable, empty, forgetful.
+    "keys": ("CRASH", "OUTAGE", "OUTAGE", "OUTAGE", "INVALID", "INVALID"),
+    "eventual": ("CRASH", "OUTAGE", "OUTAGE", "OUTAGE", "OUTAGE", "INVALID"),
+    "log": ("CRASH", "OUTAGE", "OUTAGE", "OUTAGE", "OUTAGE", "INVALID"),
+    "queue": ("CRASH", "OUTAGE", "OUTAGE", "OUTAGE", "OUTAGE", "INVALID"),
+    "transactions": ("CRASH", "OUTAGE", "OUTAGE", "OUTAGE", "OUTAGE", "INVALID"),
+}
+ROUND = '''
+from bench.api import Pause, fault_round
+
+@fault_round(needs=["pause"])
+def harmless(cluster, context):
+    """Pause n2 for a moment."""
+    cluster.begin(Pause("n2"))
+    cluster.wait(0.1)
+'''
+
+
+def play(workload: str, bug: str, folder: Path) -> Run:
+    shutil.copy(TOYS / "lists.py", folder)
+    (folder / "rounds.py").write_text(ROUND)
+    (folder / "system.toml").write_text(f"""
+        command = "{{python}} -S lists.py {{node}} {{client}} {{shared}} {bug}"
+        client = "lists.py"
+        consistency = "{"eventual" if workload == "eventual" else "linearizable"}"
+        isolation = "serializable"
+        status = {{ leader = "leader", members = "members" }}
+    """)
+    settings = Settings(patience=1 if bug == "none" else 0.3, escalates=False).with_profile("tight")
+    case = Case(rounds=(PlannedRound("harmless"),), system=str(folder), workload=workload, settings=settings)
+    return run_case(case, runs=folder / "runs", world="live", round_file=folder / "rounds.py")
+
+
+@pytest.mark.parametrize(
+    ("workload", "bug", "verdict"),
+    [(workload, *cell) for workload, row in VERDICTS.items() for cell in zip(BUGS, row, strict=True)],
+)
+def test_a_broken_node_is_found(workload: str, bug: str, verdict: str, tmp_path: Path) -> None:
+    run = play(workload, bug, tmp_path)
+
+    assert run.verdict == verdict, explain(run.stored)
+    assert bug == "forgetful" or "n3" in run.decisive.reason, explain(run.stored)
+
+
+@pytest.mark.parametrize("workload", VERDICTS)
+def test_the_correct_store_meets_every_obligation(workload: str, tmp_path: Path) -> None:
+    run = play(workload, "none", tmp_path)
+
+    assert run.verdict is Verdict.VALID, explain(run.stored)
+    assert {row.state for row in obligations(run.stored.evidence())} == {State.MET}, explain(run.stored)

@@ -1,0 +1,81 @@
+"""Controls for the rounds on connections: each finds a bug in a toy's use of TCP, and passes the toy without it."""
+
+from pathlib import Path
+from typing import NamedTuple
+
+import pytest
+
+from bench.core.case import Case, PlannedRound, Settings
+from bench.core.verdict import Verdict
+from bench.report.terminal import explain
+from bench.rounds import ROUNDS
+from bench.runs.runner import Run, run_case
+from tests.live.clusters import TOYS
+from tests.live.toys.quorum import BUGS
+from tests.marks import long_except
+from tests.unit.bench.rounds.test_controls import IDLE
+
+SETTINGS = Settings(heartbeat_timeout_s=0.5, election_timeout_s=0.5, client_timeout_s=2, escalates=False)
+SEEDS = range(3)
+
+
+class Control(NamedTuple):
+    bug: str
+    verdict: Verdict = Verdict.OUTAGE
+    served_by: str = "all"
+    turns: int = 1
+
+
+CONTROLS = {
+    "long_cut": Control("blocking_connect"),
+    "power_cycle": Control("one_connection"),
+    "forgotten_connections": Control("no_deadline"),
+    "late_connections": Control("late_close", served_by="leader"),
+    "reset_connections": Control("reset_is_failure", Verdict.INVALID, served_by="leader", turns=6),
+    "one_port_dies": Control("trusts_heartbeats", Verdict.INVALID),
+}
+NAMES = long_except({"one_port_dies"}, CONTROLS)
+live = pytest.mark.usefixtures("toxiproxy", "interceptor", "packet_drops")
+
+
+def play(name: str, control: Control, seed: int, runs: Path) -> Run:
+    case = Case(
+        system=f"{TOYS / 'quorum.toml'}@bug={control.bug}@served_by={control.served_by}",
+        rounds=tuple(PlannedRound(name, control.turns * seed + number) for number in range(control.turns)),
+        seed=seed,
+        settings=SETTINGS,
+        workload="keys",
+        left_out=("full_restart",),  # The restart of the ending must not find the bug in place of the round.
+    )
+    return run_case(case, runs=runs, world="live", round_file=None if name in ROUNDS else IDLE)
+
+
+@live
+@pytest.mark.timeout(600)  # A node has more than a minute to give up a silent connection.
+@pytest.mark.parametrize("name", NAMES)
+def test_the_round_finds_its_bug(name: str, tmp_path: Path) -> None:
+    control = CONTROLS[name]
+    assert any(play(name, control, seed, tmp_path).verdict is control.verdict for seed in SEEDS)
+
+
+@live
+@pytest.mark.parametrize("name", NAMES)
+def test_the_corrected_toy_passes(name: str, tmp_path: Path) -> None:
+    runs = (play(name, CONTROLS[name]._replace(bug="none"), seed, tmp_path) for seed in SEEDS)
+    run = next((run for run in runs if run.verdict is not Verdict.UNKNOWN), None)
+    assert run, "the round never reached its state"
+    assert run.verdict is Verdict.VALID, explain(run.stored)
+    assert any(not result.why_not_reached for result in run.coverage.results), run.coverage.results
+
+
+@live
+@pytest.mark.long
+@pytest.mark.parametrize("name", CONTROLS)
+def test_the_load_alone_misses_the_bug(name: str, tmp_path: Path) -> None:
+    run = play("idle", CONTROLS[name]._replace(turns=1), 0, tmp_path)
+    assert run.coverage.rounds
+    assert not run.verdict.is_violation, explain(run.stored)
+
+
+def test_every_bug_of_the_toy_is_a_control() -> None:
+    assert {control.bug for control in CONTROLS.values()} == BUGS.keys()

@@ -1,0 +1,111 @@
+"""Searches on a real Dask cluster."""
+
+from __future__ import annotations
+
+import shutil
+import signal
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from pathlib import Path
+
+import psutil
+import pytest
+
+from bench.live.ports import Ports
+from bench.live.waiting import wait_until
+from bench.runs import store
+from bench.runs.manifest import ROOT, SOURCES
+from bench.runs.scenario_files import known_rounds
+from bench.search.cases import SearchSpace
+from bench.search.dask_cluster import dask_workers
+from bench.search.explore import Search
+from bench.search.pool import THIS_PROCESS
+from bench.search.summary import round_rows
+from bench.search.worlds import Live, Simulated
+from tests.live.clusters import TOYS, find_by_env
+from tests.live.shell import BASE
+from tests.marks import require_tool
+from tests.unit.bench.round_engine.test_runner import write_rounds
+
+require_tool("distributed")
+
+pytestmark = pytest.mark.long
+
+SEARCH = SearchSpace(2, "count_own_vote_twice")
+
+Start = Callable[[str, Path], subprocess.Popen[str]]
+
+
+@pytest.fixture
+def python(tmp_path: Path) -> Iterator[Start]:
+    """A function that runs a module with the sources in a folder, until the test ends."""
+    with ExitStack() as stack:
+
+        def start(command: str, sources: Path) -> subprocess.Popen[str]:
+            argv, env = [sys.executable, "-m", *command.split()], {"PYTHONPATH": str(sources), "TMPDIR": str(tmp_path)}
+            process = stack.enter_context(subprocess.Popen(argv, cwd=tmp_path, env=env, text=True))
+            stack.callback(process.kill)
+            return process
+
+        yield start
+
+
+def test_search_survives_a_lost_worker_and_skips_one_with_other_sources(
+    python: Start, ports: Ports, tmp_path: Path
+) -> None:
+    other = tmp_path / "other"
+    for package in SOURCES:
+        shutil.copytree(ROOT / package, other / package)
+    (other / "node" / "added.py").touch()
+    address = f"tcp://{ports.first_free(BASE)}"
+    local = "--no-dashboard --dashboard-address 127.0.0.1:0"
+    python(f"distributed.cli.dask_scheduler --host {address} {local}", ROOT)
+    worker = f"distributed.cli.dask_worker {address} --host 127.0.0.1 --nthreads 1 --no-nanny {local}"
+    first = python(worker, ROOT)
+    python(worker, other)
+    reports: list[str] = []
+    search, expected = (Search(SEARCH, Simulated(tmp_path / runs), ((0, 29),), keep_going=True) for runs in "ab")
+    with dask_workers(address, search.world, reports.append) as workers:
+        wait_until(lambda: workers.capacity(0) and "install the same version" in str(reports), "both workers", 60)
+        results = search.run(workers)
+        first.send_signal(signal.SIGSTOP)
+        assert not next(results)
+        first.kill()
+        python(worker, ROOT)
+        list(results)
+    list(expected.run(THIS_PROCESS))
+    assert search.result == expected.result
+
+
+def test_description_reaches_a_worker_by_content_and_the_failing_run_comes_back(
+    toxiproxy: Path, tmp_path: Path, interceptor: None, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("TOXIPROXY_SERVER", str(toxiproxy))
+    toys = shutil.copytree(TOYS, tmp_path / "toys")
+    description = toys / "panics.toml"
+    description.write_text((toys / "register.toml").read_text().replace("{python}", "sh panic.sh {python}"))
+    (toys / "panic.sh").write_text('echo "panic: at every start"; exec "$@"')
+    own = write_rounds(tmp_path)
+    space = SearchSpace(system=str(description)).with_rounds([known_rounds(own)["once"]], 3)
+    search = Search(space, Live(tmp_path / "runs", jobs=1, round_file=own), ((1, 1),), keep_going=True)
+    shutil.rmtree(toys)
+    with dask_workers("local", search.world, lambda _: None) as workers:
+        list(search.run(workers))
+    (run,) = store.runs_in(tmp_path / "runs").runs
+    worst = search.result.failures[search.result.kinds[0]]
+    assert ("panic: at every start" in worst.finding.reason, run.manifest.verdict) == (True, "CRASH")
+    assert (run.manifest.plan.system, bool(run.evidence().timeline)) == (str(description), True)
+    assert {row.round for row in round_rows(search)} == {"once"}
+    assert run.manifest.file == str(own), "the replay command names this file"
+
+
+def test_local_cluster_listens_on_loopback_and_dies_with_the_bench(python: Start, tmp_path: Path) -> None:
+    bench = psutil.Process(python("bench explore --dask local --jobs 1 --flaw forget_vote --seeds 1000000", ROOT).pid)
+    wait_until(lambda: list(tmp_path.glob("runs/searches/*/*.case.json")), "the first violation", 60)
+    children = bench.children(recursive=True)
+    sockets = [socket for process in (bench, *children) for socket in process.net_connections()]
+    assert {socket.laddr[0] for socket in sockets if socket.laddr and socket.status == "LISTEN"} == {"127.0.0.1"}
+    bench.kill()
+    wait_until(lambda: not find_by_env("TMPDIR", str(tmp_path)), "the end of the workers")

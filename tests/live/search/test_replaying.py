@@ -1,0 +1,189 @@
+"""Replaying and shrinking known failures, including interruption by signals."""
+
+from __future__ import annotations
+
+import json
+import math
+import os
+import re
+import signal
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from pathlib import Path
+
+import psutil
+import pytest
+
+from bench.core.case import Case, LoadSize, PlannedRound, Settings
+from bench.core.timeline import EndingFinished
+from bench.live.waiting import wait_until
+from bench.runs import case_file, store
+from bench.search.cases import case_of
+from tests.docs import ROOT
+from tests.live.clusters import TOYS
+from tests.live.results.test_results import DIGESTS, describe
+from tests.unit.bench.round_engine.test_runner import write_rounds
+
+RELIABLE_CASE = ROOT / "bench" / "scenarios" / "known_bugs" / "cases" / "forget_vote.json"
+"""A single node that loses its vote when it is killed."""
+FORGETFUL = TOYS / "forgetful.toml"
+MAIN = """
+import runpy
+from bench.search import worlds
+worlds.REPRODUCTION_TRIES = 1
+runpy.run_module("bench", run_name="__main__")
+"""
+"""The CLI, which replays a live failure only once. The failures here recur every time."""
+
+
+Start = Callable[..., subprocess.Popen[str]]
+
+
+@pytest.fixture
+def bench(tmp_path: Path, toxiproxy: Path) -> Iterator[Start]:
+    """A function that starts the CLI in its own process group, as a shell does. The test's end kills it."""
+    with ExitStack() as running:
+
+        def start(*arguments: str | Path, server: Path = toxiproxy) -> subprocess.Popen[str]:
+            process = subprocess.Popen(
+                [sys.executable, "-c", MAIN, *map(str, arguments)],
+                cwd=ROOT,
+                env={**os.environ, "BENCH_RUNS": str(tmp_path), "TOXIPROXY_SERVER": str(server)},
+                stdout=subprocess.PIPE,
+                stderr=subprocess.STDOUT,
+                text=True,
+                start_new_session=True,
+            )
+            running.callback(running.enter_context(process).kill)
+            return process
+
+        yield start
+
+
+@pytest.mark.parametrize(
+    ("send", "number", "status", "suffix"),
+    [
+        pytest.param(os.killpg, signal.SIGINT, 130, "", marks=pytest.mark.long),
+        (os.kill, signal.SIGTERM, 143, " by SIGTERM"),
+    ],
+)
+def test_signal_stops_all_clusters_and_reports_finished_tries(
+    send: Callable[[int, int], None], number: int, status: int, suffix: str, bench: Start, tmp_path: Path
+) -> None:
+    """A terminal signals the whole process group, and `kill` a single process."""
+    replay = bench("replay", RELIABLE_CASE, "--world", "live", "--jobs", "2", "--tries", "99", "--json")
+    assert replay.stdout is not None
+    lines = iter(replay.stdout.readline, "")
+    assert any(line.startswith("INVALID") for line in lines), "the first try ends"
+    wait_until(lambda: len(list(tmp_path.glob("forget_vote/*/nodes/n1/trace.jsonl"))) > 2, "others are under way")
+    started = psutil.Process(replay.pid).children(recursive=True)
+    send(replay.pid, number)
+    output = "".join(lines)
+    assert replay.wait(30) == status, output
+    assert re.search(r"(\d+) of \1 INVALID", output), output
+    assert '"tries": {' in output
+    assert output.endswith(f"bench: interrupted{suffix}\n")
+    assert not psutil.wait_procs(started, timeout=30)[1], "nothing is left running"
+
+
+@pytest.mark.long
+def test_each_try_reports_why_its_cluster_did_not_start(bench: Start, tmp_path: Path) -> None:
+    broken_toxiproxy = tmp_path / "toxiproxy-server"
+    broken_toxiproxy.write_text('#!/bin/sh\n[ "$1" = -version ] && echo toxiproxy-server version 9\n')
+    broken_toxiproxy.chmod(0o755)
+    replay = bench("replay", RELIABLE_CASE, "--world", "live", "--tries", "2", "--repeat", "1", server=broken_toxiproxy)
+    output, _ = replay.communicate(timeout=60)
+    assert replay.returncode == 2, output
+    assert len(re.findall("UNKNOWN +[0-9].* did not start on", output)) == 2, output
+
+
+@pytest.mark.usefixtures("interceptor")
+@pytest.mark.parametrize(
+    ("mode", "options", "status", "cases"),
+    [
+        ("diverges", (), 1, 1),
+        ("panics", (), 3, 2),
+        ("diverges", ("--keep-going",), 1, 2),
+    ],
+)
+@pytest.mark.long
+def test_live_search_stops_only_at_invalid_unless_it_keeps_going(
+    mode: str, options: tuple[str, ...], status: int, cases: int, bench: Start, tmp_path: Path
+) -> None:
+    rounds = f"{write_rounds(tmp_path)},once"
+    search = f"explore --nodes 3 --seeds 1-2 --rounds {rounds} --faults pause --jobs 1 --no-shrink --json"
+    explore = bench(*search.split(), "--system", describe(tmp_path, mode, DIGESTS), *options)
+    output, _ = explore.communicate(timeout=100)
+    assert (explore.returncode, len(json.loads(output.splitlines()[-1])["failed"])) == (status, cases), output
+
+
+@pytest.mark.long
+def test_live_search_gives_up_if_no_cluster_starts(bench: Start, tmp_path: Path, interceptor: None) -> None:
+    description = tmp_path / "exits.toml"
+    description.write_text(FORGETFUL.read_text().replace("{python}", "false"))
+    explore = bench("explore", "--world", "live", "--nodes", "2", "--system", description)
+    output, _ = explore.communicate(timeout=100)
+    assert explore.returncode == 2, output
+    assert "did not start" in output
+    assert "giving up: the first 10 cases" in output
+
+
+def fewest_faults(runs: Path) -> float:
+    return min((len(case_file.read(file).schedule.faults) for file in runs.glob("*/*/smallest.json")), default=math.inf)
+
+
+def test_ctrl_c_ends_shrinking_with_the_smallest_case_so_far(bench: Start, tmp_path: Path) -> None:
+    case, file = case_of(25, 3, "no_prev_check"), tmp_path / "large.json"
+    file.write_bytes(case.to_json())
+    shrink = bench("shrink", file, "--jobs", "1")
+    wait_until(lambda: fewest_faults(tmp_path) < len(case.schedule.faults), "a smaller case is saved", 60)
+    os.killpg(shrink.pid, signal.SIGINT)
+    output, _ = shrink.communicate(timeout=60)
+    assert (shrink.returncode, "may reduce it further" in output) == (130, True), output
+
+
+@pytest.mark.timeout(300)
+def test_lost_writes_in_toy_database_are_found_shrunk_and_replayed(
+    bench: Start, tmp_path: Path, interceptor: None
+) -> None:
+    search = "explore --world live --nodes 2 --seeds 9-99 --rounds full_restart --jobs 1"
+    explore = bench(*search.split(), "--system", describe(tmp_path, "hoards", ""))
+    output, _ = explore.communicate(timeout=180)
+    assert (explore.returncode, "shrunk to 1 round" in output) == (1, True), output
+    assert re.search("(lost write|replicas differ|stale read): ", output)
+    *_, line = re.findall("bench (replay .*smallest.json.*)", output)
+    replay = bench(*line.split())
+    output, _ = replay.communicate(timeout=90)
+    assert replay.returncode == 1, output
+
+
+WEDGE = """
+from bench.api import fault_round
+
+@fault_round(needs=[])
+def wedge(cluster, context):
+    'Make all nodes refuse requests.'
+    for node in cluster.nodes:
+        cluster.backend.processes[node].plan.data.with_name("refuses").touch()
+    cluster.wait(0.2)
+"""
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("interceptor")
+@pytest.mark.timeout(300)
+def test_only_the_first_and_the_last_run_of_shrinking_wait_out_an_outage(bench: Start, tmp_path: Path) -> None:
+    settings = Settings(patience=0.15, client_timeout_s=3).with_profile("tight")
+    case = Case(rounds=(PlannedRound("wedge"),), settings=settings, workload="plain", nodes=2, load=LoadSize(2, 0))
+    (file := tmp_path / "outage.json").write_bytes(case.to_json())
+    (rounds := tmp_path / "rounds.py").write_text(WEDGE)
+    shrink = bench("shrink", file, "--system", describe(tmp_path), "--rounds", rounds, "--jobs", "1")
+    output, _ = shrink.communicate(timeout=240)
+    escalations = [
+        it.escalation for run in store.runs_in(tmp_path).runs for it in run.evidence().records(EndingFinished)
+    ]
+    assert escalations == ["none", "no restart", "no restart", "none"], output
+    (smallest,) = map(case_file.read, tmp_path.rglob("smallest.json"))
+    assert (smallest.settings, smallest.repeat > 1, "again in 1 of 1" in output) == (settings, True, True)

@@ -1,0 +1,165 @@
+"""A stock etcd, as its makers ship it, behind the real Toxiproxy."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from bench.cluster import Cluster
+from bench.control.commands import Commands
+from bench.core.case import Case, Settings, plan
+from bench.core.operations import Outcome
+from bench.core.schedule import AnyAction, Clients, Schedule
+from bench.core.timeline import StateDigest, select
+from bench.core.verdict import Verdict
+from bench.live.backend import LiveCluster
+from bench.live.waiting import wait_until
+from bench.report.terminal import explain
+from bench.runs.runner import run_case, run_scenario
+from bench.scenarios import SCENARIOS
+from bench.systems import find_system
+from bench.workloads.key_value.requests import Freshness, Get, WriteRequest
+from faults.errors import UserError
+from faults.kinds import Crash, Cut, FullDisk, Pause, SlowDisk
+from faults.links import Mode
+from tests.live.clusters import count_resources, leadership_of, under_one_leader, unopened
+
+SYSTEM = "etcd"
+NODES = ("n1", "n2", "n3")
+ONE_WAY_CUT = "split_brain[leader_alone-nothing_out-refuse]"
+FAULTS = 20
+FAULTS_PER_S = 2
+
+
+@pytest.fixture(scope="module", autouse=True)
+def etcd() -> None:
+    """Skip these tests without etcd or the syscall interceptor."""
+    try:
+        find_system(SYSTEM).fetch(lambda _: None)
+    except UserError as error:
+        pytest.skip(str(error))
+
+
+@pytest.fixture
+def cluster(tmp_path: Path, toxiproxy: Path) -> Iterator[LiveCluster]:
+    with unopened(plan(3, system=SYSTEM), tmp_path, toxiproxy) as found, found:
+        yield found
+
+
+def test_clients_get_the_result_of_each_operation(cluster: LiveCluster) -> None:
+    def steps(leader: str) -> None:
+        client = cluster.client(leader)
+        written = client.put("k", "one")
+        assert written.modify_index is not None
+        read = client.get("k", consistent=True)
+        assert (read.value, read.modify_index) == ("one", written.modify_index)
+        refused = client.cas("k", "two", written.modify_index + 1)
+        assert (refused.reason, refused.modify_index) == ("cas mismatch", written.modify_index)
+        assert client.cas("k", "two", written.modify_index).outcome is Outcome.OK
+        assert client.set_all({"k": "three", "l": "four"}).outcome is Outcome.OK
+        assert client.get_all(["k", "l", "m"]).values == {"k": "three", "l": "four"}
+        assert client.delete("k").outcome is Outcome.OK
+        assert client.delete("k").reason == "key not found"
+        assert client.get("k").value is None
+
+    under_one_leader(leadership_of(cluster), steps)
+
+
+@pytest.mark.long
+def test_a_wiped_member_rejoins_and_can_lead(cluster: LiveCluster) -> None:
+    old = cluster.put("k", "kept")
+    new = next(node for node in cluster.nodes if node != old)
+    cluster.restart(new, wipe=True)
+    cluster.wait_until_converged()
+
+    def steps(leader: str) -> None:
+        assert leader == new or cluster.client(leader).transfer(new).value == new
+        assert cluster.wait_for_leader() == new
+
+    under_one_leader(leadership_of(cluster), steps)
+    assert cluster.client(new).call(Get("k", Freshness.STALE)).value == "kept"
+
+
+def test_members_are_compared_at_the_same_revision(cluster: LiveCluster) -> None:
+    cluster.put("k", "v")
+    cluster.wait_until_converged()
+    cluster.backend.poll_statuses(at_once=True)
+    digests = list(select(cluster.timeline, StateDigest))
+    held = [record for record in digests if record.index == max(it.index for it in digests)]
+    assert {record.node for record in held} == set(cluster.nodes)
+    assert len({(record.index, record.digest) for record in held}) == 1
+
+
+def test_a_member_whose_data_differs_is_detected(tmp_path: Path, toxiproxy: Path) -> None:
+    def play(cluster: Cluster) -> None:
+        assert isinstance(cluster, LiveCluster)
+        cluster.put("k", "the original value")
+        cluster.wait_until_converged()
+        database = cluster.backend.processes[cluster.shut_down("n2")].plan.data / "member/snap/db"
+        database.write_bytes(database.read_bytes().replace(b"the original value", b"the replaced value"))
+        cluster.restart("n2")
+        cluster.put("other", "v")
+
+    scenario = replace(SCENARIOS["three_nodes"], play=play)
+    run = run_scenario(scenario, runs=tmp_path, world="live", system=SYSTEM)
+    (finding,) = (finding for finding in run.findings if finding.check == "statuses_are_consistent")
+    assert (finding.verdict, "n2" in finding.nodes) == (Verdict.INVALID, True), explain(run.stored)
+
+
+def test_an_unsupported_admin_request_gives_the_reason(cluster: LiveCluster) -> None:
+    with pytest.raises(ValueError, match="does not cover taking snapshots"):
+        Commands(cluster, lambda _: None).member("snapshot", "n1")
+
+
+def test_clients_do_not_retry_writes(cluster: LiveCluster) -> None:
+    with cluster.run_clients("register"):
+        cluster.wait_for_writes(30)
+    assert {one.request.sequence for one in cluster.history if isinstance(one.request, WriteRequest)} == {0}
+
+
+@pytest.mark.long
+def test_a_one_way_cut_passes_black_box_checks(tmp_path: Path, toxiproxy: Path) -> None:
+    done = run_scenario(SCENARIOS[ONE_WAY_CUT], runs=tmp_path, world="live", system=SYSTEM)
+    assert done.verdict is Verdict.VALID, explain(done.stored)
+    verdicts = {finding.check: finding.verdict for finding in done.findings}
+    assert (verdicts["linearizable"], verdicts["traces_follow_raft"]) == (Verdict.VALID, Verdict.SKIPPED)
+
+
+AT_RANDOM: tuple[Callable[[random.Random, dict[str, Any]], AnyAction], ...] = (
+    lambda rng, when: Crash(**when, node=rng.choice(NODES)),
+    lambda rng, when: Crash(**when, node=rng.choice(NODES), during_fsync=True),
+    lambda rng, when: Pause(**when, node=rng.choice(NODES)),
+    lambda rng, when: Cut(**when, sources=(rng.choice(NODES),), mode=rng.choice(tuple(Mode))),
+    lambda rng, when: Cut(**when, sources=(rng.choice(NODES),), both_ways=False),
+    lambda rng, when: SlowDisk(**when, node=rng.choice(NODES), latency_ms=rng.choice((5, 50, 500))),
+    lambda rng, when: FullDisk(**when, node=rng.choice(NODES)),
+)
+
+
+@pytest.mark.timeout(120 + 2 * FAULTS)
+@pytest.mark.long
+def test_etcd_survives_random_faults_and_nothing_leaks(tmp_path: Path, toxiproxy: Path) -> None:
+    rng, length_s = random.Random(7), FAULTS / FAULTS_PER_S
+    begins_s = sorted(round(rng.uniform(0, length_s), 3) for _ in range(FAULTS))
+    faults = [rng.choice(AT_RANDOM)(rng, {"at_s": at_s, "for_s": round(rng.random(), 3)}) for at_s in begins_s]
+    schedule = Schedule(
+        nodes=NODES,
+        members=NODES,
+        length_s=length_s + 1,
+        faults=(Clients(at_s=0, for_s=length_s, number=4), *faults),
+    )
+    before = count_resources()
+    settings = Settings().with_profile("low-latency")
+    case = Case(schedule=schedule, settings=settings, system=SYSTEM, workload="register", retries=False)
+    done = run_case(case, runs=tmp_path, world="live")
+    assert done.verdict is Verdict.VALID, explain(done.stored)
+
+    def has_given_all_back() -> bool:  # There may be fewer: `before` includes the idle threads of earlier tests.
+        return all(now <= earlier for now, earlier in zip(count_resources(), before, strict=True))
+
+    wait_until(has_given_all_back, "the idle threads of client calls have ended, and nothing is left")

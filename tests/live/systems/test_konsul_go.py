@@ -1,0 +1,74 @@
+"""Konsul itself, behind the real Toxiproxy. Skipped unless `konsul` is on PATH."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from bench.core.case import plan
+from bench.core.operations import Outcome
+from bench.core.verdict import Verdict
+from bench.live.backend import LiveCluster
+from bench.report.terminal import explain
+from bench.runs.runner import run_scenario
+from bench.scenarios import SCENARIOS
+from bench.systems import find_system
+from bench.workloads.key_value.requests import Freshness, Get
+from faults.errors import UserError
+from tests.live.clusters import leadership_of, under_one_leader, unopened
+
+
+@pytest.fixture(scope="module")
+def konsul() -> str:
+    """The name of the system."""
+    name = "konsul-go"
+    try:
+        find_system(name).fetch(lambda _: None)
+    except UserError as error:
+        pytest.skip(str(error))
+    return name
+
+
+@pytest.fixture
+def cluster(konsul: str, tmp_path: Path, toxiproxy: Path) -> Iterator[LiveCluster]:
+    with unopened(plan(3, system=konsul), tmp_path, toxiproxy) as found, found:
+        yield found
+
+
+def test_clients_get_the_result_of_each_operation(cluster: LiveCluster) -> None:
+    def steps(leader: str) -> None:
+        client = cluster.client(leader)
+        written = client.put("k", "one")
+        assert written.modify_index is not None
+        read = client.get("k", consistent=True)
+        assert (read.value, read.modify_index) == ("one", written.modify_index)
+        assert client.cas("k", "two", written.modify_index + 1).reason == "cas mismatch"
+        assert client.cas("k", "two", written.modify_index).outcome is Outcome.OK
+        assert client.delete("k").outcome is Outcome.OK
+        assert client.delete("k").reason == "key not found"
+        assert client.get("k").value is None
+
+    under_one_leader(leadership_of(cluster), steps)
+
+
+def test_a_wiped_member_rejoins_and_catches_up(cluster: LiveCluster) -> None:
+    leader = cluster.put("k", "kept")
+    new = next(node for node in cluster.nodes if node != leader)
+    cluster.restart(new, wipe=True)
+    cluster.wait_until_converged()
+    assert cluster.client(new).call(Get("k", Freshness.STALE)).value == "kept"
+
+
+@pytest.mark.parametrize("name", ["kill_leader", "split_brain[leader_alone-nothing_in-blackhole]"])
+def test_built_in_scenarios_pass(name: str, konsul: str, tmp_path: Path, toxiproxy: Path) -> None:
+    done = run_scenario(SCENARIOS[name], runs=tmp_path, world="live", system=konsul)
+    assert done.verdict is Verdict.VALID, explain(done.stored)
+    verdicts = {finding.check: finding.verdict for finding in done.findings}
+    assert (verdicts["linearizable"], verdicts["traces_follow_raft"]) == (Verdict.VALID, Verdict.SKIPPED)
+
+
+def test_a_binary_that_is_not_there_is_named(interceptor: None) -> None:
+    with pytest.raises(UserError, match="/nowhere/konsul is not there"):
+        find_system("konsul-go@/nowhere/konsul").fetch(lambda _: None)

@@ -1,0 +1,110 @@
+"""Descriptions whose nodes have roles."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from bench.cluster import Cluster
+from bench.cluster.scenario import Scenario
+from bench.core.verdict import Verdict
+from bench.report.terminal import explain
+from bench.runs.runner import run_scenario
+from bench.scenarios import SCENARIOS
+from bench.systems import find_system
+from faults.errors import UserError
+from faults.kinds import PowerLoss
+from tests.live.clusters import TOYS
+
+REGISTER = TOYS / "register.py"
+ROLES = """
+client = "client.py"
+files.peers = "{role} {members:witness} {each server:{node}} {each:{role}}"
+
+[roles.server]
+count = 2
+command = "{python} -S -m http.server -b 127.0.0.1 {client.port}"
+
+[roles.witness]
+count = 1
+clients = false
+command = "{python} -S -m http.server -b 127.0.0.1 {vote.port}"
+ports = { vote = "peers" }
+each = "{node}/{vote.host}"
+"""
+CLIENT = """
+values = {}
+def connect(host, port, timeout_s, fields): return fields
+def put(db, key, value): values[key] = value
+def get(db, key, linearizable): return values.get(key)
+def leader(db): return "n1" if db["role"] == "server" else 1 / 0
+"""
+
+
+def describe(folder: Path, text: str = ROLES) -> str:
+    (folder / "system.toml").write_text(text)
+    (folder / "client.py").write_text(CLIENT)
+    return str(folder)
+
+
+@pytest.mark.usefixtures("toxiproxy")
+def test_each_role_runs_its_own_command_and_only_servers_get_clients(tmp_path: Path) -> None:
+    def play(cluster: Cluster) -> None:
+        with cluster.run_clients():
+            assert cluster.kill("witness") == "n3"
+            cluster.wait_for_writes(6)
+
+    scenario = Scenario(name="roles", family="roles", description="", play=play, nodes=1)
+    run = run_scenario(scenario, runs=tmp_path / "runs", world="live", system=describe(tmp_path))
+    assert run.verdict is Verdict.VALID, explain(run.stored)
+    assert {operation.node for operation in run.stored.evidence().history} == {"n1", "n2"}
+    assert (run.folder / "nodes/n2/peers").read_text() == "server n3/127.0.0.1 n1\nn2 server\nserver\nwitness"
+
+
+@pytest.mark.usefixtures("toxiproxy")
+def test_a_size_that_contradicts_the_roles_is_refused_with_their_line(tmp_path: Path) -> None:
+    run = run_scenario(SCENARIOS["kill_leader"], runs=tmp_path, world="live", system=describe(tmp_path), nodes=5)
+    assert (run.verdict, "system.toml:5: the roles have 3 nodes, not 5" in run.decisive.reason) == (
+        Verdict.UNKNOWN,
+        True,
+    )
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "message"),
+    [
+        ("{members:witness}", "{members:judge}", r"system\.toml:3: .*no role `judge`; there are server, witness"),
+        ("{each server:", "{each judge:", r"system\.toml:3: .*no role `judge`"),
+        ('command = "{python} -S -m http.server -b 127.0.0.1 {vote.port}"', "", "there is no `command`"),
+        ('client = "client.py"', 'client = "client.py"\nnodes = 6', r"system\.toml:3: .*roles have 3 nodes, not 6"),
+        ("count = 2", "count = 9", "at most 9 nodes"),
+    ],
+)
+def test_a_mistake_in_the_roles_is_refused(old: str, new: str, message: str, tmp_path: Path) -> None:
+    with pytest.raises(UserError, match=message):
+        find_system(describe(tmp_path, ROLES.replace(old, new)))
+
+
+@pytest.mark.usefixtures("toxiproxy", "interceptor")
+@pytest.mark.parametrize(("data", "verdict"), [("{data}", Verdict.VALID), ("{folder}", Verdict.UNKNOWN)])
+def test_a_power_loss_needs_data_in_one_role(data: str, verdict: Verdict, tmp_path: Path) -> None:
+    def play(cluster: Cluster) -> None:
+        cluster.wait_until(lambda: cluster.client("n1").put("x", "kept").ok, "a write")
+        cluster.injector.begin(PowerLoss(("n1", "n3")))
+
+    description = f"""
+        put = {{ path = "/{{key}}", body = "{{value}}" }}
+        get = {{ path = "/{{key}}" }}
+        [roles.store]
+        count = 2
+        command = "{{python}} '{REGISTER}' {{client}} {{peer}} {{peers:store}} {data} 2"
+        [roles.stateless]
+        count = 1
+        clients = false
+        command = "{{python}} -S -m http.server -b 127.0.0.1 {{client.port}}"
+    """
+    scenario = Scenario(name="roles", family="roles", description="", play=play, nodes=1)
+    run = run_scenario(scenario, runs=tmp_path / "runs", world="live", system=describe(tmp_path, description))
+    assert run.verdict is verdict, explain(run.stored)
+    assert ("n3 had no file" if verdict is Verdict.VALID else "found no file") in str(run.stored.findings())
