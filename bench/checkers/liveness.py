@@ -57,7 +57,7 @@ ESCALATIONS: dict[Escalation | None, tuple[str, str]] = {
     "no time": ("late", "not back in service in time, and the run was cut short after {:.0f} s"),
     "none": ("never", "not back in service after {:.0f} s and a restart of all nodes"),
 }
-"""The kind of outage and its phrase, by the step of the recovery that helped."""
+"""The kind of outage and its phrase, by the step of the ending that helped."""
 
 
 class Outage(NamedTuple):
@@ -65,7 +65,7 @@ class Outage(NamedTuple):
     lasted_s: float
     """Infinite if it did not end by itself."""
     given_up_s: float = 0.0
-    """The end of the recovery, if the outage outlasted a restart of all nodes."""
+    """The time at which the ending finished, if the outage outlasted a restart of all nodes."""
 
     @property
     def interval(self) -> tuple[float, float]:
@@ -138,7 +138,7 @@ def _examine(evidence: Evidence, *, is_traced: bool) -> tuple[list[Outage | None
 
 def _grouped(outages: Sequence[Outage], evidence: Evidence) -> Iterable[list[Outage]]:
     """Group the outages by kind. Those that begin within a deadline, as of writes and of reads, are one event."""
-    # `service_recovers` reports the outages of a stalled recovery, and also says what ended them.
+    # `service_recovers` reports the outages of a stalled ending, and also says what ended them.
     unreported = [outage for outage in outages if not _is_in_stalled_recovery(outage, evidence)]
     deadline_s = liveness_deadline_s(evidence.settings)
     groups: dict[str, list[Outage]] = defaultdict(list)
@@ -168,7 +168,7 @@ def service_recovers(evidence: Evidence) -> Finding:
         elif ended.escalation in ESCALATIONS:
             outages.append(_outage_of_recovery(ended, ended.stall))
     reason = f"the healed cluster converged and served within {max(in_time_s, default=0):.1f} s"
-    otherwise = passed(RECOVERY, len(in_time_s), reason, "no recovery ended with all nodes in time")
+    otherwise = passed(RECOVERY, len(in_time_s), reason, "no ending finished with all nodes in time")
     return first_unexpected(outages, evidence, replace(otherwise, expected=tuple(expected)))
 
 

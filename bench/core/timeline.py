@@ -420,7 +420,7 @@ class BareMajority(Record, frozen=True):
 
 
 class Stall(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The state of a healed cluster that has missed a deadline of its recovery."""
+    """The state of a healed cluster that has missed a deadline of the ending."""
 
     at_s: float
     reason: str

@@ -33,7 +33,7 @@ from faults.processes.managed import pause_all, pause_all_but_helpers
 T = TypeVar("T")
 
 MAX_RESTARTS = 2
-"""A node that keeps exiting stays down after this many restarts, until a fault or the recovery starts it."""
+"""A node that keeps exiting stays down after this many restarts, until a fault or the ending starts it."""
 
 
 class LiveProcesses(Processes):

@@ -86,7 +86,7 @@ class StatusLog:
                 nodes = [
                     node for node in backend.nodes if states[Link(CLIENT, node)] == states[Link(node, CLIENT)] == UP
                 ]
-                with contextlib.suppress(UserError):  # The recovery's own poll reports a bug in the description.
+                with contextlib.suppress(UserError):  # The ending's own poll reports a bug in the description.
                     self.poll(nodes)
                 polled_s = backend.now_s
                 took_s = polled_s - began_s

@@ -17,7 +17,7 @@ from faults.errors import UserError
 OWN = "own"
 OWN_CHECK = "check"
 PROBE_KEY = re.compile(r"end(-\d+)?|probe-\d+-\d+")
-"""The keys that the recovery writes and reads. A user's model has no rule for those requests."""
+"""The keys that the ending writes and reads. A user's model has no rule for those requests."""
 
 
 @converts_arguments

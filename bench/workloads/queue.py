@@ -1,4 +1,4 @@
-"""The queue workload: clients enqueue and dequeue unique messages, and the recovery drains the rest.
+"""The queue workload: clients enqueue and dequeue unique messages, and the ending drains the rest.
 
 If taking and confirming are two steps, clients abandon some messages, and each must come again until it is confirmed.
 A dequeue in one step may have consumed any one message if its outcome is unknown, so clients send few of those.

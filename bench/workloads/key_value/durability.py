@@ -123,9 +123,9 @@ def wrong_reads(check: str, evidence: Evidence) -> list[Finding]:
 
 
 def _ending_s(evidence: Evidence) -> float:
-    """Return the time from which all faults were healed, or infinity. A run may have stopped before its recovery."""
-    if recoveries := list(evidence.records(EndingFinished)):
-        return max(recovery.since_s for recovery in recoveries)
+    """Return the time from which all faults were healed, or infinity. A run may have stopped before its ending."""
+    if endings := list(evidence.records(EndingFinished)):
+        return max(ending.since_s for ending in endings)
     last_fault_s = max((began.at_s for began in evidence.records(FaultBegan)), default=0.0)
     round_ends_s = [ended.at_s for ended in evidence.records(RoundEnded) if ended.at_s > last_fault_s]
     return min(max(round_ends_s, default=math.inf), _healed_by_hand_s(evidence))

@@ -79,7 +79,7 @@ class Transact(Request, frozen=True, gc=False):
 
 
 class FinalRead(Transact, frozen=True, gc=False):
-    """Reads after the recovery, which must show all committed appends at any isolation level."""
+    """Reads of the ending, which must show all committed appends at any isolation level."""
 
     final: bool = True
     """Distinguishes the class in a stored history."""
@@ -210,7 +210,7 @@ def committed_appends_survive(evidence: Evidence) -> Finding:
         return violation(check, reason, op, last_read[step.key]).named(Anomaly.LOST_WRITE)
     if missing or not appends:
         why = f"{counted(len(missing), 'committed append')} had no final read" if appends else "no append committed"
-        return Finding(check, Verdict.UNKNOWN, f"{why}; let the run end with its recovery, after some transactions")
+        return Finding(check, Verdict.UNKNOWN, f"{why}; let the run reach its ending, after some transactions")
     return Finding(check, Verdict.VALID, f"the final reads show all of {counted(len(appends), 'committed append')}")
 
 
