@@ -4,8 +4,7 @@ A finding says what happened, and no check changes another's verdict. INVALID ci
 other. VALID covers only what was examined: a check with nothing to examine is SKIPPED, and one whose evidence is
 incomplete is UNKNOWN.
 
-* `elections`, `leaderships`: one leader at a time, prompt leadership transfer, no disruptive elections.
-* `traces`, `trace_rules`, `trace_state`: every traced transition is legal in Raft.
+* `traces`: the nodes' own traces show legal Raft transitions, and one leader at a time.
 * `statuses`: the polled node statuses do not contradict each other.
 * `linearizability`: calls have a legal order under a model. Uses `models` and `order_search`.
 * `sets_and_counters`: two of those models, checked without a search.
@@ -16,16 +15,15 @@ incomplete is UNKNOWN.
 * `circumstances`: the other events around a finding, for its notes and for the description's `expected`.
 * `availability`, `fault_coverage`: UNKNOWN, if too few operations succeeded, the faults missed or the bench failed.
 * `unrecorded`: UNKNOWN in place of a violation that the writes of another client could explain.
-* `clocks`: the bound on drift that leases need.
 
 The checks of what clients read and write belong to their workload: see `bench.workloads`.
 """
 
-from bench.checkers.elections import leadership_transfer_is_prompt, no_disruptive_elections, one_leader_at_a_time
 from bench.checkers.fault_coverage import faults_hit, no_bench_failure, some_fault_hit
 from bench.checkers.liveness import healthy_majority_is_available, service_recovers
 from bench.checkers.statuses import statuses_are_consistent
-from bench.checkers.traces import traces_follow_raft
+from bench.checkers.traces.elections import leadership_transfer_is_prompt, no_disruptive_elections, one_leader_at_a_time
+from bench.checkers.traces.transitions import traces_follow_raft
 
 SAFETY = (one_leader_at_a_time, traces_follow_raft)
 """White-box checks of Raft's safety properties, which hold in every scenario."""

@@ -20,8 +20,8 @@ from bench.analysis.backoff import backoff_periods
 from bench.analysis.periods import Period, cluster_fault_periods
 from bench.checkers.availability import MAX_RETRY_DELAY_S, gaps_of
 from bench.checkers.circumstances import RecentFault, causes_since_s, is_announced, recent_faults, with_suggestion
-from bench.checkers.leaderships import Leadership, leaderships
 from bench.checkers.majorities import ROUND_TRIPS, Majority, majorities, small_latencies
+from bench.checkers.traces.leaderships import Leadership, leaderships
 from bench.core.case import Settings
 from bench.core.evidence import Evidence
 from bench.core.expected import FAULT_KINDS, Expected

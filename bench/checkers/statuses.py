@@ -12,8 +12,8 @@ from dataclasses import replace
 
 import msgspec
 
-from bench.checkers.clocks import drift_bounded_until_s
-from bench.checkers.leaderships import reported_leaderships
+from bench.checkers.traces.clocks import drift_bounded_until_s
+from bench.checkers.traces.leaderships import reported_leaderships
 from bench.core.evidence import Evidence
 from bench.core.operations import Join
 from bench.core.timeline import FaultBegan, Record, Started, StateDigest, Status

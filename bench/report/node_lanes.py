@@ -8,7 +8,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from bench.analysis.periods import describe_state, disturbances, fault_periods
-from bench.checkers import leaderships
+from bench.checkers.traces import leaderships
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.status import UNKNOWN_ROLE
 from bench.core.timeline import ApplicationStarted, ApplicationStopped, Exited, ShutDown, Status, VersionSet

@@ -16,8 +16,8 @@ import jinja2
 from markupsafe import Markup
 
 from bench.analysis import periods
-from bench.checkers import traces
-from bench.checkers.trace_rules import BY_NAME
+from bench.checkers.traces import transitions
+from bench.checkers.traces.rules import BY_NAME
 from bench.core.timeline import RoundEnded
 from bench.core.verdict import (
     Finding,
@@ -121,7 +121,7 @@ def _next_commands(view: RunView, attached: Path | None) -> Iterator[tuple[str, 
 
 def _finding_view(finding: Finding, view: RunView) -> FindingView:
     description = describe_check(finding.check)
-    rule = BY_NAME.get(finding.rule) if finding.check == traces.CHECK else None
+    rule = BY_NAME.get(finding.rule) if finding.check == transitions.CHECK else None
     risk = rule.risk if rule else ""
     if not finding.verdict.is_violation or finding.at_s is None:
         return FindingView(finding, description, risk, active_faults=[], round=None, is_in_ending=False)

@@ -10,7 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from bench.backend.protocol import Backend
-from bench.checkers.clocks import drift_is_bounded
+from bench.checkers.traces.clocks import drift_is_bounded
 from bench.core.case import Plan
 from bench.core.errors import UnsupportedError, ViolationError
 from bench.core.operations import Join, Outcome

@@ -1,6 +1,6 @@
 """Checks that run after every event of a simulation.
 
-Raft's rules for terms, votes, roles, commits and membership are stated once, in `bench.checkers.trace_rules`.
+Raft's rules for terms, votes, roles, commits and membership are stated once, in `bench.checkers.traces.rules`.
 `Invariants` applies them to each trace record as a node writes it. The invariants in this package add only what traces
 cannot show: disks, log contents, messages, match indexes, state machines and the log positions of client responses.
 

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from bench.checkers.traces import TraceChecker
+from bench.checkers.traces.transitions import TraceChecker
 from bench.simulated import observer
 from bench.simulated.clock import DriftingClock
 from bench.simulated.disk import Content, Save

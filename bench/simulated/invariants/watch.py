@@ -4,7 +4,7 @@ import hashlib
 import math
 from collections.abc import Sequence
 
-from bench.checkers.traces import finding_of
+from bench.checkers.traces.transitions import finding_of
 from bench.core.errors import ViolationError
 from bench.core.evidence import TraceRecord
 from bench.simulated.clock import DriftingClock

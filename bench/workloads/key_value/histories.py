@@ -6,8 +6,8 @@ from collections import defaultdict
 from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
-from bench.checkers.clocks import drift_bounded_until_s
 from bench.checkers.fault_coverage import duplicated_writes
+from bench.checkers.traces.clocks import drift_bounded_until_s
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome
 from bench.core.timeline import Converged, Started, Stopped

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from bench.checkers.trace_state import NodeState
+from bench.checkers.traces.state import NodeState
 from bench.simulated.invariants import Ledger, membership
 from node.raft import Configuration, EntryKind
 from node.raft.transitions import Role

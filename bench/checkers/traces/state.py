@@ -1,4 +1,4 @@
-"""The state of a cluster according to its traces, which `bench.checkers.trace_rules` checks each record against."""
+"""The state of a cluster according to its traces, which `bench.checkers.traces.rules` checks each record against."""
 
 import math
 from collections.abc import Mapping

@@ -12,7 +12,7 @@ from bench.checkers import (
     one_leader_at_a_time,
     some_fault_hit,
 )
-from bench.checkers.clocks import MAX_RATIO, drift_bounded_until_s, drift_is_bounded
+from bench.checkers.traces.clocks import MAX_RATIO, drift_bounded_until_s, drift_is_bounded
 from bench.core.case import Settings
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.operations import Operation, Outcome, Request, Response, Try

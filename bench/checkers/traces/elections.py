@@ -5,8 +5,8 @@ import math
 from collections import Counter
 from collections.abc import Iterable, Iterator
 
-from bench.checkers.clocks import drift_bounded_until_s
-from bench.checkers.leaderships import leaderships
+from bench.checkers.traces.clocks import drift_bounded_until_s
+from bench.checkers.traces.leaderships import leaderships
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.verdict import Finding, Verdict
 from faults.phrases import counted

@@ -1,6 +1,6 @@
 """A specification of Raft's transitions, as rules over trace records.
 
-`RULES` lists the rules for each event, which read the state of `bench.checkers.trace_state`. The rules allow
+`RULES` lists the rules for each event, which read the state of `bench.checkers.traces.state`. The rules allow
 everything that the paper, the thesis and its 2015 correction allow, not only what the bundled node does. A rule
 returns why a record is illegal, or an empty string.
 
@@ -17,7 +17,7 @@ import math
 from collections.abc import Callable, Collection, Mapping
 from typing import NamedTuple
 
-from bench.checkers.trace_state import (
+from bench.checkers.traces.state import (
     CANDIDATE,
     FOLLOWER,
     LEADER,

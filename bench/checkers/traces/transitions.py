@@ -1,4 +1,4 @@
-"""The white-box check that replays the nodes' traces against `bench.checkers.trace_rules`.
+"""The white-box check that replays the nodes' traces against `bench.checkers.traces.rules`.
 
 It checks every transition, so it finds a node's first wrong step even before clients can see a violation.
 """
@@ -9,8 +9,8 @@ from dataclasses import replace
 from operator import itemgetter
 from typing import NamedTuple
 
-from bench.checkers.trace_rules import RULES, Rule
-from bench.checkers.trace_state import LEADER, ClusterState, NodeState, advance
+from bench.checkers.traces.rules import RULES, Rule
+from bench.checkers.traces.state import LEADER, ClusterState, NodeState, advance
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.timeline import FaultBegan, FileDamaged
 from bench.core.verdict import Finding, Verdict
