@@ -9,7 +9,7 @@ A pytest test needs no import, because the fixture `cluster` is a `Cluster`. Sta
 * Requests, for `Cluster.send`: `Put`, `Get`, `Delete`, `Join`, `Leave`, `Transfer` and `Perform`. Their result is an
   `Operation` with an `Outcome`.
 * What nodes report and do: `NodeStatus` and `FileCall`.
-* Errors: `UserError`, and its subclass `WaitTimeoutError`.
+* Errors: `UserError`, and its subclasses `WaitTimeoutError` and `DidNotStartError`.
 * Your own checks: functions from `Evidence` to a `Finding` with a `Verdict`, or `linearizable_as` with your model.
 
 docs/guides/scenarios.md is the guide.
@@ -20,7 +20,7 @@ from bench.cluster import Cluster
 from bench.cluster.application import Application
 from bench.cluster.scenario import scenario
 from bench.core.case import Settings
-from bench.core.errors import WaitTimeoutError
+from bench.core.errors import DidNotStartError, WaitTimeoutError
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Join, Leave, Operation, Outcome, Perform, Transfer
 from bench.core.status import NodeStatus
@@ -76,6 +76,7 @@ __all__ = [
     "DamagedFile",
     "Delay",
     "Delete",
+    "DidNotStartError",
     "DiskLoss",
     "Evidence",
     "FailedFsync",

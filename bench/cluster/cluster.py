@@ -536,6 +536,16 @@ class Cluster:
         self.backend.workers([send_once()], [self.resolve(node)]).start(at_once=True)
         return lambda: completed[0] if completed else None
 
+    def new_write(self, name: str, text: str) -> Request:
+        """Return a write of `text` in the system's workload, for `send`: a put of the key `name`, an append, and so on.
+
+        Use each `name` once. Raises UnsupportedError if the workload has no single writes.
+        """
+        self.backend.require("single_writes")
+        write = default_workload(self.backend).write
+        assert write is not None
+        return write(name, text)
+
     def start_clients(
         self,
         workload: str | Sequence[OpGenerator] | None = None,

@@ -12,10 +12,8 @@ from faults.errors import UserError
 
 ROOT = Path(__file__).resolve().parents[2]
 OWN_PACKAGES = (ROOT / "bench", ROOT / "faults", ROOT / "node")
-SCENARIOS_FOLDER = ROOT / "bench" / "scenarios"
-"""Built-in scenarios count as user code."""
-SCENARIO_HELPERS = "steps.py"
-"""Hidden, because the useful frame is the scenario's line that called them."""
+BUILT_IN_SCENARIOS = ROOT / "bench" / "scenarios" / "built_in.py"
+"""They count as user code."""
 GLUE_FILES = (contextlib.__file__, "<string>")
 """Frames of context managers and generated dataclass methods."""
 LIBRARIES = {Path(sysconfig.get_path(name)).resolve() for name in ("stdlib", "platstdlib", "purelib", "platlib")}
@@ -96,6 +94,4 @@ def _is_user_file(filename: str) -> bool:
     if filename in GLUE_FILES or filename.startswith("<frozen "):
         return False
     file = Path(filename).resolve()
-    if SCENARIOS_FOLDER in file.parents:
-        return file.name != SCENARIO_HELPERS
-    return not any(package in file.parents for package in OWN_PACKAGES)
+    return file == BUILT_IN_SCENARIOS or not any(package in file.parents for package in OWN_PACKAGES)

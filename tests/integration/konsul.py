@@ -36,5 +36,11 @@ def metric_sum(cluster: Cluster, name: str) -> float:
     return sum(metric(cluster, node, name) for node in cluster.nodes if cluster.is_running(node))
 
 
+def snapshot_index(cluster: Cluster, node: str) -> int:
+    """Return the last index in the node's latest snapshot, or 0 if it has none or does not respond."""
+    status = cluster.status(node)
+    return status.snapshot_index if status else 0
+
+
 def _get(cluster: Cluster, node: str, path: str) -> requests.Response:
     return requests.get(f"http://{cluster.client_address(node)}{path}", timeout=10)

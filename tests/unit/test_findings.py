@@ -37,7 +37,7 @@ def test_every_catalogued_bug_has_its_file() -> None:
 
 def test_a_case_or_scenario_outside_the_catalogue_has_its_command_on_the_page() -> None:
     for name in {*CASES, *SCENARIOS} - THIRD_PARTY_BUGS.keys():
-        command = rf"findings/{name}/(case\.json|scenario\.py) --system examples/"
+        command = rf"findings/{name}/(case\.json|scenario\.py) --system "
         assert re.search(command, PAGES[f"findings/{name}/README.md"]), name
 
 

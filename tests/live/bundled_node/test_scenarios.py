@@ -27,9 +27,6 @@ SAMPLE = (
     # The user's scenarios, and the main kinds of fault. The other disk faults have their controls in test_controls.py.
     "three_nodes",
     "kill_leader",
-    "join_and_leave",
-    "snapshot_is_installed[wiped]",
-    "paused_leader_reads",
     "power_loss",
 )
 VARIANTS = {ALL[name].family: name for name in (*reversed(ALL), *SAMPLE)}

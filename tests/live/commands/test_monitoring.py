@@ -1,4 +1,4 @@
-"""Alerts and panels in a real Prometheus. The `alert_*` scenarios cover alerts under faults."""
+"""Alerts and panels in a real Prometheus."""
 
 from __future__ import annotations
 
@@ -194,6 +194,16 @@ def test_scrape_targets_follow_membership_and_include_down_nodes(cluster: LiveCl
     cluster.wait_until(lambda: run_query(cluster, "up").get(spare) == 1, f"{spare} is seen again")
     cluster.remove_member(spare)
     cluster.wait_until(lambda: spare not in run_query(cluster, "up"), f"{spare} is not watched any more")
+
+
+@pytest.mark.long
+def test_the_no_leader_alert_fires_while_a_majority_is_down(cluster: LiveCluster) -> None:
+    fires = partial(prometheus_of(cluster).fires, "KonsulNoLeader")
+    followers = cluster.followers(cluster.wait_for_leader())
+    cluster.kill(followers)
+    cluster.wait_until(fires, "the alert fires", timeout_s=60)
+    cluster.start(followers[0])
+    cluster.wait_until(lambda: not fires(), "the alert is resolved", timeout_s=60)
 
 
 def test_prometheus_exit_is_reported_and_the_cluster_keeps_running(cluster: LiveCluster) -> None:

@@ -28,12 +28,11 @@ import time
 
 from bench.checkers import SAFETY
 from bench.api import scenario
-from bench.scenarios.steps import write
 
 @scenario(nodes=3, checks=SAFETY)
 def kept(cluster):
     "What is written stays."
-    write(cluster, "x")
+    cluster.put("x", "kept")
     cluster.wait_until_converged()
 
 @scenario(nodes=3, checks=SAFETY, limit_s=1)

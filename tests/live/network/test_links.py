@@ -18,7 +18,6 @@ from bench.core.timeline import Bypassed, FaultEnded, select
 from bench.core.verdict import Finding, Verdict
 from bench.live.backend import LiveCluster
 from bench.live.waiting import wait_until
-from bench.scenarios.steps import write
 from bench.systems.konsul import KonsulSystem
 from bench.systems.module import NodeProcess
 from bench.systems.protocol import NodePlan
@@ -62,7 +61,7 @@ def test_cut_isolates_a_member_that_rejoined_under_another_host_name(
     with cluster.network.isolated(victim, mode):
         before = applied(cluster, victim)
         for number in range(4):
-            write(cluster, f"unheard-{number}", among=others)
+            cluster.put(f"unheard-{number}", "kept", among=others)
         assert applied(cluster, victim) == before
     cluster.wait_until_converged()
     assert applied(cluster, victim) > before
@@ -119,7 +118,7 @@ def test_bypass_of_a_cut_is_reported_and_makes_the_verdict_unknown(bypassing: Li
     def steps(_: str) -> None:
         with bypassing.network.isolated("bo"):
             before = applied(bypassing, "bo")
-            write(bypassing, "heard", among=["cy", "ada"])
+            bypassing.put("heard", "kept", among=["cy", "ada"])
             bypassing.wait_until(lambda: applied(bypassing, "bo") > before, "bo applies the write despite the cut")
             assert commands.status()["links"]["cy->bo"] == "cut (blackhole), bypassed"
             assert commands.status()["links"]["ada->bo"] == "cut (blackhole)"
@@ -138,7 +137,7 @@ def test_bypass_of_a_cut_is_reported_and_makes_the_verdict_unknown(bypassing: Li
 def test_bypass_is_detected_on_heal_or_node_exit(bypassing: LiveCluster, end: str) -> None:
     make_leader(bypassing, "cy")
     bypassing.network.cut(cuts.isolate("bo", PLAN.nodes))
-    write(bypassing, "heard", among=["cy", "ada"])
+    bypassing.put("heard", "kept", among=["cy", "ada"])
     ends: dict[str, Callable[[], object]] = {
         "heal": bypassing.network.heal,
         "kill": lambda: bypassing.kill("cy"),
@@ -160,6 +159,6 @@ def test_bypassing_messages_do_not_count_as_affected_by_the_fault(bypassing: Liv
     make_leader(bypassing, "cy")
     # A blackhole would hit: it also drops cy's packets on the connection that bo has opened.
     with bypassing.network.cutting([Link("cy", "bo")], Mode.HOLD):
-        write(bypassing, "heard", among=["cy", "ada"])
+        bypassing.put("heard", "kept", among=["cy", "ada"])
     (healed,) = select(bypassing.timeline, FaultEnded)
     assert healed.hits == Hits(0, "byte")

@@ -32,7 +32,6 @@ from bench.core.verdict import Verdict
 from bench.core.workload import OpGenerator
 from bench.live.backend import LiveCluster
 from bench.live.waiting import wait_until
-from bench.scenarios.steps import write
 from bench.workloads.key_value.durability import acknowledged_writes_survive
 from bench.workloads.key_value.generators import distinct_writes
 from bench.workloads.key_value.requests import Freshness, Get, Put
@@ -97,7 +96,7 @@ def test_hits_of_a_cut_survive_kill_and_pause_of_the_sender(cluster: LiveCluster
     target, *others = sorted(cluster.nodes, key=lambda node: node == leader)
     for silence in (cluster.restart, cluster.pause):
         with cluster.network.cutting([Link(node, target) for node in others]):
-            writer = write(cluster, "k", among=others)
+            writer = cluster.put("k", "kept", among=others)
             silence(writer)
     with cluster.network.cutting([Link(CLIENT, target)]):
         cluster.resume(writer)
@@ -108,7 +107,7 @@ def test_hits_of_a_cut_survive_kill_and_pause_of_the_sender(cluster: LiveCluster
 
 
 def test_wiped_node_catches_up(cluster: LiveCluster) -> None:
-    leader = write(cluster, "k")
+    leader = cluster.put("k", "kept")
     follower = next(node for node in cluster.nodes if node != leader)
     cluster.restart(follower, wipe=True)
     cluster.wait_until_converged()
@@ -146,7 +145,7 @@ def test_cluster_works_over_delayed_links(cluster: LiveCluster) -> None:
     links = [Link(a, b) for a in cluster.nodes for b in cluster.nodes if a != b]
     cluster.wait_for_leader()
     with cluster.network.delayed(links, 40):
-        write(cluster, "slow-but-sure")
+        cluster.put("slow-but-sure", "kept")
     cluster.wait_until_converged()
 
 
@@ -177,7 +176,7 @@ def test_start_failure_includes_the_node_output(tmp_path: Path, toxiproxy: Path)
 
 def test_node_logs_its_seeded_bug(tmp_path: Path, toxiproxy: Path) -> None:
     with unopened(plan(1, flaw="forget_vote"), tmp_path, toxiproxy) as cluster, cluster:
-        write(cluster, "k")
+        cluster.put("k", "kept")
     assert "breaks a rule of Raft on purpose" in cluster.backend.recording.log.read_text()
 
 
@@ -196,7 +195,7 @@ def test_without_the_interceptor_only_features_that_need_it_are_rejected(
 ) -> None:
     monkeypatch.setattr(syscall_probe, "why_unavailable", lambda: "the kernel is too old")
     with unopened(plan(1), tmp_path / "konsul", toxiproxy) as cluster, cluster:
-        write(cluster, "k")
+        cluster.put("k", "kept")
         with pytest.raises(UnsupportedError, match="the kernel is too old"):
             cluster.begin(SlowDisk("n1", 10))
 
@@ -262,7 +261,7 @@ def test_idle_node_survives_a_full_disk(cluster: LiveCluster) -> None:
         before = cluster.backend.processes[node].pid
         with cluster.inject(FullDisk(node)):
             pass
-        write(cluster, "k")
+        cluster.put("k", "kept")
         cluster.wait_until_converged()
         assert cluster.backend.processes[node].pid == before
 
@@ -293,7 +292,7 @@ def test_healing_cancels_a_pending_kill_during_fsync(cluster: LiveCluster) -> No
         before = cluster.backend.processes[node].pid
         with cluster.inject(Crash(node, during_fsync=True)):
             pass
-        write(cluster, "k")
+        cluster.put("k", "kept")
         cluster.wait_until_converged()
         assert cluster.backend.processes[node].pid == before
 
@@ -365,7 +364,7 @@ def test_cluster_forms_when_the_bootstrap_node_starts_last(tmp_path: Path, toxip
                 cluster.backend.processes.start(node)
             assert [cluster.backend.processes[node].state for node in cluster.nodes] == ["down", "running", "running"]
             assert cluster.wait_until(lambda: cluster.status("n2"), "a status").members == ()
-        write(cluster, "k")
+        cluster.put("k", "kept")
 
 
 # Clients

@@ -36,7 +36,6 @@ from bench.report.terminal import explain
 from bench.runs import store
 from bench.runs.runner import Run, run_case, run_scenario
 from bench.scenarios import SCENARIOS
-from bench.scenarios.crashes import inject_until_exit
 from bench.user_code.timeouts import TimeLimitError
 from faults.kinds import DamagedFile, FullDisk
 from faults.phrases import times
@@ -180,7 +179,8 @@ def panic_after_another_node_was_wiped(cluster: Cluster) -> None:
 def segfault_on_a_full_disk(cluster: Cluster) -> None:
     switch(cluster, "n3", "segfaults_if_full").touch()
     with cluster.run_clients(nodes=["n1"], clients=1):
-        inject_until_exit(cluster, FullDisk("n3"))
+        cluster.begin(FullDisk("n3"))
+        cluster.wait_until(lambda: not cluster.is_running("n3"), "n3 exits")
 
 
 @pytest.mark.parametrize(
@@ -392,7 +392,7 @@ def test_the_history_shows_an_outage_while_a_minority_is_down(
 def test_a_failed_wait_fails_a_run(tmp_path: Path) -> None:
     """The register elects no other leader, and serves without one."""
     system = describe(tmp_path, keys=TERMS + IMPATIENT)
-    result = bench(tmp_path, "run paused_leader_reads", system)
+    result = bench(tmp_path, "run kill_leader", system)
     assert (result.exit_code, store.find(tmp_path / "runs", "last").manifest.verdict) == (1, "FAILED"), result.output
 
 
@@ -408,12 +408,6 @@ def test_no_node_of_a_system_without_a_disk_ever_restarts(first: str, tmp_path: 
     run = run_case(case, runs=tmp_path / "runs", world="live", round_file=write_rounds(tmp_path))
     assert (run.verdict, run.coverage.hit["crash"]) == (Verdict.VALID, 1), explain(run.stored)
     assert sorted(it.node for it in run.stored.evidence().records(Started)) == [*NODES]
-
-
-def test_a_snapshot_without_a_reported_index_is_no_violation(tmp_path: Path) -> None:
-    system = describe(tmp_path, keys=DIGESTS + 'snapshot = { path = "/status" }')
-    run = run_scenario(SCENARIOS["damaged_snapshot"], runs=tmp_path / "runs", world="live", system=system)
-    assert run.verdict in (Verdict.SKIPPED, Verdict.VALID), explain(run.stored)
 
 
 def test_the_correct_register_passes_only_the_checks_that_examined_something(tmp_path: Path) -> None:

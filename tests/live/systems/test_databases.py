@@ -55,11 +55,11 @@ def test_a_shipped_system_serves_clients(system: str, tmp_path: Path) -> None:
 
 @pytest.mark.long
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("scenario", ["join_and_leave", "leader_leaves"])
+@pytest.mark.parametrize("name", ["replaced_member[follower]", "replaced_member[leader]"])
 @pytest.mark.parametrize("system", ["consul", "etcd", "mongodb", RELEASES["nats"], "zookeeper"])
-def test_a_shipped_system_serves_while_nodes_join_and_leave(system: str, scenario: str, tmp_path: Path) -> None:
+def test_a_shipped_system_serves_while_nodes_join_and_leave(system: str, name: str, tmp_path: Path) -> None:
     require(system)
-    run = run_scenario(SCENARIOS[scenario], runs=tmp_path, world="live", system=system)
+    run = run_scenario(ROUNDS[name], runs=tmp_path, world="live", system=system)
     if run.verdict is Verdict.CRASH and "failed to find local ID in cluster members" in run.decisive.reason:
         pytest.xfail("a member of etcd 3.4 panics if a request reaches it just after its removal")
     assert run.verdict is Verdict.VALID, explain(run.stored)

@@ -102,8 +102,8 @@ def test_a_power_loss_discards_unsynced_writes_since_the_cluster_was_ready(tmp_p
     ("name", "toy", "reason"),
     [
         ("kill_leader", "register.toml", "leader: the description does not cover finding the leader"),
-        ("restart_followers", "register.toml", "leader: "),
-        ("compare_and_set", "etcd.toml", "delete: "),
+        ("older_disk", "register.toml", "leader: "),
+        ("lost_log", "etcd.toml", "lost_files: "),
         ("power_loss", None, "workload: the description does not cover put"),
     ],
 )

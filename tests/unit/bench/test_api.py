@@ -1,4 +1,4 @@
-"""The public API: what it exports, its docstrings, and that the built-in rounds need nothing else."""
+"""The public API: what it exports, its docstrings, and that the built-in tests need nothing else."""
 
 import ast
 import inspect
@@ -11,6 +11,7 @@ from bench import api, rounds
 from bench.cluster import Client
 from bench.cluster.network import Network
 from bench.round_engine.load import Load
+from bench.scenarios import built_in
 from tests.docs import PAGES
 
 ROUND_FILES = sorted(set(Path(rounds.__file__).parent.glob("*.py")) - {Path(rounds.__file__)})
@@ -41,8 +42,8 @@ def test_no_verb_exists_twice() -> None:
     assert len(verbs) == len(set(verbs))
 
 
-@pytest.mark.parametrize("file", ROUND_FILES, ids=lambda file: file.name)
-def test_the_built_in_rounds_use_only_the_api(file: Path) -> None:
+@pytest.mark.parametrize("file", [*ROUND_FILES, Path(built_in.__file__)], ids=lambda file: file.name)
+def test_the_built_in_rounds_and_scenarios_use_only_the_api(file: Path) -> None:
     nodes = list(ast.walk(ast.parse(file.read_text())))
     assert {node.attr for node in nodes if isinstance(node, ast.Attribute)} & INTERNAL_ATTRIBUTES == set()
     modules = {str(node.module) for node in nodes if isinstance(node, ast.ImportFrom)}

@@ -26,6 +26,7 @@ from faults.kinds import NodeFault
 
 WITH_METHODS = (api.Cluster, Network, Client, api.RoundContext, Load)
 NOT_CONSTRUCTED = (
+    api.DidNotStartError,
     api.Evidence,
     api.NodeStatus,
     api.Operation,

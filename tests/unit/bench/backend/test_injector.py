@@ -14,7 +14,6 @@ from bench.core.case import Case, Settings, plan
 from bench.core.errors import NoSuchNodeError
 from bench.core.schedule import AnyAction, Clients, Schedule
 from bench.core.timeline import FaultEnded, select
-from bench.scenarios.crashes import inject_until_exit
 from bench.simulated.backend import SimulatedCluster
 from bench.simulated.invariants import Invariants
 from faults import cuts
@@ -415,7 +414,8 @@ def test_latest_disk_latency_survives_a_wipe(
 def test_restart_clears_a_full_disk_but_not_a_slow_one(cluster: SimulatedCluster) -> None:
     cluster.begin(SlowDisk("n3", 20))
     with cluster.run_clients():
-        inject_until_exit(cluster, FullDisk("n3"))
+        cluster.begin(FullDisk("n3"))
+        cluster.wait_until(lambda: not cluster.is_running("n3"), "n3 exits")
     cluster.restart("n3")
     cluster.wait_until_converged()
     assert (cluster.backend.world.nodes["n3"].disk.full, cluster.backend.world.nodes["n3"].disk.extra_s) == (

@@ -38,7 +38,6 @@ from bench.core.timeline import (
 from bench.core.verdict import Finding, Verdict, distinct_violations
 from bench.core.workload import OpGenerator, Rate
 from bench.runs.checking import check_all
-from bench.scenarios.steps import write
 from bench.search.case_result import simulate
 from bench.search.cases import case_of
 from bench.simulated.backend import SimulatedCluster
@@ -555,7 +554,7 @@ def check_core(core: type[Raft], disturb: Callable[[SimulatedCluster, str], None
     """Disturb the leader of a cluster with this core, run clients for 25 s, and check liveness."""
     cluster = SimulatedCluster(plan(3, seed=1, profile="low-latency"), observer=Observer(), parts=Parts(raft=core))
     with cluster:
-        leader = write(cluster, "before")
+        leader = cluster.put("before", "kept")
         cluster.wait_until_converged()
         disturb(cluster, leader)
         workers = cluster.backend.workers([distinct_writes(1, 0), fresh_reads()], cluster.nodes, Rate(0.25))

@@ -7,7 +7,6 @@ import pytest
 from bench.core.case import plan
 from bench.core.timeline import StateDigest, Status, select
 from bench.live.statuses import StatusLog
-from bench.scenarios.steps import write
 from bench.simulated.backend import SimulatedCluster
 
 
@@ -42,7 +41,7 @@ def test_digests_are_taken_once_at_an_index_that_all_nodes_have_applied() -> Non
         assert lagging is not None
         log = StatusLog(cluster.backend, lambda node, _: None if node == "n2" else "a")
         with cluster.network.isolated("n3"):
-            write(cluster, "k")
+            cluster.put("k", "kept")
             for at_once, rounds in (False, 1), (False, 1), (True, 2):
                 log.poll(cluster.nodes, at_once=at_once)
                 digests = [(record.node, record.index) for record in select(cluster.timeline, StateDigest)]

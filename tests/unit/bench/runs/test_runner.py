@@ -46,7 +46,7 @@ from faults.errors import UserError
 from faults.kinds import Cut, Delay, JoinAtWrongAddress, MessageFaults, SlowDisk
 from faults.links import CLIENT, Link
 
-NAMES = ["three_nodes", "kill_leader", "full_disk[leader]", "frozen_clock", "batches", "damaged_snapshot"]
+NAMES = ["three_nodes", "kill_leader", "full_disk[leader]", "lost_log"]
 THREE = ("n1", "n2", "n3")
 
 

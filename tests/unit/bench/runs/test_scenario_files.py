@@ -169,7 +169,7 @@ def test_load_timeout_reports_the_line(write: Write, monkeypatch: pytest.MonkeyP
     ("content", "message"),
     [
         ("x = 1\n", "has no scenario"),
-        ("from bench.scenarios.crashes import kill_leader\n", "has no scenario"),
+        ("from bench.scenarios.built_in import kill_leader\n", "has no scenario"),
         (GOOD + "mine_too = scenario(nodes=3, checks=SAFETY)(other)\n", "two scenarios are called other"),
     ],
 )

@@ -14,7 +14,7 @@ from bench.cluster import Cluster
 from bench.cluster.scenario import Scenario, find, gather, scenarios_of
 from bench.core.capabilities import CAPABILITIES
 from bench.core.case import Settings
-from bench.scenarios import SCENARIOS, crashes
+from bench.scenarios import SCENARIOS
 from faults.errors import UserError
 
 HEADING = "from bench.api import scenario; from bench.checkers import SAFETY\n"
@@ -104,7 +104,7 @@ def test_scenarios_keep_definition_order() -> None:
 
 
 def test_imported_scenarios_are_not_collected() -> None:
-    borrowed = "from bench.scenarios.crashes import kill_leader\nfrom bench.scenarios import crashes\n"
+    borrowed = "from bench.scenarios.built_in import kill_leader\nfrom bench.scenarios import built_in\n"
     assert list(gather(module_of(borrowed, FIRST))) == ["first"]
 
 
@@ -158,7 +158,7 @@ def test_unknown_name_suggests_similar_ones() -> None:
     with pytest.raises(UserError, match=r"kill_leader.*See: python -m bench list"):
         find("kil_leader", SCENARIOS)
     with pytest.raises(UserError, match=r"kill_leader.*See: python -m bench list mine\.py"):
-        find("kil_leader", gather(crashes), "python -m bench list mine.py")
+        find("kil_leader", SCENARIOS, "python -m bench list mine.py")
 
 
 def test_every_scenario_has_a_description() -> None:

@@ -24,17 +24,14 @@ from bench.simulated import backend as simulated
 from bench.simulated.backend import SimulatedCluster
 from bench.simulated.invariants import Invariants
 from faults.kinds import ClockDrift, Cut, MessageFaults
-from node import flaws
 from node.machine.kv import KeyValueStore, Result
 from node.raft import Entry
-from tests.marks import long_except
 
 SEED = 1
 """One seed per scenario keeps the suite fast; `python -m bench run --world simulated --seeds 0-99` tries more."""
-SAMPLE = set(SCENARIOS) - {"ten_thousand_keys"}
 
 
-@pytest.mark.parametrize("name", long_except(SAMPLE, SCENARIOS))
+@pytest.mark.parametrize("name", SCENARIOS)
 def test_scenario_is_valid(name: str, tmp_path: Path) -> None:
     finished = run_scenario(SCENARIOS[name], runs=tmp_path, world="simulated", seed=SEED)
     assert finished.verdict in (Verdict.VALID, Verdict.SKIPPED), explain(finished.stored)
@@ -114,23 +111,6 @@ def test_frozen_leader_clock_leaves_the_lease_untested(seed: int, tmp_path: Path
     assert [finding.check for finding in finished.findings if "clocks drifted" in finding.reason] == [
         "one_leader_at_a_time"
     ]
-
-
-class Unprotected(flaws.load("no_pre_vote").raft, flaws.load("heed_every_candidate").raft):  # type: ignore[misc]
-    """Raft without pre-vote or protection against disruptive candidates."""
-
-
-@pytest.mark.parametrize("name", ["removed_node", "minority_never_elects"])
-def test_disruptive_election_is_detected(name: str) -> None:
-    scenario = SCENARIOS[name]
-    with SimulatedCluster(scenario.plan(seed=SEED, profile="default"), parts=flaws.Parts(raft=Unprotected)) as cluster:
-        # One of the scenarios also fails while it runs.
-        with contextlib.suppress(AssertionError):
-            scenario.play(cluster)
-        cluster.wait_until_converged()
-        findings = [check(cluster.backend.evidence()) for check in scenario.checks]
-    invalid = [finding.check for finding in findings if finding.verdict is Verdict.INVALID]
-    assert invalid == ["no_disruptive_elections"]
 
 
 def test_noise_covers_all_links_until_the_block_exits() -> None:

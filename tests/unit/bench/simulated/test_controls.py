@@ -13,7 +13,6 @@ from bench.cluster.scenario import Scenario
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
 from bench.runs.runner import Run, run_scenario
-from bench.scenarios.steps import write
 from bench.workloads.key_value import CLIENTS
 from faults.kinds import (
     AnyFault,
@@ -42,14 +41,16 @@ def read_from_frozen_leader(cluster: Cluster) -> None:
     others = cluster.followers(old := cluster.put("x", "old"))
     with cluster.inject(ClockDrift(old, 0)), cluster.network.partitioned([old], others):
         cluster.put("x", "new", among=others)
+        assert not cluster.client(old).put("x", "lost").ok, "a write without a majority"
         assert not cluster.client(old).get("x", consistent=True).ok, "a stale read"
+    assert cluster.read_newest("x") == "new"
     cluster.play_ending()
 
 
 def move_a_follower(cluster: Cluster) -> None:
     node = cluster.followers(cluster.wait_for_leader())[0]
     with cluster.inject(Move(node, for_s=30)):
-        write(cluster, "a")
+        cluster.put("a", "kept")
         cluster.wait_until(lambda: cluster.caught_up(node), f"{node} has caught up at its new address")
     cluster.play_ending()
 
@@ -60,7 +61,7 @@ def join_at_wrong_address(cluster: Cluster) -> None:
         cluster.remove_member(node)
     with cluster.inject(JoinAtWrongAddress(node, for_s=30)):
         cluster.backend.pass_time(cluster.now_s + 2)
-        write(cluster, "a")
+        cluster.put("a", "kept")
     cluster.play_ending()
 
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 
 from bench.core.case import plan
-from bench.scenarios.steps import write
 from bench.simulated.backend import SimulatedCluster
 from bench.simulated.invariants import Invariants
 from faults.kinds import (
@@ -19,12 +18,12 @@ def make_cluster() -> SimulatedCluster:
 
 def test_node_restarts_from_a_disk_copy() -> None:
     with make_cluster() as cluster:
-        leader = write(cluster, "before")
+        leader = cluster.put("before", "kept")
         cluster.wait_until_converged()
         victim = cluster.kill(next(node for node in cluster.nodes if node != leader))
         cluster.copy_disk(victim)
         cluster.restart(victim)
-        write(cluster, "after")
+        cluster.put("after", "kept")
         cluster.wait_until_converged()
         cluster.kill(victim)
         status = cluster.status(leader)

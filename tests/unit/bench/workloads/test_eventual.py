@@ -88,8 +88,8 @@ def test_an_eventual_store_gets_nothing_that_needs_strong_consistency(is_eventua
     assert workloads & {"keys", "mixed", "eventual"} == ({"eventual"} if is_eventual else {"keys", "mixed"})
     without = unsupported_live(system)
     families = {scenario.family for scenario in SCENARIOS.values() if without.isdisjoint(scenario.needs)}
-    strong = {"split_brain", "cascading_failures", "paused_leader_reads", "compare_and_set"}
-    assert families & {"kill_leader", *strong} == {"kill_leader", *(() if is_eventual else strong)}
+    assert "kill_leader" in families
+    assert ("split_brain" in families) is not is_eventual
 
 
 def test_the_final_reads_repeat_until_all_nodes_have_the_write_and_once_more() -> None:

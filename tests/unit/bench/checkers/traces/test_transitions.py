@@ -368,7 +368,7 @@ def test_correct_nodes_follow_raft(seed: int) -> None:
     assert (finding.verdict, finding.details) == (Verdict.VALID, ()), finding.reason
 
 
-@pytest.mark.parametrize("name", ["kill_leader", "join_and_leave", "older_disk", "frozen_clock"])
+@pytest.mark.parametrize("name", ["kill_leader", "older_disk"])
 def test_scenarios_follow_raft(name: str) -> None:
     scenario = SCENARIOS[name]
     cluster = SimulatedCluster(scenario.plan(seed=1))

@@ -18,7 +18,6 @@ from bench.core.timeline import (
     Started,
 )
 from bench.core.verdict import Verdict
-from bench.scenarios import SCENARIOS
 from bench.search.cases import case_of
 from bench.simulated.backend import SimulatedCluster
 from bench.workloads.key_value.requests import Cas, Delete, DeleteAll, Freshness, Item, Put, SetAll
@@ -170,14 +169,6 @@ def test_history_without_reads_is_not_tested() -> None:
 
 
 # Stores with bugs
-
-
-def simulate(name: str, seed: int = 1) -> SimulatedCluster:
-    scenario = SCENARIOS[name]
-    cluster = SimulatedCluster(scenario.plan(seed=seed))
-    with cluster:
-        scenario.play(cluster)
-    return cluster
 
 
 APPLY = KeyValueStore.apply

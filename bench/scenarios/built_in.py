@@ -1,0 +1,165 @@
+"""The scenarios that run on any system: an election, a failover, a partition, and three faults that no round has."""
+
+import itertools
+from collections.abc import Generator, Sequence
+from contextlib import suppress
+
+from bench.api import Cluster, DidNotStartError, Mode, NoMemory, Operation, Put, WaitTimeoutError, cuts, scenario
+
+WRITES = ("workload", "single_writes", "leader")
+"""The needs of a scenario that sends writes of the system's workload to the leader."""
+KEYS = ("put", "get", "strong_consistency", "leader")
+"""The needs of a scenario that sends its own key-value requests to the leader."""
+MANY = 30
+"""Enough writes that several are in flight when the next fault begins."""
+SIZES = {"leader_alone": 3, "leader_with_minority": 5, "two_halves": 4}
+MAX_NAMES = 100
+"""Enough names that one of them belongs to any of a few shards."""
+LARGE_VALUE = "x" * 10_000
+
+
+@scenario(nodes=3, needs=WRITES)
+def three_nodes(cluster: Cluster) -> None:
+    """Three nodes elect exactly one leader and replicate its acknowledged writes."""
+    write_on_leader(cluster, "x")
+    cluster.wait_until(lambda: sum(map(cluster.leads, cluster.nodes)) == 1, "exactly one node leads")
+
+
+@scenario(nodes=3, needs=["leader", "workload"])
+def kill_leader(cluster: Cluster) -> None:
+    """After kill -9 of the leader, another takes over, no acknowledged write is lost, and the old one catches up."""
+    old = cluster.wait_for_leader()
+    with cluster.run_clients():
+        cluster.wait_for_writes(MANY)
+        cluster.kill(old)
+        cluster.wait_for_leader(other_than=old)
+        cluster.wait_for_writes(MANY)
+        cluster.restart(old)
+        cluster.wait_until(lambda: cluster.status(old) is not None, f"{old} responds again")
+
+
+def split_brain_needs(shape: str, **_: object) -> list[str]:
+    needs = [*WRITES, "strong_consistency"]
+    if SIZES[shape] > 3:  # A system with roles has a fixed size.
+        needs.append("identical_nodes")
+    return needs
+
+
+@scenario(
+    nodes=lambda shape, **_: SIZES[shape],
+    needs=split_brain_needs,
+    each={"shape": list(SIZES), "direction": ["both_ways", "nothing_out", "nothing_in"], "mode": list(Mode)},
+)
+def split_brain(cluster: Cluster, shape: str, direction: str, mode: Mode) -> None:
+    """Only a majority acknowledges writes during a partition, and all nodes converge after it heals."""
+    old = write_on_leader(cluster, "before")
+    leader_side = [old] if shape == "leader_alone" else [old, cluster.others(old)[0]]
+    other_side = cluster.others(*leader_side)
+    others_have_majority = 2 * len(other_side) > len(cluster.nodes)
+    without_majority = leader_side if others_have_majority else leader_side + other_side
+    outgoing = cuts.one_way(leader_side, other_side)
+    incoming = cuts.one_way(other_side, leader_side)
+    links = {"both_ways": outgoing | incoming, "nothing_out": outgoing, "nothing_in": incoming}[direction]
+    early = cluster.new_write(name_led_by(cluster, old, "early"), "lost")
+
+    with cluster.network.cutting(links, mode=mode):
+        responses = [cluster.send(old, early)]
+        if others_have_majority or cluster.supports("lease"):
+            cluster.wait_until_deposed(old)
+        if others_have_majority:
+            write_on_leader(cluster, "meanwhile", among=other_side)
+        for node in without_majority:
+            responses.append(cluster.send(node, cluster.new_write(f"late-{node}", "lost")))
+        # A leader that has just stepped down sends nothing, so the cut may see no traffic until an election.
+        cluster.wait_until_faults_hit()
+        for response in responses:
+            operation = cluster.wait_until(response, "all background requests complete")
+            assert not operation.ok, "a write was acknowledged without a majority"
+
+    cluster.wait_until_converged()
+    write_on_leader(cluster, "after")
+
+
+@scenario(nodes=3, needs=[*WRITES, "older_disk"])
+def older_disk(cluster: Cluster) -> None:
+    """A follower restarted from an older copy of its disk catches up."""
+    with cluster.run_clients():
+        cluster.wait_for_writes(MANY)
+        victim = cluster.followers(cluster.wait_for_leader())[0]
+        cluster.kill(victim)
+        cluster.copy_disk(victim)
+        write_then_restart(cluster, victim)
+        cluster.wait_for_writes(MANY)
+        cluster.kill(victim)
+        cluster.wait_for_writes(MANY)  # The other nodes then have every write.
+        cluster.restart(victim, older=True)
+        cluster.wait_until(lambda: cluster.caught_up(victim), f"{victim} has caught up")
+
+
+@scenario(nodes=3, needs=[*WRITES, "lost_files", "snapshot"])
+def lost_log(cluster: Cluster) -> None:
+    """A node that kept its snapshots but lost its log and vote refuses to start. The others continue."""
+    with cluster.run_clients():
+        cluster.wait_for_writes(MANY)
+        victim = cluster.followers(cluster.wait_for_leader())[0]
+        cluster.client(victim).snapshot()
+        with suppress(DidNotStartError):
+            cluster.restart(victim, without="log")
+            raise AssertionError(f"{victim} has started without its log")
+        cluster.wait_for_writes(MANY)
+    cluster.restart(victim, wipe=True)
+
+
+@scenario(nodes=3, each={"role": ["leader", "follower"]}, needs=[*KEYS, "memory_limit"])
+def memory_pressure(cluster: Cluster, role: str) -> None:
+    """A node that runs out of memory loses no acknowledged write, and the others continue when it exits."""
+    with cluster.run_clients(), cluster.run_clients([large_values(client) for client in range(2)]):
+        cluster.wait_for_writes(MANY)
+        leader = cluster.wait_for_leader()
+        victim = leader if role == "leader" else cluster.followers(leader)[0]
+        cluster.begin(NoMemory(victim))
+        try:
+            cluster.wait_until(lambda: not cluster.is_running(victim), f"{victim} runs out of memory")
+        except WaitTimeoutError:  # That is no violation: a correct node may serve reads and reject writes.
+            cluster.annotate(f"{victim} kept running without more memory, and was killed")
+            cluster.kill(victim)
+        write_then_restart(cluster, victim)
+
+
+def write_on_leader(cluster: Cluster, prefix: str, among: Sequence[str] | None = None) -> str:
+    """Write until a leader acknowledges, and return that leader. Unlike `Cluster.put`, this works for any workload.
+
+    An attempt can fail on a busy machine, where a correct leader may lose its lease. Each attempt uses a new name,
+    because a failed write may still take effect.
+    """
+    names = (f"{prefix}-{number}" for number in itertools.count())
+
+    def attempt() -> str | None:
+        name = next(names)
+        leader = cluster.wait_for_leader(among=among, key=name)
+        operation = cluster.client(leader).call(cluster.new_write(name, "kept"))
+        return operation.node if operation.is_final else None
+
+    return cluster.wait_until(attempt, f"a leader acknowledges the write of {prefix}")
+
+
+def name_led_by(cluster: Cluster, leader: str, prefix: str) -> str:
+    """Return a name for a write that `leader` serves even in a sharded system."""
+    if cluster.supports("one_leader"):
+        return prefix
+    names = (f"{prefix}-{number}" for number in range(MAX_NAMES))
+    return next((name for name in names if cluster.wait_for_leader(key=name) == leader), prefix)
+
+
+def write_then_restart(cluster: Cluster, node: str) -> None:
+    """Let the background clients write while `node` is down, and then start it and wait until it has caught up."""
+    cluster.wait_for_leader(other_than=node)
+    cluster.wait_for_writes(MANY)
+    cluster.start(node)
+    cluster.wait_until(lambda: cluster.caught_up(node), f"{node} has caught up")
+
+
+def large_values(client: int) -> Generator[Put, Operation, None]:
+    """Yield writes large enough to exhaust memory in seconds, but small enough to read back."""
+    for count in itertools.count():
+        yield Put(f"large-{client}-{count}", LARGE_VALUE)

@@ -1,0 +1,17 @@
+"""Vault 2.0.1: an active node that was paused returns an old value."""
+
+from bench.api import Cluster, scenario
+
+
+@scenario(nodes=3, needs=["leader", "pause"])
+def vault_paused(cluster: Cluster) -> None:
+    """An active node that was replaced while paused returns no old value when it resumes."""
+    cluster.put("x", "old")
+    old = cluster.wait_for_leader()
+    reader = cluster.client(old)
+    reader.get("x", consistent=True)
+    cluster.pause(old)
+    cluster.put("x", "new", among=cluster.others(old))
+    cluster.resume(old)
+    read = reader.get("x", consistent=True)
+    assert not read.ok or read.value == "new", f"{old} has returned an old value"

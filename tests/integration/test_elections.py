@@ -1,0 +1,85 @@
+"""Only a majority elects a leader and acknowledges writes, and a leader hands over without an election timeout."""
+
+from functools import partial
+
+import pytest
+
+from bench.api import Access, Cluster
+from bench.checkers import leadership_transfer_is_prompt, no_disruptive_elections
+
+
+@pytest.mark.cluster(nodes=5, checks=[no_disruptive_elections])
+def test_a_minority_elects_no_leader_and_does_not_disrupt_the_majority(cluster: Cluster) -> None:
+    """Raft §5.2, thesis 9.6."""
+    leader = cluster.wait_for_leader()
+    cluster.wait_until_converged()  # A node that has not yet received the configuration would never campaign.
+    minority = cluster.others(leader)[:2]
+    majority = cluster.others(*minority)
+
+    with cluster.network.partitioned(minority, majority), cluster.run_clients(nodes=majority):
+        cluster.wait_until(lambda: all(cluster.role(node) == "Candidate" for node in minority), "both campaign")
+        cluster.wait_for_writes(50)
+        assert not any(map(cluster.leads, minority))
+
+    cluster.wait_until_converged()
+
+
+def test_a_leader_whose_followers_are_down_steps_down(cluster: Cluster) -> None:
+    with cluster.run_clients():
+        cluster.wait_for_writes(30)
+        followers = cluster.followers(cluster.wait_for_leader())
+
+        cluster.kill(followers)
+        cluster.wait_until(lambda: cluster.leader() is None, "no node leads without a majority")
+        assert_no_write_succeeds(cluster)
+
+        cluster.start(followers)
+        cluster.wait_for_writes(30)
+
+
+@pytest.mark.cluster(nodes=5)
+def test_five_nodes_survive_the_death_of_two_leaders_but_not_of_three(cluster: Cluster) -> None:
+    killed = []
+    with cluster.run_clients():
+        for _ in range(3):
+            cluster.wait_for_writes(30)
+            leader = cluster.wait_for_leader()
+            cluster.kill(leader)
+            killed.append(leader)
+        assert_no_write_succeeds(cluster)
+
+        cluster.start(killed[-1])
+        cluster.wait_for_writes(30)
+        for node in killed[:-1]:
+            cluster.start(node)
+            cluster.wait_until(partial(cluster.caught_up, node), f"{node} has caught up")
+
+
+def assert_no_write_succeeds(cluster: Cluster) -> None:
+    """Write on each node. The writes that other clients send meanwhile must not succeed either."""
+    since_s = cluster.now_s
+    for node in filter(cluster.is_running, cluster.nodes):
+        cluster.client(node).put(f"alone-{node}", "lost")
+    acknowledged = (op for op in cluster.history if op.ok and op.request.access is Access.WRITE)
+    assert all(op.invoked_s < since_s for op in acknowledged), "a minority acknowledged a write"
+
+
+@pytest.mark.cluster(checks=[leadership_transfer_is_prompt])
+def test_the_leadership_is_transferred_to_each_node_under_load(cluster: Cluster) -> None:
+    """Thesis 3.10."""
+    with cluster.run_clients():
+        for node in (*cluster.nodes, *cluster.nodes):
+            cluster.transfer_leadership(node)
+            cluster.wait_for_writes(30)
+
+
+@pytest.mark.cluster(checks=[leadership_transfer_is_prompt])
+def test_the_leader_hands_over_in_a_graceful_rolling_restart(cluster: Cluster) -> None:
+    with cluster.run_clients():
+        for node in cluster.nodes:
+            cluster.wait_for_writes(30)
+            cluster.shut_down(node)
+            cluster.wait_for_leader(other_than=node)
+            cluster.wait_for_writes(30)
+            cluster.start(node)
+            cluster.wait_until(partial(cluster.caught_up, node), f"{node} has caught up")

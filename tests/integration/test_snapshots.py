@@ -1,0 +1,88 @@
+"""Nodes recover from their own snapshots, and from the leader's."""
+
+import itertools
+
+import pytest
+
+from bench.api import Cluster, DamagedFile, Settings
+from bench.core.workload import OpGenerator
+from bench.workloads.key_value.requests import Item, SetAll
+from tests.integration.konsul import snapshot_index
+
+pytestmark = pytest.mark.cluster(settings=Settings(trailing_logs=1))
+
+RETAINED = 2
+"""The number of snapshots that a node keeps. Its log reaches back to the oldest."""
+
+
+@pytest.mark.cluster(nodes=3, spare=1)
+def test_a_new_member_receives_a_snapshot(cluster: Cluster) -> None:
+    """Raft §7."""
+    members = cluster.others("n4")
+    compact_logs(cluster, members)
+
+    cluster.add_member("n4")
+
+    wait_until_restored(cluster, "n4")
+
+
+def test_a_follower_with_an_empty_disk_receives_a_snapshot(cluster: Cluster) -> None:
+    follower = cluster.followers(cluster.wait_for_leader())[0]
+    compact_logs(cluster, cluster.others(follower))
+
+    cluster.kill(follower)
+    cluster.put("price", "10")  # The other nodes then have every write.
+    cluster.restart(follower, wipe=True)
+
+    wait_until_restored(cluster, follower)
+
+
+@pytest.mark.cluster(needs=["damaged_files", "snapshot_files"])
+def test_a_node_whose_latest_snapshot_is_damaged_restarts_from_the_previous_one(cluster: Cluster) -> None:
+    follower = cluster.followers(cluster.wait_for_leader())[0]
+    snapshot_files = cluster.backend.disks.snapshots
+    for _ in range(2 * RETAINED):
+        with cluster.run_clients():
+            cluster.wait_for_writes(30)
+        take_snapshot(cluster, follower)
+    assert len(snapshot_files(follower)) == RETAINED
+
+    cluster.kill(follower)
+    cluster.begin(DamagedFile(follower, file=snapshot_files(follower)[-1]))
+    cluster.start(follower)
+
+    cluster.wait_until(lambda: cluster.caught_up(follower), f"{follower} has caught up")
+    assert len(snapshot_files(follower)) == RETAINED - 1
+
+
+def compact_logs(cluster: Cluster, nodes: list[str]) -> None:
+    """Write large batches and take snapshots, until the logs of `nodes` have lost their first entries."""
+    cluster.wait_until_converged()
+    for series in range(RETAINED):
+        with cluster.run_clients([batches(f"{series}-{client}") for client in range(2)], nodes=nodes):
+            cluster.wait_for_writes(5)
+        for node in nodes:
+            take_snapshot(cluster, node)
+
+
+def batches(prefix: str) -> OpGenerator:
+    for count in itertools.count():
+        yield SetAll(tuple(Item(f"{prefix}-{count}-{number}", "kept") for number in range(100)))
+
+
+def take_snapshot(cluster: Cluster, node: str) -> None:
+    before = snapshot_index(cluster, node)
+
+    def is_taken() -> bool:
+        cluster.client(node).snapshot()
+        return snapshot_index(cluster, node) > before
+
+    cluster.wait_until(is_taken, f"{node} takes a snapshot")
+
+
+def wait_until_restored(cluster: Cluster, node: str) -> None:
+    """Wait under load until `node` has received a snapshot and the rest of the log."""
+    with cluster.run_clients(nodes=cluster.others(node)):
+        cluster.wait_until(lambda: snapshot_index(cluster, node) > 0, f"{node} receives a snapshot")
+        cluster.wait_until(lambda: cluster.caught_up(node), f"{node} has caught up")
+        cluster.wait_for_writes(30)

@@ -1,0 +1,67 @@
+"""The tests of tests/integration in virtual time, on the correct node and on nodes with bugs."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from bench.api import Cluster, Operation, Outcome, Put, Verdict
+from bench.checkers import no_disruptive_elections
+from bench.core.case import plan
+from bench.core.operations import Request, Response
+from bench.simulated.backend import SimulatedBackend, SimulatedCluster
+from node import flaws
+from tests.docs import ROOT
+from tests.integration import test_elections, test_membership
+from tests.live.clusters import run_pytest
+
+WITHOUT_HTTP = ["test_elections.py", "test_membership.py", "test_requests.py", "test_snapshots.py"]
+
+
+def test_the_tests_that_need_no_http_pass_and_are_valid(tmp_path: Path) -> None:
+    files = [str(ROOT / "tests/integration" / name) for name in WITHOUT_HTTP]
+    (tmp_path / "pytest.ini").write_text("[pytest]\nfilterwarnings = error:UNKNOWN\n")
+
+    output = run_pytest(tmp_path, "-c", "pytest.ini", "--noconftest", "--cluster-world=simulated", *files)
+
+    summary = output.splitlines()[-1]
+    assert " passed, 1 skipped in " in summary, output  # A simulated disk has no file to damage.
+    assert "failed" not in summary, output
+
+
+class Unprotected(flaws.load("no_pre_vote").raft, flaws.load("heed_every_candidate").raft):  # type: ignore[misc]
+    """Raft without pre-vote or protection against disruptive candidates."""
+
+
+@pytest.mark.parametrize(
+    ("test", "nodes"),
+    [
+        (test_membership.test_a_node_that_was_removed_during_a_partition_disrupts_nothing_when_it_returns, 4),
+        (test_elections.test_a_minority_elects_no_leader_and_does_not_disrupt_the_majority, 5),
+    ],
+)
+def test_a_disruptive_election_is_detected(test: Callable[[Cluster], None], nodes: int) -> None:
+    with SimulatedCluster(plan(nodes, seed=1, profile="default"), parts=flaws.Parts(raft=Unprotected)) as cluster:
+        with contextlib.suppress(AssertionError):  # One of the tests also fails while it runs.
+            test(cluster)
+        cluster.wait_until_converged()
+        assert no_disruptive_elections(cluster.backend.evidence()).verdict is Verdict.INVALID
+
+
+class TrustingOldClients(SimulatedBackend):
+    """A leader without followers refuses new clients, and acknowledges the writes of those that it knows."""
+
+    def call(self, client: int, node: str, request: Request) -> Operation:
+        if len(self.blockers().down) == 2:
+            number = self.history.invoked(0, node, Put("old", "1"), self.now_s)
+            self.history.completed(number, Response(Outcome.OK), self.now_s)
+        return super().call(client, node, request)
+
+
+def test_a_write_that_a_minority_acknowledges_is_detected() -> None:
+    backend = TrustingOldClients(plan(3, seed=1))
+    with pytest.raises(AssertionError, match="a minority acknowledged a write"), Cluster(backend) as cluster:
+        test_elections.test_a_leader_whose_followers_are_down_steps_down(cluster)
