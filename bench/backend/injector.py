@@ -299,9 +299,9 @@ class Injector:
 
     def _require_minority(self, node: str) -> None:
         backend = self._backend
-        damaged = backend.alike(node, sorted(backend.roster().damaged | {node}))
+        damaged = backend.with_same_role(node, sorted(backend.roster().damaged | {node}))
         nodes = backend.roles or members_of(backend.statuses().values()) or backend.plan.members
-        members = backend.alike(node, nodes)
+        members = backend.with_same_role(node, nodes)
         if 2 * len(damaged) >= len(members):
             problem = f"{listed(damaged)} would be no minority of {counted(len(members), 'member')}"
             raise UserError(f"cannot damage a file of {node}: {problem}; damage fewer nodes, or use more")

@@ -262,8 +262,8 @@ class Backend(abc.ABC):
         """Return those of the nodes to which clients connect."""
         return [node for node in nodes if node not in self.without_clients]
 
-    def alike(self, node: str, among: Iterable[str]) -> list[str]:
-        """Return the nodes that have the role of `node`. A majority is one of them."""
+    def with_same_role(self, node: str, among: Iterable[str]) -> list[str]:
+        """Return those of `among` that have the role of `node`. Majorities are counted within one role."""
         return [other for other in among if self.roles.get(other) == self.roles.get(node)]
 
     def resolve(self, name: str) -> str:

@@ -86,7 +86,7 @@ class _Faults:
         reached = [peer for peer in running if not {Link(node, peer), Link(peer, node)} <= self.cut]
         return node not in self._halted and self._is_majority(reached)
 
-    def spare(self, node: str) -> bool:
+    def is_unaffected(self, node: str) -> bool:
         """Return whether the node, its clients and its links with a majority are free of faults."""
         healthy = [peer for peer in self._members if not {peer, Link(node, peer), Link(peer, node)} & self.targets]
         return not {node, *cuts.between(CLIENT, node)} & self.targets and self._is_majority(healthy)
@@ -180,9 +180,9 @@ class _Derivation:
                 self._steps.append(steps.AwaitConvergence())
                 self._is_recovering = False
                 self._is_replicating = False
-        elif self._is_recovering and record.leader and faults.spare(record.leader):
+        elif self._is_recovering and record.leader and faults.is_unaffected(record.leader):
             for node in record.followers:
-                if node not in self._previous.followers and faults.spare(node):
+                if node not in self._previous.followers and faults.is_unaffected(node):
                     self._steps.append(steps.AwaitCatchUp(self._parts.of(node)))
 
     def _awaits_replication(self, record: Commanded) -> bool:
@@ -243,7 +243,9 @@ class _Derivation:
             case steps.Restart(node=node):
                 self._singled_out.add(node)
             case steps.Send(node=node, request=request, how="once", was_served=True) if node == record.leader:
-                if faults.spare(node) and (request.function == "put" or "linearizable" in request.arguments[1:]):
+                if faults.is_unaffected(node) and (
+                    request.function == "put" or "linearizable" in request.arguments[1:]
+                ):
                     return replace(command, how="until a leader serves it")
         return command
 

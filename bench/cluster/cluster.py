@@ -820,12 +820,12 @@ class Cluster:
         """
         if not self.backend.all_workers:
             raise UserError("cannot wait for writes: no clients run; wait inside `with cluster.run_clients():`")
-        self.wait_until(self.written(count, on), f"clients make {counted(count, 'more write')}", timeout_s)
+        self.wait_until(self.writes_condition(count, on), f"clients make {counted(count, 'more write')}", timeout_s)
 
-    def written(self, count: int, on: Collection[str] = ()) -> Callable[[], bool]:
+    def writes_condition(self, count: int, on: Collection[str] = ()) -> Callable[[], bool]:
         """Return the condition of `wait_for_writes` with `count` and `on`, for a wait that may time out.
 
-            has_written = cluster.wait(2, until=cluster.written(3))
+            has_written = cluster.wait(2, until=cluster.writes_condition(3))
 
         The condition re-raises the exception that has ended a background client.
         """

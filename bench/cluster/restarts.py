@@ -60,4 +60,5 @@ def _reaches_majority(backend: Backend, node: str) -> bool:
     cut = backend.blockers().cut
     running = filter(backend.processes.is_running, set(members) - backend.roster().damaged)
     reached = [peer for peer in running if Link(node, peer) not in cut and Link(peer, node) not in cut]
-    return all(2 * len(backend.alike(member, reached)) > len(backend.alike(member, members)) for member in members)
+    roles = (backend.with_same_role(member, members) for member in members)
+    return all(2 * len(set(role).intersection(reached)) > len(role) for role in roles)

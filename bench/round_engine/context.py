@@ -82,7 +82,7 @@ class RoundContext:
             sides = context.divide()
             context.partition(sides.far)
             cluster.wait_for_writes()
-            context.depend_on(sides)
+            context.continue_without(sides.near)
             context.observe("both majorities acknowledge writes")
 
     A `WaitTimeoutError` ends the round, which has then not completed.
@@ -210,7 +210,7 @@ class RoundContext:
         the leader's role take part.
         """
         leader = self.choose_leader()
-        followers = self._cluster.backend.alike(leader, self._cluster.others(leader))
+        followers = self._cluster.backend.with_same_role(leader, self._cluster.others(leader))
         followers = self.rng.sample(followers, len(followers))
         followers.sort(key=lambda node: node != shared)
         shared_end = 1 + len(followers) % 2
@@ -229,15 +229,15 @@ class RoundContext:
         self._failovers_s.append(max(self._cluster.now_s - since_s, self.load.timeout_s))
         return self.choose_leader(others)
 
-    def depend_on(self, sides: Sides) -> None:
-        """Cut the near side off, so that the shared nodes and the far side must continue alone.
+    def continue_without(self, nodes: Collection[str]) -> None:
+        """Cut `nodes` off, and start all others, which must then continue alone.
 
-        Waits until they acknowledge writes, and then reads on them. That shows whether the shared nodes have kept the
-        earlier writes.
+        Waits until they acknowledge writes, and then reads on them. After ``continue_without(sides.near)``, that shows
+        whether the shared nodes have kept the earlier writes.
         """
-        majority = self._cluster.others(*sides.near)
-        self.partition(sides.near)
-        self._cluster.start(sides.shared + sides.far, wait=False)
+        majority = self._cluster.others(*nodes)
+        self.partition(nodes)
+        self._cluster.start(majority, wait=False)
         self._cluster.wait_for_writes(on=majority)
         self.load.read_on(majority)
 
@@ -254,7 +254,7 @@ class RoundContext:
             return
         self.partition(sides.far)
         cluster.wait_for_writes()
-        self.depend_on(sides)
+        self.continue_without(sides.near)
         if cluster.supports("leader") and not cluster.wait(self.load.timeout_s, until=lambda: has_won(cluster, node)):
             self.observe("the chosen node leads", seen=False)
 

@@ -304,7 +304,7 @@ class RoundRunner:
         roster = backend.roster()
         members = [node for node in roster.members if not roster.was_asked_to_leave(node, backend.now_s)]
         try:
-            has_written = self._cluster.written(1)
+            has_written = self._cluster.writes_condition(1)
             self._wait_until_back(backend.with_clients(members))
             self._cluster.wait_until(has_written, "the healed cluster serves")
         except WaitTimeoutError as error:
@@ -321,7 +321,7 @@ class RoundRunner:
     def _wait_until_back(self, nodes: Sequence[str]) -> None:
         """Wait until each node serves, or follows a leader if only leaders serve, or has exited for good."""
         cluster = self._cluster
-        has_written = {node: cluster.written(1, node) for node in nodes}
+        has_written = {node: cluster.writes_condition(1, node) for node in nodes}
 
         def is_back(node: str) -> bool:
             if node in self._backend.processes.reap():
@@ -334,7 +334,7 @@ class RoundRunner:
         for node in nodes:
             cluster.wait_until(partial(is_back, node), f"{node} is back")
         if not self._clients.all_serve:  # A follower names its leader before it has caught up.
-            cluster.wait(self._election_s / 2, until=cluster.written(10))
+            cluster.wait(self._election_s / 2, until=cluster.writes_condition(10))
 
 
 def _show_progress(budget: Budget | None, case: Case, playing: str, found: Finding | None) -> None:

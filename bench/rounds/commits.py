@@ -68,17 +68,17 @@ def weakest_majority(cluster: Cluster, context: RoundContext, harm: str) -> None
     if harm == "slow_disk":
         for node in sides.shared:
             cluster.begin(SlowDisk(node, 150))
-        cluster.wait(context.election_s, until=cluster.written(3))
+        cluster.wait(context.election_s, until=cluster.writes_condition(3))
         cluster.begin(PowerLoss(tuple(sides.shared)))
         for node in sides.shared:
             cluster.heal(node, only=SlowDisk)
     elif harm == "failed_fsync":
         for node in sides.shared:
             cluster.begin(FailedFsync(node))
-        cluster.wait(context.election_s, until=cluster.written(3))
+        cluster.wait(context.election_s, until=cluster.writes_condition(3))
         context.needs.discard("crash")  # A correct node has stopped at the failed fsync.
         cluster.kill(sides.shared)
-    context.depend_on(sides)
+    context.continue_without(sides.near)
     context.observe("two bare majorities acknowledge writes, one after the other")
 
 
@@ -92,9 +92,9 @@ def leader_syncs_last(cluster: Cluster, context: RoundContext) -> None:
     context.partition(sides.far)
     cluster.wait_for_writes()
     with cluster.inject(SlowDisk(sides.leader, 100)):
-        has_written = cluster.wait(2 * context.election_s, until=cluster.written(3))
+        has_written = cluster.wait(2 * context.election_s, until=cluster.writes_condition(3))
         cluster.begin(PowerLoss((sides.leader,)))
-    context.depend_on(sides.sharing_leader())
+    context.continue_without(sides.sharing_leader().near)
     context.observe("writes are acknowledged while the leader's disk is slow", bool(has_written))
 
 
@@ -193,5 +193,5 @@ def empty_voter(cluster: Cluster, context: RoundContext) -> None:
     context.partition(sides.near)
     cluster.start(sides.shared, wait=False)
     # A correct node does not vote, so these writes need not come.
-    cluster.wait(4 * context.election_s, until=cluster.written(3, on=sides.shared + sides.far))
+    cluster.wait(4 * context.election_s, until=cluster.writes_condition(3, on=sides.shared + sides.far))
     context.observe("the wiped node responds again", all(map(cluster.status, sides.shared)))

@@ -67,7 +67,7 @@ def late_connections(cluster: Cluster, context: RoundContext) -> None:
     leader = context.choose_leader()
     cluster.begin(Strand(sources=(leader,)))
     context.load.burst(leader, 8)
-    has_written = cluster.wait(4 * context.election_s, until=cluster.written(10))
+    has_written = cluster.wait(4 * context.election_s, until=cluster.writes_condition(10))
     context.observe("writes are acknowledged while the old connections are silent", bool(has_written))
     cluster.network.heal(only=Strand)
     cluster.wait(cluster.now_s - context.began_s)  # TCP's backoff can last as long again.
@@ -113,7 +113,7 @@ def one_port_dies(cluster: Cluster, context: RoundContext) -> None:
 def wait_until_it_takes_part(cluster: Cluster, context: RoundContext, node: str) -> None:
     """Wait until the node shows progress from now on, by every sign that the system has, and observe that."""
     all_serve = context.load.all_serve
-    has_written = cluster.written(1, on=node)
+    has_written = cluster.writes_condition(1, on=node)
     statuses = [status for status in cluster.statuses().values() if status]
     newest_index = max((status.applied_index for status in statuses), default=0)
 

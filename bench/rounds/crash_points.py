@@ -142,7 +142,7 @@ def crash_while_serving(cluster: Cluster, context: RoundContext, fault: str) -> 
         sides = sides.sharing_leader()
     trap = Trap(cluster, context, sides.shared[0], fault)
     trap.spring(lambda has_fired: context.load.compact(TWO_COMPACTIONS, until=has_fired))
-    context.depend_on(sides)
+    context.continue_without(sides.near)
 
 
 @crash_point_round("VelesDB#898, ZooKeeper's purge", crash=6, power_loss=3)
@@ -155,7 +155,7 @@ def crash_while_starting(cluster: Cluster, context: RoundContext, fault: str) ->
     node = sides.shared[0]
     trap = Trap(cluster, context, node, fault)
     trap.spring(lambda has_fired: rejoin(cluster, node, has_fired), prepare=lambda: cluster.kill(node))
-    context.depend_on(sides)
+    context.continue_without(sides.near)
 
 
 @crash_point_round("ZOOKEEPER-2872 (with a power loss), ZOOKEEPER-3104, etcd#7628, RATIS-2507", crash=2, power_loss=4)
@@ -246,5 +246,5 @@ def fall_behind(cluster: Cluster, context: RoundContext, node: str) -> Compactio
 def rejoin(cluster: Cluster, node: str, has_fired: Callable[[], bool]) -> None:
     """Start a node that the majority needs, and wait until that serves or the trap has sprung."""
     cluster.start(node, wait=False)
-    has_written = cluster.written(10)
+    has_written = cluster.writes_condition(10)
     cluster.wait_until(lambda: has_fired() or has_written(), "a bare majority serves")

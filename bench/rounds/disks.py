@@ -49,7 +49,7 @@ def harm_disk(cluster: Cluster, context: RoundContext, fault: FullDisk | FailedF
         has_hit = cluster.wait(3, until=lambda: cluster.has_hit(node) or not cluster.is_running(node))
     if context.chance(0.5) or not has_hit:  # An election needs the disk too.
         context.partition(context.divide(node).near)
-    cluster.wait(2 * context.election_s, until=cluster.written(20))
+    cluster.wait(2 * context.election_s, until=cluster.writes_condition(20))
     context.partition()
     cluster.start(node, wait=False)
     cluster.wait_for_writes()
@@ -108,7 +108,7 @@ def hang_disk(cluster: Cluster, context: RoundContext, node: str) -> None:
     latency_ms = min(round(1000 * (proof_s + 2 * context.election_s)), MAX_LATENCY_MS)
     with cluster.inject(SlowDisk(node, latency_ms)):
         cluster.wait(context.election_s)  # Some writes may pass before the node needs its disk.
-        others_serve = cluster.wait(proof_s, until=cluster.written(3, on=cluster.others(node)))
+        others_serve = cluster.wait(proof_s, until=cluster.writes_condition(3, on=cluster.others(node)))
     if others_serve and cluster.supports("crash"):  # Healing does not release an fsync that is waiting.
         cluster.kill(node)
         cluster.start(node, wait=False)
@@ -156,5 +156,5 @@ def damaged_file(cluster: Cluster, context: RoundContext, damage: Damage) -> Non
     if cluster.is_running(node):
         for away in (sides.far, sides.near):
             context.partition(away)
-            cluster.wait(3 * context.election_s, until=cluster.written(3, on=cluster.others(*away)))
+            cluster.wait(3 * context.election_s, until=cluster.writes_condition(3, on=cluster.others(*away)))
     context.load.read_on(node)

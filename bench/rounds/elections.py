@@ -60,7 +60,7 @@ def two_votes(cluster: Cluster, context: RoundContext, *, loses_power: bool = Fa
     old_term = highest_term(cluster, [leader])
     context.mode = Mode.REFUSE  # Held appends would arrive before the request for a vote, and fire the trigger.
     context.partition(voters)  # With the shorter log, they can only vote.
-    cluster.wait(context.election_s, until=cluster.written(2))
+    cluster.wait(context.election_s, until=cluster.writes_condition(2))
     cluster.wait(context.election_s / 6)  # A voter's background sync would fire the trigger.
     context.partition(voters, far)
     pause_all(cluster, voters + far)  # They stay in the old term.

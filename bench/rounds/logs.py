@@ -81,7 +81,7 @@ def figure_8(cluster: Cluster, context: RoundContext) -> None:
     context.mode = Mode.BLACKHOLE
     context.loses_bytes = True
     context.partition(voters)  # With the shorter log, they can only vote.
-    cluster.wait(context.election_s / 4, until=cluster.written(3))
+    cluster.wait(context.election_s / 4, until=cluster.writes_condition(3))
 
     with cluster.network.delayed(cuts.one_way(far, voters), latency_ms=80):
         context.partition(near)
@@ -97,8 +97,8 @@ def figure_8(cluster: Cluster, context: RoundContext) -> None:
     with cluster.network.limited(cuts.one_way(near, voters), rate_kib_s=400):  # The new term's entry comes last.
         context.partition(far)
         wait_for_victory(cluster, context, near)
-        cluster.wait(context.rng.uniform(0.2, 0.6), until=cluster.written(1))
-        context.depend_on(sides)
+        cluster.wait(context.rng.uniform(0.2, 0.6), until=cluster.writes_condition(1))
+        context.continue_without(sides.near)
     context.observe("the rival wins again", context.choose_leader(voters + far) in far)
 
 
@@ -116,7 +116,7 @@ def staggered_return(cluster: Cluster, context: RoundContext) -> None:
     cluster.start(first, wait=False)
     context.partition(later, sides.shared[:1])
     cluster.wait_for_writes()
-    context.depend_on(sides)
+    context.continue_without(sides.near)
     context.observe("the first node to return leads", cluster.leads(first))
     context.let_lead(later[0] if later else sides.shared[0])
 

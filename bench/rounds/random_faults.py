@@ -39,7 +39,7 @@ def random_schedule(cluster: Cluster, context: RoundContext) -> None:
     drawn = [*schedule.faults, *(draw_live_fault(context.rng) for _ in range(LIVE_FAULTS))]
     actions = tuple(without_hold(action) for action in drawn if is_playable(cluster, action))
     schedule = replace(schedule, faults=actions).stretched(context.election_s / ELECTION_S)
-    has_written = cluster.written(1)
+    has_written = cluster.writes_condition(1)
     context.play_schedule(schedule.faults, schedule.length_s)
     context.observe("writes are acknowledged during a schedule with faults", bool(actions) and has_written())
 

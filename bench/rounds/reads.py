@@ -175,7 +175,8 @@ def wait_until_back(cluster: Cluster, context: RoundContext, node: str) -> None:
         cluster.wait_for_writes(1, on=node)
         return
     cluster.wait_until(lambda: status_of(cluster, node).leader, f"{node} is back")
-    cluster.wait(context.election_s / 2, until=cluster.written(10))  # It names its leader before it has caught up.
+    # It names its leader before it has caught up.
+    cluster.wait(context.election_s / 2, until=cluster.writes_condition(10))
 
 
 @fault_round(needs=["clock_jump", "cut"], sources="redis#6416, Dragonboat's silent node", weight=2)
@@ -189,15 +190,15 @@ def clock_jumps(cluster: Cluster, context: RoundContext) -> None:
     for node in (*sides.followers[:1], sides.leader):
         for offset_s in (DAY_S, -DAY_S):
             with cluster.inject(ClockJump(node, offset_s)):
-                cluster.wait(context.election_s / 2, until=cluster.written(5))
+                cluster.wait(context.election_s / 2, until=cluster.writes_condition(5))
             context.load.compare_replicas()
     node = context.rng.choice((context.choose_leader(), *context.load.nodes))
     direction = context.rng.choice((1, 1, 1, -1))
     distance_s = context.rng.choice((120, 3600, 10**7))
     context.mode = Mode.REFUSE  # Errors start timers for retries, which may use the wrong clock.
     with cluster.inject(ClockJump(node, direction * distance_s)):
-        has_written = cluster.written(1)
-        cluster.wait(context.election_s, until=cluster.written(20))
+        has_written = cluster.writes_condition(1)
+        cluster.wait(context.election_s, until=cluster.writes_condition(20))
         context.observe("a write is acknowledged while the clock is wrong", has_written())
         context.load.compare_replicas()  # After the cut, a snapshot may repair the node.
         context.partition(node)
