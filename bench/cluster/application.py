@@ -114,7 +114,7 @@ class Application(str):
     def _wait_or_raise(self, condition: Callable[[], bool], what: str, timeout_s: float | None) -> None:
         if timeout_s is None:
             self._waits.wait_until(condition, what)
-        elif not (self._waits.wait(timeout_s, until=condition) or condition()):
+        elif not self._waits.wait(timeout_s, until=condition):
             state = self._backend.processes.applications[self].describe()
             raise WaitTimeoutError(f"timed out after {timeout_s:g} s waiting until: {what}", f"\n  {self}: {state}")
 

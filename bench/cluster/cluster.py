@@ -692,7 +692,7 @@ class Cluster:
         """Let the cluster run for `seconds`, or `until` a condition is truthy, and return its value or None.
 
         Nothing fails if the condition never holds, and ``--patience`` does not apply. For a state that must come, use
-        `wait_until`. A time that is not positive returns at once.
+        `wait_until`. The last poll is at the deadline, so a time that is not positive polls once.
         """
         self.injector.keep_on_failure.run_deferred()
         deadline_s = self.now_s + seconds
@@ -700,13 +700,15 @@ class Cluster:
             while self.now_s < deadline_s:  # In steps, because each notices the nodes that have exited.
                 self.backend.pass_time(min(self.now_s + MAX_POLL_S, deadline_s))
             return None
-        while (polled_s := self.now_s) < deadline_s:
+        while True:
+            polled_s = self.now_s
             if result := until():
                 return result
+            if polled_s >= deadline_s:
+                return None
             # Pause for longer after a slow poll, so that polling does not starve the nodes of CPU.
             pause_s = min(POLL_S + 2 * (self.now_s - polled_s), MAX_POLL_S)
-            self.backend.pass_time(self.now_s + pause_s)
-        return None
+            self.backend.pass_time(min(self.now_s + pause_s, deadline_s))
 
     def wait_until(self, condition: Callable[[], T | None], what: str, timeout_s: Seconds | None = None) -> T:
         """Poll `condition`, and return its first truthy value.

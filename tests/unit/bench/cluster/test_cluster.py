@@ -33,6 +33,13 @@ def test_docstring_mentions_each_argument(name: str) -> None:
     assert [argument for argument in arguments if f"`{argument}`" not in function.__doc__] == []
 
 
+@pytest.mark.parametrize(("seconds", "true_after_s", "result"), [(1, 0.995, True), (0, 0, True), (1, 1.001, None)])
+def test_wait_polls_at_its_deadline_and_no_later(seconds: float, true_after_s: float, result: bool | None) -> None:
+    with SimulatedCluster(plan(1)) as cluster:
+        due_s = cluster.now_s + true_after_s
+        assert cluster.wait(seconds, until=lambda: cluster.now_s >= due_s) is result
+
+
 def test_wait_for_leader_requires_a_strict_majority() -> None:
     with SimulatedCluster(plan(4, seed=1)) as cluster:
         leader = cluster.wait_for_leader()
