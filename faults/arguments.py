@@ -133,6 +133,8 @@ def _field_converters(kind: Any) -> dict[str, Converter]:
 def _converter(annotation: Any) -> Converter:
     kind = typing.get_origin(annotation) or annotation
     parts = typing.get_args(annotation)
+    if isinstance(kind, TypeVar) and kind.__constraints__:
+        return partial(_to_first_match, [_converter(part) for part in kind.__constraints__], False)
     if kind in (Any, object) or isinstance(kind, TypeVar):
         return _unchanged
     if kind is Annotated:

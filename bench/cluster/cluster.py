@@ -52,6 +52,8 @@ from faults.links import CLIENT, UP, Address, Link, peer_links
 from faults.phrases import counted
 
 T = TypeVar("T")
+Nodes = TypeVar("Nodes", str, Sequence[str])
+"""One node, or a list of nodes. A method returns names in the form in which it got them."""
 
 DEFAULT_TIMEOUT_S = 20.0
 """Many times the election of any shipped system, so that a busy machine fails no test."""
@@ -74,7 +76,8 @@ class Cluster:
     A pytest test gets it as the fixture `cluster`, and a scenario or a round as its first argument:
 
         def test_a_write_survives_a_partition(cluster):
-            old = cluster.put("price", "10")
+            cluster.put("price", "10")
+            old = cluster.wait_for_leader()
             with cluster.network.isolated(old):
                 cluster.put("price", "12", among=cluster.others(old))
             assert cluster.read_newest("price") == "12"
@@ -90,6 +93,10 @@ class Cluster:
     * Faults can overlap, and end independently. The end of the test or round heals all that are left.
     * A capability that the cluster lacks raises UnsupportedError, which skips the test.
     * All these errors are subclasses of `UserError`.
+
+    The faults of processes, `kill`, `shut_down`, `power_off`, `pause`, `resume`, `start` and `restart`, take `Nodes`:
+    one node or a list. They act on all of them at one instant, and return the node's name or the list of names. Only
+    `start` and `restart` accept a node that is down. The others then raise NoSuchNodeError, and change nothing.
 
     Time passes only while a method waits, so the same code runs in the simulator. Never sleep.
 
@@ -276,15 +283,6 @@ class Cluster:
         """Return the faults whose `Trigger` has not fired yet."""
         return self.injector.waiting()
 
-    def crash_at(
-        self, call: str, path: str = "*", *, node: str = "any", after: bool = True
-    ) -> AbstractContextManager[object]:
-        """Kill `node` at its next `call` on a file that matches `path`, and start it when the block ends.
-
-        The call runs first if `after` is set. If it never comes, the run is UNKNOWN. See `Trigger`.
-        """
-        return self.inject(Crash(node, on=Trigger(call, path, after)))
-
     def watch_files(
         self,
         selects: Callable[[str, FileCall], bool],
@@ -311,36 +309,36 @@ class Cluster:
 
     # Processes, disks and clocks
 
-    def kill(self, nodes: Collection[str]) -> str:
-        """Kill `nodes` at one instant with SIGKILL, wait until they are gone, and return the name of the first.
+    def kill(self, nodes: Nodes) -> Nodes:
+        """Kill `nodes` with SIGKILL, and wait until they are gone.
 
             old = cluster.kill("leader")
             cluster.wait_for_leader(other_than=old)
             cluster.start(old)
 
-        Writes that they have not synced survive, unlike with `power_off`. Raises UserError for an empty list.
+        Writes that they have not synced survive, unlike with `power_off`.
         """
-        names = [self._resolve_program(node) for node in nodes]
-        if not names:
-            raise UserError("cannot kill: the list of nodes is empty; name at least one")
-        self.backend.require("crash")
-        self.backend.processes.halt(names, spare_helpers=True)
-        for name in names:
-            self.begin(Crash(name))
-        return names[0]
+        return self._begin_on(nodes, Crash)
 
-    def shut_down(self, node: str) -> str:
-        """Stop `node` gracefully, wait until it is gone, and return its name. Raises NoSuchNodeError if it is down."""
-        return str(*self.begin(Shutdown(self._resolve_alive(node))))
+    def shut_down(self, nodes: Nodes) -> Nodes:
+        """Stop `nodes` gracefully, and wait until they are gone."""
+        return self._begin_on(nodes, Shutdown)
 
-    def power_off(self, nodes: Collection[str]) -> None:
-        """Kill `nodes` at one instant, and discard their unsynced writes. Raises NoSuchNodeError if one is down.
+    def power_off(self, nodes: Nodes) -> Nodes:
+        """Kill `nodes`, and discard their unsynced writes. Their connections stay silent instead of being closed."""
+        return self._begin_on(nodes, PowerLoss)
 
-        Their connections stay silent instead of being closed.
-        """
-        self.begin(PowerLoss(tuple(map(self._resolve_alive, nodes))))
+    def pause(self, nodes: Nodes) -> Nodes:
+        """Freeze `nodes` with SIGSTOP."""
+        return self._begin_on(nodes, Pause)
 
-    def start(self, nodes: Collection[str], *, wait: bool = True) -> None:
+    def resume(self, nodes: Nodes) -> Nodes:
+        """Continue those of `nodes` that are paused."""
+        names = self._resolve_alive(nodes)
+        self.injector.heal(names, lambda fault: isinstance(fault, Pause))
+        return _in_form_of(nodes, names)
+
+    def start(self, nodes: Nodes, *, wait: bool = True) -> Nodes:
         """Make `nodes` run: start those that are down, resume those that are paused, and repair their disks.
 
         Faults of their links, their clocks and their disks' speed stay, and so do armed faults. All start before the
@@ -349,7 +347,7 @@ class Cluster:
         With `wait`, wait up to 60 s until they respond, and raise DidNotStartError if one exits. A node that cannot
         reach a majority, or has a damaged file, need not respond.
         """
-        names = [self._resolve_program(node) for node in nodes]
+        names = self._resolve_programs(nodes)
         processes = self.backend.processes
         self.injector.heal(names, _ends_at_start)
         for name in itertools.filterfalse(processes.exists, names):  # It may have exited without a fault.
@@ -357,34 +355,25 @@ class Cluster:
         if wait and set(names).intersection(self.nodes):
             self.backend.require("restart")
             await_restarted(self.backend, names)
+        return _in_form_of(nodes, names)
 
-    def restart(self, node: str, *, wipe: bool = False, older: bool = False, without: str = "") -> str:
-        """Kill `node` if it is running, start it again, wait until it responds, and return its name.
+    def restart(self, nodes: Nodes, *, wipe: bool = False, older: bool = False, without: str = "") -> Nodes:
+        """Kill those of `nodes` that are up, and then `start` all of them.
 
-        `wipe` deletes its data in between; for `older` and `without`, see `DiskLoss`. Raises ValueError for a missing
+        `wipe` deletes their data in between; for `older` and `without`, see `DiskLoss`. Raises ValueError for a missing
         copy or unknown files.
         """
         if [wipe, older, bool(without)].count(True) > 1:
             raise ValueError("wipe, older and without are mutually exclusive; choose one")
-        node = self._resolve_program(node)
-        if node in self.nodes:
+        names = self._resolve_programs(nodes)
+        if set(names).intersection(self.nodes):
             self.backend.require("restart")
         if wipe or older or without:
-            self.begin(DiskLoss(node, older, without))
-        elif self.backend.processes.exists(node):
-            self.kill(node)
-        self.start(node)
-        return node
-
-    def pause(self, node: str) -> str:
-        """Freeze `node` with SIGSTOP, and return its name. Raises NoSuchNodeError if it is down."""
-        return str(*self.begin(Pause(self._resolve_alive(node))))
-
-    def resume(self, node: str) -> str:
-        """End the pause of `node`, and return its name. Raises NoSuchNodeError if it is down."""
-        node = self._resolve_alive(node)
-        self.heal(node, Pause)
-        return node
+            self.begin(DiskLoss(names, older, without))
+        elif alive := tuple(filter(self.backend.processes.exists, names)):
+            self.begin(Crash(alive))
+        self.start(names)
+        return _in_form_of(nodes, names)
 
     def clock_offset(self, node: str, **offset: float) -> AbstractContextManager[object]:
         """Move the wall clock of `node` until the block ends, as in ``with cluster.clock_offset("n2", hours=1):``.
@@ -423,11 +412,23 @@ class Cluster:
             )
         return self.injector.resolve(name)
 
-    def _resolve_alive(self, node: str) -> str:
-        node = self._resolve_program(node)
-        if not self.backend.processes.exists(node):
-            raise NoSuchNodeError(f"{node} is down; start it with: restart {node}")
-        return node
+    def _resolve_programs(self, nodes: Sequence[str]) -> tuple[str, ...]:
+        names = [nodes] if isinstance(nodes, str) else nodes
+        return tuple(dict.fromkeys(map(self._resolve_program, names)))
+
+    def _resolve_alive(self, nodes: Sequence[str]) -> tuple[str, ...]:
+        names = self._resolve_programs(nodes)
+        if not names:
+            raise UserError("the list of nodes is empty; name at least one")
+        for name in names:
+            if not self.backend.processes.exists(name):
+                raise NoSuchNodeError(f"{name} is down; start it with: restart {name}")
+        return names
+
+    def _begin_on(self, nodes: Nodes, kind: type[Crash | Shutdown | PowerLoss | Pause]) -> Nodes:
+        names = self._resolve_alive(nodes)
+        self.begin(kind(names))
+        return _in_form_of(nodes, names)
 
     # Requests that are repeated until a leader serves them
 
@@ -842,6 +843,12 @@ class Cluster:
             return sum(write.invoked_s >= since_s and write.node in nodes for write in writes) >= count
 
         return is_written
+
+
+def _in_form_of(given: Nodes, names: Sequence[str]) -> Nodes:
+    if isinstance(given, str):
+        return names[0]
+    return list(names)
 
 
 def _ends_at_start(fault: Fault) -> bool:

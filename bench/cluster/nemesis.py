@@ -127,11 +127,10 @@ class Nemesis:
     def _halt_simultaneous_crashes(self, action: AnyAction) -> None:
         """At the first of several crashes at one time, freeze all their nodes."""
         crashes = [other for other in self._case.schedule.faults if isinstance(other, Crash) and not other.during_fsync]
-        together = [
-            other for other in crashes if other.at_s == action.at_s and other.node not in ROLES and not other.on
-        ]
+        by_name = [other for other in crashes if ROLES.keys().isdisjoint(other.named())]
+        together = [other for other in by_name if other.at_s == action.at_s and not other.on]
         if len(together) > 1 and action is together[0]:
-            self._backend.processes.halt([other.node for other in together], spare_helpers=True)
+            self._backend.processes.halt([node for other in together for node in other.named()], spare_helpers=True)
 
     def _resolve(self, name: str, among: Sequence[str] = ()) -> str:
         """Resolve a role to a node. Picks a random node, by default among all, if there is no leader.

@@ -31,7 +31,6 @@ from faults.kinds import (
     Fault,
     NodeFault,
     Pause,
-    PowerLoss,
     Shutdown,
     Stop,
     Strand,
@@ -376,9 +375,8 @@ def _on_targets(fault: AnyFault, targets: Sequence[Target]) -> AnyFault:
         return fault
     if isinstance(fault, OnLinks):
         return msgspec.structs.replace(fault, sources=(), targets=(), both_ways=True, links=targets)
-    if isinstance(fault, PowerLoss):
-        return PowerLoss(tuple(map(str, targets)))
-    return fault.renamed(lambda _: str(targets[0]))
+    (field,) = fault.NAMES
+    return msgspec.structs.replace(fault, **{field: targets[0] if len(targets) == 1 else targets})
 
 
 def _seen(operation: Operation) -> str:

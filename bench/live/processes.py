@@ -4,7 +4,8 @@ import contextlib
 import logging
 import threading
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from typing import Literal, TypeVar
 
@@ -134,17 +135,23 @@ class LiveProcesses(Processes):
                 interceptor.admits = self._links.proxies.admits
             self[node].note_version()
 
-    def stop_gracefully(self, node: str) -> None:
+    def stop_gracefully(self, nodes: Sequence[str]) -> None:
+        first, *others = [self._applications.get(name) or self[name] for name in nodes]
+
+        def stop_all() -> None:
+            with ThreadPoolExecutor(len(nodes), "shutdown") as threads:
+                stops = [threads.submit(program.stop_gracefully) for program in others]
+                first.stop_gracefully()  # In this thread, where a time limit can interrupt it.
+            for stop in stops:
+                stop.result()
+
         with self.faults.lock:
-            if node in self._applications:
-                self._end(node, self._applications[node].stop_gracefully)
-            else:
-                self._end(node, self[node].stop_gracefully)
+            self._end(stop_all)
 
     def _kill_or_reap(self, node: str) -> Exited | None:
-        return self._end(node, self[node].kill_or_reap) if self[node].incarnation else None
+        return self._end(self[node].kill_or_reap) if self[node].incarnation else None
 
-    def _end(self, node: str, stop: Callable[[], T]) -> T:
+    def _end(self, stop: Callable[[], T]) -> T:
         """Scan for bypasses while the node's connections are open, and then stop it."""
         if self._is_closing or not self._links.scans_rarely:
             self._links.scan_bypasses()
@@ -202,7 +209,7 @@ class LiveProcesses(Processes):
 
     def _kill_application(self, name: str) -> None:
         if self._applications[name].incarnation:
-            self._end(name, self._applications[name].kill)
+            self._end(self._applications[name].kill)
 
     # Faults
 

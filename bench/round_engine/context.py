@@ -15,7 +15,7 @@ from bench.round_engine.load import Load
 from faults import cuts
 from faults.arguments import converts_method_arguments
 from faults.disk.file_calls import FileCall
-from faults.kinds import Cut, PowerLoss
+from faults.kinds import Crash, Cut, PowerLoss
 from faults.links import Link, Mode
 
 CUTS = ((Mode.BLACKHOLE, True), (Mode.REFUSE, False), (Mode.BLACKHOLE, False))
@@ -156,14 +156,14 @@ class RoundContext:
     def crash(self, nodes: Collection[str], *, restart: bool = False) -> None:
         """Kill the nodes at one instant, or half the time cut their power if the system supports that.
 
-        With `restart`, start them again at once, without waiting until they respond.
+        Some may be down already. With `restart`, start them again at once, without waiting until they respond.
         """
         cluster = self._cluster
         names = tuple(map(cluster.resolve, nodes))
         if self.chance(0.5, "power_loss") and all(map(cluster.is_running, names)):
             cluster.begin(PowerLoss(names))
         else:
-            cluster.kill(names)
+            cluster.begin(Crash(names))
         if restart:
             cluster.start(names, wait=False)
 

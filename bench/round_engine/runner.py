@@ -31,7 +31,7 @@ from bench.round_engine.load import BackgroundClients, Load
 from bench.workloads import default_workload
 from faults.disk.file_calls import FileCall
 from faults.errors import UserError
-from faults.kinds import DamagedFile, Target
+from faults.kinds import Crash, DamagedFile, Target
 from faults.phrases import listed
 from faults.unpatched import time
 
@@ -223,7 +223,7 @@ class RoundRunner:
         is_in_service = ending.run(precedes_restart=can_restart)
         if is_in_service and can_restart:
             self._cluster.annotate("restarting all nodes, to read again what is on their disks")
-            self._cluster.kill(self._backend.roster().members)
+            self._cluster.begin(Crash(tuple(self._backend.roster().members)))
             ending.run()
 
     # One round

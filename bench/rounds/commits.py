@@ -1,6 +1,6 @@
 """Rounds that test whether an acknowledged write was really committed, and took effect once."""
 
-from bench.api import Cluster, DiskLoss, FailedFsync, Link, PowerLoss, RoundContext, SlowDisk, cuts, fault_round
+from bench.api import Cluster, Crash, DiskLoss, FailedFsync, Link, PowerLoss, RoundContext, SlowDisk, cuts, fault_round
 from bench.rounds.observations import open_writes, requests_to
 
 HARMS = {
@@ -77,7 +77,7 @@ def weakest_majority(cluster: Cluster, context: RoundContext, harm: str) -> None
             cluster.begin(FailedFsync(node))
         cluster.wait(context.election_s, until=cluster.writes_condition(3))
         context.needs.discard("crash")  # A correct node has stopped at the failed fsync.
-        cluster.kill(sides.shared)
+        cluster.begin(Crash(tuple(sides.shared)))
     context.continue_without(sides.near)
     context.observe("two bare majorities acknowledge writes, one after the other")
 

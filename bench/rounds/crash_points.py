@@ -84,7 +84,7 @@ class Trap:
         if self._fault == "full_disk":
             cluster.wait(0.5)  # The time for the node to handle the error.
             self._context.needs.discard("crash")  # The node may have exited.
-            cluster.kill(self._node)
+            cluster.begin(Crash(self._node))
 
     def _selects(self, node: str, call: FileCall) -> bool:
         if node != self._node:
@@ -154,7 +154,7 @@ def crash_while_starting(cluster: Cluster, context: RoundContext, fault: str) ->
     context.load.compact(context.rng.choice((0, 0, 1.3, 5)))
     node = sides.shared[0]
     trap = Trap(cluster, context, node, fault)
-    trap.spring(lambda has_fired: rejoin(cluster, node, has_fired), prepare=lambda: cluster.kill(node))
+    trap.spring(lambda has_fired: rejoin(cluster, node, has_fired), prepare=lambda: cluster.begin(Crash(node)))
     context.continue_without(sides.near)
 
 
@@ -218,7 +218,7 @@ def all_crash_while_compacting(cluster: Cluster, context: RoundContext) -> None:
     cluster.wait_for_writes()
     trap = Trap(cluster, context, sides.leader, "crash")
     trap.spring(lambda has_fired: context.load.compact(TWO_COMPACTIONS, until=has_fired))
-    cluster.kill(cluster.nodes)
+    cluster.begin(Crash(cluster.nodes))
     up_to_date = [*sides.shared, *sides.near[1:]]  # They could hide what the leader has lost.
     context.partition(up_to_date[: len(sides.far)])
     cluster.start(cluster.nodes, wait=False)
@@ -237,7 +237,7 @@ def fall_behind(cluster: Cluster, context: RoundContext, node: str) -> Compactio
     context.load.compact(TWO_COMPACTIONS)
     compaction.observe()
     if context.chance(0.25, "crash", "restart"):  # Some systems keep compacted entries in memory.
-        cluster.kill(others)
+        cluster.begin(Crash(tuple(others)))
         cluster.start(others, wait=False)
         cluster.wait_for_writes()
     return compaction

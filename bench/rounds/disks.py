@@ -2,6 +2,7 @@
 
 from bench.api import (
     Cluster,
+    Crash,
     Damage,
     DamagedFile,
     FailedFsync,
@@ -110,7 +111,7 @@ def hang_disk(cluster: Cluster, context: RoundContext, node: str) -> None:
         cluster.wait(context.election_s)  # Some writes may pass before the node needs its disk.
         others_serve = cluster.wait(proof_s, until=cluster.writes_condition(3, on=cluster.others(node)))
     if others_serve and cluster.supports("crash"):  # Healing does not release an fsync that is waiting.
-        cluster.kill(node)
+        cluster.begin(Crash(node))
         cluster.start(node, wait=False)
     cluster.wait_for_writes()
 
@@ -125,7 +126,7 @@ def kill_loop(cluster: Cluster, context: RoundContext) -> None:
     if cluster.supports("slow_disk"):
         cluster.begin(SlowDisk(node, 10))
     for _ in range(3):
-        cluster.kill(node)
+        cluster.begin(Crash(node))
         cluster.wait_for_writes(1)
         with context.load.flooded(8):
             cluster.start(node)

@@ -1,6 +1,6 @@
 """Rounds in which logs differ, and nodes must truncate them or catch up."""
 
-from bench.api import Cluster, Link, Mode, RoundContext, Sides, cuts, fault_round
+from bench.api import Cluster, Crash, Link, Mode, RoundContext, Sides, cuts, fault_round
 from bench.rounds.crash_points import fall_behind
 from bench.rounds.elections import cut_at_vote, wait_for_victory
 from bench.rounds.observations import Compaction, has_tail
@@ -110,7 +110,7 @@ def staggered_return(cluster: Cluster, context: RoundContext) -> None:
     """
     sides = context.divide()
     if sides.far:  # The leader's role may have only two nodes.
-        cluster.kill(sides.far)
+        cluster.begin(Crash(tuple(sides.far)))
     cluster.wait_for_writes(10)
     first, *later = sides.far or sides.shared
     cluster.start(first, wait=False)

@@ -3,7 +3,19 @@
 import contextlib
 from collections.abc import Collection
 
-from bench.api import Bandwidth, ClockJump, Cluster, Delay, Mode, Pause, RoundContext, SlowDisk, fault_round, peer_links
+from bench.api import (
+    Bandwidth,
+    ClockJump,
+    Cluster,
+    Crash,
+    Delay,
+    Mode,
+    Pause,
+    RoundContext,
+    SlowDisk,
+    fault_round,
+    peer_links,
+)
 from bench.rounds.observations import reads_on, status_of
 
 DAY_S = 86_400
@@ -112,7 +124,7 @@ def full_restart(cluster: Cluster, context: RoundContext) -> None:
     recovery.
     """
     cluster.wait_for_writes()
-    cluster.kill(cluster.nodes)
+    cluster.begin(Crash(cluster.nodes))
     if len(cluster.nodes) > 1 and context.chance(0.7, "delay"):
         delay_all_links(cluster, latency_ms=40)
     started_s = cluster.now_s

@@ -206,10 +206,11 @@ class SimulatedProcesses(Processes):
             self._nodes[node].crash()
             self._backend.timeline.record(Killed(self._backend.now_s, node))
 
-    def stop_gracefully(self, node: str) -> None:
-        simulated = self._nodes[node]
-        simulated.stop()
-        self._backend.wait_until(lambda: simulated.process is None, f"{node} has handed over and stopped")
+    def stop_gracefully(self, nodes: Sequence[str]) -> None:
+        for node in nodes:
+            self._nodes[node].stop()
+        what = f"{', '.join(nodes)} has handed over and stopped"
+        self._backend.wait_until(lambda: not any(map(self.exists, nodes)), what)
 
     def exists(self, node: str) -> bool:
         return node in self._booting or self._nodes[node].process is not None

@@ -25,6 +25,8 @@ Name = Annotated[
     str, msgspec.Meta(pattern="^[A-Za-z0-9][A-Za-z0-9_-]{0,31}\\Z", description="a name such as 'n1' or 'leader'")
 ]
 """A node name, restricted because it is also used as a folder name."""
+Names = Name | Annotated[tuple[Name, ...], msgspec.Meta(min_length=1)]
+"""One node, or several on which a fault acts at one instant."""
 Seconds = Annotated[float, msgspec.Meta(ge=0, le=86_400)]
 Milliseconds = Annotated[int, msgspec.Meta(ge=0, le=600_000)]
 

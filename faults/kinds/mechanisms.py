@@ -114,8 +114,8 @@ class Processes(abc.ABC):
         self.faults.remove(nodes, DOWN)
 
     @abc.abstractmethod
-    def stop_gracefully(self, node: str) -> None:
-        """Shut the node down gracefully and wait for it to exit."""
+    def stop_gracefully(self, nodes: Sequence[str]) -> None:
+        """Shut running nodes down gracefully, all at the same time, and wait for them to exit."""
 
     @abc.abstractmethod
     def reap(self) -> list[str]:
@@ -133,7 +133,7 @@ class Processes(abc.ABC):
         """
 
     def halt(self, nodes: Collection[str], *, spare_helpers: bool = False) -> None:  # noqa: B027
-        """Freeze nodes that are about to be killed, so that they die at one instant although each kill takes time.
+        """Freeze nodes at one instant, before they are killed or paused one by one, which takes time.
 
         With `spare_helpers`, processes that were just forked run on until the kill, as they would after `kill -9 PID`.
         """

@@ -8,7 +8,7 @@ from typing import Annotated, ClassVar
 import msgspec
 
 from faults.errors import UserError
-from faults.kinds.base import NODE, Fault, Handle, Milliseconds, Name, combined_hits
+from faults.kinds.base import NODE, Fault, Handle, Milliseconds, Name, Names, combined_hits
 from faults.kinds.mechanisms import Hits, Mechanisms
 from faults.nodes import DOWN, Damage, NodeState
 
@@ -83,7 +83,8 @@ class Crash(Stop, frozen=True):
     Example: ``with cluster.inject(Crash("leader")):``
     """
 
-    node: Name
+    node: Names
+    """One node, or several that die at one instant."""
     during_fsync: bool = False
     """Whether to kill the node during its next fsync instead, if one happens while the fault is active.
 
@@ -98,6 +99,11 @@ class Crash(Stop, frozen=True):
     @property
     def state(self) -> str:
         return "killed during its next fsync" if self.during_fsync else "killed"
+
+    def begin(self, cluster: Mechanisms, targets: Sequence[str]) -> Handle:
+        if not self.during_fsync:
+            cluster.processes.halt(targets, spare_helpers=True)
+        return super().begin(cluster, targets)
 
     @contextmanager
     def inject(self, cluster: Mechanisms, node: str) -> Iterator[CountHits | None]:
@@ -120,7 +126,8 @@ class Shutdown(Stop, frozen=True):
     Example: ``with cluster.inject(Shutdown("leader")):``
     """
 
-    node: Name
+    node: Names
+    """One node, or several that begin to stop at one instant."""
     upgrade: bool = False
     """Whether the node restarts with the last of the system's versions, as listed in ``etcd@3.5.17,etcd@3.6.14``."""
 
@@ -136,16 +143,19 @@ class Shutdown(Stop, frozen=True):
     def state(self) -> str:
         return "upgraded and shut down" if self.upgrade else "shut down"
 
-    @contextmanager
-    def inject(self, cluster: Mechanisms, node: str) -> Iterator[CountHits]:
+    def begin(self, cluster: Mechanisms, targets: Sequence[str]) -> Handle:
         if self.upgrade:
-            cluster.processes.set_version(node)
-        was_running = cluster.processes.is_running(node)
-        if was_running:
-            cluster.processes.stop_gracefully(node)
-        missed = f"{node} was down or paused when it was to be shut down; start or resume it before this fault"
-        with super().inject(cluster, node):
-            yield lambda: _on_node("" if was_running else missed)
+            for node in targets:
+                cluster.processes.set_version(node)
+        running = list(filter(cluster.processes.is_running, targets))
+        if running:
+            cluster.processes.stop_gracefully(running)
+
+        def hits_on(node: str) -> Hits:
+            missed = f"{node} was down or paused when it was to be shut down; start or resume it before this fault"
+            return _on_node("" if node in running else missed)
+
+        return Handle(super().begin(cluster, targets).end, lambda nodes: combined_hits(map(hits_on, nodes)))
 
 
 class PowerLoss(Stop, frozen=True):
@@ -188,7 +198,8 @@ class DiskLoss(Stop, frozen=True):
     Example: ``with cluster.inject(DiskLoss("follower")):``
     """
 
-    node: Name
+    node: Names
+    """One node, or several that die at one instant."""
     older: bool = False
     """Whether the node gets the data of the last `Cluster.copy_disk`."""
     without: str = ""
@@ -214,6 +225,12 @@ class DiskLoss(Stop, frozen=True):
         if self.older:
             return "left with an older copy of its disk"
         return "left with an empty disk"
+
+    def begin(self, cluster: Mechanisms, targets: Sequence[str]) -> Handle:
+        for node in targets:  # An error must leave all nodes running.
+            self._prepare(cluster, node)
+        cluster.processes.halt(targets, spare_helpers=True)
+        return super().begin(cluster, targets)
 
     @contextmanager
     def inject(self, cluster: Mechanisms, node: str) -> Iterator[CountHits]:
@@ -277,10 +294,15 @@ class Pause(NodeFault, frozen=True):
     Example: ``with cluster.inject(Pause("leader")):``
     """
 
-    node: Name
+    node: Names
+    """One node, or several that freeze at one instant."""
 
     state = "paused"
     effect = NodeState(paused=True)
+
+    def begin(self, cluster: Mechanisms, targets: Sequence[str]) -> Handle:
+        cluster.processes.halt(targets)
+        return super().begin(cluster, targets)
 
 
 class DiskFault(NodeFault, frozen=True):

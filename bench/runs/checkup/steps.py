@@ -22,7 +22,7 @@ from bench.systems.described.system import DescribedSystem, Stage
 from bench.text.phrases import without_middle
 from bench.workloads import default_workload, supported_workloads
 from faults.errors import UserError
-from faults.kinds import DiskLoss
+from faults.kinds import Crash, DiskLoss
 from faults.phrases import counted, listed
 
 SCENARIO = Scenario(
@@ -224,7 +224,7 @@ class _Steps:
     def _restart_all(self, *, copy_disks: bool = False) -> None:
         cluster = self._cluster
         self._backend.await_started()
-        cluster.kill(cluster.nodes)
+        cluster.begin(Crash(cluster.nodes))
         if copy_disks:
             for node in cluster.nodes:
                 cluster.copy_disk(node)
@@ -313,7 +313,7 @@ class _Steps:
         cluster = self._cluster
         self._backend.stop_recording()  # The checks would blame the system for this loss.
         self._keys.write("newer than the copy")
-        cluster.kill(cluster.nodes)
+        cluster.begin(Crash(cluster.nodes))
         for node in cluster.nodes:
             cluster.begin(DiskLoss(node, older=True))
         advice = self._at("command", f"{KEEP_DATA}, because faults of disks reach no other folder")

@@ -22,7 +22,7 @@ pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
 def test_a_crash_falls_right_before_or_after_its_call(after: bool, files: set[str], tmp_path: Path) -> None:
     def play(cluster: Cluster) -> None:
         write(cluster, "a")
-        with cluster.crash_at("rename", "new", after=after):
+        with cluster.inject(Crash("any", on=Trigger("rename", "new", after))):
             assert not cluster.client("n1").put("b", "value").ok
             cluster.wait_until(lambda: any(select(cluster.timeline, Killed)), "n1 is killed")
             assert {file.name for file in tmp_path.glob("runs/*/*/**/data/*")} == files

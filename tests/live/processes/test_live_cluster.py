@@ -122,7 +122,7 @@ def test_state_distinguishes_paused_from_down(cluster: LiveCluster) -> None:
     with pytest.raises(NoSuchNodeError, match="n3 is down"):
         cluster.pause("n3")
     cluster.resume("n2")
-    assert [record.fault for record in select(cluster.timeline, FaultBegan)] == [Pause("n2"), Crash("n3")]
+    assert [record.fault for record in select(cluster.timeline, FaultBegan)] == [Pause(("n2",)), Crash(("n3",))]
     assert [record.node for record in select(cluster.timeline, Killed)] == ["n3"]
     assert [record.targets for record in select(cluster.timeline, FaultEnded)] == [("n2",)]
 

@@ -72,6 +72,8 @@ def example(annotation: Any, cluster: api.Cluster) -> Any:
     parts = typing.get_args(annotation)
     if kind in (Annotated, UnionType, typing.Union):
         return example(parts[0], cluster)
+    if isinstance(kind, typing.TypeVar):
+        return example(kind.__constraints__[0], cluster)
     if kind in (Literal, type):
         return parts[0]
     if kind in (tuple, Sequence, Collection, Iterable):
@@ -208,7 +210,7 @@ def test_a_misspelt_node_is_refused(case: str) -> None:
     [
         (lambda cluster: cluster.supports("power_los"), "did you mean power_loss"),
         (lambda cluster: cluster.clock_offset("n1", hour=1), "did you mean hours"),
-        (lambda cluster: cluster.restart("n1", wiped=True), "it takes node, wipe"),
+        (lambda cluster: cluster.restart("n1", wiped=True), "it takes nodes, wipe"),
         (lambda cluster: cluster.network.partitioned(["n1", "n2"]), "needs two groups"),
         (lambda cluster: cluster.start_clients(rate=api.Rate(rate_per_s=0)), "invalid rate"),
         (lambda cluster: cluster.client("n1").set_all({"x": 1}), "expected a string"),

@@ -11,9 +11,9 @@ import pytest
 
 from bench.cluster import Cluster
 from bench.core.case import Settings, plan
-from bench.core.errors import ViolationError, WaitTimeoutError
+from bench.core.errors import NoSuchNodeError, ViolationError, WaitTimeoutError
 from bench.core.status import NodeStatus, leader_among, members_of
-from bench.core.timeline import Remark, select
+from bench.core.timeline import Killed, Remark, Started, select
 from bench.ending.attempt import has_converged
 from bench.simulated.backend import SimulatedBackend, SimulatedCluster
 from faults.cuts import between
@@ -31,6 +31,38 @@ def test_docstring_mentions_each_argument(name: str) -> None:
     assert function.__doc__
     _, *arguments = inspect.signature(function).parameters
     assert [argument for argument in arguments if f"`{argument}`" not in function.__doc__] == []
+
+
+FAULTS_OF_PROCESSES = ["kill", "shut_down", "power_off", "pause", "resume", "start", "restart"]
+
+
+@pytest.mark.parametrize("verb", FAULTS_OF_PROCESSES)
+def test_a_fault_of_processes_returns_names_in_the_form_in_which_it_got_them(verb: str) -> None:
+    with SimulatedCluster(plan(5)) as cluster:
+        leader = cluster.wait_for_leader()
+        first, *others = cluster.others(leader)
+        assert getattr(cluster, verb)("leader") == leader
+        assert getattr(cluster, verb)([first]) == [first]
+        assert getattr(cluster, verb)(others) == others
+
+
+@pytest.mark.parametrize("verb", FAULTS_OF_PROCESSES[:5])
+def test_a_node_that_is_down_is_refused_before_any_node_has_the_fault(verb: str) -> None:
+    with SimulatedCluster(plan(3)) as cluster:
+        cluster.kill("n2")
+        with pytest.raises(NoSuchNodeError, match="n2 is down"):
+            getattr(cluster, verb)(["n1", "n2"])
+        assert cluster.is_running("n1")
+
+
+@pytest.mark.parametrize("wipe", [False, True])
+def test_a_restart_kills_all_its_nodes_before_it_starts_one(wipe: bool) -> None:
+    with SimulatedCluster(plan(5)) as cluster:
+        cluster.kill("n5")
+        first_record = len(cluster.timeline)
+        cluster.restart(["n3", "n4", "n5"], wipe=wipe)
+        kinds = [type(record) for record in cluster.timeline[first_record:] if isinstance(record, Killed | Started)]
+        assert kinds == [Killed, Killed, Started, Started, Started]
 
 
 @pytest.mark.parametrize(("seconds", "true_after_s", "result"), [(1, 0.995, True), (0, 0, True), (1, 1.001, None)])
