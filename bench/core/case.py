@@ -110,7 +110,8 @@ class Settings(msgspec.Struct, omit_defaults=True, frozen=True, kw_only=True, fo
     client_timeout_s: Seconds = 8.0
     """A request without a response ends as UNKNOWN after this time. `patience` does not extend it."""
     patience: Patience = 1.0
-    """The factor on every deadline for the cluster: to start, elect a leader, converge and serve again."""
+    """The factor on every deadline for the cluster: to start, elect a leader, converge and serve again. A factor below
+    1 shortens only the time after which a stall counts as an outage or a loss."""
     escalates: bool = True
     """Whether a stalled ending goes on to a longer wait and a restart of all nodes."""
     disk: DiskModel | None = None
@@ -136,6 +137,11 @@ class Settings(msgspec.Struct, omit_defaults=True, frozen=True, kw_only=True, fo
     def timings(self) -> Timings:
         """The three timeouts that a profile sets."""
         return Timings(self.heartbeat_timeout_s, self.election_timeout_s, self.leader_lease_timeout_s)
+
+    @property
+    def wait_factor(self) -> float:
+        """The factor on every wait and time limit: the patience, but at least 1."""
+        return max(1, self.patience)
 
     def with_patience(self, patience: float | None) -> Settings:
         """Return a copy with this `patience`. None keeps the current one."""

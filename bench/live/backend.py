@@ -398,7 +398,7 @@ class LiveBackend(Backend):
             return result
 
         return_s = round(self.deadline_s(0) - self.now_s)  # The time that nodes and links still need to return.
-        timeout_s = timeout_s * self.plan.settings.patience + return_s
+        timeout_s = timeout_s * self.plan.settings.wait_factor + return_s
         return wait_until(poll, what, timeout_s, seen=describe_nodes)
 
     # The first start

@@ -72,7 +72,7 @@ class Membership:
         backend.processes.founders.discard(node)
         self.waiting.discard(node)
         backend.processes.start(node)
-        timeout_s = backend.plan.settings.client_timeout_s * backend.plan.settings.patience
+        timeout_s = backend.plan.settings.client_timeout_s * backend.plan.settings.wait_factor
         try:
             wait_until(lambda: self._votes(node), "it votes", timeout_s)
         except WaitTimeoutError as error:

@@ -152,7 +152,7 @@ class LiveNode(LiveProgram):
         assert incarnation is not None
         self.observe_version()
         since_s = self._timeline.clock()
-        grace_s = STOP_DEADLINE_S * self._cluster_plan.settings.patience
+        grace_s = STOP_DEADLINE_S * self._cluster_plan.settings.wait_factor
         forced = incarnation.process.stop(grace_s, lambda: self._system.stop(self.plan))
         incarnation.drain_log()
         self.incarnation = None

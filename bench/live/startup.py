@@ -45,7 +45,7 @@ def form_cluster(
         silent = next((node for node in backend.nodes if not backend.processes.responds(node)), None)
         if silent:
             why = f"{silent} has not started: {why_not_ready(silent)}"
-        problem = f"the cluster was not ready after {UP_DEADLINE_S * backend.plan.settings.patience:g} s: {why}"
+        problem = f"the cluster was not ready after {UP_DEADLINE_S * backend.plan.settings.wait_factor:g} s: {why}"
         if likely_mistake and (mistake := likely_mistake()):
             raise WaitTimeoutError(f"{problem}; {mistake}") from None
         if hint := backend.links.startup_hint():

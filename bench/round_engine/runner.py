@@ -111,7 +111,7 @@ class RoundRunner:
         """The last error of a round that has used a capability that the cluster lacks."""
 
         settings = cluster.plan.settings
-        cluster.default_timeout_s = outage_proof_s(settings) / settings.patience  # Each wait multiplies it again.
+        cluster.default_timeout_s = outage_proof_s(settings) / settings.wait_factor  # Each wait multiplies it again.
         expected = self._backend.evidence().expected or ()
         cluster.outage_logs = {entry.log for entry in expected if entry.outage == "any" and not entry.fault}
         cluster.after_ending = self._clients.restart

@@ -104,7 +104,7 @@ def slow_disk(cluster: Cluster, context: RoundContext, victim: str) -> None:
 
 def hang_disk(cluster: Cluster, context: RoundContext, node: str) -> None:
     """Hang the node's disk until the other nodes serve, or for long enough to prove an outage."""
-    proof_s = cluster.default_timeout_s * cluster.plan.settings.patience
+    proof_s = cluster.default_timeout_s * cluster.plan.settings.wait_factor
     # One fsync outlasts both waits, because the writes between two fsyncs would end the outage.
     latency_ms = min(round(1000 * (proof_s + 2 * context.election_s)), MAX_LATENCY_MS)
     with cluster.inject(SlowDisk(node, latency_ms)):

@@ -215,7 +215,7 @@ def _system_fields(adapter: System) -> dict[str, Any]:
 
 def _extended(limit_s: float, settings: Settings) -> float:
     """Return the time limit multiplied by the patience. A patience below 1 does not shorten it."""
-    return limit_s * max(1, settings.patience)
+    return limit_s * settings.wait_factor
 
 
 def run_case(

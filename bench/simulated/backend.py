@@ -181,7 +181,7 @@ class SimulatedBackend(Backend):
     def wait_until(self, condition: Callable[[], T | None], what: str, timeout_s: float = 20.0) -> T:
         world = self.world
         engine = world.engine
-        timeout_s *= self.plan.settings.patience
+        timeout_s *= self.plan.settings.wait_factor
         deadline_s = engine.now + timeout_s
         while True:
             world.changed = False

@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 import gc
+import itertools
 import multiprocessing
 import os
 import subprocess
 import sys
 import threading
+import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from types import SimpleNamespace
 
 import psutil
+import pytest
 
 from bench.core.case import Plan
 from bench.core.errors import WaitTimeoutError
@@ -53,6 +57,19 @@ def under_one_leader(leadership: Callable[[], tuple[str, int] | None], steps: Ca
 def leadership_of(cluster: LiveCluster) -> Callable[[], tuple[str, int] | None]:
     """Return the argument of `under_one_leader` for this cluster."""
     return lambda: (leader.name, leader.term) if (leader := cluster.leader()) else None
+
+
+def time_out_when(is_stuck: Callable[[], object], monkeypatch: pytest.MonkeyPatch) -> None:
+    """Make the bench's waits time out as soon as `is_stuck` holds.
+
+    A short deadline would do the same on an idle machine. On a busy one, it would pass before the cluster is stuck.
+    """
+    skips_s = itertools.count(3600, 3600)
+
+    def monotonic() -> float:
+        return time.monotonic() + (next(skips_s) if is_stuck() else 0)
+
+    monkeypatch.setattr("bench.live.waiting.time", SimpleNamespace(monotonic=monotonic, sleep=time.sleep))
 
 
 def has_exited(pid: int) -> bool:

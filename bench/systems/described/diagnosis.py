@@ -46,10 +46,10 @@ class Symptom(NamedTuple):
 class Diagnosis:
     """The examiner of a cluster during its first start. `nodes` has the latest incarnations."""
 
-    def __init__(self, definition: Definition, nodes: Mapping[str, DescribedNode], patience: float) -> None:
+    def __init__(self, definition: Definition, nodes: Mapping[str, DescribedNode], wait_factor: float) -> None:
         self._definition = definition
         self._nodes = nodes
-        self._suspicion_s = SUSPICION_S * max(1, patience)
+        self._suspicion_s = SUSPICION_S * wait_factor
         self._examined_s = time.monotonic()
         self._cpu_s = 0.0
         self._since_s: dict[tuple[str, str], float] = {}

@@ -124,7 +124,7 @@ class DescribedSystem(System):
 
     @cached_property
     def _diagnosis(self) -> Diagnosis:
-        return Diagnosis(self.definition, self._nodes, self._plan.settings.patience)
+        return Diagnosis(self.definition, self._nodes, self._plan.settings.wait_factor)
 
     def why_unsupported(self, need: str) -> str | None:
         if need == "workload":
@@ -195,7 +195,7 @@ class DescribedSystem(System):
         version.fetch(lambda _: None)
         self._plan = cluster
         self._peers |= peers
-        timeout_s = UP_DEADLINE_S * cluster.settings.patience
+        timeout_s = UP_DEADLINE_S * cluster.settings.wait_factor
         self._await_earlier_roles(node, timeout_s)
         first, *others = version.commands_of(node.name)
         members = cluster.members
@@ -279,7 +279,7 @@ class DescribedSystem(System):
 
     def _begin_started_action(self, node: str) -> None:
         if "started" in self.definition.actions:
-            timeout_s = PROBE_TIMEOUT_S * self._plan.settings.patience
+            timeout_s = PROBE_TIMEOUT_S * self._plan.settings.wait_factor
             self._nodes[node].begin_after_start(self.definition.actions["started"], timeout_s)
 
     def running_helpers(self, node: NodePlan) -> AbstractContextManager[Callable[[], Iterable[str]]]:
@@ -311,7 +311,7 @@ class DescribedSystem(System):
     def stop(self, node: NodePlan) -> bool:
         if "stop" not in self.definition.actions or node.name in self.without_clients:
             return False
-        timeout_s = ACTION_TIMEOUT_S * self._plan.settings.patience
+        timeout_s = ACTION_TIMEOUT_S * self._plan.settings.wait_factor
         # Many servers close the connection instead of responding. SIGTERM follows if the node keeps running.
         with contextlib.suppress(CallError):
             self._nodes[node.name].perform(self.definition.actions["stop"], timeout_s)
@@ -352,11 +352,11 @@ class DescribedSystem(System):
 
     def _form_cluster(self, stages: Collection[Stage]) -> Iterator[str]:
         members = [node for node in self._plan.members if node not in self.without_clients]
-        patience = self._plan.settings.patience
-        timeout_s = PROBE_TIMEOUT_S * patience
+        factor = self._plan.settings.wait_factor
+        timeout_s = PROBE_TIMEOUT_S * factor
         if not self._is_initialised:
             if "init" in self.definition.actions:
-                yield from self._wait_for_action("init", members[0], UP_DEADLINE_S * patience)
+                yield from self._wait_for_action("init", members[0], UP_DEADLINE_S * factor)
             self._is_initialised = True
             yield from self._wait_for_started_actions()
         if "actions" in stages and "ready" in self.definition.actions:

@@ -593,7 +593,7 @@ def test_up_reports_missing_replication_and_undeclared_ports(terminal: Terminal,
         f'command = "{{python}} db.py {{node}} {{client.port}} {port}"\nclient = "client.py"'
     )
     (terminal.folder / "client.py").write_text(UNREPLICATED)
-    warnings = terminal.run("up", "2", "--detach", "--patience", "0.3", "--system", str(terminal.folder)).stderr
+    warnings = terminal.run("up", "2", "--detach", "--system", str(terminal.folder)).stderr
     assert "the cluster does not replicate: n2 lacks the write that n1 acknowledged" in warnings
     assert "bypasses the links n2->n1" in warnings
     assert f'TCP 127.0.0.1:{port}; add NAME = "peers" to [ports]' in warnings

@@ -171,9 +171,7 @@ CONTROLS = {
     "kill during fsync": Control(
         kill_during_fsync, "torn_tail", "n1 exited with status 1", "InHalves", verdict=Verdict.CRASH
     ),
-    "graceful stop": Control(
-        graceful_stop, "stop_hangs", "n1 hung at a graceful stop", keys="patience = 0.3", verdict=Verdict.CRASH
-    ),
+    "graceful stop": Control(graceful_stop, "stop_hangs", "n1 hung at a graceful stop", verdict=Verdict.CRASH),
     "full disk": Control(write_to_full_disk, "ignores_full_disk", B_IS_LOST),
     "slow disk": Control(partial(write_during, SlowDisk("n1", 3000)), "impatient_sync", B_IS_LOST),
     "out of memory": Control(write_without_memory, "ignores_no_memory", B_IS_LOST),
@@ -196,8 +194,10 @@ def run_store(folder: Path, play: Callable[[Cluster], None], arguments: str, key
 
 
 @pytest.mark.parametrize("name", CONTROLS)
-def test_the_fault_finds_its_bug(name: str, tmp_path: Path) -> None:
+def test_the_fault_finds_its_bug(name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     play, bug, symptom, layout, keys, nodes, verdict = CONTROLS[name]
+    if bug == "stop_hangs":
+        monkeypatch.setattr("bench.live.node.STOP_DEADLINE_S", 0.1)
     run = run_store(tmp_path, play, f"{{data}} --layout {layout} --bug {bug}", keys, nodes)
     assert run.verdict is verdict, explain(run.stored)
     assert symptom in "\n".join((run.decisive.reason, *run.decisive.notes))

@@ -7,12 +7,14 @@ from pathlib import Path
 
 import pytest
 
-from bench.api import CLIENT, Cluster, Finding, Link, Mode, Settings, Verdict, cuts
+from bench.api import CLIENT, Cluster, Finding, Link, Mode, Verdict, cuts
 from bench.cluster.scenario import Scenario
+from bench.core.case import plan
+from bench.core.errors import WaitTimeoutError
 from bench.report.terminal import explain
 from bench.runs.runner import Run, run_scenario
 from faults.errors import UserError
-from tests.live.clusters import TOYS
+from tests.live.clusters import TOYS, time_out_when, unopened
 from tests.live.network.messenger import MESSENGER, SILENCE_S, Session, call
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
@@ -171,13 +173,13 @@ def test_bytes_that_cross_a_cut_are_a_failure_of_the_bench(tmp_path: Path) -> No
     assert "TTL of 255" in run.decisive.reason
 
 
-def test_the_error_of_a_cluster_that_half_closes_names_that_limit(tmp_path: Path) -> None:
-    scenario = Scenario(
-        name="start", family="start", description="", play=lambda _: None, nodes=3, settings=Settings(patience=0.1)
-    )
-    run = run_scenario(scenario, runs=tmp_path, world="live", system=f"{TOYS / 'quorum.toml'}@bug=half_close")
-    assert run.verdict is Verdict.UNKNOWN, explain(run.stored)
-    assert "a request that ends with a half-close loses its response" in run.decisive.reason
+def test_the_error_of_a_cluster_that_half_closes_names_that_limit(
+    tmp_path: Path, toxiproxy: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with unopened(plan(3, system=f"{TOYS / 'quorum.toml'}@bug=half_close"), tmp_path, toxiproxy) as cluster:
+        time_out_when(cluster.backend.links.startup_hint, monkeypatch)
+        with pytest.raises(WaitTimeoutError, match="a request that ends with a half-close loses its response"), cluster:
+            pass
 
 
 # Client links

@@ -54,7 +54,7 @@ def connect(host, port, timeout_s): return f"http://{host}:{port}/status"
 def digest(db, index): return json.load(urllib.request.urlopen(db, timeout=5))["digest"]
 """
 IMPATIENT = "patience = 0.15\n"
-"""With the profile `tight`, an outage takes 0.75 s, a recovery stalls after 1.5 s, and a wait fails after 3 s."""
+"""With the profile `tight`, an outage takes 0.75 s, and an ending stalls after 1.5 s."""
 
 Play = Callable[[Cluster], object]
 
@@ -429,6 +429,7 @@ def test_the_correct_register_passes_only_the_checks_that_examined_something(tmp
 
 TESTS = """
 import os, subprocess, pytest
+from bench.api import Settings
 from tests.live.results.test_results import switch, write_without_n3
 
 def test_digests(cluster):
@@ -441,8 +442,10 @@ def test_segfault_after_a_stall(cluster):
     switch(cluster, "n2", "segfaults").touch()
     cluster.client("n2").put("x", "2")
 
-@pytest.mark.cluster(profile="tight")
+@pytest.mark.cluster(profile="tight", settings=Settings(patience=0.15))
 def test_outage(cluster):
+    for node in cluster.nodes:
+        switch(cluster, node, "needs_all").touch()
     write_without_n3(cluster)
 """
 
@@ -455,7 +458,7 @@ def test_each_result_fails_a_pytest_test_and_a_valid_case_passes(
     monkeypatch.setenv("TOXIPROXY_SERVER", str(toxiproxy))
     for variable in "BENCH_RUNS", "GITHUB_STEP_SUMMARY":
         monkeypatch.delenv(variable, raising=False)
-    system = describe(pytester.path, "needs_all", DIGESTS + IMPATIENT)
+    system = describe(pytester.path, keys=DIGESTS)
     pytester.makepyfile(test_toy=TESTS)
     (pytester.path / "quiet.case.json").write_bytes(case_of(system).to_json())
     result = pytester.runpytest_subprocess("-p", "bench.pytest_plugin", f"--cluster-system={system}")

@@ -19,7 +19,7 @@ from bench.cluster import Cluster
 from bench.cluster.scenario import Scenario
 from bench.commands.ci_output import reasons
 from bench.control.commands import Commands
-from bench.core.case import Case, Settings, plan
+from bench.core.case import Case, plan
 from bench.core.errors import DidNotStartError, NodeCrashedError, WaitTimeoutError
 from bench.core.operations import Operation, Outcome
 from bench.core.schedule import Clients, Schedule
@@ -35,7 +35,7 @@ from bench.systems import command_system_name
 from faults.errors import UserError
 from faults.kinds import Crash, FullDisk
 from faults.links import Mode
-from tests.live.clusters import TOYS, unopened
+from tests.live.clusters import TOYS, time_out_when, unopened
 
 
 def _cut_off(found: Cluster) -> None:
@@ -164,7 +164,7 @@ def web_servers(folder: Path, line_7: str = "") -> str:
 
 
 def test_files_and_actions_of_a_description(tmp_path: Path, toxiproxy: Path) -> None:
-    planned = plan(2, system=web_servers(tmp_path), settings=Settings(patience=0.4))
+    planned = plan(2, system=web_servers(tmp_path))
     with unopened(planned, tmp_path / "runs", toxiproxy) as found, found:
         n1, n2 = (found.backend.processes[node].plan.data for node in found.nodes)
         assert [(data / "initialised").exists() for data in (n1, n2)] == [True, False]
@@ -196,21 +196,24 @@ def test_a_cut_covers_every_port(tmp_path: Path, toxiproxy: Path) -> None:
 @pytest.mark.parametrize(
     ("function", "reason"),
     [
-        pytest.param("def ready(db): return False", "ready returned False", marks=pytest.mark.long),
-        ("def get(*_): pass", "get returned None after a put"),
+        ("def ready(db): put(db, 'tried', ''); return False", "ready returned False"),
+        ("def get(db, *_): put(db, 'tried', '')", "get returned None after a put"),
     ],
 )
-def test_a_system_that_is_never_ready_is_unknown(tmp_path: Path, function: str, reason: str) -> None:
+def test_a_system_that_is_never_ready_is_unknown(
+    tmp_path: Path, function: str, reason: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    time_out_when(lambda: any(tmp_path.glob("*/*/nodes/*/data/tried")), monkeypatch)
     system = web_servers(tmp_path, function)
     run = run_scenario(SCENARIOS["three_nodes"], runs=tmp_path, world="live", nodes=2, system=system, patience=0.1)
     assert run.verdict is Verdict.UNKNOWN
-    assert f"not ready after 6 s: client.py:7: {reason}" in run.decisive.reason
+    assert f"not ready after 60 s: client.py:7: {reason}" in run.decisive.reason, "a patience below 1 has no effect"
 
 
 # Failed starts
 
 SCRIPTS = {
-    "silent.sh": "exec sleep 60",
+    "silent.sh": "echo Serving nothing; exec sleep 60",
     "leaves.sh": "setsid sleep 60 &",
     "stubborn.sh": "trap '' TERM; echo up; while true; do sleep 1; done",
     "chatty.py": """
@@ -277,12 +280,13 @@ def test_a_failed_start_gives_the_reason_and_leaves_no_process(
     error: type[Exception],
     words: str,
 ) -> None:
-    if error is WaitTimeoutError:
-        monkeypatch.setattr("bench.backend.protocol.UP_DEADLINE_S", 4.0)
     typed = typed.replace("mydb", "sh")
     planned = plan(2, system=command_system_name(typed))
-    with unopened(planned, here, toxiproxy) as found, pytest.raises(error, match=f"(?s){words}"), found:
-        pass
+    with unopened(planned, here, toxiproxy) as found:
+        if error is WaitTimeoutError:
+            time_out_when(lambda: found.backend.recording.log.read_text().count("Serving") == 2, monkeypatch)
+        with pytest.raises(error, match=f"(?s){words}"), found:
+            pass
     assert left_behind() == []
 
 
@@ -299,8 +303,9 @@ def test_nothing_starts_without_the_syscall_interceptor(
         pass
 
 
-def test_a_node_that_ignores_sigterm_is_killed(here: Path, toxiproxy: Path) -> None:
-    planned = plan(1, system=command_system_name("sh stubborn.sh", "up"), settings=Settings(patience=0.15))
+def test_a_node_that_ignores_sigterm_is_killed(here: Path, toxiproxy: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("bench.live.node.STOP_DEADLINE_S", 0.1)
+    planned = plan(1, system=command_system_name("sh stubborn.sh", "up"))
     with unopened(planned, here, toxiproxy) as found, found:
         assert found.shut_down("n1") == "n1"
         assert found.backend.processes["n1"].state == "down"
@@ -352,14 +357,15 @@ def test_a_node_with_huge_output_does_not_block_the_start(here: Path, toxiproxy:
 @pytest.mark.usefixtures("toxiproxy")
 @pytest.mark.long
 def test_a_case_is_unknown_if_a_node_never_reports_its_status(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("bench.live.startup.UP_DEADLINE_S", 6.0)
+    time_out_when((tmp_path / "asked").exists, monkeypatch)
+    (tmp_path / "leader.sh").write_text(f"touch {tmp_path}/asked; false")
     shutil.copy(TOYS / "register.py", tmp_path)
     system = tmp_path / "wrong.toml"
-    system.write_text((TOYS / "register.toml").read_text() + '[leader]\ncommand = "false"\nname = "leader"\n')
+    system.write_text((TOYS / "register.toml").read_text() + '[leader]\ncommand = "sh leader.sh"\nname = "leader"\n')
     schedule = Schedule(nodes=("n1", "n2"), members=("n1", "n2"), length_s=1, faults=())
     case = Case(schedule=schedule, workload="keys", retries=False, system=str(system))
     run = run_case(case, runs=tmp_path, world="live")
-    assert (run.verdict, "false exited" in run.decisive.reason) == (Verdict.UNKNOWN, True), explain(run.stored)
+    assert (run.verdict, "sh exited" in run.decisive.reason) == (Verdict.UNKNOWN, True), explain(run.stored)
 
 
 DIALER = """

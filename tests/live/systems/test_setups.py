@@ -17,7 +17,7 @@ from bench.live.backend import LiveCluster
 from bench.systems import find_system
 from faults.errors import UserError
 from faults.install.download import find_server
-from tests.live.clusters import TOYS, unopened
+from tests.live.clusters import TOYS, time_out_when, unopened
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
 
@@ -117,7 +117,7 @@ def test_peers_that_reject_each_other_end_the_start(tmp_path: Path, line: str, m
 
 
 def test_a_timeout_names_a_single_failed_handshake(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("bench.live.startup.UP_DEADLINE_S", 2.0)
+    time_out_when(lambda: any("tls:" in log.read_text() for log in tmp_path.rglob("cluster.log")), monkeypatch)
     description = '''command = "sh -c 'echo tls: bad certificate; exec sleep 60'"'''
     assert "the TLS handshakes of n1 fail" in why_no_start(tmp_path, description + TABLES, WaitTimeoutError)
 
