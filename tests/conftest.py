@@ -9,12 +9,20 @@ import os
 import signal
 import sys
 from collections.abc import Generator
+from pathlib import Path
 
 import pytest
 
 from bench.systems import forkserver
+from faults.errors import UserError
+from faults.install.download import find_server
+from faults.processes.linux import why_not_linux
 
 MAX_WORKERS = 8
+TESTS = Path(__file__).parent
+FIRST_NAMES = ("three_nodes", "kill_leader", "split_brain", "latency")
+FIRST_FILES = [TESTS / f"integration/test_{name}.py" for name in FIRST_NAMES]
+"""The tests that the README presents. They run first."""
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -33,7 +41,7 @@ def pytest_configure() -> None:
 
 
 def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
-    """Use one worker per core for unit tests, and two for integration tests, which wait half of the time."""
+    """Use one worker per core for unit tests, and two for those on real processes, which wait half of the time."""
     only_unit = all("tests/unit" in argument for argument in config.args)
     return min(MAX_WORKERS, (os.cpu_count() or 1) * (1 if only_unit else 2))
 
@@ -53,6 +61,23 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     if not config.getoption("--long"):
         config.hook.pytest_deselected(items=[item for item in items if item.get_closest_marker("long")])
         items[:] = [item for item in items if not item.get_closest_marker("long")]
+    items.sort(key=lambda item: item.path not in FIRST_FILES)
+
+
+def pytest_collection_finish(session: pytest.Session) -> None:
+    """Install Toxiproxy before the first test, because building it can take longer than a test's timeout."""
+    if any(map(needs_real_processes, session.items)) and not session.config.option.collectonly:
+        with contextlib.suppress(UserError):  # The tests report it.
+            find_server(print)
+
+
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    if needs_real_processes(item) and (reason := why_not_linux()):
+        pytest.skip(reason)
+
+
+def needs_real_processes(item: pytest.Item) -> bool:
+    return any(item.path.is_relative_to(TESTS / folder) for folder in ("integration", "live"))
 
 
 @pytest.fixture(scope="session", autouse=True)

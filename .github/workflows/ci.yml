@@ -72,7 +72,7 @@ jobs:
       - run: python -m venv .venv && .venv/bin/pip install -q -r requirements-dev.txt
       - run: .venv/bin/pytest tests/unit/test_mac.py tests/unit/bench/checkers tests/unit/bench/simulated
 
-  arm64: # With only the runtime's packages, so this also tests that the other tests are skipped.
+  arm64: # With only the runtime's packages, so this also tests that tests/live skips what needs more.
     runs-on: ubuntu-24.04-arm
     timeout-minutes: 60
     steps:
@@ -85,6 +85,7 @@ jobs:
       - run: python -m venv .venv && .venv/bin/pip install -q -r requirements.txt
       - run: .venv/bin/python -m bench doctor
       - run: .venv/bin/pytest tests/integration
+      - run: .venv/bin/pytest tests/live
 
   container:
     runs-on: ubuntu-24.04
@@ -99,7 +100,7 @@ jobs:
           --publish 127.0.0.1:8400:8400 --volume "$PWD:/work" raft-bench sleep infinity
       - name: Partitions drop packets
         run: docker exec bench python -m bench doctor | grep 'real partitions  *ok'
-      - run: docker exec bench pytest tests/integration/test_*.py
+      - run: docker exec bench pytest tests/integration
       - run: docker exec bench python -m bench run kill_leader power_loss --system etcd
       - name: The live page is reachable, and needs its token
         run: |

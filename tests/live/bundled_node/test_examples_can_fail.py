@@ -1,4 +1,4 @@
-"""Each test file at the top of tests/integration fails with the option that its docstring names."""
+"""Each test file that the README presents fails with the option that its docstring names."""
 
 import re
 import shutil
@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.docs import ROOT
+from tests.conftest import FIRST_FILES
 from tests.live.clusters import run_pytest
 
 FAILURES = {
@@ -19,7 +19,7 @@ FAILURES = {
 
 
 @pytest.mark.usefixtures("toxiproxy")
-@pytest.mark.parametrize("file", sorted(ROOT.glob("tests/integration/test_*.py")), ids=lambda file: file.name)
+@pytest.mark.parametrize("file", FIRST_FILES, ids=lambda file: file.name)
 def test_the_file_fails_for_a_seeded_bug_or_a_wrong_setting(file: Path, tmp_path: Path) -> None:
     (option,) = re.findall(r"To see a failure, add (--\S+ \w+)", file.read_text())
     test, failure = FAILURES[file.name]
