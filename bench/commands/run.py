@@ -41,7 +41,7 @@ from bench.report.brief import ROWS, brief, notable
 from bench.report.run_view import view_of
 from bench.runs.runner import Run, run_scenario
 from bench.runs.scenario_files import select_scenarios
-from bench.search.seeds import format_ranges, parse_seeds, ranges_of, select_seeds
+from bench.search.seeds import format_ranges, ranges_of, select_seeds
 from bench.systems import BUILT_IN, find_system
 from faults.disk.data_loss import DiskModel
 
@@ -77,8 +77,7 @@ def list_command(names: tuple[str, ...], every: bool) -> None:
 )
 @click.argument("scenarios", nargs=-1, required=True)
 @world_option("live")
-@click.option("--seed", help="Simulated only: the seed, by default 0.")
-@click.option("--seeds", help="Simulated only: how many seeds (100), or which (0-99 or 0,5,7-9).")
+@click.option("--seeds", help="Simulated only: how many seeds (100), or which (0-99, 7-7 or 0,5,9); by default 0-0.")
 @click.option("--nodes", type=click.IntRange(1, 9), help="Override the scenario's cluster size.")
 @profile_option("low-latency")
 @system_option
@@ -92,7 +91,6 @@ def list_command(names: tuple[str, ...], every: bool) -> None:
 def run_command(
     scenarios: tuple[str, ...],
     world: str,
-    seed: str | None,
     seeds: str | None,
     nodes: int | None,
     profile: str,
@@ -112,12 +110,12 @@ def run_command(
 
     Exit status, for the worst result: 1 INVALID or FAILED; 3 CRASH or OUTAGE; 2 UNKNOWN or an error; otherwise 0.
     """
-    _reject_conflicting_options(world, seed, seeds, limit, keep, as_json)
+    _reject_conflicting_options(world, seeds, limit, keep, as_json)
     system = system or BUILT_IN
     world = world_for(world, system)
     if nodes is not None:
         find_system(system).check_size(nodes)
-    chosen_seeds = _chosen_seeds(seed, seeds)
+    chosen_seeds = [0] if seeds is None else select_seeds(seeds)
     with stdout_for_json(as_json) as stdout:
         chosen = select_scenarios(scenarios)
         for scenario in chosen:
@@ -145,12 +143,6 @@ def run_command(
             )
             _run_scenarios(chosen_seeds, runner, report, out, progress.update)
     _exit(out, worst(run.verdict for run in report.runs).exit_status)
-
-
-def _chosen_seeds(seed: str | None, seeds: str | None) -> Sequence[int]:
-    if seeds is not None:
-        return select_seeds(seeds)
-    return [0] if seed is None else parse_seeds(seed)
 
 
 def _run_scenarios(
@@ -208,13 +200,10 @@ def explain_on_screen(run: Run) -> str:
     return "\n".join([heading, *brief(view, notable(view), terminal.repeat_command(view.run), ROWS - SUMMARY_ROWS)])
 
 
-def _reject_conflicting_options(
-    world: str, seed: str | None, seeds: str | None, limit: int | None, keep: bool, as_json: bool
-) -> None:
+def _reject_conflicting_options(world: str, seeds: str | None, limit: int | None, keep: bool, as_json: bool) -> None:
     contradictions = {
-        "real processes have no seed; add --world simulated": world == "live" and (seed, seeds) != (None, None),
-        "--seed and --seeds both choose the seeds; use one of them": None not in (seed, seeds),
-        "--keep is for real processes; repeat a simulated run with --seed": world == "simulated" and keep,
+        "real processes have no seed; add --world simulated": world == "live" and seeds is not None,
+        "--keep is for real processes; repeat a simulated run with --seeds": world == "simulated" and keep,
         "--keep is interactive and conflicts with --json; use one of them": keep and as_json,
         "--limit must be positive; use a duration such as 90s or 10m": limit == 0,
     }

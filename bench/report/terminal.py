@@ -262,7 +262,7 @@ def _run_command(manifest: Manifest) -> str:
         name = f"{relative_path(Path(manifest.file))}::{name}"
     words = [*PROGRAM.split(), "run", name]
     if manifest.world != "live":
-        words += ["--world", manifest.world, "--seed", str(plan.seed)]
+        words += ["--world", manifest.world, "--seeds", f"{plan.seed}-{plan.seed}"]
     if manifest.nodes is not None:
         words += ["--nodes", str(manifest.nodes)]
     if manifest.profile is not None and manifest.profile != DEFAULT_PROFILE:

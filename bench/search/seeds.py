@@ -20,7 +20,7 @@ def parse_seeds(text: str) -> Sequence[int]:
         match = re.fullmatch(r"(\d{1,18})(?:-(\d{1,18}))?", part.strip(), re.ASCII)
         seeds = range(int(match[1]), int(match[2] or match[1]) + 1) if match else None
         if not seeds:
-            raise UserError(f"invalid seed {part!r}; write 7, or several as 0-99 or 0,5,7-9")
+            raise UserError(f"invalid seed {part!r}; write a range such as 0-99 or 7-7, or a list such as 0,5,7-9")
         ranges.append(seeds)
     return ranges[0] if len(ranges) == 1 else sorted(set().union(*ranges))
 

@@ -29,7 +29,7 @@ def wrap(text: str, indent: str = "") -> str:
 
 
 def escape(text: str) -> str:
-    """Return plain text as Markdown. Code spans stay, and an option such as --seed becomes one."""
+    """Return plain text as Markdown. Code spans stay, and an option such as --seeds becomes one."""
     parts = CODE_SPAN.split(text.replace("``", "`"))
     for number in range(0, len(parts), 2):
         plain = re.sub(r"([*<])", r"\\\1", parts[number])

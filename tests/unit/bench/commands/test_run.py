@@ -120,18 +120,16 @@ def test_flaw_is_detected_and_stored_in_manifest(tmp_path: Path, monkeypatch: py
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
-        (["--world", "simulated", "--seed", "x"], "invalid seed 'x'"),
+        (["--world", "simulated", "--seeds", "x"], "invalid seed 'x'"),
         (["--world", "simulated", "--seeds", "9-0"], "invalid seed '9-0'"),
         (["--world", "simulated", "--seeds", "0-" + "9" * 5000], "invalid seed"),
-        (["--world", "simulated", "--seeds", "0,,5"], "invalid seed ''; write 7, or several as 0-99 or 0,5,7-9"),
+        (["--world", "simulated", "--seeds", "0,,5"], "invalid seed ''; write a range such as 0-99"),
         (["--world", "simulated", "--flaw", "vote_twise"], "there is no flaw 'vote_twise'; did you mean vote_twice"),
         (["--json", "--keep"], "--keep is interactive and conflicts with --json"),
         (["--world", "simulated", "--keep"], "--keep is for real processes"),
         (["--world", "simulated", "--limit", "0s"], "--limit must be positive"),
         (["--world", "simulated", "--limit", "soon"], "'soon' is not a duration"),
         (["--world", "simulated", "--seeds", "0"], "--seeds 0 selects nothing"),
-        (["--world", "simulated", "--seed", "1", "--seeds", "2"], "use one of them"),
-        (["--seed", "1"], "real processes have no seed"),
         (["--seeds", "0-9"], "real processes have no seed"),
         (["no_such.py", "--world", "simulated"], "no_such.py does not exist"),
         (["kil_leader"], "did you mean kill_leader"),
@@ -182,7 +180,7 @@ def test_piped_explore_starts_with_verdict() -> None:
 
 @pytest.mark.parametrize(
     ("option", "seeds"),
-    [("--seeds 3", [0, 1, 2]), ("--seeds 1", [0]), ("--seeds 3-3", [3]), ("--seeds 3,5", [3, 5]), ("--seed 3", [3])],
+    [("--seeds 3", [0, 1, 2]), ("--seeds 1", [0]), ("--seeds 3-3", [3]), ("--seeds 3,5", [3, 5])],
 )
 def test_a_lone_number_of_seeds_is_a_count_as_in_explore(tmp_path: Path, option: str, seeds: list[int]) -> None:
     runner = CliRunner(env={"BENCH_RUNS": str(tmp_path)})

@@ -133,7 +133,7 @@ def test_show_prints_findings_timeline_and_log(runs: Path) -> None:
         ):
             assert text in result.output
         assert f"  {folder}" in result.output.splitlines()
-        assert result.output.splitlines()[-1].strip() == "python -m bench run kill_leader --world simulated --seed 7"
+        assert result.output.rstrip().endswith(" python -m bench run kill_leader --world simulated --seeds 7-7")
 
 
 def test_show_works_on_unfinished_run(runs: Path) -> None:

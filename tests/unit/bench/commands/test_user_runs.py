@@ -156,7 +156,7 @@ def test_failure_shows_source_line_and_values(what: str, run_file: RunFile) -> N
 
 
 def test_a_failure_ends_with_the_command_that_repeats_it(run_file: RunFile, tmp_path: Path) -> None:
-    options = ["--seed", "7", "--nodes", "5", "--profile", "default", "--limit", "90s", "--flaw", "forget_vote"]
+    options = ["--seeds", "7-7", "--nodes", "5", "--profile", "default", "--limit", "90s", "--flaw", "forget_vote"]
     result = run_file(source_of("fails", "assert not cluster.nodes"), *options, name="::fails")
     lines = result.output.splitlines()
     (command,) = (line.removeprefix("replay: ") for line in lines if line.startswith("replay: "))

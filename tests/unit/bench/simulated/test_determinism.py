@@ -32,7 +32,7 @@ def test_seed_determines_the_digest() -> None:
 
 
 def test_digest_is_independent_of_process_and_hash_seed(tmp_path: Path) -> None:
-    command = [sys.executable, "-m", "bench", "run", "kill_leader", "--world", "simulated", "--seed", "1"]
+    command = [sys.executable, "-m", "bench", "run", "kill_leader", "--world", "simulated", "--seeds", "1-1"]
     for hash_seed in ("0", "4711"):
         environment = {**os.environ, "PYTHONHASHSEED": hash_seed, "BENCH_RUNS": str(tmp_path / hash_seed)}
         subprocess.run(command, cwd=ROOT, env=environment, check=True, capture_output=True)
