@@ -64,7 +64,7 @@ GROUPS = {
         "explore": ("explore", "Search for bugs by injecting faults under load."),
         "shrink": ("shrink", "Reduce a failing case."),
         "replay": ("replay", "Run a case again and explain it."),
-        "bugs": ("bugs", "List the known bugs, or run a seeded one."),
+        "bugs": ("bugs", "List the known bugs."),
     },
     "Runs": {
         "runs": ("runs", "List or prune stored runs."),

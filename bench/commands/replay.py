@@ -75,12 +75,16 @@ def replay_command(
     CASE is a file; RUN is an ID from `runs`, a run's folder, or `last`. A simulated run is deterministic. A live run
     skips and lists the faults that it does not support. A case of your own system needs --system.
 
-    BUG is a third-party bug from `bugs`. It runs live on the affected version, and then on the fixed one, if any.
+    BUG is a name from `bugs`. A seeded bug runs on the bundled node. A third-party bug runs live on the affected
+    version, and then on the fixed one, if any.
     """
     bug = THIRD_PARTY_BUGS.get(source)
     out = console(stderr=wants_json)
     if tries == 1:
         refuse("is for several runs; add --tries", "--jobs")
+    if seeded := BUGS.get(source):
+        print_lines(out, f"{source}, seen in {seeded.source}\n  Raft, {seeded.rule}")
+        source = str(seeded.case_file)
 
     def play(version: str | None) -> Iterator[Run]:
         if bug and bug.file.suffix == ".py":
@@ -173,11 +177,9 @@ def find_case(source: str, system: str | None, round_file: str | None) -> tuple[
 
 
 def _refuse_bug_without_case(name: str) -> None:
-    """Raise UserError for the name of a known bug that another command reproduces."""
+    """Raise UserError for the name of a finding that only its page can reproduce."""
     if Path(name).exists():
         return
-    if name in BUGS:
-        raise UserError(f"{name} is a seeded bug; run it with: {PROGRAM} bugs {name}")
     page = FINDINGS / name / "README.md"
     if page.exists():
         raise UserError(f"the finding {name} has no case that replay knows; its page says how to reproduce it: {page}")

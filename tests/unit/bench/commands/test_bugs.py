@@ -1,5 +1,7 @@
 from __future__ import annotations
 
+from pathlib import Path
+
 import msgspec
 import pytest
 from click.testing import CliRunner
@@ -18,18 +20,11 @@ def test_third_party_cases_name_their_systems() -> None:
     assert [case_file.load(bug.file).system for bug in bugs] == releases  # A case cannot name an option.
 
 
-def test_bug_is_explained_and_compared_with_correct_node() -> None:
-    result = CliRunner().invoke(cli, ["bugs", "forget_vote"])
-    assert result.exit_code == 0
+def test_replay_explains_a_seeded_bug(tmp_path: Path) -> None:
+    result = CliRunner().invoke(cli, ["replay", "forget_vote"], env={"BENCH_RUNS": str(tmp_path)})
+    assert result.exit_code == 1
     assert "PySyncObj#84" in result.output
     assert "events before the violation" in result.output
-    assert "VALID   the correct node" in result.output
-
-
-def test_unknown_bug_gets_a_suggestion() -> None:
-    result = CliRunner().invoke(cli, ["bugs", "forget_vows"])
-    assert (result.exit_code, result.exception is None or isinstance(result.exception, SystemExit)) == (2, True)
-    assert "there is no bug 'forget_vows'; did you mean forget_vote" in result.output
 
 
 def test_every_flaw_is_catalogued_and_listed() -> None:
