@@ -248,8 +248,6 @@ def _hits(evidence: Evidence) -> Iterator[tuple[FaultBegan | FaultArmed, Hits | 
         if isinstance(began.fault, Reset) and hits and not hits.amount:
             hits = hits._replace(missed=f"{began.fault.phrase}, but had no open connection", by_chance=True)
         elif isinstance(began.fault, LinkFault):
-            if hits is None and own_ends:  # Older runs counted each kind only until it hit.
-                continue
             attempts = 0
             for period in fault_periods([began, *own_ends]):
                 times_s = attempts_s.get(period.target, [])

@@ -30,7 +30,7 @@ STATUS_POLL_S = 0.1
 
 
 class Nemesis:
-    """The runner of one case. The cluster must be open."""
+    """The runner of a case's schedule. The cluster must be open."""
 
     def __init__(self, cluster: Cluster, case: Case) -> None:
         self._cluster = cluster
@@ -154,12 +154,12 @@ class Nemesis:
 
     @contextmanager
     def _running_clients(self, clients: Clients) -> Iterator[None]:
-        case = self._case
+        schedule = self._case.schedule
         generators = []
         for number in itertools.islice(self._client_numbers, clients.number):
             rng = self._random(f"client/{number}")
-            generators.append(make_generator(self._workload, number, rng, retries=case.retries))
-        workers = self._backend.workers(generators, self._backend.nodes, Rate(PAUSE_S, case.rate_per_s))
+            generators.append(make_generator(self._workload, number, rng, retries=schedule.retries))
+        workers = self._backend.workers(generators, self._backend.nodes, Rate(PAUSE_S, schedule.rate_per_s))
         # Queued after everything else that is due now, so that clients at time 0 find the nodes started.
         self._at(clients.at_s, workers.start)
         try:

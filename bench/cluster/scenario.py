@@ -13,9 +13,9 @@ from typing import Any, TypeVar
 
 from bench import PROGRAM
 from bench.core import case
+from bench.core.body import MAX_NODES
 from bench.core.capabilities import CAPABILITIES
 from bench.core.case import Plan, Settings
-from bench.core.schedule import MAX_NODES
 from bench.core.verdict import Check, Finding
 from bench.workloads import FUNCTIONS
 from faults.arguments import convert, convert_fields, converts_arguments

@@ -12,7 +12,6 @@ from bench.commands.options import json_option, runs_folder, runs_path
 from bench.commands.output import console, print_lines
 from bench.core.verdict import worst
 from bench.report import terminal
-from bench.search.reductions import size
 from bench.search.search_result import SearchResult, merge_shards
 from bench.search.seeds import count, format_ranges
 from faults.phrases import counted
@@ -59,8 +58,7 @@ def print_overview(out: Console, result: SearchResult, round_file: Path | None =
     for kind in result.kinds:
         failure = result.failures[kind]
         seeds = counted(count(result.failing_seeds[kind]), "seed")
-        faults = counted(size(failure.case).faults, "round" if failure.case.rounds else "fault")
-        lines.append(f"  {failure.finding.verdict} {kind}: {seeds}; the smallest case has {faults}")
+        lines.append(f"  {failure.finding.verdict} {kind}: {seeds}; the smallest case has {failure.case.body.size}")
         lines.append(f"    {replay_command(result, kind, round_file)}")
     print_lines(out, "\n".join(lines))
 

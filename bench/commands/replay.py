@@ -25,7 +25,8 @@ from bench.commands.options import (
 from bench.commands.output import console, print_lines, write_report
 from bench.commands.prerequisites import fetch_programs
 from bench.commands.progress import showing
-from bench.core.case import Case
+from bench.core.case import Case, Rounds
+from bench.core.steps import Steps
 from bench.core.verdict import Verdict, Visibility, worst
 from bench.report import terminal
 from bench.report.brief import brief, notable
@@ -39,7 +40,6 @@ from bench.search.case_result import CaseResult
 from bench.search.worlds import Live, Simulated, World
 from faults.disk.data_loss import DiskModel
 from faults.errors import UserError
-from faults.phrases import counted
 
 round_file_option = click.option(
     "--rounds", "round_file", metavar="FILE.py", help="Your own rounds, if the case has any."
@@ -92,8 +92,10 @@ def replay_command(
         case, name, stored_visibility = find_case(str(bug.file) if bug else source, version, round_file)
         if bug:
             name = source
-        case = case.with_patience(patience).with_disk(disk).repeated(repeat or case.repeat)
-        chosen = world or ("live" if case.steps else None)
+        case = case.with_patience(patience).with_disk(disk)
+        if repeat:
+            case = case.repeated(repeat)
+        chosen = world or ("live" if isinstance(case.body, Steps) else None)
         prepared = prepare_world(chosen, case.system, name, visibility or stored_visibility, jobs, round_file)
         return _try_case(out, prepared, case, tries)
 
@@ -171,7 +173,7 @@ def find_case(source: str, system: str | None, round_file: str | None) -> tuple[
     """Return the case with its name and visibility. Raises UserError, also if --rounds would have no effect."""
     _refuse_bug_without_case(source)
     case, name, visibility = case_file.find(source, system, runs_path())
-    if round_file and not (case.rounds and round_file.endswith(".py")):
+    if round_file and not (isinstance(case.body, Rounds) and round_file.endswith(".py")):
         raise UserError("--rounds cannot choose the rounds of a case; pass only the FILE.py that defines them, if any")
     return case, name, visibility
 
@@ -213,12 +215,7 @@ def print_case_result(out: Console, result: CaseResult) -> None:
     run = result.run
     if run is None or run.digest is not None:
         return
-    if result.case.steps:
-        played = counted(len(result.case.steps), "step")
-    elif result.case.rounds:
-        played = counted(len(run.coverage.rounds), "round")
-    else:
-        played = "schedule"
+    played = run.as_played(result.case).body.size
     if result.violation:
         played += f": {terminal.kind_of(result.finding)}"
     elif run.verdict is not Verdict.VALID:

@@ -15,6 +15,8 @@ from bench.commands.output import console, print_lines, write_report
 from bench.commands.progress import showing
 from bench.commands.replay import find_case, follow, prepare_world, print_run, round_file_option
 from bench.core.case import Case
+from bench.core.schedule import Schedule
+from bench.core.steps import Steps
 from bench.core.verdict import Verdict, Visibility
 from bench.report import terminal
 from bench.runs import store
@@ -56,7 +58,7 @@ def shrink_command(
     CASE is a file; RUN is an ID from `runs`, a run's folder, or `last`.
     """
     case, name, stored_visibility = find_case(source, system, round_file)
-    if case.steps:
+    if isinstance(case.body, Steps):
         raise UserError(f"cannot shrink {source}: it was made by hand; delete lines from the test of `show --as-test`")
     out = console()
     prepared = prepare_world(world, case.system, name, visibility or stored_visibility, jobs, round_file)
@@ -122,8 +124,7 @@ def _shrink_with_progress(out: Console, world: World, failed: CaseResult, file: 
                 break
     end = "nothing more can be removed" if best.minimal else "`shrink` may reduce it further"
     tries = counted(best.tries, "try", "tries")
-    before = counted(size(failed.case).faults, "round" if failed.case.rounds else "fault")
-    print_lines(out, f"shrunk to {_describe_size(best.case)}, from {before} in {tries}; {end}")
+    print_lines(out, f"shrunk to {_describe_size(best.case)}, from {failed.case.body.size} in {tries}; {end}")
     if isinstance(world, Live):
         _print_replay_rate(out, world, best.smallest, REPLAY_SHARE * limit_s)
     return best.smallest
@@ -155,8 +156,8 @@ def _print_replay_rate(out: Console, world: Live, smallest: CaseResult, limit_s:
 
 
 def _describe_size(case: Case) -> str:
-    faults, nodes, clients, *_ = size(case)
-    if case.rounds:
-        return f"{counted(faults, 'round')} on {counted(nodes, 'node')}"
-    cluster = f"{counted(nodes, 'node')} and {counted(clients, 'client')}"
-    return f"{counted(faults, 'fault')} in {case.schedule.length_s:g} s on {cluster}"
+    body = case.body
+    nodes = counted(len(body.names.nodes), "node")
+    if isinstance(body, Schedule):
+        return f"{body.size} in {body.length_s:g} s on {nodes} and {counted(size(case).clients, 'client')}"
+    return f"{body.size} on {nodes}"

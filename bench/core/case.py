@@ -1,20 +1,21 @@
 """Cases: all the inputs of a run, in one editable JSON file.
 
-A case runs on one cluster. It has a `Plan`, a workload, and either rounds (`bench.rounds`), a fault schedule
-(`bench.cluster.nemesis`) or the steps of a run by hand (`bench.by_hand`). A simulated run is reproducible to the byte;
-a live run only as far as the machine allows.
+A case runs on one cluster. It has a system, settings, a workload and one body: a fault schedule
+(`bench.cluster.nemesis`), rounds (`bench.rounds`) or the steps of a run by hand (`bench.by_hand`). A simulated run is
+reproducible to the byte; a live run only as far as the machine allows.
 """
 
 from __future__ import annotations
 
-from typing import Annotated, NamedTuple, get_args
+from typing import Annotated, Any, ClassVar, NamedTuple, get_args
 
 import msgspec
 
+from bench.core.body import Body, ClusterSize, NodeNames
 from bench.core.encodings import decode
 from bench.core.operations import AdminRequest
-from bench.core.schedule import MAX_NODES, AnyAction, Schedule
-from bench.core.steps import Inject, Spawn, Step
+from bench.core.schedule import AnyAction, Schedule
+from bench.core.steps import Spawn, Step, Steps
 from faults.arguments import convert_fields
 from faults.disk.data_loss import DiskModel
 from faults.errors import UserError
@@ -22,10 +23,11 @@ from faults.kinds import Damage
 from faults.kinds.base import Name
 from faults.links import Mode
 
-VERSION = 1
+VERSION = 2
 """The version of the JSON format."""
 
 VALID_VALUES = {
+    "kind": ["schedule", "rounds", "steps"],
     "fault": [kind.__name__ for kind in get_args(AnyAction)],
     "ask": [kind.__name__.lower() for kind in get_args(AdminRequest)],
     "step": [kind.__name__ for kind in get_args(Step)],
@@ -190,10 +192,10 @@ def plan(
     flaw: str | None = None,
 ) -> Plan:
     """Return a plan with `nodes` members and `spare` non-members, named n1, n2 and so on."""
-    names = tuple(f"n{number}" for number in range(1, nodes + spare + 1))
+    names = NodeNames.numbered(nodes, spare)
     return Plan(
-        nodes=names,
-        members=names[:nodes],
+        nodes=names.nodes,
+        members=names.members,
         settings=(settings or Settings()).with_profile(profile),
         seed=seed,
         system=system,
@@ -220,46 +222,41 @@ class LoadSize(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     value_bytes: Annotated[int, msgspec.Meta(ge=0, le=100_000)] = 600
 
 
-NO_SCHEDULE = Schedule(nodes=("none",), members=("none",), length_s=0, faults=())
+class Rounds(Body, frozen=True, kw_only=True):
+    """A list of rounds, which are played in order under one load."""
 
-
-class Case(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """All the inputs of a run. Raises UserError for another version, or unless it has rounds, steps or a schedule."""
-
-    schedule: Schedule = NO_SCHEDULE
-    settings: Settings = Settings()
-    seed: Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)] = 0
-    workload: str = "mixed"
-    """A key of `bench.workloads.WORKLOADS`."""
-    rate_per_s: Annotated[float, msgspec.Meta(gt=0, le=10_000)] | None = None
-    """Request rate per client. With None, a client pauses about 0.25 s after each response."""
-    retries: bool = True
-    """Whether clients retry each request until its outcome is known. Retried writes are idempotent."""
-    system: str = "konsul"
-    flaw: str | None = None
-    rounds: tuple[PlannedRound, ...] = ()
-    steps: tuple[Step, ...] = ()
-    nodes: Annotated[int, msgspec.Meta(ge=1, le=MAX_NODES)] = 3
-    """The size of the cluster for rounds and steps. A schedule names its own nodes."""
-    spare: Annotated[int, msgspec.Meta(ge=0, le=MAX_NODES)] = 0
-    """The number of further nodes that steps can add to the cluster."""
+    nodes: ClusterSize = 3
     load: LoadSize = LoadSize()
     left_out: tuple[str, ...] = ()
     """The kinds of faults that no round may inject."""
     repeat: Annotated[int, msgspec.Meta(ge=1, le=1000)] = 1
     """The number of times that the rounds are played, unless a violation ends the run earlier."""
-    version: int = VERSION
+    rounds: Annotated[tuple[PlannedRound, ...], msgspec.Meta(min_length=1)]
 
-    def __post_init__(self) -> None:
-        if self.version != VERSION:
-            raise UserError(f"unsupported case version {self.version}; this program reads version {VERSION}")
-        is_given = [bool(self.rounds), bool(self.steps), self.schedule != NO_SCHEDULE]
-        if is_given.count(True) != 1:
-            raise UserError("a case has either `rounds` or a `schedule` or `steps`; give one of them")
+    ENTRY: ClassVar[str] = "round"
+
+    @property
+    def names(self) -> NodeNames:
+        return NodeNames.numbered(self.nodes)
+
+    def repeated(self, times: int) -> Rounds:
+        return msgspec.structs.replace(self, repeat=times)
+
+
+class Case(msgspec.Struct, frozen=True, kw_only=True, tag_field="version", tag=VERSION, forbid_unknown_fields=True):
+    """All the inputs of a run."""
+
+    system: str = "konsul"
+    flaw: str | None = None
+    seed: Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)] = 0
+    workload: str = "mixed"
+    """A key of `bench.workloads.WORKLOADS`."""
+    settings: Settings = Settings()
+    body: Schedule | Rounds | Steps
 
     @property
     def plan(self) -> Plan:
-        names = plan(self.nodes, spare=self.spare) if self.rounds or self.steps else self.schedule
+        names = self.body.names
         return Plan(
             nodes=names.nodes,
             members=names.members,
@@ -270,71 +267,77 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
         )
 
     @property
-    def needs(self) -> tuple[str, ...]:
-        """The cluster capabilities that the faults require, without duplicates."""
-        injected = [step.fault for step in self.steps if isinstance(step, Inject)]
-        faults = (*self.schedule.faults, *injected)
-        return tuple(dict.fromkeys(need for fault in faults for need in fault.all_needs))
+    def schedule(self) -> Schedule:
+        """The body, for code that works only on schedules. Raises UserError for another kind."""
+        if not isinstance(self.body, Schedule):
+            raise UserError(f"cannot use a case of {self.body.ENTRY}s as a schedule; add --world live")
+        return self.body
 
     @property
     def applications(self) -> tuple[str, ...]:
         """The applications that its steps start. With any, the case can become a test, but cannot be replayed."""
-        return tuple(dict.fromkeys(step.name for step in self.steps if isinstance(step, Spawn)))
+        return tuple(dict.fromkeys(step.name for step in self.body.entries if isinstance(step, Spawn)))
 
     def on(self, system: str | None) -> Case:
         """Return a copy for another system. None keeps the current one."""
         return self if system is None else msgspec.structs.replace(self, system=system)
 
+    def with_body(self, **changes: Any) -> Case:
+        """Return a copy with other values in these fields of the body. Raises UserError if they are inconsistent."""
+        return msgspec.structs.replace(self, body=msgspec.structs.replace(self.body, **changes))
+
     def with_patience(self, patience: float | None) -> Case:
         return msgspec.structs.replace(self, settings=self.settings.with_patience(patience))
-
-    def repeated(self, times: int) -> Case:
-        if self.steps and times > 1:
-            raise UserError("cannot repeat steps in one run: they begin with a new cluster; use --tries")
-        if self.rounds:
-            return msgspec.structs.replace(self, repeat=times)
-        return msgspec.structs.replace(self, schedule=self.schedule.repeated(times))
 
     def with_disk(self, disk: DiskModel | None) -> Case:
         return msgspec.structs.replace(self, settings=self.settings.with_disk(disk))
 
-    def without(self, needs: frozenset[str]) -> Case:
-        """Return a copy without the faults that require any of these capabilities."""
-        kept = tuple(fault for fault in self.schedule.faults if not needs.intersection(fault.all_needs))
-        return msgspec.structs.replace(self, schedule=msgspec.structs.replace(self.schedule, faults=kept))
+    def repeated(self, times: int) -> Case:
+        return msgspec.structs.replace(self, body=self.body.repeated(times))
 
     def to_json(self) -> bytes:
         """Return JSON with one round, step or fault per line, and only the settings that differ from their defaults."""
-        encode = msgspec.json.encode
-        if self.rounds or self.steps:
-            name = b"rounds" if self.rounds else b"steps"
-            lines = [b"  " + encode(entry) for entry in self.rounds or self.steps]
-            body = b"[\n%s\n]" % b",\n".join(lines)
-        else:
-            name = b"schedule"
-            body = self.schedule.to_json().rstrip()
-        head = encode({field: getattr(self, field) for field in self._head_fields()}).removesuffix(b"}")
-        return b'%s,\n"settings": %s,\n"%s": %s}\n' % (head, encode(self.settings), name, body)
-
-    def _head_fields(self) -> list[str]:
-        """Return the names of the fields in the first line of the JSON."""
-        if not self.rounds and not self.steps:
-            return ["seed", "workload", "rate_per_s", "retries", "system", "flaw", "version"]
-        own_fields = ["load", "left_out", "repeat"] if self.rounds else ["spare"]
-        fields = ["system", "flaw", "seed", "nodes", "workload", *own_fields, "version"]
-        return [field for field in fields if getattr(self, field)]
+        fields = msgspec.to_builtins(self)
+        head = {name: value for name, value in fields.items() if name not in ("settings", "body") and value is not None}
+        first_line = msgspec.json.encode(head).removesuffix(b"}")
+        settings = msgspec.json.encode(self.settings)
+        return b'%s,\n"settings": %s,\n"body": %s}\n' % (first_line, settings, self.body.to_json())
 
     @classmethod
     def from_json(cls, data: bytes) -> Case:
-        """Parse a case. Raises UserError."""
+        """Parse a case. Raises UserError, also for another version of the format."""
         try:
-            return msgspec.json.decode(decode(data), type=cls)
+            fields = msgspec.json.decode(decode(data), type=dict[str, Any])
+            _require_version(fields.get("version"))
+            _refuse_misplaced_fields(fields)
+            return msgspec.convert(fields, cls)
         except msgspec.ValidationError as error:
             raise UserError(_explain(error)) from error
         except (msgspec.MsgspecError, UnicodeDecodeError) as error:
             raise UserError(f"invalid JSON: {error}") from error
         except RecursionError as error:
             raise UserError("the JSON is nested too deeply") from error
+
+
+def _require_version(version: object) -> None:
+    if version != VERSION:
+        found = "no version" if version is None else f"version {version!r}"
+        advice = "rewrite it as docs/guides/finding-bugs.md shows, or use the release that wrote it"
+        raise UserError(f"cannot read a case with {found}: this program reads version {VERSION}; {advice}")
+
+
+def _refuse_misplaced_fields(case: dict[str, Any]) -> None:
+    """Raise UserError for a field that belongs to another kind of body, or stands outside the body."""
+    body = case.get("body")
+    kinds = {kind.__name__.lower(): kind.__struct_fields__ for kind in (Schedule, Rounds, Steps)}
+    if not isinstance(body, dict) or str(body.get("kind")) not in kinds:
+        return
+    own = kinds[body["kind"]]
+    for name in dict.fromkeys(name for names in kinds.values() for name in names):
+        if name not in own and (name in body or name in case):
+            raise UserError(f"a body of the kind {body['kind']!r} has no field {name!r}; there are {', '.join(own)}")
+        if name in case:
+            raise UserError(f"the field {name!r} is in the wrong place; move it into 'body'")
 
 
 def _explain(error: msgspec.ValidationError) -> str:

@@ -1,4 +1,4 @@
-"""Fault schedules and their JSON format.
+"""Fault schedules.
 
 A fault is an interval, not a pair of actions. Any subset of a schedule's faults is therefore a schedule that ends fully
 healed, which shrinking relies on. If kill and restart were separate, dropping the restart would leave the node down.
@@ -9,11 +9,12 @@ Either can name a role instead of a node. The nemesis resolves it when the actio
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from typing import Annotated, ClassVar
 
 import msgspec
 
+from bench.core.body import MAX_NODES, Body, NodeNames
 from bench.core.operations import AdminRequest, Join, Leave, Transfer
 from faults.errors import UserError
 from faults.kinds import AnyFault, Fault
@@ -21,10 +22,7 @@ from faults.kinds.base import ANY, ROLES, Action, Name, Seconds
 from faults.links import CLIENT
 from faults.phrases import describe_target
 
-VERSION = 1
-"""The version of the JSON format."""
 MAX_FAULTS = 10_000
-MAX_NODES = 9
 ROUNDING_S = 1e-6
 """The time by which a fault may outlast its schedule, because sums of floats are inexact."""
 
@@ -72,7 +70,7 @@ class Admin(Action, frozen=True, kw_only=True):
 AnyAction = AnyFault | Clients | Admin
 
 
-class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+class Schedule(Body, frozen=True, kw_only=True):
     """A list of faults, ordered by start time. Raises UserError if it is inconsistent."""
 
     nodes: Annotated[tuple[Name, ...], msgspec.Meta(min_length=1, max_length=MAX_NODES)]
@@ -81,11 +79,14 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     length_s: Seconds
     """The time by which all faults have ended."""
     faults: Annotated[tuple[AnyAction, ...], msgspec.Meta(max_length=MAX_FAULTS)]
-    version: int = VERSION
+    rate_per_s: Annotated[float, msgspec.Meta(gt=0, le=10_000)] | None = None
+    """Request rate per client. With None, a client pauses about 0.25 s after each response."""
+    retries: bool = True
+    """Whether clients retry each request until its outcome is known. Retried writes are idempotent."""
+
+    ENTRY: ClassVar[str] = "fault"
 
     def __post_init__(self) -> None:
-        if self.version != VERSION:
-            raise UserError(f"unsupported schedule version {self.version}; this program reads version {VERSION}")
         nodes = set(self.nodes)
         members = set(self.members)
         if len(nodes) < len(self.nodes) or nodes & {*ROLES, CLIENT}:
@@ -106,6 +107,19 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
         if until_s > self.length_s + ROUNDING_S:
             raise UserError(f"{where} lasts until {until_s:g} s, but the schedule ends at {self.length_s:g} s")
 
+    @property
+    def names(self) -> NodeNames:
+        return NodeNames(self.nodes, self.members)
+
+    @property
+    def needs(self) -> tuple[str, ...]:
+        return tuple(dict.fromkeys(need for fault in self.faults for need in fault.all_needs))
+
+    def without(self, needs: Collection[str]) -> Schedule:
+        """Return the schedule without the faults that require any of these capabilities."""
+        kept = tuple(fault for fault in self.faults if set(fault.all_needs).isdisjoint(needs))
+        return msgspec.structs.replace(self, faults=kept)
+
     def stretched(self, factor: float) -> Schedule:
         """Return the schedule with all start times and durations multiplied by `factor`."""
         faults = tuple(
@@ -115,16 +129,9 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
         return msgspec.structs.replace(self, length_s=self.length_s * factor, faults=faults)
 
     def repeated(self, times: int) -> Schedule:
-        """Return the schedule repeated `times` times in a row."""
         faults = [
             msgspec.structs.replace(fault, at_s=round(fault.at_s + number * self.length_s, 6))
             for number in range(times)
             for fault in self.faults
         ]
         return msgspec.structs.replace(self, length_s=self.length_s * times, faults=tuple(faults))
-
-    def to_json(self) -> bytes:
-        """Return JSON with one fault per line, for readable diffs."""
-        lines = b",\n".join(b"  " + msgspec.json.encode(fault) for fault in self.faults)
-        head = {key: value for key, value in msgspec.to_builtins(self).items() if key != "faults"}
-        return msgspec.json.encode(head).removesuffix(b"}") + b', "faults": [\n' + lines + b"\n]}\n"

@@ -5,12 +5,13 @@ most nodes by their parts, such as ``old_leader``. `AwaitLeader` and `PickFollow
 """
 
 import re
-from typing import Annotated, Literal
+from typing import Annotated, ClassVar, Literal, Self
 
 import msgspec
 
+from bench.core.body import MAX_NODES, Body, ClusterSize, NodeNames
 from bench.core.operations import AdminRequest, Invoke
-from faults.errors import require_known
+from faults.errors import UserError, require_known
 from faults.kinds import FAULTS, AnyFault
 from faults.kinds.base import Name, Seconds
 from faults.links import Link
@@ -142,3 +143,28 @@ class Wait(_Step, frozen=True):
 
 
 Step = Command | AwaitLeader | PickFollower | AwaitStepDown | AwaitCatchUp | AwaitConvergence | Wait
+
+
+class Steps(Body, frozen=True, kw_only=True):
+    """The steps of one run by hand, which begin with a new cluster."""
+
+    nodes: ClusterSize = 3
+    spare: Annotated[int, msgspec.Meta(ge=0, le=MAX_NODES)] = 0
+    """The number of further nodes that steps can add to the cluster."""
+    steps: Annotated[tuple[Step, ...], msgspec.Meta(min_length=1)]
+
+    ENTRY: ClassVar[str] = "step"
+
+    @property
+    def names(self) -> NodeNames:
+        return NodeNames.numbered(self.nodes, self.spare)
+
+    @property
+    def needs(self) -> tuple[str, ...]:
+        faults = (step.fault for step in self.steps if isinstance(step, Inject))
+        return tuple(dict.fromkeys(need for fault in faults for need in fault.all_needs))
+
+    def repeated(self, times: int) -> Self:
+        if times > 1:
+            raise UserError("cannot repeat steps in one run: they begin with a new cluster; use --tries")
+        return self

@@ -96,7 +96,7 @@ class RoundEnded(Record, frozen=True):
     """The end of a round that began at `since_s`, once its faults are healed."""
 
     since_s: float
-    round: PlannedRound = msgspec.field(name="turn")  # Stored runs have this key.
+    round: PlannedRound
     missed: str = ""
     """Why it did not complete."""
     points: tuple[str, ...] = ()
@@ -437,7 +437,7 @@ class EndingFinished(Record, frozen=True):
 
     since_s: float
     stall: Stall | None = None
-    escalation: Escalation | None = msgspec.field(default=None, name="remedy")  # Stored runs have this key.
+    escalation: Escalation | None = None
 
 
 # The bench itself

@@ -44,7 +44,7 @@ KEEP_HELP = "leave the cluster of a failed test running for inspection, until Ct
 CASE_KEYS = (
     (b'"schedule"', b'"members"', b'"length_s"'),
     (b'"rounds"', b'"name"'),
-    (b'"steps"', b'"step"', b'"settings"'),
+    (b'"steps"', b'"step"', b'"version"'),
 )
 """A case of the bench has one of these sets of keys. A damaged file that has one fails as a test."""
 

@@ -16,8 +16,9 @@ from bench.cluster.scenario import Scenario, validate
 from bench.commands.keep import keep_cluster
 from bench.commands.prerequisites import fetch_programs
 from bench.core.capabilities import CAPABILITIES
-from bench.core.case import PROFILES, Case, Settings
+from bench.core.case import PROFILES, Case, Rounds, Settings
 from bench.core.errors import UnsupportedError
+from bench.core.steps import Steps
 from bench.core.verdict import Check, Finding, Verdict, first_violation
 from bench.pytest_plugin import reporting
 from bench.pytest_plugin.options import NO_FLAW, OPTIONS
@@ -225,12 +226,12 @@ def replay_case(item: pytest.Item, system: str | Path) -> None:
         _require_chosen_system(item.config, case.system)
         if options.flaw:
             case = msgspec.structs.replace(case, flaw=None if options.flaw == NO_FLAW else options.flaw)
-        default_world = "simulated" if case.system == BUILT_IN and not case.steps else "live"
+        default_world = "simulated" if case.system == BUILT_IN and not isinstance(case.body, Steps) else "live"
         world = options.world or default_world
         case = case.on(_fetch(item.config, case.system, world))
         name = item.path.name.removesuffix(".case.json")
         own_rounds = item.path.with_name("rounds.py")
-        round_file = own_rounds if case.rounds and own_rounds.exists() else None
+        round_file = own_rounds if isinstance(case.body, Rounds) and own_rounds.exists() else None
         run = runner.run_case(case, runs=options.runs, world=world, name=name, round_file=round_file)
         _report(item, run, may_fail=True)
         for finding in run.findings:  # Passing without one of its faults proves nothing.

@@ -134,7 +134,7 @@ def _smallest(run: StoredRun) -> tuple[StoredRun, Case | None]:
     smallest = case_file.read(run.folder / store.SMALLEST)
     for other in (run, *store.runs_in(run.folder.resolve().parent.parent).runs):
         case = other.case() if other.manifest.verdict is run.manifest.verdict else None
-        if case and structs.replace(case, repeat=smallest.repeat) == smallest:
+        if case and case.repeated(1) == smallest.repeated(1):
             return other, smallest
     return run, smallest
 
@@ -194,7 +194,7 @@ def _issue(view: RunView, finding: Finding, system: schema.Description | None, o
         bench=__version__,
         manifest=manifest,
         case=view.case,
-        steps=terminal.faults(view.case).splitlines()[1:] if view.case and view.case.steps else [],
+        steps=terminal.faults(view.case).splitlines()[1:] if view.case and view.has_steps else [],
         finding=finding,
         check=page.describe_check(finding.check),
         description=system,

@@ -112,7 +112,7 @@ def _next_commands(view: RunView, attached: Path | None) -> Iterator[tuple[str, 
         yield "to reproduce", repeat
     if run.state is RunState.ENDED and manifest.verdict is None:
         yield "to check the run", terminal.command("check", run.folder)
-    if view.case and view.case.steps:
+    if view.has_steps:
         yield "to keep it as a test", terminal.command("show", run.folder, "--as-test")
     elif attached is not None and first_violation(view.findings):
         options = terminal.world_options(manifest.world, manifest.plan.system)

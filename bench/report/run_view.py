@@ -7,6 +7,8 @@ import msgspec
 
 from bench.core.case import Case
 from bench.core.evidence import Evidence, TraceRecord
+from bench.core.schedule import Schedule
+from bench.core.steps import Steps
 from bench.core.verdict import Finding, first_violation
 from bench.report.causes import Explanation
 from bench.report.chart import chart_of
@@ -38,6 +40,11 @@ class RunView:
     with_applications: bool = True
     """Whether the report quotes the output of applications. That of an export does not."""
 
+    @property
+    def has_steps(self) -> bool:
+        """Whether the run was made by hand, or replays such a run."""
+        return self.case is not None and isinstance(self.case.body, Steps)
+
 
 def view_of(run: StoredRun) -> RunView:
     """Load the run and build its chart. Raises UserError if its files cannot be read."""
@@ -68,8 +75,7 @@ def _replay(case: Case | None, manifest: Manifest, operations: int) -> Replay:
     """Replay a short simulated case, if the code is unchanged and so gives the same run."""
     if (
         case is None
-        or case.rounds
-        or case.steps
+        or not isinstance(case.body, Schedule)
         or manifest.world == "live"
         or manifest.machine.code != code_digest()
         or operations > MAX_REPLAY_OPERATIONS

@@ -11,8 +11,10 @@ from bench import PROGRAM
 from bench.analysis.periods import active_faults
 from bench.by_hand.as_test import write_steps
 from bench.checkers.fault_coverage import REAL_PARTITIONS
-from bench.core.case import Case
+from bench.core.case import Case, Rounds
 from bench.core.evidence import Evidence
+from bench.core.schedule import Schedule
+from bench.core.steps import Steps
 from bench.core.timeline import ApplicationStopped, RoundEnded
 from bench.core.verdict import (
     Finding,
@@ -31,7 +33,7 @@ from bench.runs.manifest import Manifest, RunKind
 from bench.runs.store import CASE, RunState, StoredRun
 from bench.systems import BUILT_IN
 from bench.text import event_listing
-from faults.phrases import counted, listed, times
+from faults.phrases import listed, times
 
 DEFAULT_PROFILE = "low-latency"
 """The default profile of `run`; suggested commands omit it."""
@@ -132,22 +134,22 @@ def header(manifest: Manifest) -> list[str]:
 def faults(case: Case, failed: RoundEnded | None = None) -> str:
     """List the case's faults or rounds. Several rounds give way to the one that has `failed`."""
     nodes = listed(case.plan.nodes)
-    if case.steps:
-        return _section(f"the steps, on {nodes}", write_steps(case.steps, len(case.plan.nodes)))
-    if case.rounds:
-        return _rounds(case, failed)
-    schedule = case.schedule
-    if not schedule.faults:
-        return f"no fault is needed: it fails as soon as the cluster of {nodes} starts"
-    title = f"{counted(len(schedule.faults), 'fault')} in {schedule.length_s:g} s of {nodes}"
-    return _section(title, map(str, schedule.faults))
+    match case.body:
+        case Steps(steps=steps):
+            return _section(f"the steps, on {nodes}", write_steps(steps, len(case.plan.nodes)))
+        case Rounds() as rounds:
+            return _rounds(rounds, failed)
+        case Schedule(faults=()):
+            return f"no fault is needed: it fails as soon as the cluster of {nodes} starts"
+        case schedule:
+            return _section(f"{schedule.size} in {schedule.length_s:g} s of {nodes}", map(str, schedule.faults))
 
 
-def _rounds(case: Case, failed: RoundEnded | None) -> str:
-    title = f"{counted(len(case.rounds), 'round')} on {listed(case.plan.nodes)}"
-    if case.repeat > 1:
-        title += f", up to {case.repeat} times"
-    shown = case.rounds
+def _rounds(body: Rounds, failed: RoundEnded | None) -> str:
+    title = f"{body.size} on {listed(body.names.nodes)}"
+    if body.repeat > 1:
+        title += f", up to {body.repeat} times"
+    shown = body.rounds
     if failed and len(shown) > 1:
         shown = (failed.round,)
         title += "; the violation came from this one, or showed first in it"

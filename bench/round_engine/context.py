@@ -174,7 +174,7 @@ class RoundContext:
         """
         nodes = self._cluster.nodes
         schedule = Schedule(nodes=nodes, members=nodes, length_s=length_s, faults=tuple(actions))
-        Nemesis(self._cluster, Case(schedule=schedule, seed=self._seed)).play(start_nodes=False)
+        Nemesis(self._cluster, Case(seed=self._seed, body=schedule)).play(start_nodes=False)
 
     # The division of the nodes
 

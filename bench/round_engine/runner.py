@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from bench.checkers.liveness import liveness_deadline_s
 from bench.cluster.cluster import Cluster
-from bench.core.case import Case, LoadSize, PlannedRound, Settings
+from bench.core.case import LoadSize, PlannedRound, Rounds, Settings
 from bench.core.errors import NoSuchNodeError, UnknownNodeError, UnsupportedError, ViolationError, WaitTimeoutError
 from bench.core.operations import Access
 from bench.core.timeline import RoundEnded, RoundsPlanned, RoundsStopped
@@ -67,12 +67,12 @@ class NeverServedError(UserError):
     """A new cluster that acknowledged no write, so that no round can begin and nothing needs an ending."""
 
 
-RoundOrder = Callable[[Case, Callable[[], bool]], Iterator[PlannedRound]]
-"""Yields rounds of the case, each once the last has ended. Its second argument says whether there is time for more."""
+RoundOrder = Callable[[Rounds, int, Callable[[], bool]], Iterator[PlannedRound]]
+"""Yields a case's rounds, each once the last has ended, given its seed and a function that says if time is left."""
 
 
-def _as_listed(case: Case, has_time: Callable[[], bool]) -> Iterator[PlannedRound]:
-    return itertools.takewhile(lambda planned: planned is case.rounds[0] or has_time(), case.rounds)
+def _as_listed(body: Rounds, _seed: int, has_time: Callable[[], bool]) -> Iterator[PlannedRound]:
+    return itertools.takewhile(lambda planned: planned is body.rounds[0] or has_time(), body.rounds)
 
 
 @dataclass(frozen=True)
@@ -153,38 +153,38 @@ class RoundRunner:
     # A case
 
     def play_case(
-        self, case: Case, rounds: Mapping[str, RoundFunction], check: CheckSoFar, budget: Budget | None
+        self, body: Rounds, rounds: Mapping[str, RoundFunction], check: CheckSoFar, budget: Budget | None
     ) -> None:
         """Play the case's rounds and its ending."""
         timeline = self._backend.timeline
-        timeline.record(RoundsPlanned(self._cluster.now_s, 1 if budget else len(case.rounds)))
-        to_play = self._within(budget, case) if budget else case.rounds * case.repeat
+        timeline.record(RoundsPlanned(self._cluster.now_s, 1 if budget else len(body.rounds)))
+        to_play = self._within(budget, body) if budget else body.rounds * body.repeat
         why_stop = ""
         worst = None
         for planned in to_play:
             if why_stop:
                 timeline.record(RoundsStopped(self._cluster.now_s, why_stop))
                 break
-            _show_progress(budget, case, planned.name, worst)
+            _show_progress(budget, self._cluster.plan.seed, planned.name, worst)
             missed = self.play(planned, rounds[planned.name])
             found = check() if missed else self._check_if_due(check)
             worst = found or worst
             why_stop = self.why_not_serving
             # An outage that made this round time out would do the same to the next ones, and delay its own report.
             is_blocked = bool(budget and missed and found and found.verdict is Verdict.OUTAGE)
-            if found and (found.verdict is Verdict.INVALID or is_blocked or case.repeat > 1):
+            if found and (found.verdict is Verdict.INVALID or is_blocked or body.repeat > 1):
                 why_stop = f"the run was already {found.verdict}"
         if not why_stop:  # The ending reads a node's own copy only if statuses show that the node has caught up.
             self._clients.compare_replicas(0.0, LAST_COMPARISON)
         found = check()
-        _show_progress(budget, case, "the ending", found)
+        _show_progress(budget, self._cluster.plan.seed, "the ending", found)
         if found and found.verdict is Verdict.INVALID:
             # The reads tell a stale read from a lost write. A diverged cluster would stall every further step.
             Ending(self._backend, self._cluster.injector, self._workload).run(escalates=False)
         else:
             self.end()
 
-    def _within(self, budget: Budget, case: Case) -> Iterator[PlannedRound]:
+    def _within(self, budget: Budget, body: Rounds) -> Iterator[PlannedRound]:
         """Yield rounds until the start and the ending have become a small share of the time, and then the last one.
 
         A case goes on if the search has too little time left for another. Its end stops all rounds but the first.
@@ -202,7 +202,7 @@ class RoundRunner:
             has_room = len(self._cluster.history.writes) < MAX_WRITES
             return (is_short or left_s < worthwhile_s) and has_room and left_s > LAST_ROUND_S
 
-        for planned in budget.order(case, has_time):
+        for planned in budget.order(body, self._cluster.plan.seed, has_time):
             yield planned
             played += 1
             if time.time() >= budget.ends_at:
@@ -337,11 +337,11 @@ class RoundRunner:
             cluster.wait(self._election_s / 2, until=cluster.writes_condition(10))
 
 
-def _show_progress(budget: Budget | None, case: Case, playing: str, found: Finding | None) -> None:
+def _show_progress(budget: Budget | None, seed: int, playing: str, found: Finding | None) -> None:
     """Note what the case is playing, and after a tab the verdict of its violation so far."""
     if budget and budget.progress:
         with contextlib.suppress(FileNotFoundError):  # The search may just have ended.
-            (budget.progress / str(case.seed)).write_text(f"{playing}\t{found.verdict if found else ''}")
+            (budget.progress / str(seed)).write_text(f"{playing}\t{found.verdict if found else ''}")
 
 
 def _assertion_before(error: BaseException) -> AssertionError | None:

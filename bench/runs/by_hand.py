@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from bench.by_hand.as_test import write_test
 from bench.by_hand.derivation import derive_steps
 from bench.core.case import PROFILES, Case, Settings
-from bench.core.steps import Spawn, Step
+from bench.core.steps import Spawn, Step, Steps
 from bench.core.timeline import UnrecordedRequest
 from bench.core.verdict import Finding, Verdict, first_violation
 from bench.runs import checking, store
@@ -44,7 +44,7 @@ def case_of(run: StoredRun) -> Case:
         case = _derive_case(run, checking.recheck(run).findings)
         if case is None:
             raise UserError(f"{run.id} has no steps: no command changed or read its cluster; try `isolate` and `put`")
-    if case is None or not case.steps:
+    if case is None or not isinstance(case.body, Steps):
         advice = f"copy its {store.CASE} into your tests as NAME.case.json" if case else "choose a run of `up`"
         raise UserError(f"{run.id} has no steps: it was not made by hand; {advice}")
     return case
@@ -59,13 +59,11 @@ def _derive_case(run: StoredRun, findings: store.Findings) -> Case | None:
     if not steps:
         return None
     return Case(
-        steps=steps,
-        nodes=len(plan.members),
-        spare=len(plan.nodes) - len(plan.members),
         system=plan.system,
         flaw=plan.flaw,
         settings=plan.settings,
         workload=_workload_name(manifest),
+        body=Steps(nodes=len(plan.members), spare=len(plan.spares), steps=steps),
     )
 
 
@@ -80,6 +78,7 @@ def _workload_name(manifest: Manifest) -> str:
 def as_test(run: StoredRun) -> str:
     """Return the source of a pytest file that repeats the run's steps. Raises UserError."""
     case = case_of(run)
+    assert isinstance(case.body, Steps)
     manifest = run.manifest
     findings = run.findings() if manifest.verdict else checking.recheck(run).findings
     violation = first_violation(findings.all if findings else ())
@@ -92,7 +91,7 @@ def as_test(run: StoredRun) -> str:
     elif any(run.evidence().records(UnrecordedRequest)):
         about.append(INCOMPLETE)
     return write_test(
-        list(map(_from_working_folder, case.steps)),
+        list(map(_from_working_folder, case.body.steps)),
         name=_test_name(violation),
         about=[*about, CHECKED],
         marker=_marker(case, manifest),
@@ -124,11 +123,11 @@ def _marker(case: Case, manifest: Manifest) -> dict[str, object]:
     """Return the arguments of the `cluster` marker. None stands for the default."""
     settings = Settings().with_patience(manifest.patience).with_disk(case.settings.disk)
     return {
-        "nodes": case.nodes,
-        "spare": case.spare or None,
+        "nodes": len(case.plan.members),
+        "spare": len(case.plan.spares) or None,
         "system": None if case.system == BUILT_IN else case.system.replace(f"{Path.cwd()}/", "./"),
         "flaw": case.flaw,
         "profile": next((name for name, timings in PROFILES.items() if timings == case.settings.timings), None),
-        "needs": ["full_disk"] if "full_disk" in case.needs else None,
+        "needs": ["full_disk"] if "full_disk" in case.body.needs else None,
         "settings": None if settings == Settings() else settings,
     }

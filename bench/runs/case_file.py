@@ -29,7 +29,7 @@ def _trusted(case: Case, file: Path, system: str | None) -> Case:
         problem = f"refusing to start the application {case.applications[0]}: a case is data, and runs no command"
         raise UserError(f"{file}: {problem}; write it as a test, and read that first: {PROGRAM} show RUN --as-test")
     named = versions_of(system) if system else []
-    for step in case.steps:
+    for step in case.body.entries:
         if isinstance(step, SetVersion) and not (is_shipped(step.system) or step.system in named):
             advice = "if you trust it, add it to --system after a comma"
             raise UserError(f"{file}: refusing the version {step.system!r}: it can run any code; {advice}")

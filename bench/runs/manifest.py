@@ -17,7 +17,7 @@ from bench.core.verdict import Verdict, Visibility
 from bench.systems import title_of, versions_of
 from faults.unpatched import now
 
-FORMAT = 4
+FORMAT = 5
 """The version of a run's files and of the JSON output."""
 
 ROOT = Path(__file__).parents[2]

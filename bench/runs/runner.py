@@ -25,12 +25,12 @@ from bench.checkers.fault_coverage import coverage_of
 from bench.cluster import Cluster
 from bench.cluster.nemesis import Nemesis
 from bench.cluster.scenario import LIMIT_S, Scenario
-from bench.core.case import Case, Settings
+from bench.core.case import Case, Rounds, Settings
 from bench.core.coverage import Coverage
 from bench.core.errors import DidNotStartError, NodeCrashedError, UnsupportedError, ViolationError, WaitTimeoutError
 from bench.core.operations import Outcome
-from bench.core.schedule import Admin
-from bench.core.steps import Wait
+from bench.core.schedule import Admin, Schedule
+from bench.core.steps import Steps, Wait
 from bench.core.timeline import PortTaken, Record, Remark, ScenarioFailed, select
 from bench.core.verdict import (
     Check,
@@ -135,7 +135,7 @@ class Run:
     def as_played(self, case: Case) -> Case:
         """Return the case with the rounds of this run, and the crash points that they chose."""
         played = tuple(ended.round for ended in self.coverage.rounds)
-        return msgspec.structs.replace(case, rounds=played, repeat=1) if played else case
+        return case.with_body(rounds=played, repeat=1) if played else case
 
     @property
     def stored(self) -> StoredRun:
@@ -235,7 +235,8 @@ def run_case(
     `budget` of a search, the run stores only the rounds that it has played. Raises UserError for an unknown round.
     """
     known = known_rounds(round_file)
-    if unknown := {planned.name for planned in case.rounds} - known.keys():
+    body = case.body
+    if isinstance(body, Rounds) and (unknown := {planned.name for planned in body.rounds} - known.keys()):
         raise UserError(f"there is no round {min(unknown)!r}; see `list --all`, or pass its file with --rounds")
     adapter = find_system(case.system)
     check_unsupported(adapter)
@@ -256,14 +257,17 @@ def run_case(
         **_system_fields(adapter),
     )
     with Recording(runs, manifest) as recording:
-        # This cluster only reports its capabilities, which decide what the one that runs will need.
-        case, skipped = _without_unmet_needs(case, new_cluster(recording), world)
+        skipped: list[Finding] = []
+        if isinstance(body, Schedule):
+            # This cluster only reports its capabilities, which decide what the one that runs will need.
+            schedule, skipped = _without_unmet_needs(body, new_cluster(recording), world)
+            case = msgspec.structs.replace(case, body=schedule)
         recording.store_case(case)
         scenario = _as_scenario(case, workload, name, checks, known, budget)
         left_out: set[str] = set()
-        if case.rounds:
+        if isinstance(body, Rounds):
             # Intercepting every write is slow and needs a restart, so only a case that asks for it fills a disk.
-            left_out = {*case.left_out, "full_disk"} - set(scenario.needs)
+            left_out = {*body.left_out, "full_disk"} - set(scenario.needs)
         cluster = new_cluster(recording, scenario.needs, left_out)
         if budget and budget.progress:
             progress = budget.progress / str(case.seed)
@@ -281,20 +285,20 @@ def _show_slow_start(cluster: Cluster, progress: Path, record: Record) -> None:
             progress.write_text(f"no round ({record.words})")
 
 
-def _without_unmet_needs(case: Case, cluster: Cluster, world: str) -> tuple[Case, list[Finding]]:
-    """Return the case without the faults that the cluster cannot inject, and the findings that list them."""
-    unmet = unmet_needs(cluster, case.needs)
-    skipped = [_skipped_faults(case, need, reason) for need, reason in unmet.items()]
-    retries = case.retries and cluster.backend.supports("deduplication")
-    case = msgspec.structs.replace(case.without(frozenset(unmet)), retries=retries)
-    if unmet and not any(isinstance(action, Fault | Admin) for action in case.schedule.faults):
+def _without_unmet_needs(schedule: Schedule, cluster: Cluster, world: str) -> tuple[Schedule, list[Finding]]:
+    """Return the schedule without the faults that the cluster cannot inject, and the findings that list them."""
+    unmet = unmet_needs(cluster, schedule.needs)
+    skipped = [_skipped_faults(schedule, need, reason) for need, reason in unmet.items()]
+    retries = schedule.retries and cluster.backend.supports("deduplication")
+    schedule = msgspec.structs.replace(schedule.without(unmet), retries=retries)
+    if unmet and not any(isinstance(action, Fault | Admin) for action in schedule.faults):
         advice = "add --world live" if world != "live" else "see the SKIPPED findings"
         skipped.append(Finding(some_fault_hit.__name__, Verdict.UNKNOWN, f"every fault was left out; {advice}"))
-    return case, skipped
+    return schedule, skipped
 
 
-def _skipped_faults(case: Case, need: str, reason: str) -> Finding:
-    faults = [f"left out: {fault}" for fault in case.schedule.faults if need in fault.all_needs]
+def _skipped_faults(schedule: Schedule, need: str, reason: str) -> Finding:
+    faults = [f"left out: {fault}" for fault in schedule.faults if need in fault.all_needs]
     return Finding(f"without {need}", Verdict.SKIPPED, reason, details=tuple(faults), rule=LEFT_OUT)
 
 
@@ -307,38 +311,45 @@ def _as_scenario(
     budget: Budget | None,
 ) -> Scenario:
     """Return the scenario that plays the case's rounds, its steps or its schedule."""
-    needs = (*needs_of(workload, retries=case.retries), *case.needs)
-    limit_s = _extended(LIMIT_S, case.settings) + SCHEDULE_SLACK * case.schedule.length_s
-    if case.rounds:
-        description = "the rounds were played"
-        body = partial(_play_rounds, case=case, checks=checks, known=known, budget=budget)
-        for planned in case.rounds:
-            needs += known[planned.name].needs
-        needs = tuple(dict.fromkeys(needs))
-        limit_s *= 1 + len(case.rounds) * case.repeat / ROUNDS_PER_LIMIT
-    elif case.steps:
-        description = "all steps were played"
-        body = partial(play_steps, all_steps=case.steps)
-        needs = case.needs
-        limit_s += sum(step.seconds for step in case.steps if isinstance(step, Wait))
-    else:
-        description = "the whole schedule was played"
-        body = partial(_play_schedule, case=case)
+    needs = case.body.needs
+    limit_s = _extended(LIMIT_S, case.settings)
+    match case.body:
+        case Rounds() as body:
+            description = "the rounds were played"
+            play_body = partial(_play_rounds, body=body, workload=workload, checks=checks, known=known, budget=budget)
+            needs += needs_of(workload, retries=False)
+            for planned in body.rounds:
+                needs += known[planned.name].needs
+            limit_s *= 1 + len(body.rounds) * body.repeat / ROUNDS_PER_LIMIT
+        case Steps(steps=steps):
+            description = "all steps were played"
+            play_body = partial(play_steps, all_steps=steps)
+            limit_s += sum(step.seconds for step in steps if isinstance(step, Wait))
+        case Schedule() as schedule:
+            description = "the whole schedule was played"
+            play_body = partial(_play_schedule, case=case)
+            needs = (*needs_of(workload, retries=schedule.retries), *needs)
+            limit_s += SCHEDULE_SLACK * schedule.length_s
     return Scenario(
         name=name,
         family=name,
         description=description,
-        play=body,
+        play=play_body,
         nodes=len(case.plan.members),
         checks=checks,
-        needs=needs,
-        starts_nodes=bool(case.rounds or case.steps),
+        needs=tuple(dict.fromkeys(needs)),
+        starts_nodes=not isinstance(case.body, Schedule),
         limit_s=limit_s,
     )
 
 
 def _play_rounds(
-    cluster: Cluster, case: Case, checks: Sequence[Check], known: Mapping[str, Round], budget: Budget | None
+    cluster: Cluster,
+    body: Rounds,
+    workload: Workload,
+    checks: Sequence[Check],
+    known: Mapping[str, Round],
+    budget: Budget | None,
 ) -> None:
     between_rounds = [check for check in checks if check not in checking.TRACE_CHECKS]
 
@@ -346,9 +357,9 @@ def _play_rounds(
         evidence = cluster.backend.evidence()
         return first_violation(checking.check_all(between_rounds, evidence, checking.run_unguarded))
 
-    runner = RoundRunner(cluster, find_workload(case.workload, cluster.backend), case.load)
+    runner = RoundRunner(cluster, workload, body.load)
     bodies = {name: known_round.function for name, known_round in known.items()}
-    runner.play_case(case, bodies, find_violation, budget)
+    runner.play_case(body, bodies, find_violation, budget)
 
 
 def _play_schedule(cluster: Cluster, case: Case) -> None:

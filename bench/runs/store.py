@@ -397,7 +397,8 @@ def _trace(lines: list[bytes]) -> tuple[TraceRecord, ...]:
 def _manifest(content: bytes) -> Manifest:
     version = msgspec.json.decode(content, type=dict[str, Any]).get("format")
     if version != FORMAT:
-        raise UserError(f"unsupported run format {version}; this program reads format {FORMAT}")
+        advice = "use the release that wrote it, or delete its folder"
+        raise UserError(f"cannot read a run of format {version}: this program reads format {FORMAT}; {advice}")
     return msgspec.json.decode(content, type=Manifest)
 
 

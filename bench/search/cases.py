@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from bench.core.case import PROFILES, Case, LoadSize, Settings
+from bench.core.case import PROFILES, Case, LoadSize, Rounds, Settings
 from bench.core.verdict import Visibility
 from bench.live.capabilities import unsupported_here
 from bench.rounds import Round
@@ -26,9 +26,9 @@ LENGTHS_S = (9.0, 9.0, 9.0, 9.0, 9.0, 9.0, 9.0, 9.0, 9.0, 24.0)
 WORKLOADS = (("mixed", 6), ("register", 3), ("batches", 2), ("append", 2), ("counter", 1), ("set", 1), ("keys", 1))
 """Workloads and their weights."""
 RATES_PER_S = (None, None, 2.0, 10.0)
-"""Choices for `Case.rate_per_s`."""
+"""Choices for `Schedule.rate_per_s`."""
 RETRY_PROBABILITY = 0.75
-"""The share of cases with `Case.retries`. The others leave the outcome of a failed request unknown."""
+"""The share of cases with `Schedule.retries`. The others leave the outcome of a failed request unknown."""
 SIMULATED_NODES = 5
 """The default size of a simulated cluster."""
 SIZES = (3, 3, 5, 3, 3, 4, 3)
@@ -99,10 +99,15 @@ class SearchSpace(NamedTuple):
         )
 
     def case_of(self, seed: int) -> Case:
-        case = self._live_case(seed) if self.rounds else case_of(seed, self.nodes, self.flaw)
-        if self.patience != 1:
-            case = msgspec.structs.replace(case, schedule=case.schedule.stretched(self.patience))
-        return case.without(self.without | self.left_out).with_patience(self.patience).with_disk(self.disk)
+        if self.rounds:
+            case = self._live_case(seed)
+        else:
+            case = case_of(seed, self.nodes, self.flaw)
+            schedule = case.schedule.without(self.without | self.left_out)
+            if self.patience != 1:
+                schedule = schedule.stretched(self.patience)
+            case = msgspec.structs.replace(case, body=schedule)
+        return case.with_patience(self.patience).with_disk(self.disk)
 
     def _live_case(self, seed: int) -> Case:
         rng = random.Random(f"{seed}/life")  # Another text would give every seed another case.
@@ -114,12 +119,14 @@ class SearchSpace(NamedTuple):
             system=self.system,
             flaw=self.flaw,
             seed=seed,
-            nodes=size,
             settings=self._live_settings(rng),
             workload=rng.choice([name for name in self.workloads if name != "keys"] or self.workloads),
-            load=LoadSize(rng.choice(WRITERS), rng.choice(VALUE_BYTES)),
-            left_out=tuple(sorted(self.left_out)),
-            rounds=plan_rounds(seed, rounds),
+            body=Rounds(
+                nodes=size,
+                load=LoadSize(rng.choice(WRITERS), rng.choice(VALUE_BYTES)),
+                left_out=tuple(sorted(self.left_out)),
+                rounds=plan_rounds(seed, rounds),
+            ),
         )
 
     def _live_settings(self, rng: random.Random) -> Settings:
@@ -173,12 +180,6 @@ def case_of(seed: int, nodes: int, flaw: str | None = None, length_s: float | No
     schedule_rng = random.Random(f"{seed}/schedule")
     default_s = schedule_rng.choice(LENGTHS_S)
     (workload,) = rng.choices([name for name, _ in WORKLOADS], [weight for _, weight in WORKLOADS])
-    return Case(
-        schedule=generate(schedule_rng, nodes, length_s=length_s or default_s),
-        settings=settings_of(seed),
-        seed=seed,
-        workload=workload,
-        rate_per_s=rng.choice(RATES_PER_S),
-        retries=rng.random() < RETRY_PROBABILITY,
-        flaw=flaw,
-    )
+    schedule = generate(schedule_rng, nodes, length_s=length_s or default_s)
+    case = Case(flaw=flaw, seed=seed, workload=workload, settings=settings_of(seed), body=schedule)
+    return case.with_body(rate_per_s=rng.choice(RATES_PER_S), retries=rng.random() < RETRY_PROBABILITY)

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from bench.core.case import Case, PlannedRound
+from bench.core.case import PlannedRound, Rounds
 from bench.search.selection import FAULTS, RoundSpec
 from faults.unpatched import time
 
@@ -44,9 +44,9 @@ class Order:
     earlier: tuple[tuple[str, int, float], ...] = ()
     """The name, number and seconds of the plays that are in no `log`: before --resume, or on other machines."""
 
-    def __call__(self, case: Case, has_time: Callable[[], bool]) -> Iterator[PlannedRound]:
-        rng = random.Random(f"{case.seed}/order")
-        seeds = {planned.name: planned.seed for planned in case.rounds}
+    def __call__(self, body: Rounds, seed: int, has_time: Callable[[], bool]) -> Iterator[PlannedRound]:
+        rng = random.Random(f"{seed}/order")
+        seeds = {planned.name: planned.seed for planned in body.rounds}
         own: list[tuple[str, float]] = []
 
         def play_best(place: str) -> Iterator[PlannedRound]:

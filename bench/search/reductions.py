@@ -13,7 +13,7 @@ from typing import Any, NamedTuple, TypeVar
 import msgspec
 
 from bench.core.case import Case, Settings
-from bench.core.schedule import Admin, AnyAction, Clients
+from bench.core.schedule import Admin, AnyAction, Clients, Schedule
 from bench.workloads import WORKLOADS
 from faults.errors import UserError
 
@@ -40,30 +40,29 @@ class Size(NamedTuple):
     faults: int
     """The faults of the schedule, or the rounds."""
     nodes: int
-    clients: int
-    non_defaults: int
+    clients: int = 0
+    non_defaults: int = 0
     """The number of non-default settings and fault fields, plus the complexity of the workload."""
-    seconds: float
+    seconds: float = 0.0
     """Schedule length plus fault durations. Each decimal place costs a second, so shrinking prefers 2 to 1.937."""
-    ambiguity: int
+    ambiguity: int = 0
     """See `ROLE_AMBIGUITY`."""
 
 
 def size(case: Case) -> Size:
-    schedule = case.schedule
+    complexity = SIMPLEST_FIRST.index(case.workload) if case.workload in WORKLOADS else 0
+    non_defaults = _count_non_defaults(case.settings) + complexity
+    if not isinstance(case.body, Schedule):
+        return Size(len(case.body.entries), len(case.body.names.nodes), non_defaults=non_defaults)
+    schedule = case.body
     faults = schedule.faults
     durations = [schedule.length_s, *(fault.for_s for fault in faults)]
     starts = [fault.at_s for fault in faults]
     decimal_places = sum(map(_decimal_places, durations + starts))
-    complexity = SIMPLEST_FIRST.index(case.workload) if case.workload in WORKLOADS else 0
-    non_defaults = _count_non_defaults(case.settings) + sum(map(_count_non_defaults, faults)) + complexity
-    if case.rate_per_s is not None:
-        non_defaults += 1
-    if not case.retries:
-        non_defaults += 1
+    non_defaults += sum(map(_count_non_defaults, (schedule, *faults)))
     return Size(
-        faults=len(case.rounds or faults),
-        nodes=len(case.plan.nodes),
+        faults=len(faults),
+        nodes=len(schedule.nodes),
         clients=sum(fault.number for fault in faults if isinstance(fault, Clients)),
         non_defaults=non_defaults,
         seconds=round(sum(durations) + decimal_places, 3),
@@ -162,9 +161,9 @@ def _default_settings(case: Case) -> Iterator[Case]:
 
 
 def _simpler_workload(case: Case) -> Iterator[Case]:
-    yield msgspec.structs.replace(case, rate_per_s=None, retries=True)
-    yield msgspec.structs.replace(case, rate_per_s=None)
-    yield msgspec.structs.replace(case, retries=True)
+    yield case.with_body(rate_per_s=None, retries=True)
+    yield case.with_body(rate_per_s=None)
+    yield case.with_body(retries=True)
     for workload in SIMPLEST_FIRST:
         if WORKLOADS[workload].checks == WORKLOADS[case.workload].checks:
             yield msgspec.structs.replace(case, workload=workload)
@@ -266,10 +265,10 @@ def _with_faults(case: Case, faults: Iterable[AnyAction], **changes: Any) -> Ite
     end_s = max((fault.at_s + fault.for_s for fault in in_order), default=0.0)
     length_s = round(max(changes.pop("length_s", case.schedule.length_s), end_s), 3)
     try:
-        schedule = msgspec.structs.replace(case.schedule, faults=in_order, length_s=length_s, **changes)
+        smaller = case.with_body(faults=in_order, length_s=length_s, **changes)
     except UserError:
         return
-    yield msgspec.structs.replace(case, schedule=schedule)
+    yield smaller
 
 
 def _replace_fault(case: Case, fault: AnyAction, **changes: Any) -> Iterator[Case]:

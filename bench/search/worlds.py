@@ -16,7 +16,7 @@ from typing import ClassVar
 import msgspec
 
 from bench.analysis.periods import likely_round
-from bench.core.case import Case
+from bench.core.case import Case, Rounds
 from bench.core.verdict import Verdict, Visibility
 from bench.round_engine.runner import Budget
 from bench.runs import store
@@ -130,7 +130,7 @@ class Simulated(World):
         yield CaseResult.of(case, self.record(case))
 
     def shrink(self, failed: CaseResult) -> Generator[ShrinkProgress, None, None]:
-        if failed.case.rounds:
+        if isinstance(failed.case.body, Rounds):
             raise UserError("the simulator shrinks only schedules; add --world live")
         # A case found with --live-faults is meant for live replay, so it should keep failing with most seeds.
         is_reliable = self.visibility is Visibility.TRACES and fails_with_most_seeds(failed, self.run)
@@ -180,14 +180,15 @@ class Live(World):
                 yield result.find_repeat_of(failed)
 
         with self.workers() as workers:
-            if not failed.case.rounds:
+            if not isinstance(failed.case.body, Rounds):
                 yield from shrink(failed, attempt_each, seeds=(), passes=LIVE_PASSES)
                 return
             candidates = dict.fromkeys(fewer_rounds(failed))
             for tries, smaller in enumerate(attempt_each(candidates), 1):
                 if smaller:
-                    case = smaller.case.repeated(MARGIN * smaller.case.repeat)
-                    yield ShrinkProgress(replace(smaller, case=case), tries, minimal=len(case.rounds) == 1)
+                    count = len(smaller.case.body.entries)
+                    case = smaller.case.repeated(MARGIN * _repetitions(count))
+                    yield ShrinkProgress(replace(smaller, case=case), tries, minimal=count == 1)
                     return
                 yield ShrinkProgress(failed, tries)
 
@@ -210,7 +211,11 @@ def fewer_rounds(failed: CaseResult) -> Iterator[Case]:
     six_up_to_the_next = rounds[: place + 2][-6:]
     for subset in (*alone[:3], three_up_to_it, *alone[3:], six_up_to_the_next, rounds):
         if subset:
-            yield msgspec.structs.replace(failed.case, rounds=subset, repeat=max(1, ROUNDS_PER_TRY // len(subset)))
+            yield failed.case.with_body(rounds=subset, repeat=_repetitions(len(subset)))
+
+
+def _repetitions(rounds: int) -> int:
+    return max(1, ROUNDS_PER_TRY // rounds)
 
 
 _terminated = threading.Event()

@@ -7,17 +7,13 @@ Read the diff, and give the reason in the commit message.
 from __future__ import annotations
 
 import json
-import tarfile
 from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
 from bench.core.case import Case
-from bench.core.verdict import combined
 from bench.report.explain import explain_case
-from bench.runs import store
-from bench.runs.checking import recheck
 from bench.scenarios import known_bugs
 from bench.search.case_result import detect, simulate
 from bench.search.cases import SearchSpace
@@ -69,18 +65,3 @@ def test_a_seeded_bug_has_its_recorded_fingerprint_and_explanation(file: Path, c
         for event in explanation.events
     ]
     compare("bugs.json", file.stem, {"fingerprint": str(violation.fingerprint), "events": events})
-
-
-@pytest.mark.long
-def test_the_evidence_of_stored_runs_gets_its_recorded_verdict(tmp_path: Path) -> None:
-    with tarfile.open(DATA / "runs.tar.xz") as archive:
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Debian 12's Python has no filters.
-        archive.extractall(tmp_path)
-    runs = store.runs_in(tmp_path).runs
-    assert len(runs) == 198
-    removed = {"totals_add_up", "retried_writes_take_effect_once"}  # The other checks must reach their verdicts.
-    for run in runs:
-        again = recheck(run)
-        assert again.stored is not None
-        findings = [it for it in again.findings.offline if it.check not in removed]
-        assert combined(findings) is combined(again.stored.offline), run.folder

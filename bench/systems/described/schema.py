@@ -22,9 +22,9 @@ from msgspec import inspect
 
 from bench.checkers.logs import LogPatterns
 from bench.core import encodings
+from bench.core.body import MAX_NODES
 from bench.core.case import Count, Patience, Settings
 from bench.core.expected import Expected
-from bench.core.schedule import MAX_NODES
 from bench.systems.described.templates import fields_in, settings_fields
 from bench.workloads import FUNCTIONS
 from bench.workloads.transactions.workload import RUN_LEVELS

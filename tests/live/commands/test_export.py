@@ -12,12 +12,13 @@ import pytest
 from click.testing import CliRunner, Result
 
 from bench.commands.main import cli
-from bench.core.case import Case, PlannedRound
+from bench.core.case import Case, PlannedRound, Rounds
 from bench.runs import case_file, store
 from bench.runs.manifest import ROOT
 from bench.runs.runner import Run, run_case
 from bench.scenarios.known_bugs import BUGS
 from tests.live.results.test_results import DIGESTS, describe
+from tests.unit.bench.cases import rounds_of
 from tests.unit.bench.round_engine.test_runner import FAILING, case_of, write_rounds
 
 
@@ -78,7 +79,7 @@ def test_the_smallest_case_is_exported_with_its_own_evidence(run: Run, tmp_path:
     smallest = run_case(case, runs=tmp_path / "runs", world="simulated")
     (run.folder / store.SMALLEST).write_bytes(case.repeated(4).to_json())
     export(run, tmp_path / "sent")
-    assert case_file.read(tmp_path / "sent/case.json").repeat == 4
+    assert rounds_of(case_file.read(tmp_path / "sent/case.json")).repeat == 4
     assert (tmp_path / "sent/ISSUE.md").read_text().startswith(f"# {smallest.decisive.reason}")
 
 
@@ -87,7 +88,9 @@ def test_the_smallest_case_is_exported_with_its_own_evidence(run: Run, tmp_path:
 def test_an_own_system_and_round_replay_elsewhere_with_an_empty_home(tmp_path: Path, toxiproxy: Path) -> None:
     for folder in (project := tmp_path / "project"), (home := tmp_path / "home"):
         folder.mkdir()
-    case = Case(system=describe(project, "diverges", DIGESTS), rounds=(PlannedRound("harmless"),), workload="plain")
+    case = Case(
+        system=describe(project, "diverges", DIGESTS), workload="plain", body=Rounds(rounds=(PlannedRound("harmless"),))
+    )
     export(run_case(case, runs=project, world="live", round_file=write_rounds(project)), tmp_path / "sent")
     shutil.rmtree(project)
     assert str(tmp_path) not in all_text(tmp_path / "sent")

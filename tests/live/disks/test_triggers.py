@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from bench.cluster import Cluster
-from bench.core.case import Case, PlannedRound, Settings
+from bench.core.case import Case, PlannedRound, Rounds, Settings
 from bench.core.timeline import Killed, Triggered, select
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
@@ -74,7 +74,7 @@ def search(folder: Path, arguments: str, *points: str) -> Run:
         get = {{ path = "/{{key}}" }}""")
     turns = tuple(PlannedRound("all_crash_while_compacting", point=point) for point in points)
     settings = Settings().with_profile("low-latency")
-    case = Case(rounds=turns, nodes=1, settings=settings, workload="keys", system=str(system))
+    case = Case(settings=settings, workload="keys", system=str(system), body=Rounds(nodes=1, rounds=turns))
     return run_case(case, runs=folder / "runs", world="live")
 
 

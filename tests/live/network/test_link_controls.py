@@ -129,7 +129,7 @@ def test_the_corrected_forwarder_passes(bug: str, tmp_path: Path) -> None:
 def test_a_message_fault_finds_its_bug_in_the_simulator(bug: str, fault: MessageFaults) -> None:
     case = case_file.load(known_bugs.BUGS[bug].case_file)
     *others, _ = case.schedule.faults
-    without, faulty = (replace(case, schedule=replace(case.schedule, faults=(*others, *it))) for it in ([], [fault]))
+    without, faulty = (case.with_body(faults=(*others, *it)) for it in ([], [fault]))
     verdicts = [simulate(it).finding.verdict for it in (faulty, replace(faulty, flaw=None), without)]
     assert verdicts == [Verdict.INVALID, Verdict.VALID, Verdict.VALID]
 

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.core.case import Case, PlannedRound, Settings
+from bench.core.case import Case, PlannedRound, Rounds, Settings
 from bench.core.verdict import Verdict
 from bench.ending.obligations import State, obligations
 from bench.report.terminal import explain
@@ -45,7 +45,9 @@ def play(workload: str, bug: str, folder: Path) -> Run:
         status = {{ leader = "leader", members = "members" }}
     """)
     settings = Settings(patience=1 if bug == "none" else 0.3, escalates=False).with_profile("tight")
-    case = Case(rounds=(PlannedRound("harmless"),), system=str(folder), workload=workload, settings=settings)
+    case = Case(
+        system=str(folder), workload=workload, settings=settings, body=Rounds(rounds=(PlannedRound("harmless"),))
+    )
     return run_case(case, runs=folder / "runs", world="live", round_file=folder / "rounds.py")
 
 

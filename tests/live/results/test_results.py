@@ -15,7 +15,7 @@ from click.testing import CliRunner, Result
 from bench.cluster import Cluster
 from bench.cluster.scenario import Scenario
 from bench.commands.main import cli
-from bench.core.case import Case, PlannedRound
+from bench.core.case import Case, PlannedRound, Rounds
 from bench.core.schedule import AnyAction, Clients, Schedule
 from bench.core.timeline import (
     BareMajority,
@@ -88,7 +88,7 @@ def run_toy(folder: Path, play: Play, mode: str = "", keys: str = TERMS) -> Run:
 def case_of(system: str, *actions: AnyAction, length_s: float = 0.5) -> Case:
     faults = (Clients(at_s=0, for_s=0.5, number=2), *actions)
     schedule = Schedule(nodes=NODES, members=NODES, length_s=length_s, faults=faults)
-    return Case(schedule=schedule, workload="keys", retries=False, system=system)
+    return Case(workload="keys", system=system, body=schedule).with_body(retries=False)
 
 
 def finding_of(run: Run, check: str) -> Finding:
@@ -403,7 +403,9 @@ def test_no_node_of_a_system_without_a_disk_ever_restarts(first: str, tmp_path: 
     # The cut of conflicting_tails is too short on this toy.
     counted_cut = [PlannedRound("flapping_network")] if first == "conflicting_tails" else []
     case = Case(
-        rounds=(PlannedRound(first), *counted_cut, PlannedRound("minority_dies")), system=system, workload="plain"
+        system=system,
+        workload="plain",
+        body=Rounds(rounds=(PlannedRound(first), *counted_cut, PlannedRound("minority_dies"))),
     )
     run = run_case(case, runs=tmp_path / "runs", world="live", round_file=write_rounds(tmp_path))
     assert (run.verdict, run.coverage.hit["crash"]) == (Verdict.VALID, 1), explain(run.stored)

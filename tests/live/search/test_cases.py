@@ -36,7 +36,7 @@ FAULTS = (
 
 def case_of(*faults: AnyAction, length_s: float, flaw: str | None = None) -> Case:
     schedule = Schedule(nodes=NODES, members=NODES[:3], length_s=length_s, faults=faults)
-    return Case(schedule=schedule, settings=Settings().with_profile("low-latency"), flaw=flaw)
+    return Case(settings=Settings().with_profile("low-latency"), flaw=flaw, body=schedule)
 
 
 def run_from_file(case: Case, world: str, folder: Path) -> Run:
@@ -85,7 +85,7 @@ def test_a_node_that_exits_at_its_restart_ends_the_case_with_its_last_output(tmp
     faults = (Clients(for_s=1, number=1), Crash(at_s=1, for_s=0.1, node="n1"))
     schedule = Schedule(nodes=("n1",), members=("n1",), length_s=1.2, faults=faults)
     # With this patience, a run that waits for its deadline exceeds the test's time limit.
-    case = Case(schedule=schedule, flaw="forget_term", settings=Settings(patience=100).with_profile("tight"))
+    case = Case(flaw="forget_term", settings=Settings(patience=100).with_profile("tight"), body=schedule)
     run = run_case(case, runs=tmp_path, world="live")
     with (out := Console(width=200)).capture() as printed:
         print_run(out, run)

@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 import pytest
 
-from bench.core.case import Case, PlannedRound, Settings
+from bench.core.case import Case, PlannedRound, Rounds, Settings
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
 from bench.rounds import ROUNDS
@@ -41,11 +41,13 @@ live = pytest.mark.usefixtures("toxiproxy", "interceptor", "packet_drops")
 def play(name: str, control: Control, seed: int, runs: Path) -> Run:
     case = Case(
         system=f"{TOYS / 'quorum.toml'}@bug={control.bug}@served_by={control.served_by}",
-        rounds=tuple(PlannedRound(name, control.turns * seed + number) for number in range(control.turns)),
         seed=seed,
         settings=SETTINGS,
         workload="keys",
-        left_out=("full_restart",),  # The restart of the ending must not find the bug in place of the round.
+        body=Rounds(
+            left_out=("full_restart",),
+            rounds=tuple(PlannedRound(name, control.turns * seed + number) for number in range(control.turns)),
+        ),
     )
     return run_case(case, runs=runs, world="live", round_file=None if name in ROUNDS else IDLE)
 

@@ -16,7 +16,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from bench.core.case import Case, LoadSize, PlannedRound, Settings
+from bench.core.case import Case, LoadSize, PlannedRound, Rounds, Settings
 from bench.core.timeline import EndingFinished
 from bench.live.waiting import wait_until
 from bench.runs import case_file, store
@@ -24,6 +24,7 @@ from bench.search.cases import case_of
 from tests.docs import ROOT
 from tests.live.clusters import TOYS
 from tests.live.results.test_results import DIGESTS, describe
+from tests.unit.bench.cases import rounds_of
 from tests.unit.bench.round_engine.test_runner import write_rounds
 
 RELIABLE_CASE = ROOT / "bench" / "scenarios" / "known_bugs" / "cases" / "forget_vote.json"
@@ -176,7 +177,9 @@ def wedge(cluster, context):
 @pytest.mark.timeout(300)
 def test_only_the_first_and_the_last_run_of_shrinking_wait_out_an_outage(bench: Start, tmp_path: Path) -> None:
     settings = Settings(patience=0.15, client_timeout_s=3).with_profile("tight")
-    case = Case(rounds=(PlannedRound("wedge"),), settings=settings, workload="plain", nodes=2, load=LoadSize(2, 0))
+    case = Case(
+        settings=settings, workload="plain", body=Rounds(nodes=2, load=LoadSize(2, 0), rounds=(PlannedRound("wedge"),))
+    )
     (file := tmp_path / "outage.json").write_bytes(case.to_json())
     (rounds := tmp_path / "rounds.py").write_text(WEDGE)
     shrink = bench("shrink", file, "--system", describe(tmp_path), "--rounds", rounds, "--jobs", "1")
@@ -186,4 +189,4 @@ def test_only_the_first_and_the_last_run_of_shrinking_wait_out_an_outage(bench: 
     ]
     assert escalations == ["none", "no restart", "no restart", "none"], output
     (smallest,) = map(case_file.read, tmp_path.rglob("smallest.json"))
-    assert (smallest.settings, smallest.repeat > 1, "again in 1 of 1" in output) == (settings, True, True)
+    assert (smallest.settings, rounds_of(smallest).repeat > 1, "again in 1 of 1" in output) == (settings, True, True)

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.core.case import Case, PlannedRound
+from bench.core.case import Case, PlannedRound, Rounds
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
 from bench.runs.runner import Run, run_case
@@ -30,7 +30,7 @@ def play(bug: str, folder: Path) -> Run:
     file = folder / "rounds.py"
     file.write_text(ROUND)
     rounds = tuple(PlannedRound("restart_and_write", seed) for seed in range(3))
-    case = Case(system=f"{TOYS / 'copies.toml'}@bug={bug}", rounds=rounds, nodes=3, workload="keys")
+    case = Case(system=f"{TOYS / 'copies.toml'}@bug={bug}", workload="keys", body=Rounds(nodes=3, rounds=rounds))
     return run_case(case, runs=folder / "runs", world="live", round_file=file)
 
 

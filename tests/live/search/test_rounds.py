@@ -6,7 +6,7 @@ from typing import NamedTuple
 import pytest
 
 from bench.checkers.leaks import leak_notes
-from bench.core.case import Case, PlannedRound, Settings
+from bench.core.case import Case, PlannedRound, Rounds, Settings
 from bench.core.timeline import RoundEnded
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
@@ -83,12 +83,14 @@ def play(name: str, bug: str, seed: int, runs: Path) -> Run:
     count = control.turns if ROUNDS[name].place == "any" and control.verdict is not Verdict.OUTAGE else 1
     case = Case(
         system=f"{system},{system}@format=2" if "upgrades" in ROUNDS[name].needs else system,
-        rounds=tuple(PlannedRound(name, control.turns * seed + number) for number in range(count)),
-        nodes=control.nodes,
         seed=seed,
         settings=SETTINGS,
         workload=control.workload,
-        left_out=("full_restart",),  # The restart of the ending must not find the bug in place of the round.
+        body=Rounds(
+            nodes=control.nodes,
+            left_out=("full_restart",),
+            rounds=tuple(PlannedRound(name, control.turns * seed + number) for number in range(count)),
+        ),
     )
     return run_case(case, runs=runs, world="live")
 
@@ -121,7 +123,9 @@ def test_the_corrected_toy_passes(name: str, tmp_path: Path) -> None:
 @pytest.mark.usefixtures("toxiproxy", "interceptor")
 def test_a_search_ends_a_case_at_the_outage_that_makes_a_round_time_out(tmp_path: Path) -> None:
     rounds = tuple(PlannedRound("minority_dies", seed) for seed in range(TURNS))
-    case = Case(system=f"{TOY}@bug=quorum_too_large", rounds=rounds, nodes=5, settings=SETTINGS, workload="keys")
+    case = Case(
+        system=f"{TOY}@bug=quorum_too_large", settings=SETTINGS, workload="keys", body=Rounds(nodes=5, rounds=rounds)
+    )
     run = run_case(case, runs=tmp_path, world="live", budget=Budget())
     assert run.verdict is Verdict.OUTAGE
     assert len(list(run.stored.evidence().records(RoundEnded))) == 1

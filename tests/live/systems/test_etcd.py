@@ -155,7 +155,7 @@ def test_etcd_survives_random_faults_and_nothing_leaks(tmp_path: Path, toxiproxy
     )
     before = count_resources()
     settings = Settings().with_profile("low-latency")
-    case = Case(schedule=schedule, settings=settings, system=SYSTEM, workload="register", retries=False)
+    case = Case(settings=settings, system=SYSTEM, workload="register", body=schedule).with_body(retries=False)
     done = run_case(case, runs=tmp_path, world="live")
     assert done.verdict is Verdict.VALID, explain(done.stored)
 

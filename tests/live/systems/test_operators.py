@@ -7,7 +7,6 @@ from pathlib import Path
 
 import psutil
 import pytest
-from msgspec.structs import replace
 
 from bench.cluster import Cluster
 from bench.cluster.scenario import Scenario
@@ -80,7 +79,7 @@ def test_a_search_performs_the_operations(tmp_path: Path) -> None:
     (tmp_path / "system.toml").write_text(SEALED)
     (tmp_path / "client.py").write_text(CLIENT)
     case = SearchSpace(system=str(tmp_path)).with_rounds([ROUNDS["interrupted_operation"]]).case_of(0)
-    done = run_case(replace(case, rounds=case.rounds[:1]), runs=tmp_path / "runs", world="live")
+    done = run_case(case.with_body(rounds=case.body.entries[:1]), runs=tmp_path / "runs", world="live")
     assert Perform("compact") in [operation.request for operation in done.stored.evidence().history]
 
 

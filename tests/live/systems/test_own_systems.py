@@ -75,7 +75,7 @@ def test_a_correct_database_is_valid(tmp_path: Path, toxiproxy: Path) -> None:
 def test_a_case_reads_back_acknowledged_writes(tmp_path: Path, toxiproxy: Path) -> None:
     system, clients = str(TOYS / "register.toml"), Clients(at_s=0, for_s=2, number=2)
     schedule = Schedule(nodes=("n1", "n2", "n3"), members=("n1", "n2", "n3"), length_s=2, faults=(clients,))
-    case = Case(schedule=schedule, workload="keys", retries=False, system=system)
+    case = Case(workload="keys", system=system, body=schedule).with_body(retries=False)
     done = run_case(case, runs=tmp_path, world="live")
     kept = next(finding for finding in done.findings if finding.check == "acknowledged_writes_survive")
     assert kept.verdict is Verdict.VALID, explain(done.stored)
@@ -340,7 +340,7 @@ def test_a_node_may_exit_after_asking_for_an_operator(
     (tmp_path / "system.toml").write_text(f"{patterns}\n{description}")
     faults = (Crash(at_s=0, for_s=0.1, node="n1"),)
     schedule = Schedule(nodes=("n1", "n2", "n3"), members=("n1", "n2", "n3"), length_s=1, faults=faults)
-    case = Case(schedule=schedule, workload="keys", retries=False, system=str(tmp_path))
+    case = Case(workload="keys", system=str(tmp_path), body=schedule).with_body(retries=False)
     run = run_case(case, runs=tmp_path / "runs", world="live")
     (found,) = (found for found in run.findings if found.check == "no_node_crashes")
     assert (found.verdict, len(found.expected)) == (verdict, verdict is Verdict.VALID), explain(run.stored)
@@ -363,7 +363,7 @@ def test_a_case_is_unknown_if_a_node_never_reports_its_status(tmp_path: Path, mo
     system = tmp_path / "wrong.toml"
     system.write_text((TOYS / "register.toml").read_text() + '[leader]\ncommand = "sh leader.sh"\nname = "leader"\n')
     schedule = Schedule(nodes=("n1", "n2"), members=("n1", "n2"), length_s=1, faults=())
-    case = Case(schedule=schedule, workload="keys", retries=False, system=str(system))
+    case = Case(workload="keys", system=str(system), body=schedule).with_body(retries=False)
     run = run_case(case, runs=tmp_path, world="live")
     assert (run.verdict, "sh exited" in run.decisive.reason) == (Verdict.UNKNOWN, True), explain(run.stored)
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.core.case import Case, PlannedRound
+from bench.core.case import Case, PlannedRound, Rounds
 from bench.runs import store
 from tests.docs import ROOT
 
@@ -79,7 +79,7 @@ def describe(folder: Path, shared_by: str) -> Path:
     ("shared_by", "verdict"), [pytest.param("'all nodes'", "VALID", marks=pytest.mark.long), ("port", "INVALID")]
 )
 def test_a_case_is_checked_by_its_workload(copy: Path, tmp_path: Path, shared_by: str, verdict: str) -> None:
-    case = Case(rounds=(PlannedRound("full_restart"),), nodes=2, workload="tally", left_out=("delay",))
+    case = Case(workload="tally", body=Rounds(nodes=2, left_out=("delay",), rounds=(PlannedRound("full_restart"),)))
     (tmp_path / "case.json").write_bytes(case.to_json())
     done = bench(copy, "replay", tmp_path / "case.json", "--world", "live", "--system", describe(tmp_path, shared_by))
     run = store.find(copy / "runs", "last")

@@ -17,6 +17,7 @@ from bench.runs.runner import Run, run_scenario
 from bench.search.cases import SearchSpace
 from bench.systems import find_system
 from faults.errors import UserError
+from tests.unit.bench.cases import rounds_of
 
 DESCRIPTION = 'command = "{python} -S -m http.server --bind 127.0.0.1 {client.port}"\nclient = "client.py"'
 TICKETS = """
@@ -84,7 +85,7 @@ def test_a_search_plays_the_users_workload_in_its_rounds(tmp_path: Path) -> None
     space = SearchSpace(system=system).with_rounds(ROUNDS.values())
     cases = [space.case_of(seed) for seed in range(30)]
     assert {case.workload for case in cases} == {"own"}
-    assert {turn.name for case in cases for turn in case.rounds} >= {"power_loss", "flapping_network"}
+    assert {turn.name for case in cases for turn in rounds_of(case).rounds} >= {"power_loss", "flapping_network"}
 
 
 def test_an_unknown_workload_is_refused_with_the_systems_own() -> None:

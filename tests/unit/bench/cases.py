@@ -10,7 +10,7 @@ from bench.checkers import service_recovers
 from bench.checkers.crashes import crashes
 from bench.cluster import Cluster
 from bench.cluster.nemesis import Nemesis
-from bench.core.case import Case
+from bench.core.case import Case, Rounds
 from bench.core.evidence import Evidence
 from bench.core.verdict import Verdict
 from bench.ending.ending import Ending
@@ -18,6 +18,11 @@ from bench.scenarios.random_schedules import generate
 from bench.search.cases import LENGTHS_S
 from bench.simulated.backend import SimulatedCluster
 from bench.workloads import WORKLOADS
+
+
+def rounds_of(case: Case) -> Rounds:
+    assert isinstance(case.body, Rounds)
+    return case.body
 
 
 def shorten_schedules(monkeypatch: pytest.MonkeyPatch, length_s: float) -> None:
@@ -40,7 +45,7 @@ def assert_recovered(cluster: Cluster) -> None:
 def under_random_faults(workload: str, *, seed: int) -> Evidence:
     """Return the evidence of a random schedule on five simulated nodes, whose clients run this workload."""
     schedule = generate(random.Random(f"{seed}/faults"), 5)
-    case = Case(schedule=schedule, seed=seed, workload=workload, rate_per_s=20.0)
+    case = Case(seed=seed, workload=workload, body=schedule).with_body(rate_per_s=20.0)
     cluster = SimulatedCluster(case.plan)
     with cluster.backend.opened():
         play_with_ending(cluster, case)

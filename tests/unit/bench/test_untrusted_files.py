@@ -19,7 +19,7 @@ from bench import PROGRAM
 from bench.by_hand.player import play_steps
 from bench.commands.main import cli
 from bench.core.case import Case
-from bench.core.steps import Spawn
+from bench.core.steps import Spawn, Steps
 from bench.runs import case_file, store
 from bench.scenarios.known_bugs import BUGS
 from bench.simulated.backend import SimulatedCluster
@@ -29,7 +29,8 @@ from tests.docs import ROOT
 from tests.live.clusters import run_pytest
 
 CASE = Case.from_json(BUGS["startup_read"].case_file.read_bytes())
-WITH_COMMAND = Case(steps=(Spawn("alice", ("./program",)),))
+SPAWN = Spawn("alice", ("./program",))
+WITH_COMMAND = Case(body=Steps(steps=(SPAWN,)))
 REFUSED = [
     "notes.py",
     ".py",
@@ -122,7 +123,7 @@ def test_pytest_starts_no_application_of_a_case() -> None:
 
 def test_the_player_starts_no_application_however_its_case_was_loaded() -> None:
     with SimulatedCluster(WITH_COMMAND.plan) as cluster, pytest.raises(UserError, match="--as-test"):
-        play_steps(cluster, WITH_COMMAND.steps)
+        play_steps(cluster, [SPAWN])
 
 
 def test_the_users_system_replaces_that_of_the_case() -> None:

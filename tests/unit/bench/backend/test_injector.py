@@ -291,7 +291,7 @@ SAMPLE_TIMES_S = (1.9, 2.9, 3.9, 5.9)
 def set_up(*faults: AnyAction, length_s: float, **settings: float) -> tuple[SimulatedCluster, Case]:
     """Return a cluster and a case with these faults."""
     schedule = Schedule(nodes=NODES, members=NODES, length_s=length_s, faults=faults)
-    case = Case(schedule=schedule, settings=Settings(**{"start_s": 0.0, **settings}), seed=1)  # type: ignore[arg-type]
+    case = Case(settings=Settings(**{"start_s": 0.0, **settings}), seed=1, body=schedule)  # type: ignore[arg-type]
     return SimulatedCluster(case.plan, observer=Invariants()), case
 
 

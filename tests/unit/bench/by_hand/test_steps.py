@@ -18,6 +18,7 @@ from bench.control.command_log import recording_commands
 from bench.core import steps
 from bench.core.case import Case, plan
 from bench.core.operations import Invoke, Request, TakeSnapshot, Transfer
+from bench.core.steps import Steps
 from bench.runs import case_file
 from bench.simulated.backend import SimulatedCluster
 from bench.workloads.key_value.requests import Freshness
@@ -175,13 +176,14 @@ def test_the_body_is_the_scripts_docstring_whichever_node_wins(script: Script, s
 
 @each_script
 def test_the_test_and_the_replay_of_the_stored_case_do_the_same(script: Script, tmp_path: Path) -> None:
-    case = Case.from_json(Case(steps=steps_of(script)).to_json())
+    body = Case.from_json(Case(body=Steps(steps=steps_of(script))).to_json()).body
+    assert isinstance(body, Steps)
     file = tmp_path / "generated.py"
-    file.write_text(write_test(case.steps, name="it", about=["It."], marker={}, nodes=3, asserts=True))
+    file.write_text(write_test(body.steps, name="it", about=["It."], marker={}, nodes=3, asserts=True))
 
     with SimulatedCluster(plan(3, seed=7)) as tested, SimulatedCluster(plan(3, seed=7)) as replayed:
         runpy.run_path(str(file))["test_it"](tested)
-        play_steps(replayed, case.steps)
+        play_steps(replayed, body.steps)
 
     assert list(tested.history) == list(replayed.history)
     assert fault_times(tested) == fault_times(replayed) != []
@@ -209,8 +211,9 @@ def test_no_text_of_a_run_becomes_code(text: str) -> None:
     ],
 )
 def test_a_case_cannot_bring_code_in_a_step(step: str, tmp_path: Path) -> None:
-    (tmp_path / "case.json").write_text(f'{{"system": "etcd", "steps": [{step}]}}')
-    with pytest.raises(UserError):
+    body = f'{{"kind": "steps", "steps": [{step}]}}'
+    (tmp_path / "case.json").write_text(f'{{"version": 2, "system": "etcd", "body": {body}}}')
+    with pytest.raises(UserError, match=r"refusing the version|at body.steps"):
         case_file.load(tmp_path / "case.json")
 
 

@@ -594,7 +594,7 @@ def test_empty_history_is_unknown() -> None:
 @pytest.mark.long
 def test_log_order_decides_despite_many_unknown_writes() -> None:
     """Two minutes of faults leave hundreds of unknown writes, too many for either search."""
-    case = msgspec.structs.replace(case_of(3, 5, length_s=120), workload="mixed", retries=False)
+    case = msgspec.structs.replace(case_of(3, 5, length_s=120), workload="mixed").with_body(retries=False)
     cluster = SimulatedCluster(case.plan)
     with cluster.backend.opened():
         play_with_ending(cluster, case)

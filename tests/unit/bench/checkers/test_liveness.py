@@ -624,7 +624,7 @@ def check_case(seed: int, flaw: str | None = None) -> Finding:
 def test_gap_between_leases_of_one_term_is_leaderless() -> None:
     nodes = ("n1", "n2", "n3")
     deaf = Cut(at_s=2, for_s=12, targets=("leader",), both_ways=False)
-    case = Case(schedule=Schedule(nodes=nodes, members=nodes, length_s=15, faults=(deaf,)), seed=1, flaw="deaf_leader")
+    case = Case(seed=1, flaw="deaf_leader", body=Schedule(nodes=nodes, members=nodes, length_s=15, faults=(deaf,)))
     violation = simulate(case).violation
     assert violation is not None
     assert violation.check == "healthy_majority_is_available"

@@ -31,7 +31,7 @@ def run_faults(
     *faults: AnyAction, kind: type[SimulatedBackend] = SimulatedBackend, recovers: bool = True
 ) -> SimulatedBackend:
     schedule = Schedule(nodes=THREE, members=THREE, length_s=3.0, faults=faults)
-    case = Case(schedule=schedule, settings=Settings(start_s=0.0), seed=3)
+    case = Case(settings=Settings(start_s=0.0), seed=3, body=schedule)
     cluster = Cluster(backend := kind(case.plan))
     with cluster.backend.opened():
         backend.pass_time(BEFORE_S)

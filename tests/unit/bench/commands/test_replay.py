@@ -18,15 +18,15 @@ from faults.kinds import Crash
 
 NODES = ("n1", "n2", "n3")
 CASE = Case(
-    schedule=Schedule(
+    settings=Settings(start_s=0.0),
+    seed=4,
+    flaw="forget_term",
+    body=Schedule(
         nodes=NODES,
         members=NODES,
         length_s=4.0,
         faults=(Clients(at_s=0.0, for_s=3.0, number=2), Crash(at_s=2.0, for_s=0.5, node="leader")),
     ),
-    settings=Settings(start_s=0.0),
-    seed=4,
-    flaw="forget_term",
 )
 CORRECT = msgspec.structs.replace(CASE, flaw=None)
 

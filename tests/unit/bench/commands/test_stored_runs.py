@@ -16,7 +16,7 @@ from bench.commands import output
 from bench.commands.main import cli
 from bench.core.case import Case, plan
 from bench.core.evidence import Evidence
-from bench.core.steps import Wait
+from bench.core.steps import Steps, Wait
 from bench.core.timeline import Killed
 from bench.core.verdict import Finding, Verdict
 from bench.runs import checking, store
@@ -101,7 +101,7 @@ def test_unreadable_run_is_reported_on_stderr(runs: Path) -> None:
     result = bench("runs")
     assert result.exit_code == 0
     assert good.name in result.stdout
-    assert f"{bad / 'manifest.json'}: unsupported run format 99" in result.stderr
+    assert f"{bad / 'manifest.json'}: cannot read a run of format 99" in result.stderr
 
 
 def test_prune_reports_removed_runs_and_freed_space(runs: Path) -> None:
@@ -200,7 +200,7 @@ def test_check_of_a_cluster_that_is_up_stores_nothing(runs: Path) -> None:
 
 def test_a_generated_test_names_the_bundled_node(runs: Path) -> None:
     with start_up_run(runs) as recording:
-        (recording.folder / store.CASE).write_bytes(Case(steps=(Wait(1),)).to_json())
+        (recording.folder / store.CASE).write_bytes(Case(body=Steps(steps=(Wait(1),))).to_json())
         assert "Recorded by hand on the bundled node, on " in bench("show", "last", "--as-test").output
 
 

@@ -9,9 +9,10 @@ from typing import Any
 import msgspec
 import pytest
 
-from bench.core.case import PROFILES, Case, Settings, plan
+from bench.core.case import PROFILES, Case, LoadSize, PlannedRound, Rounds, Settings, plan
 from bench.core.operations import Leave
 from bench.core.schedule import Admin, Clients, Schedule
+from bench.core.steps import Steps, Wait
 from bench.search.cases import case_of
 from faults.errors import UserError
 from faults.kinds import Crash, MessageFaults, SlowDisk
@@ -25,14 +26,17 @@ FAULTS = (
     Admin(at_s=2, for_s=1, node="leader", request=Leave("n2")),
 )
 CASE = Case(
-    schedule=Schedule(nodes=("n1", "n2", "n3"), members=("n1", "n2"), length_s=5, faults=FAULTS),
     settings=Settings(trailing_logs=3).with_profile("tight"),
     seed=7,
     flaw="forget_vote",
+    body=Schedule(nodes=("n1", "n2", "n3"), members=("n1", "n2"), length_s=5, faults=FAULTS),
 )
+PLANNED = (PlannedRound("two_votes", 3), PlannedRound("crash_while_serving[crash]", 4, "rename *"))
+ROUNDS = Case(system="etcd", body=Rounds(nodes=5, load=LoadSize(32, 0), left_out=("delay",), repeat=8, rounds=PLANNED))
+STEPS = Case(body=Steps(nodes=2, spare=1, steps=(Wait(1),)))
 
 
-@pytest.mark.parametrize("case", [CASE, *(case_of(seed, 5) for seed in range(20))])
+@pytest.mark.parametrize("case", [CASE, ROUNDS, STEPS, *(case_of(seed, 5) for seed in range(5))])
 def test_case_round_trips_through_json(case: Case) -> None:
     assert Case.from_json(case.to_json()) == case
 
@@ -47,17 +51,17 @@ def test_json_has_one_line_for_changed_settings_and_one_per_fault() -> None:
 PAUSE = {"fault": "Pause", "node": "n1", "at_s": 0}
 
 
-def edited(change: Callable[[dict[str, Any]], None]) -> bytes:
-    content = json.loads(CASE.to_json())
+def edited(change: Callable[[dict[str, Any]], None], case: Case = CASE) -> bytes:
+    content = json.loads(case.to_json())
     change(content)
     return json.dumps(content).encode()
 
 
 def test_hand_edited_case_is_parsed() -> None:
     def edit(case: dict[str, Any]) -> None:
-        del case["schedule"]["faults"][1]
-        case["schedule"]["faults"][2]["at_s"] = 0.5
-        case["schedule"]["nodes"][2] = "custom-node-name"
+        del case["body"]["faults"][1]
+        case["body"]["faults"][2]["at_s"] = 0.5
+        case["body"]["nodes"][2] = "custom-node-name"
 
     parsed = Case.from_json(edited(edit))
     assert parsed.schedule.faults == (FAULTS[0], FAULTS[2], MessageFaults(at_s=0.5, for_s=1, loss=0.5), FAULTS[4])
@@ -77,27 +81,28 @@ def set_to(value: object, *path: str | int) -> Callable[[dict[str, Any]], None]:
 @pytest.mark.parametrize(
     ("change", "place", "message"),
     [
-        (set_to("Flood", "schedule", "faults", 1, "fault"), "schedule.faults[1].fault", "Flood"),
-        (set_to(-1, "schedule", "faults", 1, "at_s"), "schedule.faults[1].at_s", ">= 0.0"),
-        (set_to("soon", "schedule", "faults", 1, "at_s"), "schedule.faults[1].at_s", "`float`"),
-        (set_to(1, "schedule", "faults", 1, "lucky"), "schedule.faults[1]", "lucky"),
-        (set_to("n9", "schedule", "faults", 1, "node"), "schedule", r"fault 1 \(Crash\) names n9"),
-        (set_to("n9", "schedule", "faults", 4, "request", "node"), "schedule", r"fault 4 \(Admin\) names n9"),
-        (set_to("bake", "schedule", "faults", 4, "request", "ask"), "schedule.faults[4].request.ask", "bake"),
-        (set_to("../n1", "schedule", "nodes", 0), "schedule.nodes[0]", "regex"),
-        (set_to("n1\n", "schedule", "nodes", 0), "schedule.nodes[0]", "regex"),
-        (set_to([f"n{n}" for n in range(10)], "schedule", "nodes"), "schedule.nodes", "length"),
-        (set_to(["n1", "n1"], "schedule", "members"), "schedule", "members .* without duplicates"),
-        (set_to(1e9, "schedule", "length_s"), "schedule.length_s", "86400"),
-        (set_to([PAUSE] * 10_001, "schedule", "faults"), "schedule.faults", "length"),
+        (set_to("Flood", "body", "faults", 1, "fault"), "body.faults[1].fault", "Flood"),
+        (set_to(-1, "body", "faults", 1, "at_s"), "body.faults[1].at_s", ">= 0.0"),
+        (set_to("soon", "body", "faults", 1, "at_s"), "body.faults[1].at_s", "`float`"),
+        (set_to(1, "body", "faults", 1, "lucky"), "body.faults[1]", "lucky"),
+        (set_to("n9", "body", "faults", 1, "node"), "body", r"fault 1 \(Crash\) names n9"),
+        (set_to("n9", "body", "faults", 4, "request", "node"), "body", r"fault 4 \(Admin\) names n9"),
+        (set_to("bake", "body", "faults", 4, "request", "ask"), "body.faults[4].request.ask", "bake"),
+        (set_to("../n1", "body", "nodes", 0), "body.nodes[0]", "regex"),
+        (set_to("n1\n", "body", "nodes", 0), "body.nodes[0]", "regex"),
+        (set_to([f"n{n}" for n in range(10)], "body", "nodes"), "body.nodes", "length"),
+        (set_to(["n1", "n1"], "body", "members"), "body", "members .* without duplicates"),
+        (set_to(1e9, "body", "length_s"), "body.length_s", "86400"),
+        (set_to([PAUSE] * 10_001, "body", "faults"), "body.faults", "length"),
         (set_to(0, "settings", "client_timeout_s"), "settings.client_timeout_s", "> 0"),
         (set_to(9.0, "settings", "leader_lease_timeout_s"), "settings", "must hold"),
         (set_to(1, "settings", "luck"), "settings", "luck"),
         (set_to(-1, "seed"), "seed", ">= 0"),
         (set_to(2**64, "seed"), "seed", "int"),
         (set_to(1, "luck"), "", "luck"),
-        (set_to(2, "version"), "", "version 2; this program reads version 1"),
-        (set_to(2, "schedule", "version"), "schedule", "version 2"),
+        (set_to("script", "body", "kind"), "body.kind", "there are schedule, rounds, steps"),
+        (set_to(1, "version"), "", "with version 1: this program reads version 2; rewrite it"),
+        (lambda case: case.pop("version"), "", "with no version: this program reads version 2; rewrite it"),
     ],
 )  # fmt: skip
 def test_invalid_case_is_rejected_with_path_and_reason(
@@ -106,6 +111,24 @@ def test_invalid_case_is_rejected_with_path_and_reason(
     with pytest.raises(UserError, match=message) as raised:
         Case.from_json(edited(change))
     assert str(raised.value).startswith(f"at {place}: " if place else "")
+
+
+@pytest.mark.parametrize(
+    ("case", "change", "message"),
+    [
+        (ROUNDS, set_to(2, "body", "spare"), "the kind 'rounds' has no field 'spare'; there are nodes, load, left_out"),
+        (ROUNDS, set_to(2, "spare"), "the kind 'rounds' has no field 'spare'"),
+        (STEPS, set_to(False, "body", "retries"), "the kind 'steps' has no field 'retries'"),
+        (CASE, set_to([], "body", "rounds"), "the kind 'schedule' has no field 'rounds'"),
+        (CASE, set_to(5, "nodes"), "the field 'nodes' is in the wrong place; move it into 'body'"),
+        (CASE, set_to(5, "body", "nodes"), "at body.nodes: Expected `array`"),
+    ],
+)
+def test_a_field_of_another_kind_of_case_is_refused(
+    case: Case, change: Callable[[dict[str, Any]], None], message: str
+) -> None:
+    with pytest.raises(UserError, match=message):
+        Case.from_json(edited(change, case))
 
 
 @pytest.mark.parametrize(
@@ -128,10 +151,10 @@ def test_malformed_json_is_a_user_error(content: bytes) -> None:
 
 
 def test_case_lists_its_needs_and_drops_unsupported_faults() -> None:
-    assert CASE.needs == ("crash_during_fsync", "slow_disk", "message_faults", "leave")
-    kept = CASE.without(frozenset(("slow_disk", "message_faults", "crash_during_fsync")))
-    assert kept.schedule.faults == (FAULTS[0], FAULTS[4])
-    assert kept.plan == CASE.plan
+    assert CASE.body.needs == ("crash_during_fsync", "slow_disk", "message_faults", "leave")
+    kept = CASE.schedule.without({"slow_disk", "message_faults", "crash_during_fsync"})
+    assert kept.faults == (FAULTS[0], FAULTS[4])
+    assert kept.names == CASE.body.names
 
 
 def test_default_settings_match_node_defaults() -> None:

@@ -137,7 +137,6 @@ def test_reserved_names_and_unknown_members_are_rejected() -> None:
     ("json", "message"),
     [
         (b'{"nodes": ["n1', "truncated"),
-        (b'{"nodes": ["n1"], "members": ["n1"], "length_s": 1, "faults": [], "version": 2}', "version 2"),
         (b'{"nodes": ["n1"], "members": ["n1"], "length_s": 1, "faults": [{"fault": "Flood"}]}', "Flood"),
         (b'{"nodes": ["n1"], "members": ["n1"], "length_s": -1, "faults": []}', "length_s"),
         (b'{"nodes": ["n1"], "members": ["n1"], "length_s": 1, "faults": [], "seed": 1}', "seed"),
@@ -145,7 +144,7 @@ def test_reserved_names_and_unknown_members_are_rejected() -> None:
 )
 def test_invalid_schedule_is_rejected_with_reason(json: bytes, message: str) -> None:
     with pytest.raises(UserError, match=message):
-        Case.from_json(b'{"seed": 1, "schedule": %b}' % json)
+        Case.from_json(b'{"version": 2, "body": {"kind": "schedule", %b}' % json.removeprefix(b"{"))
 
 
 @pytest.mark.parametrize("seed", range(20))

@@ -8,9 +8,8 @@ import re
 from pathlib import Path
 
 import pytest
-from msgspec.structs import replace
 
-from bench.core.case import Case, LoadSize, PlannedRound
+from bench.core.case import Case, LoadSize, PlannedRound, Rounds
 from bench.core.operations import Outcome
 from bench.core.timeline import EndingFinished, Killed
 from bench.core.verdict import Verdict, Visibility
@@ -88,7 +87,7 @@ def write_rounds(folder: Path) -> Path:
 
 def case_of(*names: str, flaw: str | None = None) -> Case:
     rounds = tuple(PlannedRound(name, seed) for seed, name in enumerate(names))
-    return Case(rounds=rounds, flaw=flaw, workload="plain", settings=SETTINGS.with_profile("low-latency"))
+    return Case(flaw=flaw, workload="plain", settings=SETTINGS.with_profile("low-latency"), body=Rounds(rounds=rounds))
 
 
 def play(case: Case, folder: Path) -> Run:
@@ -96,18 +95,10 @@ def play(case: Case, folder: Path) -> Run:
     return run_case(case, runs=folder / "runs", world="simulated", visibility=Visibility.BLACK_BOX, round_file=own)
 
 
-def test_a_case_survives_its_file_which_has_nothing_about_schedules() -> None:
-    rounds = PlannedRound("two_votes", 3), PlannedRound("crash_while_serving[crash]", 4, "rename *")
-    case = Case(rounds=rounds, nodes=5, load=LoadSize(32, 0), left_out=("delay",), repeat=8, seed=9, system="etcd")
-    assert Case.from_json(case.to_json()) == case
-    assert json.loads(case.to_json()).keys().isdisjoint({"schedule", "rate_per_s", "retries", "flaw"})
-
-
 @pytest.mark.parametrize(
     ("fields", "words"),
     [
-        ({"rounds": []}, "either `rounds` or a `schedule`"),
-        ({"schedule": {"nodes": ["n1"], "members": ["n1"], "length_s": 1, "faults": []}}, "either `rounds` or"),
+        ({"rounds": []}, "body.rounds: .* length >= 1"),
         ({"rounds": [{"name": "two_votes", "sed": 1}]}, r"rounds\[0\].*sed"),
         ({"rounds": [{"name": "three_votes"}]}, "there is no round 'three_votes'"),
         ({"repeat": 0}, "repeat"),
@@ -115,8 +106,9 @@ def test_a_case_survives_its_file_which_has_nothing_about_schedules() -> None:
     ],
 )
 def test_a_mistake_in_a_case_is_named(fields: dict[str, object], words: str, tmp_path: Path) -> None:
+    body = {"kind": "rounds", "rounds": [{"name": "two_votes"}], **fields}
     with pytest.raises(UserError, match=words):
-        play(Case.from_json(json.dumps({"rounds": [{"name": "two_votes"}], **fields}).encode()), tmp_path)
+        play(Case.from_json(json.dumps({"version": 2, "body": body}).encode()), tmp_path)
 
 
 @pytest.fixture(scope="module")
@@ -195,7 +187,7 @@ def test_the_first_violation_ends_the_repetitions(tmp_path: Path) -> None:
 def test_a_round_injects_no_fault_that_is_left_out(name: str, tmp_path: Path) -> None:
     left_out = {*FAULTS} - {"cut", *ROUNDS[name].needs}
     case = case_of(*[name] * (4 if ROUNDS[name].place == "any" else 1))
-    run = play(replace(case, left_out=tuple(sorted(left_out))), tmp_path)
+    run = play(case.with_body(left_out=tuple(sorted(left_out))), tmp_path)
     if run.verdict is Verdict.SKIPPED:
         pytest.skip(run.decisive.reason)
     assert run.coverage.rounds, explain(run.stored)

@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from bench.core.capabilities import NOT_SIMULATED
-from bench.core.case import Case, PlannedRound, Settings
+from bench.core.case import Case, PlannedRound, Rounds, Settings
 from bench.core.verdict import Verdict, Visibility
 from bench.rounds import ROUNDS
 from bench.runs.runner import Run, run_case
@@ -70,12 +70,12 @@ SAMPLE = {"weakest_majority[cut]", "power_loss", "conflicting_tails", "late_appe
 
 def play(name: str, control: Control, seed: int, runs: Path) -> Run:
     case = Case(
-        rounds=(PlannedRound(name, seed),),
         seed=seed,
         flaw=control.flaw,
-        nodes=control.nodes,
         settings=control.settings,
-        left_out=("full_restart",) if control.flaw else (),  # The ending must not find the bug in place of the round.
+        body=Rounds(
+            nodes=control.nodes, left_out=("full_restart",) if control.flaw else (), rounds=(PlannedRound(name, seed),)
+        ),
     )
     file = None if name in ROUNDS else IDLE
     return run_case(case, runs=runs, world="simulated", visibility=control.visibility, round_file=file)
@@ -98,7 +98,7 @@ def test_the_round_reaches_its_state_on_the_correct_node(name: str, nodes: int, 
 
 def test_no_snapshot_is_observed_on_a_node_that_takes_none(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("bench.round_engine.load.Load.compact", lambda *_: None)
-    case = Case(rounds=(PlannedRound("tail_meets_snapshot"),), settings=SETTINGS, left_out=("snapshot",))
+    case = Case(settings=SETTINGS, body=Rounds(left_out=("snapshot",), rounds=(PlannedRound("tail_meets_snapshot"),)))
     (result,) = run_case(case, runs=tmp_path, world="simulated").coverage.results
     assert result.why_not_reached == "completed, but it was not observed that the log is compacted"
 

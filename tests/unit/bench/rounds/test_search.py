@@ -17,6 +17,7 @@ from bench.scenarios.known_bugs import THIRD_PARTY_BUGS
 from bench.search.pool import THIS_PROCESS
 from bench.search.worlds import Live
 from tests.docs import PROGRESS
+from tests.unit.bench.cases import rounds_of
 from tests.unit.bench.round_engine.test_runner import FAILING, case_of, write_rounds
 from tests.unit.bench.search.test_stored_searches import bench
 
@@ -61,7 +62,7 @@ def test_a_round_is_credited_once_it_has_failed_alone(tmp_path: Path) -> None:
     result = bench(tmp_path, f"{EXPLORE} --seeds 4 --flaw ack_on_append --rounds {FAILING}")
     output = json.loads(result.stdout)
     assert [row["found"] for row in output["summary"]["rounds"]] == [["INVALID"]]
-    assert case_file.read(Path(output["violation"]["file"])).rounds[-1].name == FAILING
+    assert rounds_of(case_file.read(Path(output["violation"]["file"]))).rounds[-1].name == FAILING
 
 
 @pytest.mark.parametrize("options", ["--no-shrink", "--keep-going --for 1ms"])
@@ -87,7 +88,7 @@ def test_a_finding_is_shrunk_to_one_repeated_round_that_fails_again(tmp_path: Pa
     )
     result = bench(tmp_path, "shrink long.json --world live --black-box --rounds rounds.py")
     (smallest,) = map(case_file.read, tmp_path.rglob("smallest.json"))
-    assert ([turn.name for turn in smallest.rounds], smallest.repeat > 1) == ([FAILING], True)
+    assert ([turn.name for turn in rounds_of(smallest).rounds], rounds_of(smallest).repeat > 1) == ([FAILING], True)
     *_, command = re.findall("bench (replay .*)", result.output)
     assert "--rounds rounds.py" in command
     assert bench(tmp_path, command).exit_code == 1

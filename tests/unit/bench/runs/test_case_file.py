@@ -14,13 +14,13 @@ from bench.runs import store
 from faults.kinds import Crash
 
 CASE = Case(
-    schedule=Schedule(
+    seed=4,
+    body=Schedule(
         nodes=("n1", "n2", "n3"),
         members=("n1", "n2", "n3"),
         length_s=3.0,
         faults=(Clients(at_s=0.0, for_s=3.0, number=2), Crash(at_s=1.0, for_s=0.5, node="n2")),
     ),
-    seed=4,
 )
 
 
@@ -47,12 +47,12 @@ def test_replayed_case_is_stored_unchanged(tmp_path: Path, runs: Path) -> None:
     [
         (b'"konsul"', b'"paxos"', "there is no system 'paxos'; use konsul"),
         (b'"mixed"', b'"mixd"', "there is no workload 'mixd'; did you mean mixed?"),
-        (b'"flaw":null', b'"flaw":"vote_twise"', "there is no flaw 'vote_twise'; did you mean vote_twice"),
+        (b'"seed":4', b'"flaw":"vote_twise"', "there is no flaw 'vote_twise'; did you mean vote_twice"),
         (b'"node":"n2"', b'"node":"n9"', "fault 1 (Crash) names n9"),
         (b'"fault":"Crash"', b'"fault":"Crush"', "'Crush'; there are Crash, Shutdown, PowerLoss"),
-        (b'"at_s":1.0', b'"at_s":-1.0', "at schedule.faults[1].at_s: "),
+        (b'"at_s":1.0', b'"at_s":-1.0', "at body.faults[1].at_s: "),
         (b'"seed":4', b'"seed":4,"sead":4', "sead"),
-        (b'"version":1,\n', b'"version":7,\n', "unsupported case version 7; this program reads version 1"),
+        (b'"version":2', b'"version":1', "cannot read a case with version 1: this program reads version 2; rewrite"),
     ],
 )
 def test_invalid_case_is_refused_with_file_and_location(

@@ -52,7 +52,7 @@ THREE = ("n1", "n2", "n3")
 
 def case(*faults: AnyAction, **fields: object) -> Case:
     schedule = Schedule(nodes=THREE, members=THREE, length_s=4.0, faults=faults)
-    return Case(schedule=schedule, seed=3, **fields)  # type: ignore[arg-type]
+    return Case(seed=3, **fields, body=schedule)  # type: ignore[arg-type]
 
 
 def run(scenario: Scenario, runs: Path) -> Run:
@@ -165,7 +165,7 @@ def test_case_with_unsupported_workload_is_skipped(
         def why_unsupported(self, need: str) -> str | None:
             return "it writes one key, once" if need in ("set_all", "deduplication") else super().why_unsupported(need)
 
-    variant = msgspec.structs.replace(NOISY, workload=workload, retries=retries)
+    variant = msgspec.structs.replace(NOISY, workload=workload).with_body(retries=retries)
     monkeypatch.setattr(simulated, "SimulatedBackend", Plain)
     result = run_case(variant, runs=tmp_path, world="simulated")
     assert (result.verdict, [finding.check for finding in result.findings]) == (Verdict.SKIPPED, skipped)
@@ -181,7 +181,7 @@ def test_omitted_faults_are_listed_and_a_case_without_any_is_unknown(
     assert left_out.reason == "no message_faults here"
     assert left_out.details == ("left out: at 1 s all links are noisy (50% lost, 0% duplicated, 0% reordered) for 1 s",)
     stored = store.read(result.folder)
-    assert stored.case() == NOISY.without(frozenset({"message_faults"}))
+    assert stored.case() == NOISY.with_body(faults=NOISY.schedule.without({"message_faults"}).faults)
 
 
 class FullDiskWorkers(SimulatedWorkers):

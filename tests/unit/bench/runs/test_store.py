@@ -27,10 +27,10 @@ from faults.errors import UserError
 from faults.kinds import Crash
 
 CASE = Case(
-    schedule=Schedule(
+    seed=7,
+    body=Schedule(
         nodes=("n1", "n2"), members=("n1", "n2"), length_s=2, faults=(Crash(at_s=1.0, for_s=0.5, node="n2"),)
     ),
-    seed=7,
 )
 FINDINGS = Findings(
     online=(Finding("outcome", Verdict.VALID, "it was played"),),
@@ -183,7 +183,7 @@ def test_log_may_change_after_the_run(tmp_path: Path) -> None:
 def test_other_format_version_is_refused(tmp_path: Path) -> None:
     folder = finished_run(tmp_path)
     edit(folder / "manifest.json", lambda lines: [b'{"format": 1, "whatever": "else"}'])
-    with pytest.raises(UserError, match=r"manifest.json: unsupported run format 1; this program reads format 4"):
+    with pytest.raises(UserError, match=r"manifest.json: cannot read a run of format 1: .* format 5; use the release"):
         store.read(folder)
 
 

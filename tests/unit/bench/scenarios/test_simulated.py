@@ -105,7 +105,7 @@ def test_frozen_leader_clock_leaves_the_lease_untested(seed: int, tmp_path: Path
         Cut(at_s=2, for_s=3, sources=("leader",)),
     )
     nodes = ("n1", "n2", "n3")
-    case = Case(schedule=Schedule(nodes=nodes, members=nodes, length_s=8, faults=faults), seed=seed)
+    case = Case(seed=seed, body=Schedule(nodes=nodes, members=nodes, length_s=8, faults=faults))
     finished = run_case(case, runs=tmp_path, world="simulated")
     assert finished.verdict is Verdict.VALID, explain(finished.stored)
     assert [finding.check for finding in finished.findings if "clocks drifted" in finding.reason] == [

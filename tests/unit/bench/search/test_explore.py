@@ -83,7 +83,7 @@ class Sampler:
 
 def run_faults(*faults: AnyAction, length_s: float = 4.0) -> tuple[VirtualWorld, Sampler]:
     schedule = Schedule(nodes=NODES, members=NODES, length_s=length_s, faults=faults)
-    case = Case(schedule=schedule, settings=Settings(start_s=0.0, trailing_logs=1024), seed=1)
+    case = Case(settings=Settings(start_s=0.0, trailing_logs=1024), seed=1, body=schedule)
     cluster = SimulatedCluster(case.plan, observer=Invariants())
     sampler = Sampler(cluster.backend.world)
     with cluster.backend.opened():
@@ -295,7 +295,7 @@ def test_crash_on_resume_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
 
     monkeypatch.setattr(Process, "resume", as_node_code(die))
     schedule = Schedule(nodes=NODES, members=NODES, length_s=2, faults=(Pause(at_s=1, for_s=0.5, node="n1"),))
-    violation = simulate(Case(schedule=schedule)).violation
+    violation = simulate(Case(body=schedule)).violation
     assert violation is not None
     assert violation.check == "no_node_crashes"
 
@@ -472,8 +472,8 @@ THIRD_PARTY_WORKLOADS = {"plain", "bulk"}
 def test_search_covers_all_workloads_rates_and_retry_modes() -> None:
     cases = [case_of(seed, 5) for seed in range(200)]
     assert {case.workload for case in cases} == {it.name for it in KEY_VALUE} - THIRD_PARTY_WORKLOADS
-    assert {case.rate_per_s for case in cases} >= {None, 10.0}
-    assert {case.retries for case in cases} == {True, False}
+    assert {case.schedule.rate_per_s for case in cases} >= {None, 10.0}
+    assert {case.schedule.retries for case in cases} == {True, False}
 
 
 # Simulation restricted to live faults and checks
@@ -481,7 +481,7 @@ def test_search_covers_all_workloads_rates_and_retry_modes() -> None:
 
 def test_live_faults_omits_simulation_only_faults() -> None:
     search = SearchSpace(visibility=Visibility.TRACES, without=frozenset(UNSUPPORTED))
-    needed = {need for seed in range(100) for need in search.case_of(seed).needs}
+    needed = {need for seed in range(100) for need in search.case_of(seed).body.needs}
     assert needed.isdisjoint(UNSUPPORTED)
     assert needed, "some faults are left"
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.core.case import Case, PlannedRound
+from bench.core.case import Case, PlannedRound, Rounds
 from bench.core.coverage import Coverage
 from bench.core.schedule import Schedule
 from bench.core.timeline import RoundEnded
@@ -19,10 +19,11 @@ from bench.search.pool import THIS_PROCESS, Workers
 from bench.search.shrink import ShrinkProgress
 from bench.search.worlds import Live
 from faults.kinds import Crash, Pause
+from tests.unit.bench.cases import rounds_of
 
 NODES = ("n1", "n2", "n3")
 FAULTS = (Pause(at_s=1, for_s=1, node="n1"), Crash(at_s=2, for_s=1, node="n2"), Pause(at_s=3, for_s=1, node="n3"))
-CASE = Case(schedule=Schedule(nodes=NODES, members=NODES, length_s=5, faults=FAULTS))
+CASE = Case(body=Schedule(nodes=NODES, members=NODES, length_s=5, faults=FAULTS))
 PLANNED = tuple(map(PlannedRound, "abcdef"))
 LOST_WRITE, OTHER_BUG = Finding("lost_write", Verdict.INVALID, ""), Finding("other", Verdict.CRASH, "")
 
@@ -35,7 +36,11 @@ def shrink(case: Case, fails: Callable[[Case], bool]) -> ShrinkProgress:
             return nullcontext(THIS_PROCESS)
 
         def record(self, case: Case) -> Run:
-            played = tuple(RoundEnded(number + 1, number, planned) for number, planned in enumerate(case.rounds))
+            played = tuple(
+                RoundEnded(number + 1, number, planned)
+                for number, planned in enumerate(case.body.entries)
+                if isinstance(planned, PlannedRound)
+            )
             findings = (OTHER_BUG, LOST_WRITE) if fails(case) else (OTHER_BUG,)
             return Run("try", Path(), findings, 0, None, coverage=Coverage(rounds=played))
 
@@ -49,13 +54,16 @@ def test_a_schedule_keeps_the_fault_it_needs() -> None:
 
 
 def test_an_intermittent_failure_keeps_the_round_it_needs() -> None:
-    smallest = shrink(Case(rounds=PLANNED), lambda case: (case.rounds * case.repeat).count(PLANNED[1]) > 2)
-    assert (smallest.case.rounds, smallest.minimal) == ((PLANNED[1],), True)
+    smallest = shrink(
+        Case(body=Rounds(rounds=PLANNED)),
+        lambda case: (rounds_of(case).rounds * rounds_of(case).repeat).count(PLANNED[1]) > 2,
+    )
+    assert (smallest.case.body.entries, smallest.minimal) == ((PLANNED[1],), True)
 
 
 def test_a_failure_that_needs_two_rounds_keeps_both() -> None:
-    smallest = shrink(Case(rounds=PLANNED), lambda case: {*case.rounds} >= {*PLANNED[-2:]})
-    assert {*PLANNED[-2:]} <= {*smallest.case.rounds} < {*PLANNED}
+    smallest = shrink(Case(body=Rounds(rounds=PLANNED)), lambda case: {*case.body.entries} >= {*PLANNED[-2:]})
+    assert {*PLANNED[-2:]} <= {*smallest.case.body.entries} < {*PLANNED}
 
 
 @pytest.mark.parametrize(

@@ -20,6 +20,7 @@ from bench.search.search_result import BASIC_FAULTS, SearchResult
 from bench.search.seeds import ranges_of
 from bench.search.selection import FAULTS, faults_left_out, select_rounds
 from faults.errors import UserError
+from tests.unit.bench.cases import rounds_of
 
 DESCRIPTION = """
 command = "true {client} {peer} {peers} {data}"
@@ -41,7 +42,7 @@ def described(folder: Path, keys: str) -> SearchSpace:
 
 
 def names_in(space: SearchSpace, seeds: Iterable[int] = range(40)) -> set[str]:
-    return {planned.name for seed in seeds for planned in space.case_of(seed).rounds}
+    return {planned.name for seed in seeds for planned in rounds_of(space.case_of(seed)).rounds}
 
 
 def needs_in(space: SearchSpace) -> set[str]:
@@ -52,7 +53,13 @@ def test_the_seed_decides_the_rounds_and_their_order() -> None:
     space = space_of()
     assert space.case_of(5) == space_of().case_of(5)
     assert (
-        len({tuple(planned.name for planned in space.case_of(seed).rounds[:8]) for seed in range(0, 1000, 100)}) == 10
+        len(
+            {
+                tuple(planned.name for planned in rounds_of(space.case_of(seed)).rounds[:8])
+                for seed in range(0, 1000, 100)
+            }
+        )
+        == 10
     )
 
 
@@ -62,7 +69,7 @@ def searched(space: SearchSpace, first_seed: int, log: Path, cases: int = 7) -> 
     played = []
     for seed in range(first_seed, first_seed + cases):
         names: list[str] = []
-        for planned in order(space.case_of(seed), partial(has_time, names)):
+        for planned in order(rounds_of(space.case_of(seed)), seed, partial(has_time, names)):
             names.append(planned.name)
         played.append(names)
     return played
@@ -94,7 +101,7 @@ def test_every_fault_comes_early_and_every_family_before_a_third_play(first_seed
 def test_a_slow_round_is_played_less_often_on_another_machine_too() -> None:
     space = space_of()._replace(rounds=tuple(spec for spec in space_of().rounds if spec.family == "failed_fsync"))
     order = Order(space.rounds, earlier=(("failed_fsync[leader]", 1, 100.0),))
-    names = [planned.name for planned in islice(order(space.case_of(0), lambda: True), 10)]
+    names = [planned.name for planned in islice(order(rounds_of(space.case_of(0)), 0, lambda: True), 10)]
     assert names == ["failed_fsync[follower]"] * 10
 
 
@@ -104,11 +111,11 @@ def test_rounds_for_a_new_cluster_come_first_and_those_that_harm_it_for_good_las
 
 
 def test_sizes_and_loads_vary_unless_the_size_is_given() -> None:
-    cases = list(map(space_of().case_of, range(30)))
+    cases = [rounds_of(space_of().case_of(seed)) for seed in range(30)]
     assert {case.nodes for case in cases} == {3, 4, 5}
     assert max(case.load.writers for case in cases) == 32
     assert min(case.load.value_bytes for case in cases) < 512 < 4096 < max(case.load.value_bytes for case in cases)
-    assert {case.nodes for case in map(space_of(nodes=5).case_of, range(30))} == {5}
+    assert {len(case.plan.nodes) for case in map(space_of(nodes=5).case_of, range(30))} == {5}
 
 
 def test_every_case_survives_its_file() -> None:
@@ -140,7 +147,7 @@ def test_rounds_are_chosen_by_name_family_or_pattern(names: str, expected: set[s
 )
 def test_a_fault_that_is_left_out_takes_its_rounds_with_it(names: str, left_out: set[str]) -> None:
     space = space_of(faults=names)
-    assert {*space.case_of(0).left_out} == left_out
+    assert {*rounds_of(space.case_of(0)).left_out} == left_out
     assert needs_in(space) & {"cut", "pause", *left_out} == {"cut", "pause"}
 
 

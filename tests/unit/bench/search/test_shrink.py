@@ -22,7 +22,10 @@ from faults.kinds import Crash, Cut, MessageFaults, Pause
 
 NODES = ("n1", "n2", "n3", "n4", "n5")
 LARGE = Case(
-    schedule=Schedule(
+    settings=Settings(snapshot_threshold=5, trailing_logs=0, client_timeout_s=0.5),
+    seed=77,
+    workload="mixed",
+    body=Schedule(
         nodes=NODES,
         members=NODES[:4],
         length_s=9,
@@ -35,12 +38,9 @@ LARGE = Case(
             Admin(at_s=3, for_s=1, node="leader", request=Transfer("n5")),
             Admin(at_s=4, for_s=1, node="leader", request=Leave("n4")),
         ),
+        rate_per_s=10.0,
+        retries=False,
     ),
-    settings=Settings(snapshot_threshold=5, trailing_logs=0, client_timeout_s=0.5),
-    seed=77,
-    workload="mixed",
-    rate_per_s=10.0,
-    retries=False,
 )
 
 
@@ -68,7 +68,8 @@ def test_irrelevant_parts_are_removed() -> None:
     shrunk = smallest(lambda case: {"Cut", "Pause"} <= set(kinds(case)) and len(case.schedule.nodes) > 2)
     assert kinds(shrunk) == ["Cut", "Pause"]
     assert len(shrunk.schedule.nodes) == 3
-    assert (shrunk.settings, shrunk.workload, shrunk.rate_per_s, shrunk.retries) == (Settings(), "keys", None, True)
+    assert (shrunk.settings, shrunk.workload) == (Settings(), "keys")
+    assert (shrunk.schedule.rate_per_s, shrunk.schedule.retries) == (None, True)
 
 
 def test_case_that_always_fails_shrinks_to_nothing() -> None:
@@ -148,10 +149,9 @@ def test_size_strictly_decreases(seed: int) -> None:
 
 
 def test_every_workload_has_a_size() -> None:
-    simplest = Case(schedule=LARGE.schedule, workload="keys")
+    simplest = Case(workload="keys", body=LARGE.schedule)
     assert {
-        size(Case(schedule=LARGE.schedule, workload=name)).non_defaults - size(simplest).non_defaults
-        for name in WORKLOADS
+        size(Case(workload=name, body=LARGE.schedule)).non_defaults - size(simplest).non_defaults for name in WORKLOADS
     } == {*range(len(WORKLOADS))}
 
 
