@@ -17,27 +17,5 @@ incomplete is UNKNOWN.
 * `unrecorded`: UNKNOWN in place of a violation that the writes of another client could explain.
 
 The checks of what clients read and write belong to their workload: see `bench.workloads`.
+`bench.runs.check_table` lists all checks.
 """
-
-from bench.checkers.fault_coverage import faults_hit, no_bench_failure, some_fault_hit
-from bench.checkers.liveness import healthy_majority_is_available, service_recovers
-from bench.checkers.statuses import statuses_are_consistent
-from bench.checkers.traces.elections import leadership_transfer_is_prompt, no_disruptive_elections, one_leader_at_a_time
-from bench.checkers.traces.transitions import traces_follow_raft
-
-SAFETY = (one_leader_at_a_time, traces_follow_raft)
-"""White-box checks of Raft's safety properties, which hold in every scenario."""
-
-__all__ = [
-    "SAFETY",
-    "faults_hit",
-    "healthy_majority_is_available",
-    "leadership_transfer_is_prompt",
-    "no_bench_failure",
-    "no_disruptive_elections",
-    "one_leader_at_a_time",
-    "service_recovers",
-    "some_fault_hit",
-    "statuses_are_consistent",
-    "traces_follow_raft",
-]

@@ -31,8 +31,8 @@ class Gap(NamedTuple):
         return self.since_s + self.lasted_s
 
 
-def too_few_successes(evidence: Evidence) -> list[Finding]:
-    """Report UNKNOWN if hardly any write or hardly any operation succeeded, because the checks then pass vacuously."""
+def enough_operations_succeed(evidence: Evidence) -> list[Finding]:
+    """Check that enough writes and enough operations succeeded, because the other checks would pass vacuously."""
     sent = [operation for operation in evidence.history if operation.request.access is not Access.ADMIN]
     writes = [operation for operation in sent if operation.request.access is Access.WRITE]
     for noun, operations in ("write", writes), ("operation", sent):
@@ -45,7 +45,7 @@ def too_few_successes(evidence: Evidence) -> list[Finding]:
                 f"only {served} of {counted(len(operations), noun)} succeeded, so little was checked "
                 f"(most common error: {error}); check the client, or slow the schedule with --patience"
             )
-            return [Finding("enough_operations_succeed", Verdict.UNKNOWN, reason)]
+            return [Finding(enough_operations_succeed.__name__, Verdict.UNKNOWN, reason)]
     return []
 
 

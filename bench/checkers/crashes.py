@@ -54,8 +54,11 @@ class _Summary(NamedTuple):
     """A regular expression for the line that names the crash, if there is one."""
 
 
-def crashes(evidence: Evidence) -> list[Finding]:
-    """Return a finding for each kind of crash, or else one that passes. The first has the matches of `expected`."""
+def no_node_crashes(evidence: Evidence) -> list[Finding]:
+    """Check that a node runs until it is stopped, or until its disk fails.
+
+    Returns a finding for each kind of crash, or else one that passes. The first has the matches of `expected`.
+    """
     expected: list[str] = []
     found: dict[str, list[Finding]] = {}
     for panics, end in _incidents(evidence):

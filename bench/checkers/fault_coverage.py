@@ -21,6 +21,7 @@ from bench.core.timeline import (
     FaultBegan,
     FaultEnded,
     NoPacketDrops,
+    NotFollowed,
     PortTaken,
     RoundEnded,
     Started,
@@ -101,6 +102,11 @@ def unreached_rounds(evidence: Evidence) -> list[Finding]:
     """Return a line under "not tested" for each round that was played, but never reached its state."""
     reasons = never_reached(round_results(evidence))
     return [Finding(f"the state of {name}", Verdict.SKIPPED, why, rule=NOT_REACHED) for name, why in reasons.items()]
+
+
+def unfollowed_calls(evidence: Evidence) -> list[Finding]:
+    """Return a line under "not tested" for each interface of the kernel whose calls the bench does not follow."""
+    return [Finding(record.interface, Verdict.SKIPPED, record.effect) for record in evidence.records(NotFollowed)]
 
 
 def without_packet_drops(evidence: Evidence) -> list[Finding]:

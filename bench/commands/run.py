@@ -16,8 +16,7 @@ from rich.markup import escape
 from rich.table import Table
 
 from bench import PROGRAM
-from bench.checkers import faults_hit
-from bench.checkers.fault_coverage import REAL_PARTITIONS
+from bench.checkers.fault_coverage import REAL_PARTITIONS, faults_hit
 from bench.cluster.scenario import Scenario
 from bench.commands.ci_output import Report, junit_option, reasons, stdout_for_json, writing_report
 from bench.commands.keep import keeping_runner

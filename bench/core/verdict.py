@@ -264,7 +264,7 @@ def worst(verdicts: Iterable[Verdict]) -> Verdict:
 
 
 Check = Callable[[Evidence], Finding]
-"""A check of a run's evidence. The built-in ones are in `bench.checkers`."""
+"""A check of a run's evidence. `bench.runs.check_table` lists the built-in ones."""
 
 
 def combined(findings: Iterable[Finding]) -> Verdict:

@@ -2,7 +2,8 @@
 
 Since the last fault, each member of the roster must be running, take part in a new write, and serve every acknowledged
 object. After rounds, all of that follows a restart of all nodes. Every client function must have succeeded once, and
-every round of the case must have been played. The ending works off the open rows, and `check_obligations` judges them.
+every round of the case must have been played. The ending works off the open rows, and `obligations_are_met` checks
+them afterwards.
 """
 
 import bisect
@@ -142,7 +143,7 @@ class Obligations:
         return [self._workload.read(name)]
 
     def awaits_write(self, node: str) -> bool:
-        """Return whether the node has not been sent the new write, or has refused it although its equals accept."""
+        """Return whether the node was sent no new write, or has refused it although other followers accept writes."""
         own = [op for op in self._writes if op.node == node]
         return not own or (not any(op.ok for op in own) and self._must_serve(own[-1]))
 
@@ -389,7 +390,7 @@ def _own(began: EndingBegan, evidence: Evidence) -> Workload:
     return replace(KEY_VALUE[0], name=began.workload, write=None, read=None, unread=each_served(lambda _: reads))
 
 
-def check_obligations(evidence: Evidence) -> list[Finding]:
+def obligations_are_met(evidence: Evidence) -> list[Finding]:
     """Check that every member has shown all that it must since the last fault.
 
     A row that was tried and refused is an OUTAGE, and one that was not tried is UNKNOWN. Each row that the run cannot

@@ -46,8 +46,6 @@ VERDICT_SUMMARIES = {
     Verdict.VALID: "All checks passed.",
     Verdict.SKIPPED: "The run was skipped.",
 }
-DESCRIPTIONS = {"no_node_crashes": "A node runs until it is stopped, or until its disk fails."}
-"""Descriptions of the properties that have no check function."""
 
 
 class FindingView(NamedTuple):
@@ -138,13 +136,9 @@ def _finding_view(finding: Finding, view: RunView) -> FindingView:
 
 def describe_check(check: str) -> str:
     """Return the first paragraph of a built-in check's docstring, or "" for other names."""
-    if check in DESCRIPTIONS:
-        return DESCRIPTIONS[check]
-    namespaces = [
-        checking.BUILT_IN_CHECKS,
-        *(vars(module) for module in vars(invariants).values() if inspect.ismodule(module)),
-    ]
-    function = next((namespace[check] for namespace in namespaces if check in namespace), None)
+    modules = [module for module in vars(invariants).values() if inspect.ismodule(module)]
+    invariant = next((vars(module)[check] for module in modules if check in vars(module)), None)
+    function = checking.find(check) or invariant
     docstring = inspect.getdoc(function) or ""
     first_paragraph = docstring.partition("\n\n")[0]
     return " ".join(first_paragraph.split())

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, Literal, overload
 
-from bench.checkers import some_fault_hit
+from bench.checkers.fault_coverage import some_fault_hit
 from bench.cluster.cluster import Cluster
 from bench.cluster.scenario import SCENARIOS_ATTRIBUTE, Body, Scenario, scenario, scenarios_of, value_for
 from bench.core.capabilities import STOPS

@@ -4,60 +4,34 @@ A check is a function from evidence to a finding. A run stores only the names of
 only in a file that the user passes, so a stored run can never cause code to be executed.
 """
 
-import inspect
 import math
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass, replace
 from functools import partial
 
-from bench import checkers
 from bench.analysis.periods import fault_periods
-from bench.checkers import (
-    SAFETY,
-    faults_hit,
-    healthy_majority_is_available,
-    leadership_transfer_is_prompt,
-    liveness,
-    no_bench_failure,
-    no_disruptive_elections,
-    service_recovers,
-    some_fault_hit,
-    statuses_are_consistent,
-)
-from bench.checkers.availability import too_few_successes
+from bench.checkers import liveness
 from bench.checkers.circumstances import with_consequences, with_notes
-from bench.checkers.crashes import crashes
-from bench.checkers.fault_coverage import bypass_reason, unreached_rounds, without_packet_drops
+from bench.checkers.fault_coverage import (
+    bypass_reason,
+    faults_hit,
+    some_fault_hit,
+)
 from bench.checkers.unrecorded import unless_explained
 from bench.core.errors import ViolationError
 from bench.core.evidence import Evidence
-from bench.core.timeline import NotFollowed
 from bench.core.verdict import Check, Finding, Verdict, Visibility, combined
 from bench.core.workload import Workload
-from bench.ending.obligations import check_obligations
+from bench.runs.check_table import BUILT_IN_CHECKS, AnyCheck, Use, table
 from bench.runs.manifest import RunKind
 from bench.runs.store import Findings, RunState, StoredRun
 from bench.user_code.timeouts import TimeLimitError, time_limit
 from bench.user_code.tracebacks import line_of, user_traceback
 from bench.workloads import WORKLOADS, Provider, default_workload, supported_workloads
 from bench.workloads.key_value import CLIENTS, CONSISTENCY, PLAIN
-from bench.workloads.key_value.unrecorded import unchecked_reads, without_foreign_reads
+from bench.workloads.key_value.unrecorded import without_foreign_reads
 from bench.workloads.own import OWN_CHECK
 
-WORKLOAD_CHECKS = {check.__name__: check for workload in WORKLOADS.values() for check in workload.all_checks}
-BUILT_IN_CHECKS: dict[str, Check] = WORKLOAD_CHECKS | {
-    name: function
-    for name, function in inspect.getmembers(checkers, inspect.isfunction)
-    if inspect.get_annotations(function, eval_str=True).get("return") is Finding
-}
-TRACE_CHECKS: tuple[Check, ...] = (*SAFETY, leadership_transfer_is_prompt, no_disruptive_elections)
-NODE_CHECKS = (statuses_are_consistent, service_recovers, healthy_majority_is_available)
-CHECK_VISIBILITY: Mapping[Check, Visibility] = {
-    **dict.fromkeys(TRACE_CHECKS, Visibility.TRACES),
-    **dict.fromkeys(WORKLOAD_CHECKS.values(), Visibility.BLACK_BOX),
-    **dict.fromkeys(NODE_CHECKS, Visibility.BLACK_BOX),
-}
-"""The visibility that each built-in check needs to detect a violation."""
 LIMIT_S = 120.0
 """The time limit for one check."""
 USER_PREFIX = "own:"
@@ -73,21 +47,34 @@ NO_ENDING = Finding(
     "recover; `replay` and the test from `show --as-test` do both",
 )
 
-RunCheck = Callable[[Check, Evidence], Finding]
+RunCheck = Callable[[AnyCheck, Evidence], list[Finding]]
 
 
-def checks_for_scenario(own: Iterable[Check], visibility: Visibility, workload: Workload | None) -> tuple[Check, ...]:
-    """Return the checks of every run, plus a scenario's `own`. A case or a pytest test is played as a scenario too.
+def checks_for_scenario(
+    own: Iterable[Check], visibility: Visibility, workload: Workload | None
+) -> tuple[AnyCheck, ...]:
+    """Return the checks of every run and of the workload, plus a test's `own`, in the order of their findings.
 
     Every fault must hit, unless `own` has the weaker `some_fault_hit`. Black-box runs omit the checks of traces.
     """
     own = tuple(own)
-    coverage = some_fault_hit if some_fault_hit in own else faults_hit
-    workload_checks = workload.all_checks if workload else ()
-    checks = dict.fromkeys((*SAFETY, *workload_checks, *NODE_CHECKS, *own, coverage, no_bench_failure))
+    rows = table(workload.all_checks if workload else (), own)
+    checks = list(dict.fromkeys(row.check for row in rows if row.use is Use.EVERY_RUN))
+    if some_fault_hit in own and faults_hit not in own:
+        checks.remove(faults_hit)
     if visibility is Visibility.BLACK_BOX:
-        return tuple(check for check in checks if check not in TRACE_CHECKS)
+        return tuple(check for check in checks if not needs_traces(check))
     return tuple(checks)
+
+
+def needs_traces(check: AnyCheck) -> bool:
+    """Return whether this is a built-in check that reads the nodes' traces."""
+    return _visibility_of(check) is Visibility.TRACES
+
+
+def _visibility_of(check: AnyCheck) -> Visibility | None:
+    row = BUILT_IN_CHECKS.get(name_of(check))
+    return row.visibility if row else None
 
 
 def applicable(checks: tuple[Check, ...], system: Provider) -> tuple[Check, ...]:
@@ -98,7 +85,7 @@ def applicable(checks: tuple[Check, ...], system: Provider) -> tuple[Check, ...]
     return checks
 
 
-def workload_of(checks: Collection[Check], system: Provider) -> Workload | None:
+def workload_of(checks: Collection[AnyCheck], system: Provider) -> Workload | None:
     """Return the workload that has one of these checks, or else the system's first.
 
     Returns None if the system serves no workload, and only the user's checks apply to the history.
@@ -112,53 +99,57 @@ def workload_of(checks: Collection[Check], system: Provider) -> Workload | None:
     return None if has_user_check and not supported else default
 
 
-def check_all(checks: Iterable[Check], evidence: Evidence, run: RunCheck | None = None) -> tuple[Finding, ...]:
-    """Return all findings of a run's evidence, with their notes. `run` replaces `run_check`."""
+def check_all(checks: Iterable[AnyCheck], evidence: Evidence, run: RunCheck | None = None) -> tuple[Finding, ...]:
+    """Return the findings of the checks with their notes, and what was not tested. `run` replaces `run_check`."""
+    run = run or run_check
     checks = tuple(checks)
-    findings = (
-        *(replace(finding, detected_by=Visibility.BLACK_BOX) for finding in crashes(evidence)),
-        *(_finding_of_check(check, evidence, run or run_check) for check in checks),
-        *check_obligations(evidence),
-        *too_few_successes(evidence),
+    not_tested = [row.check for row in BUILT_IN_CHECKS.values() if row.use is Use.NOT_TESTED]
+    findings = [
+        *_findings_of(checks, evidence, run),
         *_other_workloads(evidence, checks),
-        *(Finding(record.interface, Verdict.SKIPPED, record.effect) for record in evidence.records(NotFollowed)),
-        *unchecked_reads(evidence),
-        *without_packet_drops(evidence),
-        *unreached_rounds(evidence),
-    )
+        *_findings_of(not_tested, evidence, run),
+    ]
     if any(finding.check == liveness.CHECK and finding.verdict is Verdict.OUTAGE for finding in findings):
         _, *other_kinds = liveness.outages_by_kind(evidence)  # The check has reported the first kind.
-        findings += tuple(replace(finding, detected_by=Visibility.BLACK_BOX) for finding in other_kinds)
+        findings += [replace(finding, detected_by=Visibility.BLACK_BOX) for finding in other_kinds]
     return tuple(with_notes(finding, evidence) for finding in with_consequences(findings, evidence))
 
 
-def _finding_of_check(check: Check, evidence: Evidence, run: RunCheck) -> Finding:
-    """Run the check. If it reads the history, allow for the writes of clients that the history lacks."""
-    if check in CLIENTS:
-        evidence = without_foreign_reads(evidence)
-    finding = run(check, evidence)
-    if finding.verdict.is_violation:
-        workload = next((workload for workload in WORKLOADS.values() if check in workload.all_checks), None)
-        if workload is not None:
-            find_proof = partial(workload.despite_other_clients, partial(run, check), evidence)
-            finding = unless_explained(finding, evidence, find_proof)
-        elif name_of(check).startswith(USER_PREFIX) and (finding.operations or finding.check == OWN_CHECK):
-            finding = unless_explained(finding, evidence, lambda: None)
-    return replace(finding, detected_by=CHECK_VISIBILITY.get(check))
+def _findings_of(checks: Iterable[AnyCheck], evidence: Evidence, run: RunCheck) -> Iterator[Finding]:
+    for check in checks:
+        examined = without_foreign_reads(evidence) if check in CLIENTS else evidence
+        for finding in run(check, examined):
+            if finding.verdict.is_violation:
+                finding = _despite_other_clients(finding, check, examined, run)
+            yield replace(finding, detected_by=_visibility_of(check))
 
 
-def name_of(check: Check) -> str:
+def _despite_other_clients(violation: Finding, check: AnyCheck, evidence: Evidence, run: RunCheck) -> Finding:
+    """If the check reads the history, allow for the writes of clients that the history lacks."""
+    workload = next((workload for workload in WORKLOADS.values() if check in workload.all_checks), None)
+    if workload is not None:
+        find_proof = partial(workload.despite_other_clients, lambda part: run(check, part)[0], evidence)
+        return unless_explained(violation, evidence, find_proof)
+    if name_of(check).startswith(USER_PREFIX) and (violation.operations or violation.check == OWN_CHECK):
+        return unless_explained(violation, evidence, lambda: None)
+    return violation
+
+
+def name_of(check: AnyCheck) -> str:
     """Return the check's name in a stored run.
 
     User checks get a prefix, so they cannot shadow built-in ones. `recheck` matches same-named ones by order.
     """
     name = getattr(check, "__name__", type(check).__name__)
-    return name if BUILT_IN_CHECKS.get(name) is check else f"{USER_PREFIX}{name}"
+    is_built_in = name in BUILT_IN_CHECKS and BUILT_IN_CHECKS[name].check is check
+    return name if is_built_in else f"{USER_PREFIX}{name}"
 
 
-def find(name: str, own: Iterable[Check] = ()) -> Check | None:
+def find(name: str, own: Iterable[AnyCheck] = ()) -> AnyCheck | None:
     """Return the check with this stored name: a built-in one, or one of the user's `own`."""
-    return BUILT_IN_CHECKS.get(name) or next((check for check in own if name_of(check) == name), None)
+    if name in BUILT_IN_CHECKS:
+        return BUILT_IN_CHECKS[name].check
+    return next((check for check in own if name_of(check) == name), None)
 
 
 def finding_of(error: ViolationError, now_s: float) -> Finding:
@@ -167,7 +158,7 @@ def finding_of(error: ViolationError, now_s: float) -> Finding:
     return replace(finding, at_s=now_s if finding.at_s is None else finding.at_s, detected_by=Visibility.WHITE_BOX)
 
 
-def _other_workloads(evidence: Evidence, checks: Collection[Check]) -> Iterator[Finding]:
+def _other_workloads(evidence: Evidence, checks: Collection[AnyCheck]) -> Iterator[Finding]:
     """Check the requests of workloads that `checks` do not cover. The ending sent no final reads for those."""
     checked = [workload for workload in WORKLOADS.values() if any(check in checks for check in workload.all_checks)]
     if not checked:
@@ -177,33 +168,37 @@ def _other_workloads(evidence: Evidence, checks: Collection[Check]) -> Iterator[
     for workload in WORKLOADS.values():
         if unchecked.intersection(workload.request_types):
             unchecked.difference_update(workload.request_types)
-            yield from (_finding_of_check(check, evidence, run_check) for check in workload.checks)
+            yield from _findings_of(workload.checks, evidence, run_check)
             reason = f"clients also ran the workload {workload.name}, which was not checked for lost writes"
             yield Finding("workload_is_checked", Verdict.UNKNOWN, f"{reason}; pick it with --workload {workload.name}")
 
 
-def run_check(check: Check, evidence: Evidence) -> Finding:
-    """Run the check. The finding is UNKNOWN if it raises or times out."""
+def run_check(check: AnyCheck, evidence: Evidence) -> list[Finding]:
+    """Run the check. Its finding is UNKNOWN if it raises or times out."""
     name = name_of(check).removeprefix(USER_PREFIX)
     try:
         with time_limit(LIMIT_S):
-            finding: object = check(evidence)
+            return run_unguarded(check, evidence)
     except TimeLimitError:
-        return Finding(name, Verdict.UNKNOWN, f"the check did not end within {LIMIT_S:g} s")
+        return [Finding(name, Verdict.UNKNOWN, f"the check did not end within {LIMIT_S:g} s")]
     except KeyboardInterrupt:
         raise
     except BaseException as error:  # noqa: BLE001
         *traceback, last = user_traceback(error).splitlines()
         reason = f"the check failed: {line_of(error)} {last}".replace(":  ", ": ")
-        return Finding(name, Verdict.UNKNOWN, reason, details=tuple(traceback), rule=CRASHED)
-    if not isinstance(finding, Finding):
-        return Finding(name, Verdict.UNKNOWN, f"the check returned {finding!r}, which is not a Finding", rule=CRASHED)
-    return finding
+        return [Finding(name, Verdict.UNKNOWN, reason, details=tuple(traceback), rule=CRASHED)]
 
 
-def run_unguarded(check: Check, evidence: Evidence) -> Finding:
+def run_unguarded(check: AnyCheck, evidence: Evidence) -> list[Finding]:
     """Run the check without a time limit of its own, and let its exceptions pass."""
-    return check(evidence)
+    result = check(evidence)
+    if isinstance(result, Finding):
+        return [result]
+    name = name_of(check)
+    if name in BUILT_IN_CHECKS:
+        return result
+    reason = f"the check returned {result!r}, which is not a Finding"
+    return [Finding(name.removeprefix(USER_PREFIX), Verdict.UNKNOWN, reason, rule=CRASHED)]
 
 
 @dataclass(frozen=True)
@@ -228,7 +223,7 @@ def recheck(run: StoredRun, own: Iterable[Check] = ()) -> Recheck:
     stored = run.findings()
     if stored is not None and stored.all and not stored.offline:  # The run was skipped.
         return Recheck(stored, stored)
-    unused = list(own)
+    unused: list[AnyCheck] = list(own)
     checks = [_take(name, unused) for name in run.manifest.checks]
     if run.manifest.kind is not RunKind.UP:
         online = (DID_NOT_END,) if stored is None else stored.online
@@ -239,20 +234,20 @@ def recheck(run: StoredRun, own: Iterable[Check] = ()) -> Recheck:
     return Recheck(Findings(online=online, offline=check_all(checks, run.evidence(), run_one)), stored)
 
 
-def _run_without_ending(check: Check, evidence: Evidence, *, is_running: bool) -> Finding:
+def _run_without_ending(check: AnyCheck, evidence: Evidence, *, is_running: bool) -> list[Finding]:
     """Run a check on a run by hand. A check that cannot decide for lack of an ending counts as not tested."""
-    finding = run_check(check, evidence)
-    if finding.verdict is not Verdict.UNKNOWN or finding.rule == CRASHED:
-        return finding
+    findings = run_check(check, evidence)
+    if not any(finding.verdict is Verdict.UNKNOWN and finding.rule != CRASHED for finding in findings):
+        return findings
     if any(check in workload.final_checks for workload in WORKLOADS.values()):
-        return Finding(finding.check, Verdict.SKIPPED, "not every acknowledged write was read back")
+        return [Finding(name_of(check), Verdict.SKIPPED, "not every acknowledged write was read back")]
     has_active_fault = any(math.isinf(period.until_s) for period in fault_periods(evidence.timeline))
     if check is faults_hit and is_running and has_active_fault and not bypass_reason(evidence):
-        return Finding(finding.check, Verdict.SKIPPED, "the hits of a fault are counted when it ends, or at `down`")
-    return finding
+        return [Finding(name_of(check), Verdict.SKIPPED, "the hits of a fault are counted when it ends, or at `down`")]
+    return findings
 
 
-def _take(name: str, unused: list[Check]) -> Check:
+def _take(name: str, unused: list[AnyCheck]) -> AnyCheck:
     """Return the named check, and remove it from `unused` if it is there. A missing check reports UNKNOWN."""
     check = find(name, unused)
     if check in unused:

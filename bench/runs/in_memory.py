@@ -1,6 +1,7 @@
 """A simulated run of a case that stores nothing. It has the ending and the checks of a stored run."""
 
-from bench.checkers import some_fault_hit, traces_follow_raft
+from bench.checkers.fault_coverage import some_fault_hit
+from bench.checkers.traces.transitions import traces_follow_raft
 from bench.cluster.nemesis import Nemesis
 from bench.core.case import Case
 from bench.core.errors import ViolationError

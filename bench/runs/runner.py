@@ -19,9 +19,8 @@ from typing import Any
 import msgspec
 
 from bench.by_hand.player import play_steps
-from bench.checkers import SAFETY, no_bench_failure, some_fault_hit
 from bench.checkers.circumstances import with_notes
-from bench.checkers.fault_coverage import coverage_of
+from bench.checkers.fault_coverage import coverage_of, no_bench_failure, some_fault_hit
 from bench.cluster import Cluster
 from bench.cluster.nemesis import Nemesis
 from bench.cluster.scenario import LIMIT_S, Scenario
@@ -180,8 +179,8 @@ def prepare(
     why_no_traces = adapter.why_unsupported("traces")
     visibility = Visibility.BLACK_BOX if why_no_traces else Visibility.WHITE_BOX
     workload = checking.workload_of(scenario.checks, adapter)
-    checks = checking.checks_for_scenario(scenario.checks, visibility, workload)
-    wanted = dict.fromkeys((*SAFETY, *scenario.checks))
+    checks: Any = checking.checks_for_scenario(scenario.checks, visibility, workload)
+    wanted = checking.checks_for_scenario(scenario.checks, Visibility.WHITE_BOX, workload)
     dropped = [checking.name_of(check) for check in wanted if check not in checks]
     skipped = [Finding(name, Verdict.SKIPPED, str(why_no_traces)) for name in dropped]
 
@@ -245,7 +244,7 @@ def run_case(
         visibility = Visibility.BLACK_BOX
     elif world == "live" and visibility is Visibility.WHITE_BOX:
         visibility = Visibility.TRACES
-    checks = checking.checks_for_scenario([some_fault_hit], visibility, workload)
+    checks: Any = checking.checks_for_scenario([some_fault_hit], visibility, workload)
     manifest = Manifest(
         kind=RunKind.CASE,
         name=name,
@@ -351,7 +350,7 @@ def _play_rounds(
     known: Mapping[str, Round],
     budget: Budget | None,
 ) -> None:
-    between_rounds = [check for check in checks if check not in checking.TRACE_CHECKS]
+    between_rounds = [check for check in checks if not checking.needs_traces(check)]
 
     def find_violation() -> Finding | None:
         evidence = cluster.backend.evidence()

@@ -3,7 +3,7 @@
 import pytest
 
 from bench.api import Cluster, Join, Leave
-from bench.checkers import no_disruptive_elections
+from bench.checkers.traces.elections import no_disruptive_elections
 from bench.core.workload import OpGenerator
 
 

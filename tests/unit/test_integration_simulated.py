@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from bench.api import Cluster, Operation, Outcome, Put, Verdict
-from bench.checkers import no_disruptive_elections
+from bench.checkers.traces.elections import no_disruptive_elections
 from bench.core.case import plan
 from bench.core.operations import Request, Response
 from bench.simulated.backend import SimulatedBackend, SimulatedCluster

@@ -10,7 +10,6 @@ A *foreign* read is one of a key that no recorded request writes, after an unrec
 import bisect
 import dataclasses
 import math
-from collections.abc import Iterator
 
 from msgspec.structs import replace
 
@@ -40,17 +39,17 @@ def without_foreign_reads(evidence: Evidence) -> Evidence:
     return dataclasses.replace(evidence, history=tuple(history))
 
 
-def unchecked_reads(evidence: Evidence) -> Iterator[Finding]:
-    """Yield a SKIPPED finding that names the keys of the foreign reads, if there are any."""
+def unchecked_reads(evidence: Evidence) -> list[Finding]:
+    """Return a SKIPPED finding that names the keys of the foreign reads, if there are any."""
     foreign = _foreign_reads(evidence)
     if not foreign:
-        return
+        return []
     keys = sorted(set[str]().union(*foreign.values()))
     names = ", ".join(map(repr, keys[:MAX_KEYS_NAMED]))
     if len(keys) > MAX_KEYS_NAMED:
         names += f" and {len(keys) - MAX_KEYS_NAMED} more"
     reason = f"{counted(len(foreign), 'read')} of {names}, which only an application or another client may have written"
-    yield Finding("keys_of_other_clients", Verdict.SKIPPED, reason)
+    return [Finding("keys_of_other_clients", Verdict.SKIPPED, reason)]
 
 
 def _foreign_reads(evidence: Evidence) -> dict[int, set[str]]:

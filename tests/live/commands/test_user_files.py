@@ -26,29 +26,28 @@ CONTENT = """
 import threading
 import time
 
-from bench.checkers import SAFETY
 from bench.api import scenario
 
-@scenario(nodes=3, checks=SAFETY)
+@scenario(nodes=3)
 def kept(cluster):
     "What is written stays."
     cluster.put("x", "kept")
     cluster.wait_until_converged()
 
-@scenario(nodes=3, checks=SAFETY, limit_s=1)
+@scenario(nodes=3, limit_s=1)
 def hangs(cluster):
     "It ends."
     with cluster.run_clients(), cluster.network.isolated(cluster.wait_for_leader()):
         time.sleep(600)
 
-@scenario(nodes=3, checks=SAFETY)
+@scenario(nodes=3)
 def leaves_clients(cluster):
     "They go with their cluster."
     load = cluster.start_clients()
     cluster.wait_for_writes(30)
     cluster.client("n1").put("k", "v")
 
-@scenario(nodes=3, checks=SAFETY)
+@scenario(nodes=3)
 def leaves_a_thread(cluster):
     "It goes with the bench."
     cluster.wait_until_converged()
@@ -57,12 +56,11 @@ def leaves_a_thread(cluster):
 
 
 KEPT = """
-from bench.checkers import SAFETY
 from bench.api import Cluster, scenario
 from faults.kinds import Pause
 from faults.links import Link
 
-@scenario(nodes=3, checks=SAFETY)
+@scenario(nodes=3)
 def Goes_Wrong(cluster: Cluster) -> None:
     "It does not."
     old = cluster.put("k", "1")
@@ -72,7 +70,7 @@ def Goes_Wrong(cluster: Cluster) -> None:
         with cluster.inject(Pause(second)):
             assert old == second, f"cut off is {old}, and paused {second}"
 
-@scenario(nodes=3, checks=SAFETY)
+@scenario(nodes=3)
 def comes_right(cluster: Cluster) -> None:
     "It goes on."
     cluster.wait_until_converged()

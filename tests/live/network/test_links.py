@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.checkers import faults_hit
+from bench.checkers.fault_coverage import faults_hit
 from bench.control.commands import Commands
 from bench.core.case import Plan
 from bench.core.evidence import Evidence

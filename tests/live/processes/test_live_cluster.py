@@ -16,8 +16,9 @@ import psutil
 import pytest
 
 from bench.api import SlowDisk
-from bench.checkers import leadership_transfer_is_prompt, no_bench_failure
-from bench.checkers.crashes import crashes
+from bench.checkers.crashes import no_node_crashes
+from bench.checkers.fault_coverage import no_bench_failure
+from bench.checkers.traces.elections import leadership_transfer_is_prompt
 from bench.core.case import Plan, plan
 from bench.core.errors import (
     DidNotStartError,
@@ -238,7 +239,9 @@ def exits(cluster: LiveCluster) -> list[tuple[str, int | None]]:
 
 def crash_reasons(cluster: LiveCluster) -> list[str]:
     cluster.backend.processes.reap()
-    return [finding.reason for finding in crashes(cluster.backend.evidence()) if finding.verdict is Verdict.CRASH]
+    return [
+        finding.reason for finding in no_node_crashes(cluster.backend.evidence()) if finding.verdict is Verdict.CRASH
+    ]
 
 
 def test_crash_is_a_violation_even_after_a_restart(cluster: LiveCluster) -> None:

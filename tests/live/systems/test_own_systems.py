@@ -14,7 +14,7 @@ import psutil
 import pytest
 import requests
 
-from bench.checkers.crashes import crashes
+from bench.checkers.crashes import no_node_crashes
 from bench.cluster import Cluster
 from bench.cluster.scenario import Scenario
 from bench.commands.ci_output import reasons
@@ -414,7 +414,7 @@ def test_a_node_that_joins_again_is_a_member_and_must_keep_running(tmp_path: Pat
         crash()
         assert client.join("n1").ok
         found.restart("n1")
-        assert crashes(found.backend.evidence())[0].verdict is Verdict.VALID
+        assert no_node_crashes(found.backend.evidence())[0].verdict is Verdict.VALID
         assert "n1" in found.backend.roster().members
         crash()
         with pytest.raises(NodeCrashedError, match="n1 exited with status -9"):

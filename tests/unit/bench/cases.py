@@ -6,8 +6,8 @@ import random
 
 import pytest
 
-from bench.checkers import service_recovers
-from bench.checkers.crashes import crashes
+from bench.checkers.crashes import no_node_crashes
+from bench.checkers.liveness import service_recovers
 from bench.cluster import Cluster
 from bench.cluster.nemesis import Nemesis
 from bench.core.case import Case, Rounds
@@ -38,7 +38,7 @@ def play_with_ending(cluster: Cluster, case: Case) -> None:
 def assert_recovered(cluster: Cluster) -> None:
     """Assert that no node has crashed and that the recovery ended in time. Neither raises an error by itself."""
     evidence = cluster.backend.evidence()
-    for finding in (*crashes(evidence), service_recovers(evidence)):
+    for finding in (*no_node_crashes(evidence), service_recovers(evidence)):
         assert finding.verdict is Verdict.VALID, finding.reason
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from bench.checkers import faults_hit, some_fault_hit
+from bench.checkers.fault_coverage import faults_hit, some_fault_hit
 from bench.core.case import plan
 from bench.core.evidence import Evidence
 from bench.core.verdict import Verdict

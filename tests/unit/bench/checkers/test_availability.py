@@ -6,7 +6,7 @@ import math
 
 import pytest
 
-from bench.checkers.availability import gaps_of, too_few_successes
+from bench.checkers.availability import enough_operations_succeed, gaps_of
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Invoke, Operation, Outcome, Response, Try
 from bench.core.timeline import (
@@ -54,7 +54,7 @@ def test_a_run_needs_enough_successes(served: int, failed: int, reads: int, find
     put, ok, lost = Invoke("put"), Response(Outcome.OK), Response(Outcome.UNKNOWN, "status 500")
     calls = [(put, ok)] * served + [(put, lost)] * failed + [(Invoke("get", access=Access.FRESH_READ), ok)] * reads
     history = tuple(Operation(0, "n1", request, response, 0.0, 1.0) for request, response in calls)
-    found = too_few_successes(Evidence(history, {}, ()))
+    found = enough_operations_succeed(Evidence(history, {}, ()))
     assert [(finding.verdict, "1 of 100 writes" in finding.reason) for finding in found] == [
         (Verdict.UNKNOWN, True)
     ] * findings

@@ -7,12 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from bench.checkers import (
-    no_bench_failure,
-    one_leader_at_a_time,
-)
 from bench.checkers.circumstances import HOLD_NOTE, with_notes
+from bench.checkers.fault_coverage import no_bench_failure
 from bench.checkers.liveness import Outage, first_unexpected
+from bench.checkers.traces.elections import one_leader_at_a_time
 from bench.cluster import Cluster
 from bench.core.case import PlannedRound
 from bench.core.errors import ViolationError, WaitTimeoutError
@@ -225,6 +223,6 @@ CHECKS: tuple[Check, ...] = (one_leader_at_a_time, acknowledged_writes_survive)
 @pytest.mark.parametrize("check", CHECKS)
 @pytest.mark.parametrize("loss", [DiskLoss("n3"), DiskLoss("n3", older=True), DiskLoss("n3", without="log")])
 def test_a_violation_after_a_disk_loss_stays_invalid(check: Check, loss: DiskLoss) -> None:
-    _, finding = check_all([check], Evidence(HISTORY, TRACES, tuple(active(loss, 3, 3))))
+    (finding,) = check_all([check], Evidence(HISTORY, TRACES, tuple(active(loss, 3, 3))))
     assert finding.verdict is Verdict.INVALID
     assert any(f"at 3.0000 n3 was {loss.state}" in note for note in finding.notes)

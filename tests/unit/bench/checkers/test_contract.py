@@ -10,7 +10,8 @@ from bench.checkers.linearizability import check_linearizable
 from bench.core.evidence import BUNDLED_GUARANTEES, Evidence
 from bench.core.operations import Operation, Outcome, Request, Response
 from bench.core.verdict import Verdict
-from bench.runs.checking import TRACE_CHECKS, WORKLOAD_CHECKS
+from bench.runs.check_table import BUILT_IN_CHECKS
+from bench.runs.checking import needs_traces
 from bench.systems import find_system
 from bench.systems.described.schema import GUARANTEES
 from bench.workloads import WORKLOADS
@@ -146,5 +147,7 @@ def test_a_description_claims_only_what_it_states(tmp_path: Path) -> None:
 
 
 def test_the_contract_names_every_claim_and_every_check_of_workloads_and_traces() -> None:
-    names = [*GUARANTEES, *WORKLOAD_CHECKS, *(check.__name__ for check in TRACE_CHECKS)]
+    of_workloads = [check.__name__ for workload in WORKLOADS.values() for check in workload.all_checks]
+    of_traces = [name for name, row in BUILT_IN_CHECKS.items() if needs_traces(row.check)]
+    names = [*GUARANTEES, *of_workloads, *of_traces]
     assert [name for name in names if f"`{name}" not in PAGES["docs/reference/contract.md"]] == []

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 import pytest
 
-from bench.checkers.crashes import crashes
+from bench.checkers.crashes import no_node_crashes
 from bench.checkers.logs import LogPatterns
 from bench.core.evidence import Evidence
 from bench.core.expected import Expected
@@ -39,7 +39,7 @@ def check(records: Iterable[Record], expected: tuple[Expected, ...] | None = ())
         elif found := LogPatterns().search(record.line, [entry.log for entry in expected or () if entry.log]):
             panic = found.pattern if found.is_panic else ""
             timeline.append(Logged(record.at_s, record.node, record.line, panic, found.expected))
-    return crashes(Evidence((), {}, in_order(*timeline), expected=expected))
+    return no_node_crashes(Evidence((), {}, in_order(*timeline), expected=expected))
 
 
 def stop(status: int, *, forced: bool = False) -> list[Record]:
@@ -135,7 +135,7 @@ def test_each_kind_of_crash_has_one_finding() -> None:
 def test_damage_covers_an_exit_only_until_the_node_is_back_in_service(server: str, verdict: str) -> None:
     served = Operation(0, server, Invoke("add"), Response(Outcome.OK), 15, 15.1)
     timeline = in_order(*active(DamagedFile("n1"), 1, 2), Started(2, "n1"), EXIT)
-    assert [finding.verdict for finding in crashes(Evidence((served,), {}, timeline))] == [verdict]
+    assert [finding.verdict for finding in no_node_crashes(Evidence((served,), {}, timeline))] == [verdict]
 
 
 def test_exits_with_one_status_are_one_finding_only_if_their_exceptions_match() -> None:
@@ -204,7 +204,7 @@ def test_a_leave_allows_a_plain_exit_only_if_it_has_taken_effect(
 ) -> None:
     leave = Operation(0, "n2", Leave("n1"), Response(Outcome.UNKNOWN), 10, 11)
     timeline = (Started(0, "n1"), Exited(20, "n1", exit_code), Status(30, "n2", 30, "Leader", 1, voters=voters))
-    (finding,) = crashes(Evidence((leave,), {}, timeline))
+    (finding,) = no_node_crashes(Evidence((leave,), {}, timeline))
     assert finding.verdict == verdict
 
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from bench.checkers.crashes import crashes
+from bench.checkers.crashes import no_node_crashes
 from bench.core.evidence import Evidence
 from bench.core.timeline import Record, ResourcesCounted, Started
 from bench.core.verdict import Finding, Verdict
@@ -14,7 +14,7 @@ def finding_for(*processes: list[int]) -> Finding:
     for counts in processes:
         timeline.append(Started(len(timeline), "n1"))
         timeline += [ResourcesCounted(len(timeline), "n1", count, threads=10) for count in counts]
-    (finding,) = crashes(Evidence((), {}, tuple(timeline)))
+    (finding,) = no_node_crashes(Evidence((), {}, tuple(timeline)))
     return finding
 
 
@@ -35,7 +35,7 @@ def test_other_growth_gets_none(processes: list[list[int]]) -> None:
 
 def notes_under_steady_load(*counts: int) -> tuple[str, ...]:
     timeline = [ResourcesCounted(at_s, "n1", count, threads=10, is_steady=True) for at_s, count in enumerate(counts)]
-    (finding,) = crashes(Evidence((), {}, (Started(0, "n1"), *timeline)))
+    (finding,) = no_node_crashes(Evidence((), {}, (Started(0, "n1"), *timeline)))
     return finding.notes
 
 

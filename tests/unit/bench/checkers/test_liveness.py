@@ -9,8 +9,8 @@ from dataclasses import replace
 
 import pytest
 
-from bench.checkers import healthy_majority_is_available, service_recovers
 from bench.checkers.circumstances import with_notes
+from bench.checkers.liveness import healthy_majority_is_available, service_recovers
 from bench.checkers.majorities import majorities
 from bench.core.case import Case, Settings, plan
 from bench.core.errors import ViolationError

@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from bench.checkers import statuses_are_consistent
+from bench.checkers.statuses import statuses_are_consistent
 from bench.core.errors import ViolationError
 from bench.core.evidence import Evidence
 from bench.core.status import NodeStatus, to_record

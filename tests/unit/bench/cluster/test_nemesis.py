@@ -7,7 +7,8 @@ import math
 import pytest
 
 from bench.analysis.periods import fault_periods
-from bench.checkers import service_recovers
+from bench.checkers.crashes import no_node_crashes
+from bench.checkers.liveness import service_recovers
 from bench.cluster import Cluster
 from bench.core.case import Case, Settings
 from bench.core.operations import AdminRequest, Join, Leave, TakeSnapshot, Transfer
@@ -119,7 +120,7 @@ class LateCrash(SimulatedBackend):
 
 def test_unexpected_exit_is_a_crash() -> None:
     evidence = run_faults(kind=LateCrash, recovers=False).evidence()
-    first = by_precedence(check_all([service_recovers], evidence))[0]
+    first = by_precedence(check_all([no_node_crashes, service_recovers], evidence))[0]
     assert (first.verdict, first.nodes) == (Verdict.CRASH, ("n2",))
 
 
@@ -139,7 +140,7 @@ class LostMajority(SimulatedBackend):
 
 def test_crashed_majority_is_reported_as_crash_not_divergence() -> None:
     evidence = run_faults(kind=LostMajority, recovers=False).evidence()
-    first = by_precedence(check_all([service_recovers], evidence))[0]
+    first = by_precedence(check_all([no_node_crashes, service_recovers], evidence))[0]
     assert (first.verdict, first.nodes) == (Verdict.CRASH, ("n2",))
 
 

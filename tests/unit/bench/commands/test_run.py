@@ -11,7 +11,6 @@ import pytest
 from click.testing import CliRunner
 
 from bench.api import Cluster, Finding, Verdict, scenario
-from bench.checkers import SAFETY
 from bench.cluster.scenario import Scenario, scenarios_of
 from bench.commands import run
 from bench.commands.main import cli
@@ -24,7 +23,7 @@ from bench.scenarios import SCENARIOS
 from bench.search.case_result import PASSED, CaseResult
 
 
-@scenario(nodes=3, checks=SAFETY)
+@scenario(nodes=3)
 def doomed(_: Cluster) -> None:
     """Always fails."""
     raise AssertionError("it was not to be")

@@ -10,7 +10,6 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from bench.checkers import SAFETY
 from bench.cluster import Cluster
 from bench.commands import output
 from bench.commands.main import cli
@@ -19,7 +18,8 @@ from bench.core.evidence import Evidence
 from bench.core.steps import Steps, Wait
 from bench.core.timeline import Killed
 from bench.core.verdict import Finding, Verdict
-from bench.runs import checking, store
+from bench.runs import store
+from bench.runs.check_table import BUILT_IN_CHECKS, Row
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.runner import run_scenario
 from bench.runs.store import Findings
@@ -49,7 +49,7 @@ def doomed(cluster: Cluster) -> None:
 
 def start_up_run(runs: Path) -> store.Recording:
     """Start recording an `up` run."""
-    checks = [check.__name__ for check in SAFETY]
+    checks = ["no_node_crashes", "one_leader_at_a_time", "traces_follow_raft"]
     return store.Recording(
         runs, Manifest(kind=RunKind.UP, name="up-default", world="live", plan=plan(3), checks=tuple(checks))
     )
@@ -181,7 +181,7 @@ def test_check_shows_original_finding_when_it_differs(runs: Path, monkeypatch: p
         return Finding("traces_follow_raft", Verdict.INVALID, "they do not")
 
     stored_run(runs)
-    monkeypatch.setitem(checking.BUILT_IN_CHECKS, "traces_follow_raft", fixed)
+    monkeypatch.setitem(BUILT_IN_CHECKS, "traces_follow_raft", Row(fixed))
     result = bench("check", "last")
     assert result.exit_code == 1
     lines = result.output.splitlines()
@@ -234,7 +234,7 @@ def test_a_changed_run_gets_no_verdict(command: str, file: str, runs: Path) -> N
 
 USER_FILE = """
 from bench.api import *
-from bench.checkers import traces_follow_raft
+from bench.checkers.traces.transitions import traces_follow_raft
 
 def somebody_wrote(evidence):
     wrote = len([one for one in evidence.history if one.request == Put("k", "v")])

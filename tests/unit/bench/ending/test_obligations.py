@@ -13,7 +13,7 @@ from bench.core.operations import Access, Operation, Outcome, Request, Response
 from bench.core.timeline import BareMajority, Converged, DigestFailed, Record, RoundsPlanned
 from bench.core.verdict import Verdict
 from bench.ending.attempt import Attempt, StallError, new_ending
-from bench.ending.obligations import check_obligations
+from bench.ending.obligations import obligations_are_met
 from bench.simulated.backend import SimulatedCluster
 from bench.workloads import WORKLOADS
 from bench.workloads.key_value.requests import Cas, Get
@@ -36,7 +36,7 @@ def evidence() -> Evidence:
 
 
 def test_a_whole_ending_is_valid_and_lists_what_it_did_not_test(evidence: Evidence) -> None:
-    finding, restart, functions = check_obligations(evidence)
+    finding, restart, functions = obligations_are_met(evidence)
 
     assert finding.verdict is Verdict.VALID
     assert re.fullmatch(r"\d+ met and \d+ not tested, with the members n1, n2, n3", finding.reason)
@@ -49,7 +49,7 @@ def test_a_whole_ending_is_valid_and_lists_what_it_did_not_test(evidence: Eviden
 def test_a_row_that_was_not_tried_is_unknown(evidence: Evidence, words: str) -> None:
     history = tuple(op for op in evidence.history if not PARTS[words](op))
 
-    finding, *_ = check_obligations(replace(evidence, history=history))
+    finding, *_ = obligations_are_met(replace(evidence, history=history))
 
     assert finding.verdict is Verdict.UNKNOWN
     assert words in finding.reason
@@ -59,7 +59,7 @@ def test_a_row_that_was_not_tried_is_unknown(evidence: Evidence, words: str) -> 
 def test_a_row_that_was_refused_is_an_outage(evidence: Evidence, words: str) -> None:
     history = (msgspec.structs.replace(op, response=REFUSED) if PARTS[words](op) else op for op in evidence.history)
 
-    finding, *_ = check_obligations(replace(evidence, history=tuple(history), guarantees={"served_by": "all"}))
+    finding, *_ = obligations_are_met(replace(evidence, history=tuple(history), guarantees={"served_by": "all"}))
 
     assert finding.verdict is Verdict.OUTAGE
     assert words in finding.reason
@@ -70,7 +70,7 @@ def test_a_row_that_was_refused_is_an_outage(evidence: Evidence, words: str) -> 
     [(RoundsPlanned(0, 0), "not restarted with all other nodes"), (DigestFailed(0, "n2", "KeyError"), "KeyError")],
 )
 def test_a_skipped_step_is_unknown(evidence: Evidence, record: Record, words: str) -> None:
-    finding, *_ = check_obligations(replace(evidence, timeline=(record, *evidence.timeline)))
+    finding, *_ = obligations_are_met(replace(evidence, timeline=(record, *evidence.timeline)))
 
     assert finding.verdict is Verdict.UNKNOWN
     assert words in finding.reason
@@ -79,7 +79,7 @@ def test_a_skipped_step_is_unknown(evidence: Evidence, record: Record, words: st
 def test_a_client_function_that_never_succeeds_is_unknown(evidence: Evidence) -> None:
     broken = Operation(0, "n1", Cas("x", "2", 1), Response(Outcome.UNKNOWN, "TypeError"), 0, 0)
 
-    finding, *_ = check_obligations(replace(evidence, history=(broken, broken, broken, *evidence.history)))
+    finding, *_ = obligations_are_met(replace(evidence, history=(broken, broken, broken, *evidence.history)))
 
     assert finding.verdict is Verdict.UNKNOWN
     assert "cas never succeeded in 3 calls (TypeError)" in finding.reason
@@ -109,7 +109,7 @@ def test_a_bare_majority_that_cannot_write_names_the_paused_node() -> None:
     records = [record for record in evidence.timeline if not isinstance(record, Converged)]
     timeline = (BareMajority(at_s, at_s, (leader, follower)), *records)
 
-    finding, *_ = check_obligations(replace(evidence, history=(*evidence.history, refused), timeline=timeline))
+    finding, *_ = obligations_are_met(replace(evidence, history=(*evidence.history, refused), timeline=timeline))
 
     running = " and ".join(sorted([leader, follower]))
     assert f"with {paused} paused by the bench, {running} acknowledged no write" in finding.reason

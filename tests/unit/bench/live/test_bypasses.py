@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from bench.checkers import faults_hit, some_fault_hit
+from bench.checkers.fault_coverage import faults_hit, some_fault_hit
 from bench.cluster import Cluster
 from bench.commands.main import cli
 from bench.core.errors import ViolationError

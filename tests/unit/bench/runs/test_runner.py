@@ -15,7 +15,7 @@ from typing import Self
 import msgspec
 import pytest
 
-from bench import checkers
+from bench.checkers.traces import transitions
 from bench.cluster import Cluster
 from bench.cluster.nemesis import Nemesis
 from bench.cluster.scenario import Scenario
@@ -449,7 +449,7 @@ def hangs(_: Evidence) -> Finding:
 )
 def test_broken_check_is_unknown(check: Check, message: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(checking, "LIMIT_S", 0.2)
-    finding = checking.run_check(check, Evidence((), {}, ()))
+    (finding,) = checking.run_check(check, Evidence((), {}, ()))
     assert (finding.check, finding.verdict, message in finding.reason) == (check.__name__, Verdict.UNKNOWN, True)
 
 
@@ -460,10 +460,10 @@ def test_user_check_does_not_shadow_builtin() -> None:
     name = checking.name_of(traces_follow_raft)
     assert checking.find(name) is None
     assert checking.find(name, [traces_follow_raft]) is traces_follow_raft
-    assert checking.find("traces_follow_raft", [traces_follow_raft]) is checkers.traces_follow_raft
+    assert checking.find("traces_follow_raft", [traces_follow_raft]) is transitions.traces_follow_raft
 
 
-@pytest.mark.parametrize("name", ["os.system", "SAFETY", "own:os.system", "Evidence", "checkers"])
+@pytest.mark.parametrize("name", ["os.system", "table", "own:os.system", "Evidence", "checkers"])
 def test_find_ignores_names_that_are_not_checks(name: str) -> None:
     assert checking.find(name) is None
 

@@ -14,18 +14,17 @@ from faults.errors import UserCodeError, UserError
 GOOD = """
 from __future__ import annotations
 from dataclasses import dataclass
-from bench.checkers import SAFETY
 from bench.api import Cluster, scenario
 
 @dataclass
 class Plan:
     key: str
 
-@scenario(nodes=3, checks=SAFETY, each={"key": ["a", "b"]})
+@scenario(nodes=3, each={"key": ["a", "b"]})
 def mine(cluster: Cluster, key: str) -> None:
     "It is kept."
 
-@scenario(nodes=5, checks=SAFETY)
+@scenario(nodes=5)
 def other(cluster: Cluster) -> None:
     "It is kept too."
 """
@@ -170,7 +169,7 @@ def test_load_timeout_reports_the_line(write: Write, monkeypatch: pytest.MonkeyP
     [
         ("x = 1\n", "has no scenario"),
         ("from bench.scenarios.built_in import kill_leader\n", "has no scenario"),
-        (GOOD + "mine_too = scenario(nodes=3, checks=SAFETY)(other)\n", "two scenarios are called other"),
+        (GOOD + "mine_too = scenario(nodes=3)(other)\n", "two scenarios are called other"),
     ],
 )
 def test_a_file_without_scenarios_of_its_own_is_refused(write: Write, content: str, message: str) -> None:

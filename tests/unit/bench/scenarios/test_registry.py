@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from bench.api import scenario
-from bench.checkers import SAFETY, traces_follow_raft
+from bench.checkers.traces.transitions import traces_follow_raft
 from bench.cluster import Cluster
 from bench.cluster.scenario import Scenario, find, gather, scenarios_of
 from bench.core.capabilities import CAPABILITIES
@@ -17,8 +17,8 @@ from bench.core.case import Settings
 from bench.scenarios import SCENARIOS
 from faults.errors import UserError
 
-HEADING = "from bench.api import scenario; from bench.checkers import SAFETY\n"
-FIRST = "@scenario(nodes=3, checks=SAFETY)\ndef first(cluster):\n    '''It is there.'''\n"
+HEADING = "from bench.api import scenario\n"
+FIRST = "@scenario(nodes=3)\ndef first(cluster):\n    '''It is there.'''\n"
 SECOND = FIRST.replace("first", "second")
 
 
@@ -29,7 +29,7 @@ def module_of(*parts: str) -> ModuleType:
 
 
 def declare(**more: Any) -> tuple[Scenario, ...]:
-    @scenario(**{"nodes": 3, "checks": SAFETY, **more})
+    @scenario(**{"nodes": 3, "checks": [traces_follow_raft], **more})
     def body(cluster: Cluster) -> None:
         """The property.
 
@@ -41,7 +41,7 @@ def declare(**more: Any) -> tuple[Scenario, ...]:
 
 def test_description_is_the_first_docstring_line() -> None:
     (member,) = declare()
-    assert (member.name, member.description, member.checks) == ("body", "The property.", SAFETY)
+    assert (member.name, member.description, member.checks) == ("body", "The property.", (traces_follow_raft,))
 
 
 def test_scenario_builds_its_cluster_plan() -> None:
@@ -96,7 +96,7 @@ def test_scenario_without_docstring_is_rejected(docstring: str | None) -> None:
 
     body.__doc__ = docstring
     with pytest.raises(UserError, match="body has no docstring"):
-        scenario(nodes=3, checks=SAFETY)(body)
+        scenario(nodes=3)(body)
 
 
 def test_scenarios_keep_definition_order() -> None:
@@ -115,9 +115,7 @@ def test_alias_is_not_a_second_scenario() -> None:
 def test_duplicate_names_are_rejected() -> None:
     with pytest.raises(UserError, match="two scenarios are called first"):
         module_of(FIRST, SECOND, FIRST)
-    shared = (
-        "def body(cluster):\n    'It is.'\nfirst, second = (scenario(nodes=n, checks=SAFETY)(body) for n in (3, 5))"
-    )
+    shared = "def body(cluster):\n    'It is.'\nfirst, second = (scenario(nodes=n)(body) for n in (3, 5))"
     with pytest.raises(UserError, match="two scenarios are called body"):
         gather(module_of(shared))
 
@@ -143,7 +141,7 @@ def test_all_selects_everything_unless_shadowed() -> None:
     ],
 )
 def test_glob_treats_brackets_literally(pattern: str, names: list[str]) -> None:
-    grown = "@scenario(nodes=3, checks=SAFETY, each={'size': [3, 5], 'how': [min]})\n"
+    grown = "@scenario(nodes=3, each={'size': [3, 5], 'how': [min]})\n"
     there = gather(module_of(FIRST, grown + "def grown(cluster, size, how):\n    'It grows.'\n"))
     assert [scenario.name for scenario in find(pattern, there)] == names
 

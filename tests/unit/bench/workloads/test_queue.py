@@ -9,7 +9,8 @@ import pytest
 
 from bench.core.operations import Operation, Outcome, Response
 from bench.core.verdict import Verdict
-from bench.runs.checking import BUILT_IN_CHECKS, check_all
+from bench.runs.check_table import BUILT_IN_CHECKS
+from bench.runs.checking import check_all
 from bench.workloads.queue import (
     QUEUE,
     TWO_STEP_QUEUE,
@@ -114,8 +115,8 @@ def test_a_node_is_read_until_it_has_delivered_and_is_empty_and_no_message_is_mi
     [(["linearizable"], ["INVALID", "SKIPPED", "UNKNOWN"]), (["no_message_is_lost"], []), ([], [])],
 )
 def test_a_queue_beside_the_default_workload_is_checked_too(checks: list[str], verdicts: list[str]) -> None:
-    findings = check_all([BUILT_IN_CHECKS[name] for name in checks], as_evidence([got(1, "junk")]))
-    assert [finding.verdict for finding in findings if finding.check not in (*checks, "no_node_crashes")] == verdicts
+    findings = check_all([BUILT_IN_CHECKS[name].check for name in checks], as_evidence([got(1, "junk")]))
+    assert [finding.verdict for finding in findings if finding.check not in checks] == verdicts
 
 
 def test_a_client_sends_no_dequeue_during_an_outage() -> None:

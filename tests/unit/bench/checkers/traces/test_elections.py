@@ -5,14 +5,9 @@ from typing import Any
 
 import pytest
 
-from bench.checkers import (
-    faults_hit,
-    leadership_transfer_is_prompt,
-    no_disruptive_elections,
-    one_leader_at_a_time,
-    some_fault_hit,
-)
+from bench.checkers.fault_coverage import faults_hit, some_fault_hit
 from bench.checkers.traces.clocks import MAX_RATIO, drift_bounded_until_s, drift_is_bounded
+from bench.checkers.traces.elections import leadership_transfer_is_prompt, no_disruptive_elections, one_leader_at_a_time
 from bench.core.case import Settings
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.operations import Operation, Outcome, Request, Response, Try

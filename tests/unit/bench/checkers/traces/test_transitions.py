@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from bench.checkers import traces_follow_raft
 from bench.checkers.traces.rules import RULES
+from bench.checkers.traces.transitions import traces_follow_raft
 from bench.core.errors import ViolationError
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.timeline import (

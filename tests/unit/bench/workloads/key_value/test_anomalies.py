@@ -3,8 +3,10 @@
 import pytest
 from msgspec.structs import replace
 
-from bench.checkers import healthy_majority_is_available
+from bench.checkers.crashes import no_node_crashes
 from bench.checkers.fault_coverage import coverage_of
+from bench.checkers.liveness import healthy_majority_is_available, service_recovers
+from bench.checkers.statuses import statuses_are_consistent
 from bench.core.case import PlannedRound
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome, Response
@@ -21,7 +23,7 @@ from bench.core.timeline import (
     UnsyncedDataLost,
 )
 from bench.core.verdict import Finding, distinct_violations
-from bench.runs.checking import NODE_CHECKS, check_all
+from bench.runs.checking import check_all
 from bench.workloads.key_value import CLIENTS
 from bench.workloads.key_value.requests import Cas, Delete, Freshness, Get, Put
 from faults.disk.data_loss import DataLoss
@@ -92,7 +94,8 @@ HISTORIES = {
 
 
 def findings_of(history: list[Operation], *timeline: Record) -> list[Finding]:
-    return distinct_violations(check_all((*CLIENTS, *NODE_CHECKS), Evidence(tuple(history), {}, timeline)))
+    checks = (no_node_crashes, *CLIENTS, statuses_are_consistent, service_recovers, healthy_majority_is_available)
+    return distinct_violations(check_all(checks, Evidence(tuple(history), {}, timeline)))
 
 
 @pytest.mark.parametrize("headline", HISTORIES)

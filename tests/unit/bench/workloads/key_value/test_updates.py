@@ -4,11 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from bench.checkers import no_bench_failure, some_fault_hit
 from bench.core.operations import Operation, Outcome, Response
-from bench.core.verdict import Verdict, Visibility
-from bench.runs import checking
-from bench.workloads import WORKLOADS
+from bench.core.verdict import Verdict
 from bench.workloads.key_value.generators import COUNTER, LIST, SET
 from bench.workloads.key_value.linearizability import linearizable
 from bench.workloads.key_value.requests import Cas, Freshness, Put
@@ -114,12 +111,3 @@ def test_request_in_flight_when_noise_starts_may_be_duplicated() -> None:
     history = [A, held, fresh(3, LISTED, "a b")]
     assert not violation_in(as_evidence(history, noise))
     assert violation_in(as_evidence(history, later))
-
-
-def test_every_case_check_that_can_fail_has_a_visibility() -> None:
-    informational = {some_fault_hit, no_bench_failure}
-    assert (
-        set(checking.checks_for_scenario([some_fault_hit], Visibility.WHITE_BOX, WORKLOADS["keys"]))
-        - set(checking.CHECK_VISIBILITY)
-        == informational
-    )

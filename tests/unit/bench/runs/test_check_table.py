@@ -1,0 +1,53 @@
+"""The selection, the order and the stored names of the checks follow from one table."""
+
+from bench.checkers.fault_coverage import some_fault_hit
+from bench.checkers.traces.elections import no_disruptive_elections
+from bench.core.evidence import Evidence
+from bench.core.timeline import Exited, NoPacketDrops
+from bench.core.verdict import Check, Finding, Verdict, Visibility
+from bench.runs.check_table import BUILT_IN_CHECKS, table
+from bench.runs.checking import check_all, checks_for_scenario, find, name_of
+from bench.workloads import WORKLOADS
+
+
+def mine(evidence: Evidence) -> Finding:
+    return Finding("mine", Verdict.VALID, "it holds")
+
+
+def selected(visibility: Visibility, *own: Check) -> list[str]:
+    return [name_of(check) for check in checks_for_scenario(own, visibility, WORKLOADS["log"])]
+
+
+def test_a_run_has_the_checks_of_every_run_around_those_of_its_workload_and_its_test() -> None:
+    names = selected(Visibility.TRACES, mine, no_disruptive_elections)
+    landmarks = ["no_node_crashes", "entries_were_appended", "service_recovers", "own:mine", "no_disruptive_elections"]
+    landmarks += ["faults_hit", "obligations_are_met"]
+    assert [name for name in names if name in landmarks] == landmarks
+    assert {"leadership_transfer_is_prompt", "some_fault_hit", "linearizable"}.isdisjoint(names)
+
+
+def test_a_black_box_run_omits_exactly_the_checks_of_traces() -> None:
+    with_traces = set(selected(Visibility.TRACES, mine, no_disruptive_elections))
+    without = set(selected(Visibility.BLACK_BOX, mine, no_disruptive_elections))
+    assert with_traces - without == {"one_leader_at_a_time", "traces_follow_raft", "no_disruptive_elections"}
+
+
+def test_the_weaker_check_of_hits_replaces_the_stronger_one() -> None:
+    assert "faults_hit" not in selected(Visibility.TRACES, some_fault_hit)
+
+
+def test_each_built_in_check_is_found_by_a_name_of_its_own() -> None:
+    for workload in WORKLOADS.values():
+        for row in table(workload.all_checks, ()):
+            assert find(name_of(row.check)) is row.check
+
+
+def test_a_built_in_check_may_have_several_findings_and_what_was_not_tested_follows() -> None:
+    timeline = (NoPacketDrops(0, "no permission"), Exited(1, "n1", 1), Exited(2, "n2", -11))
+    findings = check_all([BUILT_IN_CHECKS["no_node_crashes"].check], Evidence((), {}, timeline))
+    assert [finding.verdict for finding in findings] == [Verdict.CRASH, Verdict.CRASH, Verdict.SKIPPED]
+
+
+def test_a_users_check_that_returns_no_finding_is_unknown() -> None:
+    (finding,) = check_all([lambda _: []], Evidence((), {}, ()))
+    assert finding.verdict is Verdict.UNKNOWN
