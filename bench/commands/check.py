@@ -27,7 +27,7 @@ from bench.runs import by_hand, store
 from bench.runs.checking import recheck
 from bench.runs.manifest import RunKind, code_digest
 from bench.runs.store import RunState, StoredRun
-from bench.systems import find_system
+from bench.systems.spec import SystemSpec
 from bench.user_code.timeouts import TimeLimitError, time_limit
 from bench.workloads import default_workload, transactions
 from bench.workloads.key_value import history_formats
@@ -65,7 +65,7 @@ def _default_run(name: str) -> str:
 def check_command(
     run: str | None,
     scenarios: Path | None,
-    system: str | None,
+    system: SystemSpec | None,
     model: str | None,
     isolation: str | None,
     limit_ms: int,
@@ -108,13 +108,13 @@ def check_command(
     sys.exit(verdict.exit_status)
 
 
-def _check_run(run: StoredRun, scenarios: Path | None, system: str | None) -> Verdict:
+def _check_run(run: StoredRun, scenarios: Path | None, system: SystemSpec | None) -> Verdict:
     state = run.state
     if state is RunState.RUNNING and run.manifest.kind is not RunKind.UP:
         raise UserError(f"{run.id} is {terminal.outcome(run)}; check it when it has ended")
     own_checks = _checks_of(scenarios, run.manifest.name) if scenarios else ()
     if system:
-        own_checks += default_workload(find_system(system)).all_checks
+        own_checks += default_workload(system.definition).all_checks
     out = console()
     with out.status("checking"):
         result = recheck(run, own_checks)

@@ -15,6 +15,7 @@ from bench.runs import store
 from bench.runs.checkup.results import StepResult
 from bench.runs.checkup.steps import check_up
 from bench.search.changes import description_changes
+from bench.systems.spec import SystemSpec
 from faults.errors import printable
 
 MARKS = {"ok": "[green]ok[/]      ", "skipped": "[dim]skipped[/] ", "failed": "[bold red]FAILED[/]  "}
@@ -25,14 +26,14 @@ not tested: partitions, power loss and the loss of the leader
   so stale reads, and writes that are not synced or not replicated, can pass these steps"""
 
 
-def print_checkup(system: str, patience: float | None) -> bool:
+def print_checkup(system: SystemSpec, patience: float | None) -> bool:
     """Try the description of `system`, print the steps, and return whether none has failed. Raises UserError."""
     fetch_programs(system)
     out = console()
     out.print()
     with out.status("starts") as spinner:
         checkup = check_up(
-            system,
+            str(system),
             runs=runs_folder(),
             patience=patience,
             on_progress=lambda phrase: spinner.update(Text(printable(phrase), no_wrap=True, overflow="ellipsis")),
@@ -45,7 +46,7 @@ def print_checkup(system: str, patience: float | None) -> bool:
         return False
     print_lines(out, NOT_TESTED)
     print_lines(out, "the description works; search for bugs with")
-    print_lines(out, f"  {PROGRAM} explore --system {shlex.quote(_relative(system))} --for 2m")
+    print_lines(out, f"  {PROGRAM} explore --system {shlex.quote(_relative(str(system)))} --for 2m")
     if changes := description_changes(system):
         print_lines(out, f"next, {changes[0]}")
     return True

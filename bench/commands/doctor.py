@@ -16,7 +16,7 @@ from bench.core.timeline import NoPacketDrops
 from bench.live.monitoring.prometheus import find_prometheus
 from bench.runs.manifest import code_digest
 from bench.runs.store import require_local_disk
-from bench.systems import BUILT_IN, NAMES, find_system, versions_of
+from bench.systems.spec import NAMES, SystemSpec
 from faults.errors import UserError
 from faults.install.download import installed_server
 from faults.install.go_build import UnavailableError
@@ -37,13 +37,13 @@ class Row(NamedTuple):
 @system_option
 @click.option("--no-start", is_flag=True, help="Only check that the system is installed, and start no cluster.")
 @patience_option
-def doctor_command(system: str | None, no_start: bool, patience: float | None) -> None:
+def doctor_command(system: SystemSpec | None, no_start: bool, patience: float | None) -> None:
     """Check the prerequisites and show how to get missing ones.
 
     With --system, also try its description on a cluster, step by step, and name the addition that would test most.
     The exit status is 2 if a prerequisite is missing, and 1 if a step fails.
     """
-    starts_cluster = system not in (None, BUILT_IN) and not no_start
+    starts_cluster = system is not None and system.is_third_party and not no_start
     if not starts_cluster:
         refuse("has no effect, because no description is tried", "--patience")
     required, optional = _rows(system)
@@ -66,7 +66,7 @@ def doctor_command(system: str | None, no_start: bool, patience: float | None) -
         sys.exit(0 if passed else 1)
 
 
-def _rows(system: str | None) -> tuple[list[Row], list[Row]]:
+def _rows(system: SystemSpec | None) -> tuple[list[Row], list[Row]]:
     """Return the rows that must be ok for a cluster to start, and the others."""
     required = _environment()
     if reason := why_not_linux():
@@ -75,9 +75,9 @@ def _rows(system: str | None) -> tuple[list[Row], list[Row]]:
     required.append(_probe("toxiproxy-server", _toxiproxy))
     optional = []
     if system:
-        required += [_system(version) for version in versions_of(system)]
+        required += [_system(version) for version in system.versions]
     else:
-        optional += [_system(name) for name in NAMES]
+        optional += [_system(SystemSpec(name)) for name in NAMES]
     optional += [_probe("Prometheus", find_prometheus), _partitions(), _interceptor(), _clock()]
     return required, optional
 
@@ -100,9 +100,9 @@ def _probe(item: str, find: Callable[[], object]) -> Row:
         return Row(item, False, str(error))
 
 
-def _system(name: str) -> Row:
-    with console(stderr=True).status(escape(f"looking for {name}")):
-        return _probe(f"system {name}", lambda: find_system(name).installation(lambda _: None))
+def _system(system: SystemSpec) -> Row:
+    with console(stderr=True).status(escape(f"looking for {system}")):
+        return _probe(f"system {system}", lambda: system.definition.installation(lambda _: None))
 
 
 def _toxiproxy() -> object:

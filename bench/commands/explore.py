@@ -40,7 +40,7 @@ from bench.search.cases import SIMULATED_NODES, SearchSpace
 from bench.search.explore import Search
 from bench.search.seeds import count, ranges_of, select_seeds, shard_of
 from bench.search.selection import CHECKSUM_ROUNDS, faults_left_out, select_rounds
-from bench.systems import BUILT_IN, find_system
+from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
 from faults.disk.data_loss import DiskModel
 from faults.errors import UserError
 from faults.phrases import counted
@@ -80,7 +80,7 @@ def explore_command(
     world: str | None,
     nodes: int | None,
     seeds: str,
-    system: str | None,
+    system: SystemSpec | None,
     patience: float | None,
     disk: DiskModel | None,
     flaw: str | None,
@@ -110,7 +110,7 @@ def explore_command(
     """
     all_seeds = select_seeds(seeds)
     own_seeds = all_seeds if shard is None else shard_of(all_seeds, shard)
-    system = system or BUILT_IN
+    system = system or DEFAULT_SYSTEM
     visibility = visibility or Visibility.WHITE_BOX
     world = world_for(world, system)
     if dask not in (None, "local"):
@@ -123,7 +123,7 @@ def explore_command(
         visibility=visibility,
         without=unsupported_live(system) if visibility is Visibility.TRACES else frozenset(),
         system=system,
-        patience=patience or find_system(system).patience or 1.0,
+        patience=patience or system.definition.patience or 1.0,
         disk=disk,
         left_out=faults_left_out(_names(faults)),
     )
@@ -131,7 +131,7 @@ def explore_command(
     prepared = prepare_world(world, system, "explore", visibility, jobs, round_file)
     if world == "live":
         promised = _names(faults)
-        if find_system(system).checksummed_files:
+        if system.definition.checksummed_files:
             promised += CHECKSUM_ROUNDS
         chosen = select_rounds(names, known_rounds(prepared.round_file), promised)
         space = space.with_rounds(chosen, nodes)

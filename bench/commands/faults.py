@@ -10,7 +10,7 @@ import msgspec
 from bench.commands.options import Milliseconds, cluster_command, mode_option
 from bench.control import handover
 from bench.control.client import find, send_command
-from bench.systems import absolute_name
+from bench.systems.spec import SystemSpec
 from faults import cuts
 from faults.disk.file_calls import KINDS
 from faults.errors import UserError
@@ -192,8 +192,9 @@ def restart_command(
     if system is not None:
         from bench.commands.prerequisites import fetch_programs  # Slow to import.
 
-        system = absolute_name(system)
-        fetch_programs(system)
+        version = SystemSpec.parse(system).absolute()
+        fetch_programs(version)
+        system = str(version)
     for node in _resolved(name, nodes):
         with handover.offered(find(name).pid, "version", system) if system else nullcontext():
             response = send_command(name, "restart", system=system, node=node, wipe=wipe, older=older, without=without)

@@ -14,24 +14,28 @@ from bench import PROGRAM
 from bench.commands.options import profile_option, refuse, runs_folder
 from bench.commands.output import console
 from bench.commands.prerequisites import fetch_programs
-from bench.core.case import Plan, plan
+from bench.core.case import plan
 from bench.report.benchmarks import Series, svg
 from bench.runs.benchmarks import FAULTS, MEASUREMENTS, sample_interleaved
 from bench.runs.manifest import this_machine
-from bench.systems import BUILT_IN, find_system
+from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
 
 
 @click.command("measure", epilog=f"Example: {PROGRAM} measure failover --system konsul --system etcd")
 @click.argument("names", nargs=-1, type=click.Choice(list(MEASUREMENTS)))
 @click.option(
-    "--system", "systems", multiple=True, default=[BUILT_IN], help="The system to measure; repeat it to compare."
+    "--system",
+    "system_names",
+    multiple=True,
+    default=[str(DEFAULT_SYSTEM)],
+    help="The system to measure; repeat it to compare.",
 )
 @profile_option("default")
 @click.option("--fault", type=click.Choice(list(FAULTS)), default="kill", help="The fault to inject on the leader.")
 @click.option("--trials", type=click.IntRange(1), help="Samples per measurement and system.")
 @click.option("--json", "as_json", is_flag=True, help="Print JSON with every sample.")
 def measure_command(
-    names: tuple[str, ...], systems: tuple[str, ...], profile: str, fault: str, trials: int | None, as_json: bool
+    names: tuple[str, ...], system_names: tuple[str, ...], profile: str, fault: str, trials: int | None, as_json: bool
 ) -> None:
     """Measure failover, start, latency and throughput.
 
@@ -40,7 +44,8 @@ def measure_command(
     """
     if names and "failover" not in names and "election" not in names:
         refuse("is for failover and election; measure one of them, or leave the option out", "--fault")
-    plans = [_plan_for(system, profile) for system in dict.fromkeys(systems)]
+    systems = [SystemSpec.parse(name).absolute() for name in dict.fromkeys(system_names)]
+    plans = [plan(max(3, system.definition.nodes), profile=profile, system=str(system)) for system in systems]
     picture = runs_folder().absolute() / f"measured-{datetime.now(UTC):%Y%m%dT%H%M%SZ}.svg"
     for system in systems:
         server = fetch_programs(system=system)
@@ -59,12 +64,6 @@ def measure_command(
     finally:
         _print(results, picture, as_json)
         picture.write_text(svg(results), encoding="utf-8")
-
-
-def _plan_for(name: str, profile: str) -> Plan:
-    """Return the plan of a cluster of three nodes, or of more if the system needs them."""
-    system = find_system(name)
-    return plan(max(3, system.nodes), profile=profile, system=system.name)
 
 
 def _print(results: list[Series], picture: Path, as_json: bool) -> None:

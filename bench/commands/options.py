@@ -15,7 +15,7 @@ from bench.control import registry
 from bench.core.case import PROFILES
 from bench.core.verdict import Visibility
 from bench.scenarios.known_bugs import BUGS
-from bench.systems import BUILT_IN, CANNOT_SIMULATE, NAMES, find_system, with_workload
+from bench.systems.spec import DEFAULT_SYSTEM, NAMES, SystemSpec
 from faults.disk.data_loss import DiskModel
 from faults.errors import UserError, require_known, require_utf8
 from faults.links import Mode
@@ -88,9 +88,12 @@ def profile_option(default: str) -> Callable[[F], F]:
 def system_option(command: F) -> F:
     """Add --system, and --workload, which becomes a part of the system's name."""
 
-    def full_name(context: click.Context, _: click.Parameter, name: str | None) -> str | None:
-        name = with_workload(name, context.meta.get("workload"))
-        return find_system(name).name if name else name
+    def parse(context: click.Context, _option: click.Parameter, name: str | None) -> SystemSpec | None:
+        system = (SystemSpec.parse(name) if name else DEFAULT_SYSTEM).with_workload(context.meta.get("workload"))
+        if not name:
+            return None
+        _ = system.definition  # Report a mistake in the name or the description before anything starts.
+        return system.absolute()
 
     command = click.option(
         "--workload",
@@ -102,7 +105,7 @@ def system_option(command: F) -> F:
     )(command)
     return click.option(
         "--system",
-        callback=full_name,
+        callback=parse,
         help=f"The system under test: {', '.join(NAMES)}, or your own (mydb.toml, mydb/). "
         "A version or an option follows after @: etcd@3.5.2, nats@sync=always.",
     )(command)
@@ -153,13 +156,13 @@ def refuse(why: str, *options: str) -> None:
             raise UserError(f"{option} {why}")
 
 
-def world_for(world: str | None, system: str) -> str:
+def world_for(world: str | None, system: SystemSpec) -> str:
     """Return the user's world, or else the only or the faster one. Raises UserError if it does not fit the options."""
     if world is None:
-        world = "simulated" if system == BUILT_IN else "live"
+        world = "live" if system.why_not_simulated else "simulated"
     if world == "simulated":
-        if system != BUILT_IN:
-            raise UserError(CANNOT_SIMULATE.format(system))
+        if system.why_not_simulated:
+            raise UserError(f"{system.why_not_simulated}; add --world live")
         refuse("is for real processes; add --world live", "--disk", "--keep-all")
     return world
 

@@ -6,13 +6,13 @@ from pathlib import Path
 from rich.markup import escape
 
 from bench.commands.output import console, print_lines
-from bench.systems import find_system, versions_of
+from bench.systems.spec import SystemSpec
 from faults.install.download import find_server
 from faults.install.go_build import Step
 from faults.processes.linux import require_linux
 
 
-def fetch_programs(system: str, *, spinner: bool = True) -> Path:
+def fetch_programs(system: SystemSpec, *, spinner: bool = True) -> Path:
     """Fetch the system's program and toxiproxy-server if needed. Return toxiproxy-server's path. Raises UserError."""
     require_linux()
     out = console(stderr=True)
@@ -24,6 +24,6 @@ def fetch_programs(system: str, *, spinner: bool = True) -> Path:
 
     progress = out.status("looking for toxiproxy-server")
     with progress if spinner else nullcontext():
-        for version in versions_of(system):
-            find_system(version).fetch(show)
+        for version in system.versions:
+            version.definition.fetch(show)
         return find_server(show)

@@ -38,6 +38,7 @@ from bench.runs.store import require_local_disk
 from bench.scenarios.known_bugs import BUGS, FINDINGS, THIRD_PARTY_BUGS
 from bench.search.case_result import CaseResult
 from bench.search.worlds import Live, Simulated, World
+from bench.systems.spec import SystemSpec
 from faults.disk.data_loss import DiskModel
 from faults.errors import UserError
 
@@ -59,7 +60,7 @@ round_file_option = click.option(
 def replay_command(
     source: str,
     world: str | None,
-    system: str | None,
+    system: SystemSpec | None,
     patience: float | None,
     disk: DiskModel | None,
     visibility: Visibility | None,
@@ -86,9 +87,9 @@ def replay_command(
         print_lines(out, f"{source}, seen in {seeded.source}\n  Raft, {seeded.rule}")
         source = str(seeded.case_file)
 
-    def play(version: str | None) -> Iterator[Run]:
-        if bug and bug.file.suffix == ".py":
-            return _try_scenario(bug.file, world, version or bug.affected, tries, patience=patience, disk=disk)
+    def play(version: SystemSpec | None) -> Iterator[Run]:
+        if bug and version and bug.file.suffix == ".py":
+            return _try_scenario(bug.file, world, version, tries, patience=patience, disk=disk)
         case, name, stored_visibility = find_case(str(bug.file) if bug else source, version, round_file)
         if bug:
             name = source
@@ -96,13 +97,14 @@ def replay_command(
         if repeat:
             case = case.repeated(repeat)
         chosen = world or ("live" if isinstance(case.body, Steps) else None)
-        prepared = prepare_world(chosen, case.system, name, visibility or stored_visibility, jobs, round_file)
+        spec = SystemSpec.parse(case.system)
+        prepared = prepare_world(chosen, spec, name, visibility or stored_visibility, jobs, round_file)
         return _try_case(out, prepared, case, tries)
 
     versions = [system]
     if bug and not system:
-        versions = [version for version in (bug.affected, bug.fixed) if version]
-    done: dict[str | None, list[Run]] = {version: [] for version in versions}
+        versions = [SystemSpec.parse(name) for name in (bug.affected, bug.fixed) if name]
+    done: dict[SystemSpec | None, list[Run]] = {version: [] for version in versions}
     with writing_junit(junit, "replay", lambda: _junit_cases(done)):
         try:
             for version, runs in done.items():
@@ -114,7 +116,7 @@ def replay_command(
             if bug or tries > 1:
                 _print_counts(out, done, names_versions=bug is not None)
             if wants_json:
-                results = [{**_as_json(runs), "system": version} for version, runs in done.items()]
+                results = [{**_as_json(runs), "system": str(version)} for version, runs in done.items()]
                 click.echo(json.dumps(results if bug else _as_json(done[system]), indent=2))
     verdict = worst(run.verdict for runs in done.values() for run in runs)
     if verdict is Verdict.SKIPPED:  # That says nothing about the bug, and `git bisect` must not take it for a pass.
@@ -137,12 +139,12 @@ def _try_case(out: Console, world: World, case: Case, tries: int) -> Iterator[Ru
                     yield result.run
 
 
-def _try_scenario(file: Path, world: str | None, system: str, tries: int, **options: Any) -> Iterator[Run]:
+def _try_scenario(file: Path, world: str | None, system: SystemSpec, tries: int, **options: Any) -> Iterator[Run]:
     refuse("is not for a scenario; leave it out", "--repeat", "--jobs", "--rounds", "--black-box", "--live-faults")
     prepared = prepare_world(world, system, file.parent.name, Visibility.WHITE_BOX, None)
     for scenario in select_scenarios([str(file)]) * tries:
         with console(stderr=True).status(f"running on {system}"):
-            run = run_scenario(scenario, runs=prepared.runs, world=prepared.NAME, system=system, **options)
+            run = run_scenario(scenario, runs=prepared.runs, world=prepared.NAME, system=str(system), **options)
         write_report(run.folder)
         yield run
 
@@ -151,7 +153,7 @@ def _worst_run(runs: list[Run]) -> Run:
     return min(runs, key=lambda run: run.verdict.rank)
 
 
-def _print_counts(out: Console, done: dict[str | None, list[Run]], *, names_versions: bool) -> None:
+def _print_counts(out: Console, done: dict[SystemSpec | None, list[Run]], *, names_versions: bool) -> None:
     for version, runs in done.items():
         where = f" on {version}" if names_versions else ""
         for verdict, count in Counter(run.verdict for run in runs).items():
@@ -163,13 +165,13 @@ def _as_json(runs: list[Run]) -> dict[str, object]:
     return {**result, "tries": Counter(run.verdict for run in runs)}
 
 
-def _junit_cases(done: dict[str | None, list[Run]]) -> Iterator[JunitCase]:
+def _junit_cases(done: dict[SystemSpec | None, list[Run]]) -> Iterator[JunitCase]:
     for version, runs in done.items():
         for number, run in enumerate(runs, 1):
-            yield JunitCase(version or "replay", f"{run.name}, try {number}", run.verdict, run)
+            yield JunitCase(str(version or "replay"), f"{run.name}, try {number}", run.verdict, run)
 
 
-def find_case(source: str, system: str | None, round_file: str | None) -> tuple[Case, str, Visibility]:
+def find_case(source: str, system: SystemSpec | None, round_file: str | None) -> tuple[Case, str, Visibility]:
     """Return the case with its name and visibility. Raises UserError, also if --rounds would have no effect."""
     _refuse_bug_without_case(source)
     case, name, visibility = case_file.find(source, system, runs_path())
@@ -188,7 +190,12 @@ def _refuse_bug_without_case(name: str) -> None:
 
 
 def prepare_world(
-    world: str | None, system: str, name: str, visibility: Visibility, jobs: int | None, round_file: str | None = None
+    world: str | None,
+    system: SystemSpec,
+    name: str,
+    visibility: Visibility,
+    jobs: int | None,
+    round_file: str | None = None,
 ) -> World:
     """Return the world for cases of `system`, after fetching the programs that it needs. Raises UserError."""
     world = world_for(world, system)

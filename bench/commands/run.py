@@ -41,7 +41,7 @@ from bench.report.run_view import view_of
 from bench.runs.runner import Run, run_scenario
 from bench.runs.scenario_files import select_scenarios
 from bench.search.seeds import format_ranges, ranges_of, select_seeds
-from bench.systems import BUILT_IN, find_system
+from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
 from faults.disk.data_loss import DiskModel
 
 MAX_LISTED = 20
@@ -93,7 +93,7 @@ def run_command(
     seeds: str | None,
     nodes: int | None,
     profile: str,
-    system: str | None,
+    system: SystemSpec | None,
     patience: float | None,
     disk: DiskModel | None,
     flaw: str | None,
@@ -110,10 +110,10 @@ def run_command(
     Exit status, for the worst result: 1 INVALID or FAILED; 3 CRASH or OUTAGE; 2 UNKNOWN or an error; otherwise 0.
     """
     _reject_conflicting_options(world, seeds, limit, keep, as_json)
-    system = system or BUILT_IN
+    system = system or DEFAULT_SYSTEM
     world = world_for(world, system)
     if nodes is not None:
-        find_system(system).check_size(nodes)
+        system.definition.check_size(nodes)
     chosen_seeds = [0] if seeds is None else select_seeds(seeds)
     with stdout_for_json(as_json) as stdout:
         chosen = select_scenarios(scenarios)
@@ -134,7 +134,7 @@ def run_command(
                 runs=folder,
                 nodes=nodes,
                 profile=profile,
-                system=system,
+                system=str(system),
                 flaw=flaw,
                 limit_s=limit / 1000 if limit else None,
                 patience=patience,

@@ -24,6 +24,7 @@ from bench.search.case_result import CaseResult
 from bench.search.reductions import size
 from bench.search.shrink import ShrinkProgress
 from bench.search.worlds import REPRODUCTION_TRIES, Live, World
+from bench.systems.spec import SystemSpec
 from faults.disk.data_loss import DiskModel
 from faults.errors import UserError
 from faults.phrases import counted
@@ -42,7 +43,7 @@ REPLAY_SHARE = 0.5
 def shrink_command(
     source: str,
     world: str | None,
-    system: str | None,
+    system: SystemSpec | None,
     visibility: Visibility | None,
     round_file: str | None,
     patience: float | None,
@@ -61,7 +62,9 @@ def shrink_command(
     if isinstance(case.body, Steps):
         raise UserError(f"cannot shrink {source}: it was made by hand; delete lines from the test of `show --as-test`")
     out = console()
-    prepared = prepare_world(world, case.system, name, visibility or stored_visibility, jobs, round_file)
+    prepared = prepare_world(
+        world, SystemSpec.parse(case.system), name, visibility or stored_visibility, jobs, round_file
+    )
     case = case.with_patience(patience).with_disk(disk)
     *_, last = follow(out, prepared.reproduce(case))
     if not last.violation:

@@ -132,7 +132,7 @@ def summary_as_json(search: Search, seconds: float) -> dict[str, object]:
         for fault, played in coverage.played.most_common()
     ]
     return {
-        "system": search.space.system,
+        "system": str(search.space.system),
         "verdict": search.result.verdict,
         "why_unknown": search.result.why_too_little,
         "seconds": round(seconds, 1),

@@ -50,8 +50,8 @@ from bench.runs import by_hand, store
 from bench.runs.checking import checks_for_scenario, name_of, recheck
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.scenario_files import check_unsupported
-from bench.systems import BUILT_IN, command_system_name, find_system
-from bench.systems.protocol import System
+from bench.systems.protocol import SystemDefinition
+from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
 from bench.workloads import default_workload
 from faults.disk.data_loss import DiskModel
 from faults.errors import UserError, printable
@@ -134,7 +134,7 @@ def _listen_address(text: str) -> Address:
 @click.option("--command", help="Instead of --system: the command of one node, such as './mydb {node} {peer} {peers}'.")
 def up_command(
     nodes: int,
-    system: str | None,
+    system: SystemSpec | None,
     flaw: str | None,
     patience: float | None,
     disk: DiskModel | None,
@@ -158,7 +158,7 @@ def up_command(
     if command is not None:
         if system is not None:
             raise click.UsageError("--command and --system both choose the system; use one of them")
-        system = find_system(command_system_name(command)).name
+        system = SystemSpec.of_command(command)
     registry.check_free(name)
     runs = store.require_local_disk(runs_folder().absolute())
     state_folder()
@@ -167,19 +167,19 @@ def up_command(
     if prometheus:
         # With --detach, the background process warns, and its output is shown.
         prometheus = _has_prometheus(warn=not detach)
-    system = system or BUILT_IN
+    system = system or DEFAULT_SYSTEM
     if spare:
         _require(system, "join", "--spare is for nodes that may join")
     if flaw:
         _require(system, "flaws", "--flaw is for the bundled node")
-    settings = Settings().with_patience(patience or find_system(system).patience).with_disk(disk)
-    cluster_plan = plan(nodes, spare=spare, profile=profile, settings=settings, system=system, flaw=flaw)
+    settings = Settings().with_patience(patience or system.definition.patience).with_disk(disk)
+    cluster_plan = plan(nodes, spare=spare, profile=profile, settings=settings, system=str(system), flaw=flaw)
     if detach:
-        _detach(name, cluster_plan.system)
+        _detach(name, system)
         return
     with registry.reserved(name), _listen(listen) if listen else contextlib.nullcontext() as listener:
         speedup = alerts_faster if prometheus else None
-        _run(cluster_plan, runs, UpOptions(name, detached, full_disk, profile, patience, speedup, listener))
+        _run(system, cluster_plan, runs, UpOptions(name, detached, full_disk, profile, patience, speedup, listener))
 
 
 def _listen(address: Address) -> socket.socket:
@@ -202,30 +202,29 @@ def _has_prometheus(*, warn: bool) -> bool:
     return missing is None
 
 
-def _require(system: str, capability: str, problem: str) -> None:
+def _require(system: SystemSpec, capability: str, problem: str) -> None:
     """Raise a usage error that begins with `problem` if the system lacks a capability."""
-    reason = find_system(system).why_unsupported(capability)
+    reason = system.definition.why_unsupported(capability)
     if reason is not None:
         raise click.UsageError(f"{problem}: {reason}")
 
 
-def _run(cluster_plan: Plan, runs: Path, options: UpOptions) -> None:
+def _run(system: SystemSpec, cluster_plan: Plan, runs: Path, options: UpOptions) -> None:
     from bench.control.serving import SIGNALS, Shutdown  # Slow to import, and --detach does not need it.
 
     shutdown = Shutdown()
     out = console()
     started_s = time.monotonic()
-    toxiproxy = fetch_programs(system=cluster_plan.system)
+    toxiproxy = fetch_programs(system)
     fetch_s = time.monotonic() - started_s
     # Install the handlers only now: fetching Toxiproxy can take a minute, and Ctrl-C must abort it.
     for number in SIGNALS:
         if signal.getsignal(number) is not signal.SIG_IGN:  # As under nohup.
             signal.signal(number, shutdown.on_signal)
-    system = find_system(cluster_plan.system)
-    check_unsupported(system)
-    with store.Recording(runs, _manifest(cluster_plan, system, options)) as recording:
+    check_unsupported(system.definition)
+    with store.Recording(runs, _manifest(cluster_plan, system.definition, options)) as recording:
         needs = ["full_disk"] if options.full_disk else []
-        cluster = LiveCluster(cluster_plan, recording, system=system, server=toxiproxy, needs=needs)
+        cluster = LiveCluster(cluster_plan, recording, server=toxiproxy, needs=needs)
         with contextlib.ExitStack() as exits:
             with out.status(f"starting {len(cluster_plan.nodes)} nodes and Toxiproxy"):
                 exits.enter_context(cluster)
@@ -234,10 +233,10 @@ def _run(cluster_plan: Plan, runs: Path, options: UpOptions) -> None:
             record_last_state(cluster)
             cluster.injector.end_scenario()
         recording.finish(store.Findings())
-    _conclude(store.read(recording.folder), system)
+    _conclude(store.read(recording.folder), system.definition)
 
 
-def _manifest(cluster_plan: Plan, system: System, options: UpOptions) -> Manifest:
+def _manifest(cluster_plan: Plan, system: SystemDefinition, options: UpOptions) -> Manifest:
     visibility = Visibility.BLACK_BOX if system.why_unsupported("traces") else Visibility.WHITE_BOX
     return Manifest(
         kind=RunKind.UP,
@@ -254,7 +253,7 @@ def _manifest(cluster_plan: Plan, system: System, options: UpOptions) -> Manifes
     )
 
 
-def _conclude(run: store.StoredRun, system: System) -> None:
+def _conclude(run: store.StoredRun, system: SystemDefinition) -> None:
     """Check the run and write its report, as far as that is quick, and print the result."""
     if run.evidence_bytes <= MAX_AUTO_CHECK_BYTES:
         result = recheck(run, default_workload(system).all_checks)
@@ -363,7 +362,7 @@ def _statuses_until(shutdown: Shutdown, commands: Commands, meanwhile: Callable[
         time.sleep(REFRESH_S)
 
 
-def _detach(name: str, system: str) -> None:
+def _detach(name: str, system: SystemSpec) -> None:
     """Run this command again in a new session, and return once its cluster is registered, after the first write."""
     # Fetch in the foreground, where the user sees the progress.
     fetch_programs(system=system)

@@ -17,7 +17,7 @@ from bench.core.status import NodeStatus, leader_among, members_of
 from bench.core.timeline import FaultEnded, FileDamaged, Triggered, UnsyncedDataLost, select
 from bench.live.backend import LiveCluster
 from bench.report.link_matrix import groups_of, link_label
-from bench.systems import is_shipped, versions_of
+from bench.systems.spec import SystemSpec
 from bench.text import phrases
 from bench.text.phrases import describe_blockers
 from bench.workloads.key_value.requests import Delete, Freshness, Get, Put, not_served
@@ -135,7 +135,9 @@ class Commands:
             "leader": status.leader if status and "leader" not in status.inferred else None,
             "commit_index": status.commit_index if status and has_progress else None,
             "applied_index": status.applied_index if status and has_progress else None,
-            "http": f"{self._backend.system.scheme}://{address}" if self._backend.system.speaks_http else None,
+            "http": f"{self._backend.system.definition.scheme}://{address}"
+            if self._backend.system.definition.speaks_http
+            else None,
             "address": address,
             "other_addresses": others,
             "folder": str(process.plan.folder),
@@ -237,7 +239,7 @@ class Commands:
         cluster = self._cluster
         if system is not None and (wipe or older or without):
             raise ValueError("cannot change the version and the disk at once; restart twice")
-        if system is not None and not (is_shipped(system) or system in versions_of(cluster.plan.system)):
+        if system is not None and not SystemSpec.parse(system).is_trusted(SystemSpec.parse(cluster.plan.system)):
             system = str(handover.take("version"))
         node = self._resolve_program(node)
         with recording_commands(cluster) as commands:

@@ -172,7 +172,7 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     seed: Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)] = 0
     """Seed for all the randomness that the bench controls."""
     system: str = "konsul"
-    """A name for `bench.systems.find_system`."""
+    """The text of a `bench.systems.spec.SystemSpec`."""
     flaw: str | None = None
     """The name of a bug to seed in the nodes."""
 

@@ -57,7 +57,8 @@ from bench.live.versions import first_versions
 from bench.live.waiting import wait_until
 from bench.live.watchdog import Watchdog
 from bench.live.workers import LiveWorkers, stop_all
-from bench.systems.protocol import Connection, NodePlan, System
+from bench.systems.protocol import Connection, NodePlan
+from bench.systems.spec import SystemSpec
 from faults.kinds.mechanisms import Launch, Mechanisms
 from faults.links import Address, Link
 from faults.network.toxiproxy import ToxiproxyServer, servers_by_source
@@ -79,19 +80,20 @@ DECLARE_FULL_DISK = 'use up --full-disk, or needs=["full_disk"] in a scenario or
 
 
 class LiveBackend(Backend):
-    """Real processes of `system`. Files go to `recording`; `server` is the Toxiproxy binary."""
+    """Real processes of the plan's system. Files go to `recording`; `server` is the Toxiproxy binary."""
 
     def __init__(
         self,
         plan: Plan,
         recording: RunFiles,
         *,
-        system: System,
         server: Path,
         needs: Collection[str] = (),
         left_out: Collection[str] = (),
     ) -> None:
         self.recording = recording
+        self._spec = SystemSpec.parse(plan.system)
+        system = self._spec.create_adapter()
         self.system = system
         self._toxiproxy_binary = server
         self.warnings: list[str] = []
@@ -116,11 +118,11 @@ class LiveBackend(Backend):
         timeline.listeners.append(self._on_record)
         self._log = merged_log_handler(recording.log, recording.zero_s)
         self._log.addFilter(self._on_log_line)
-        self._errors = ErrorScanner(system.log_patterns, system.expected or (), timeline)
+        self._errors = ErrorScanner(system.definition.log_patterns, system.definition.expected or (), timeline)
         self._connections = Connections(self._connect)
         self._statuses = StatusLog(self, lambda node, index: system.digest(self._nodes[node].plan, index))
-        self._membership = Membership(plan, self, joins_before_start=system.joins_before_start)
-        self._external = ExternalClients(history, timeline, get_only_reads=system.get_only_reads)
+        self._membership = Membership(plan, self, joins_before_start=system.definition.joins_before_start)
+        self._external = ExternalClients(history, timeline, get_only_reads=system.definition.get_only_reads)
         self.links: LiveLinks = LiveLinks(self._nodes, self._applications, system, timeline, plan.seed, self._external)
         self.processes: LiveProcesses = LiveProcesses(
             self._nodes,
@@ -143,10 +145,10 @@ class LiveBackend(Backend):
             Mechanisms(self.processes, self.disks, self.links),
             needs=needs,
             left_out=left_out,
-            operations=system.operations,
-            chosen_workload=system.chosen_workload,
-            roles=system.roles,
-            without_clients=system.without_clients,
+            operations=system.definition.operations,
+            chosen_workload=system.definition.chosen_workload,
+            roles=system.definition.roles,
+            without_clients=system.definition.without_clients,
             has_been_ready=False,
         )
 
@@ -158,7 +160,7 @@ class LiveBackend(Backend):
         allow_open_files(MAX_OPEN_FILES)
         with direct_loopback(), closing(self._log), closing(self._ports) as ports, contextlib.ExitStack() as exits:
             files.log.touch()
-            plans, routes = lay_out(self.nodes, system, ports, files)
+            plans, routes = lay_out(self.nodes, system.definition, ports, files)
             external_routes = exits.enter_context(self._external.relayed(plans))
             routes = [*external_routes, *routes]
             self._create_nodes(plans)
@@ -189,7 +191,7 @@ class LiveBackend(Backend):
             self._nodes[name] = LiveNode(
                 plan, self.plan, self.system, self.timeline, self.processes.faults, lambda: self.has_been_ready
             )
-        for name, version in first_versions(self.plan):
+        for name, version in first_versions(self._spec, self.nodes):
             self.processes.set_version(name, version)
 
     def _new_application(self, name: str, launch: Launch) -> LiveApplication:
@@ -239,13 +241,13 @@ class LiveBackend(Backend):
             tuple(self.timeline),
             self.plan.settings,
             self.supports("lease"),
-            self.system.guarantees,
-            self.system.expected,
+            self.system.definition.guarantees,
+            self.system.definition.expected,
             spares=self.plan.spares,
         )
 
     def why_unsupported(self, need: str) -> str | None:
-        return why_unsupported_here(need, self.plan.system) or self.system.why_unsupported(need)
+        return why_unsupported_here(need, self._spec) or self.system.definition.why_unsupported(need)
 
     def status(self, node: str) -> NodeStatus | None:
         since_s = self.now_s
@@ -446,12 +448,9 @@ class LiveCluster(Cluster):
         plan: Plan,
         recording: RunFiles,
         *,
-        system: System,
         server: Path,
         needs: Collection[str] = (),
         left_out: Collection[str] = (),
     ) -> None:
-        self.backend: LiveBackend = LiveBackend(
-            plan, recording, system=system, server=server, needs=needs, left_out=left_out
-        )
+        self.backend: LiveBackend = LiveBackend(plan, recording, server=server, needs=needs, left_out=left_out)
         super().__init__(self.backend)

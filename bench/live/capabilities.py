@@ -2,7 +2,7 @@
 
 from bench.core.capabilities import CAPABILITIES, NEEDS_INTERCEPTOR
 from bench.live.monitoring.prometheus import find_prometheus
-from bench.systems import find_system, versions_of
+from bench.systems.spec import SystemSpec
 from bench.workloads import FUNCTIONS
 from faults.errors import UserError
 from faults.network.borrowed import why_no_packet_drops
@@ -17,9 +17,9 @@ UNSUPPORTED = {
 """Capabilities that real processes lack, with the reason for each."""
 
 
-def why_unsupported_here(need: str, system: str) -> str | None:
+def why_unsupported_here(need: str, system: SystemSpec) -> str | None:
     """Return why this machine or the system's name rules out a capability, or None if neither does."""
-    if need == "upgrades" and len(set(versions_of(system))) < 2:
+    if need == "upgrades" and len(set(system.versions)) < 2:
         return "there is only one version; name two, as in --system etcd@3.5.17,etcd@3.6.14"
     if need in ("packet_drops", "strand"):
         return why_no_packet_drops()
@@ -30,14 +30,14 @@ def why_unsupported_here(need: str, system: str) -> str | None:
     return UNSUPPORTED.get(need) or why_no_interceptor(need)
 
 
-def unsupported_live(system: str) -> frozenset[str]:
+def unsupported_live(system: SystemSpec) -> frozenset[str]:
     """Return the capabilities that live clusters of `system` lack on every machine. Raises UserError."""
-    adapter = find_system(system)
-    lacking = {need for need in (*CAPABILITIES, *FUNCTIONS) if adapter.why_unsupported(need)}
+    definition = system.definition
+    lacking = {need for need in (*CAPABILITIES, *FUNCTIONS) if definition.why_unsupported(need)}
     return frozenset(UNSUPPORTED) | lacking
 
 
-def unsupported_here(system: str) -> frozenset[str]:
+def unsupported_here(system: SystemSpec) -> frozenset[str]:
     """Return `unsupported_live`, plus the faults that this machine cannot inject."""
     candidates = (*NEEDS_INTERCEPTOR, "clock_jump", "upgrades", "packet_drops", "strand")
     return unsupported_live(system) | {need for need in candidates if why_unsupported_here(need, system)}

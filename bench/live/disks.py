@@ -69,7 +69,7 @@ class LiveDisks(Disks):
                     self._timeline.record(NotFollowed(self._timeline.clock(), name, interface, effect))
 
     def compacts_after(self) -> int | None:
-        return self._system.compacts_after(self._plan)
+        return self._system.definition.compacts_after(self._plan)
 
     def state(self, node: str) -> dict[object, tuple[int, int]]:
         """Return the size and the time of the last write of each file. A copy keeps both."""
@@ -107,8 +107,8 @@ class LiveDisks(Disks):
 
     def _is_stateless(self, node: str) -> bool:
         """Return whether only nodes of other roles have files."""
-        stateful_roles = {role for other, role in self._system.roles.items() if self.state(other)}
-        return bool(stateful_roles) and self._system.roles[node] not in stateful_roles
+        stateful_roles = {role for other, role in self._system.definition.roles.items() if self.state(other)}
+        return bool(stateful_roles) and self._system.definition.roles[node] not in stateful_roles
 
     def copy(self, node: str) -> None:
         data = self._nodes[node].plan.data
@@ -137,8 +137,8 @@ class LiveDisks(Disks):
     def damage(self, node: str, damage: Damage, pattern: str) -> int:
         live = self._nodes[node]
         number = len(list(select(self._timeline, FileDamaged)))
-        if pattern == "*" and self._system.checksummed_files:
-            pattern = self._system.checksummed_files
+        if pattern == "*" and self._system.definition.checksummed_files:
+            pattern = self._system.definition.checksummed_files
         damaged = damage_file(live.plan.data, damage, pattern, random.Random(f"{self._plan.seed}/damage/{number}"))
         live.synced.assume_synced()  # Otherwise a later power loss would repair the damage.
         if damaged is None:

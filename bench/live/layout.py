@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 
 from bench.live.files import RunFiles
 from bench.live.ports import Ports
-from bench.systems.protocol import NodePlan, System
+from bench.systems.protocol import NodePlan, SystemDefinition
 from faults.links import CLIENT, Address, Link, Route, peer_links
 
 # The first port to try for each purpose.
@@ -20,7 +20,7 @@ NamedPorts = dict[str, Address]
 
 
 def lay_out(
-    nodes: Sequence[str], system: System, ports: Ports, files: RunFiles
+    nodes: Sequence[str], system: SystemDefinition, ports: Ports, files: RunFiles
 ) -> tuple[dict[str, NodePlan], list[Route]]:
     """Return the plan of each node, and the routes of all links. Raises UserError."""
     system.check_size(len(nodes))
@@ -79,7 +79,7 @@ def lay_out(
     return plans, routes
 
 
-def _client_addresses(nodes: Sequence[str], system: System, ports: Ports, base: int) -> dict[str, NamedPorts]:
+def _client_addresses(nodes: Sequence[str], system: SystemDefinition, ports: Ports, base: int) -> dict[str, NamedPorts]:
     """Reserve an address for each port for clients. The nodes' main ones come first, so that they are consecutive."""
     addresses = {node: {system.ports_of(node)[0]: ports.first_free(base)} for node in nodes}
     for node in nodes:

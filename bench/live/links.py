@@ -92,9 +92,13 @@ class LiveLinks(Links):
         if reason := why_no_packet_drops():
             self._timeline.record(NoPacketDrops(self._timeline.clock(), reason))
         proxies = ToxiproxyNetwork(
-            servers, self._on_restart, self._down, both_ways=self._system.both_ways, drops_packets=reason is None
+            servers,
+            self._on_restart,
+            self._down,
+            both_ways=self._system.definition.both_ways,
+            drops_packets=reason is None,
         )
-        self._wiring = _Wiring(proxies, Bypasses(proxies.routes, self._system.udp_ports))
+        self._wiring = _Wiring(proxies, Bypasses(proxies.routes, self._system.definition.udp_ports))
         with self._scanner:
             try:
                 yield
@@ -137,7 +141,7 @@ class LiveLinks(Links):
     def ports(self, node: str) -> list[str]:
         if node not in self._nodes:
             return []
-        _, peer_ports = self._system.ports_of(node)
+        _, peer_ports = self._system.definition.ports_of(node)
         return list(peer_ports)
 
     def ports_on(self, link: Link) -> list[str]:
@@ -196,7 +200,7 @@ class LiveLinks(Links):
         filters = {}
         for peer in self._nodes.values():
             for name, address in peer.plan.ports.items():
-                if peer.name != node and name in self._system.udp_ports:
+                if peer.name != node and name in self._system.definition.udp_ports:
                     filters[address] = partial(self._drops, Link(node, peer.name), name)
         return filters
 

@@ -14,7 +14,7 @@ from bench.core.operations import Join, Leave, Outcome, Request, Response
 from bench.core.status import NodeStatus
 from bench.core.timeline import Evicted, HeldBack, Remark
 from bench.live.waiting import wait_until
-from bench.systems import BUILT_IN
+from bench.systems.spec import SystemSpec
 from faults.nodes import DOWN
 
 
@@ -39,7 +39,7 @@ class Membership:
     def note(self, status: NodeStatus) -> None:
         """Record the members that a third-party leader has removed without a request, and their return."""
         backend = self._backend
-        if status.role == "Leader" and backend.has_been_ready and backend.plan.system != BUILT_IN:
+        if status.role == "Leader" and backend.has_been_ready and SystemSpec.parse(backend.plan.system).is_third_party:
             missing = (node for node in backend.with_clients(backend.plan.members) if node not in status.members)
             previous = self._evicted
             self._evicted = {node for node in missing if node in previous or not self._may_have_to_join(node)}

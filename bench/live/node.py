@@ -43,7 +43,7 @@ class LiveNode(LiveProgram):
         self._system = system
         self._timeline = timeline
         self._has_been_ready = has_been_ready
-        self.synced = SyncTracker(plan.data, cluster_plan.settings.disk or system.disk)
+        self.synced = SyncTracker(plan.data, cluster_plan.settings.disk or system.definition.disk)
         self.watcher = FileWatcher(plan.data)
         self.plan = replace(plan, synced=self.synced, watcher=self.watcher)
         self.disk_hits = Counter[str]()
@@ -123,7 +123,7 @@ class LiveNode(LiveProgram):
         self._is_port_taken = False
         self._exited_s = None
         self._check_ports()
-        has_clients = self.name not in self._system.without_clients
+        has_clients = self.name not in self._system.definition.without_clients
         self._timeline.record(Started(self._timeline.clock(), self.name, self.plan.role, has_clients))
         self.incarnation = self._system.start(
             self.plan, self._cluster_plan, peers=peers, bootstrap=bootstrap, stream=log

@@ -25,6 +25,7 @@ from bench.live.program import LiveProgram
 from bench.live.triggers import Triggers
 from bench.live.versions import fetch_version
 from bench.systems.protocol import NodePlan, RunningNode
+from bench.systems.spec import SystemSpec
 from faults.disk import sparse_files
 from faults.kinds.base import Trigger
 from faults.kinds.mechanisms import Launch, Processes
@@ -255,7 +256,7 @@ class LiveProcesses(Processes):
         return self._program(node).why_clock_jump_missed()
 
     def set_version(self, node: str, system: str | None = None) -> None:
-        version = fetch_version(self._plan.system, system)
+        version = fetch_version(SystemSpec.parse(self._plan.system), system)
         self[node].plan = replace(self[node].plan, version=version)
         self._timeline.record(VersionSet(self._backend.now_s, node, version.name))
 

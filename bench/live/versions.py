@@ -10,14 +10,13 @@ import contextlib
 import filecmp
 import os
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
 import psutil
 
-from bench.core.case import Plan
-from bench.systems import BUILT_IN, find_system, is_same_system, versions_of
-from bench.systems.protocol import Launch, System
+from bench.systems.protocol import Launch, SystemDefinition
+from bench.systems.spec import SystemSpec
 from faults.errors import UserError
 
 WORD = re.compile(r"""[^\s:;,='"*]+""")
@@ -25,25 +24,26 @@ WORD = re.compile(r"""[^\s:;,='"*]+""")
 SHELL = re.compile(r"(ba|da|z)?sh|busybox")
 
 
-def first_versions(plan: Plan) -> Iterator[tuple[str, str]]:
-    """Yield each node with the version that it starts with, if the plan names several.
+def first_versions(system: SystemSpec, nodes: Sequence[str]) -> Iterator[tuple[str, str]]:
+    """Yield each node with the version that it starts with, if the system has several.
 
     With as many versions as nodes, each node gets its own, in order. Otherwise all get the first.
     """
-    versions = versions_of(plan.system)
+    versions = system.versions
     if len(versions) < 2:
         return
-    for position, node in enumerate(plan.nodes):
-        yield node, versions[position if len(versions) == len(plan.nodes) else 0]
+    for position, node in enumerate(nodes):
+        yield node, str(versions[position if len(versions) == len(nodes) else 0])
 
 
-def fetch_version(system: str, name: str | None) -> System:
+def fetch_version(system: SystemSpec, name: str | None) -> SystemDefinition:
     """Install and return a version of `system`, by default the last one that it lists. Raises UserError."""
-    version = find_system(name or versions_of(system)[-1])
-    if is_same_system(version.name, BUILT_IN) or not is_same_system(version.name, system):
-        raise UserError(f"cannot switch to {version.name}: it is not another version of {system}")
-    version.fetch(lambda _: None)
-    return version
+    version = (SystemSpec.parse(name) if name else system.versions[-1]).absolute()
+    definition = version.definition
+    if not version.is_third_party or version.source != system.absolute().source:
+        raise UserError(f"cannot switch to {version}: it is not another version of {system}")
+    definition.fetch(lambda _: None)
+    return definition
 
 
 class Footprint:

@@ -11,7 +11,7 @@ from bench.commands.options import runs_path
 from bench.core.case import PROFILES
 from bench.scenarios.known_bugs import BUGS
 from bench.search.seeds import parse_seeds
-from bench.systems import BUILT_IN, absolute_name
+from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
 from faults.errors import UserError, require_known
 
 NO_FLAW = "none"
@@ -19,7 +19,7 @@ NO_FLAW = "none"
 
 
 class Options(NamedTuple):
-    system: str
+    system: SystemSpec
     workload: str | None
     flaw: str | None
     profile: str | None
@@ -57,7 +57,7 @@ def read(config: pytest.Config) -> Options:
         if patience and not 0.01 <= float(patience) <= 100:
             raise UserError(f"--cluster-patience {patience} is out of range; use 0.01 to 100")
         with chdir(folder_of("system")):
-            system = absolute_name(value_of("system") or BUILT_IN)
+            system = SystemSpec.parse(value_of("system") or str(DEFAULT_SYSTEM)).absolute()
         return Options(
             system=system,
             workload=value_of("workload") or None,

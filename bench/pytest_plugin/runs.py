@@ -26,7 +26,8 @@ from bench.report.writer import try_write_report
 from bench.runs import case_file, checking, runner, store
 from bench.runs.runner import Run
 from bench.scenarios.known_bugs import BUGS
-from bench.systems import BUILT_IN, find_system, forkserver, is_same_system, is_shipped, with_workload
+from bench.systems import forkserver
+from bench.systems.spec import DEFAULT_SYSTEM, NAMES, SystemSpec
 from faults.arguments import convert
 from faults.errors import UserError, require_known
 from faults.processes.linux import require_linux
@@ -77,9 +78,10 @@ class ClusterRun:
         profile = self._options.profile or profile
         if self._options.flaw:
             flaw = None if self._options.flaw == NO_FLAW else self._options.flaw
-        _require_chosen_system(owner.config, str(system))
+        spec = _parse(owner.config, system)
+        _require_chosen_system(owner.config, spec)
         if owner.config.getoption("cluster_system"):
-            system = self._options.system  # Another version or option of the marker's system, such as a fixed one.
+            spec = self._options.system  # Another version or option of the marker's system, such as a fixed one.
         checks = convert(checks or (), Sequence[Check], "checks", MARKER)
         needs = _as_list(needs)
         if flaw:
@@ -97,12 +99,11 @@ class ClusterRun:
         )
         validate(scenario)
         world = self._options.world or "live"
-        system = _fetch(owner.config, system, world)
-        system = with_workload(system, workload or self._options.workload) or system
+        _fetch(owner.config, spec, world)
         self._scenario, manifest, self._skipped = runner.prepare(
             scenario,
             world=world,
-            system=system,
+            system=str(spec.with_workload(workload or self._options.workload)),
             seed=seed,
             profile=require_known("profile", profile, PROFILES),
             flaw=require_known("flaw", flaw, BUGS) if flaw else flaw,
@@ -222,13 +223,14 @@ def replay_case(item: pytest.Item, system: str | Path) -> None:
     """Run the item's case file. `system` replaces another version, or a system that is not shipped."""
     options = item.config.stash[OPTIONS]
     with as_test_outcome():
-        case = _load_case(item.path, str(system)).with_patience(options.patience)
-        _require_chosen_system(item.config, case.system)
+        case = _load_case(item.path, _parse(item.config, system)).with_patience(options.patience)
+        spec = SystemSpec.parse(case.system)
+        _require_chosen_system(item.config, spec)
         if options.flaw:
             case = msgspec.structs.replace(case, flaw=None if options.flaw == NO_FLAW else options.flaw)
-        default_world = "simulated" if case.system == BUILT_IN and not isinstance(case.body, Steps) else "live"
+        default_world = "live" if spec.why_not_simulated or isinstance(case.body, Steps) else "simulated"
         world = options.world or default_world
-        case = case.on(_fetch(item.config, case.system, world))
+        _fetch(item.config, spec, world)
         name = item.path.name.removesuffix(".case.json")
         own_rounds = item.path.with_name("rounds.py")
         round_file = own_rounds if isinstance(case.body, Rounds) and own_rounds.exists() else None
@@ -240,24 +242,26 @@ def replay_case(item: pytest.Item, system: str | Path) -> None:
 
 
 @existing_folder()
-def _require_chosen_system(config: pytest.Config, system: str) -> None:
+def _parse(config: pytest.Config, system: str | Path) -> SystemSpec:
+    """Return the system of a marker or a fixture, whose paths are relative to pytest's root folder."""
+    with contextlib.chdir(config.rootpath):
+        return SystemSpec.parse(str(system)).absolute()
+
+
+def _require_chosen_system(config: pytest.Config, system: SystemSpec) -> None:
     """Raise UnsupportedError if --cluster-system names another system, for which a pass would be mistaken."""
     chosen = config.getoption("cluster_system")
-    if not chosen:
-        return
-    with contextlib.chdir(config.rootpath):
-        is_chosen = is_same_system(system, config.stash[OPTIONS].system)
-    if not is_chosen:
+    if chosen and system.source != config.stash[OPTIONS].system.source:
         raise UnsupportedError(
             f"the test is for {system}, but --cluster-system is {chosen}; "
             "leave the option out, or change the system that the test names"
         )
 
 
-def _load_case(file: Path, configured: str) -> Case:
-    named = case_file.read(file).system.partition("@")[0]
-    is_other_version = named == configured.partition("@")[0]
-    needs_users_system = not is_shipped(named) and configured != BUILT_IN
+def _load_case(file: Path, configured: SystemSpec) -> Case:
+    source = SystemSpec.parse(case_file.read(file).system).source
+    is_other_version = source == configured.source
+    needs_users_system = source not in NAMES and configured != DEFAULT_SYSTEM
     return case_file.load(file, configured if is_other_version or needs_users_system else None)
 
 
@@ -266,21 +270,19 @@ def _as_list(needs: Sequence[str]) -> list[str]:
 
 
 @existing_folder()
-def _fetch(config: pytest.Config, system: str | Path, world: str) -> str:
-    """Install what the system needs, and return its name with absolute paths. Raises UserError."""
-    with contextlib.chdir(config.rootpath):
-        name = find_system(str(system)).name
-    if world == "simulated" and name != BUILT_IN:
-        raise UnsupportedError(f"only the bundled node can be simulated, not {name}")
+def _fetch(config: pytest.Config, system: SystemSpec, world: str) -> None:
+    """Install what the system needs. Raises UserError."""
+    _ = system.definition  # A mistake in the name must fail the test, and not skip it.
+    if world == "simulated" and system.why_not_simulated:
+        raise UnsupportedError(system.why_not_simulated)
     if world == "live":
         require_linux()
         forkserver.preload()
-        reason = None if name == BUILT_IN else why_unavailable()
+        reason = why_unavailable() if system.needs_interceptor else None
         if reason:
             raise UnsupportedError(f"third-party systems need the syscall interceptor: {reason}")
         with _uncaptured(config):  # A first build takes a minute.
-            fetch_programs(name, spinner=False)
-    return name
+            fetch_programs(system, spinner=False)
 
 
 def _report(item: pytest.Item, run: Run, *, may_fail: bool) -> None:

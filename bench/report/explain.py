@@ -16,7 +16,6 @@ from bench.runs.in_memory import play
 from bench.runs.manifest import Manifest
 from bench.simulated.backend import SimulatedCluster, observer_for
 from bench.simulated.causal_recorder import CausalRecorder, ObserverGroup, Sent
-from bench.systems import BUILT_IN
 from bench.text.events import Event, Kind, of_states, of_traces
 
 
@@ -76,7 +75,7 @@ def explain_stored_run(evidence: Evidence, manifest: Manifest, finding: Finding)
     if diverged:
         finding = replace(finding, indexes=tuple(diverged[0].entries))
     at_s = (manifest.seconds or 0.0) if finding.at_s is None else finding.at_s
-    if manifest.plan.system != BUILT_IN:
+    if manifest.system.is_third_party:
         return black_box_causes(finding, evidence, at_s)
     events = [*of_traces(evidence.traces), *_failed_starts(evidence), *diverged]
     return select_causes(finding, evidence, events, at_s)

@@ -21,10 +21,10 @@ from bench.runs import case_file, store
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.store import StoredRun
 from bench.scenarios import SCENARIOS
-from bench.systems import SHIPPED, description_path
-from bench.systems.bundle import Bundle
+from bench.systems.bundle import Bundle, contents_of
 from bench.systems.described import schema
 from bench.systems.described.templates import fields_in, settings_fields
+from bench.systems.spec import SystemSpec
 from bench.text.events import of_operators, of_timeline
 from faults.errors import UserError
 
@@ -60,11 +60,11 @@ def export(run: StoredRun, folder: Path) -> list[str]:
         raise UserError(f"cannot export {run.id}: it has no violation; choose another from: {PROGRAM} runs")
     if not _is_case_or_scenario(manifest):
         raise UserError(f"cannot export {run.id}: it is not a case or a scenario; send the test and its report.html")
-    source = _description_file(manifest.plan.system)
+    source = manifest.system.absolute().description_file
     description = schema.read(source) if source else None
     own = Path(manifest.file) if manifest.file else None
 
-    system, builds = _portable_name(manifest.plan.system)
+    system, builds = _portable_name(manifest.system.absolute())
     view = _portable_view(view, case, system, own)
     command = "python -m bench" + terminal.repeat_command(replace(view.run, folder=Path())).removeprefix(PROGRAM)
     texts = _texts(view, _issue(view, finding, description, own, command=command, builds=builds), command)
@@ -83,15 +83,6 @@ def _is_case_or_scenario(manifest: Manifest) -> bool:
     if manifest.command:
         return False
     return not manifest.file or (manifest.file.endswith(".py") and "/" in manifest.file)
-
-
-def _description_file(system: str) -> Path | None:
-    """Return the TOML file that describes the system, if it has one."""
-    bare_name = re.split("[@,]", system)[0]
-    source = description_path(system) or SHIPPED.get(bare_name)
-    if source is None or source.suffix == ".toml":
-        return source
-    return source / "system.toml"
 
 
 def _portable_view(view: RunView, case: Case | None, system: str, own: Path | None) -> RunView:
@@ -139,9 +130,9 @@ def _smallest(run: StoredRun) -> tuple[StoredRun, Case | None]:
     return run, smallest
 
 
-def _portable_name(name: str) -> tuple[str, list[str]]:
+def _portable_name(system: SystemSpec) -> tuple[str, list[str]]:
     """Return the system's name within the export, and the paths at which it expects the user's own builds."""
-    name = Bundle.of(name).name_at(SYSTEM)
+    name = str(Bundle.of(system).at(SYSTEM))
     paths = dict.fromkeys(BUILD_PATH.findall(name))
     builds = {path: f"build{number}/{Path(path).name}" for number, path in enumerate(paths, 1)}
     portable = BUILD_PATH.sub(lambda match: builds[match[0]], name)
@@ -158,7 +149,7 @@ def _copy(source: Path | None, folder: Path, part: Path) -> list[str]:
     if source is None:
         return []
     lines = []
-    for name, (content, is_executable) in Bundle.of(str(source)).files.items():
+    for name, (content, is_executable) in contents_of(source).items():
         if PRIVATE_KEY.search(content):
             lines.append(f"{part / name}: left out, because it has a private key")
             continue
@@ -198,7 +189,7 @@ def _issue(view: RunView, finding: Finding, system: schema.Description | None, o
         finding=finding,
         check=page.describe_check(finding.check),
         description=system,
-        options=re.findall(r"@(\w+)=([^@,]*)", manifest.plan.system),
+        options=manifest.system.options.items(),
         settings={name: value for name, value in settings_fields(manifest.plan.settings).items() if name in used},
         summaries=_summaries(own),
         until_s=finding.at_s or view.evidence.end_s,

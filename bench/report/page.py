@@ -113,7 +113,7 @@ def _next_commands(view: RunView, attached: Path | None) -> Iterator[tuple[str, 
     if view.has_steps:
         yield "to keep it as a test", terminal.command("show", run.folder, "--as-test")
     elif attached is not None and first_violation(view.findings):
-        options = terminal.world_options(manifest.world, manifest.plan.system)
+        options = terminal.world_options(manifest.world, manifest.system)
         yield "to shrink the case", terminal.command("shrink", attached, *options)
 
 

@@ -31,7 +31,7 @@ from bench.report.log_excerpts import log_excerpts
 from bench.rounds import ROUNDS
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.store import CASE, RunState, StoredRun
-from bench.systems import BUILT_IN
+from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
 from bench.text import event_listing
 from faults.phrases import listed, times
 
@@ -95,7 +95,7 @@ def notable(items: Sequence[Finding]) -> list[Finding]:
 
 def system_of(manifest: Manifest) -> str:
     """Return the name and version of a third-party system, or "" for the bundled node."""
-    return "" if manifest.plan.system == BUILT_IN else manifest.system_title
+    return manifest.system_title if manifest.system.is_third_party else ""
 
 
 def log(run: StoredRun, evidence: Evidence, finding: Finding | None, *, with_applications: bool = True) -> list[str]:
@@ -271,7 +271,7 @@ def _run_command(manifest: Manifest) -> str:
         words += ["--profile", manifest.profile]
     if manifest.limit_s is not None:
         words += ["--limit", f"{manifest.limit_s:g}s"]
-    if plan.system != BUILT_IN:
+    if manifest.system != DEFAULT_SYSTEM:
         words += ["--system", plan.system]
     if plan.settings.patience != 1:
         words += ["--patience", f"{plan.settings.patience:g}"]
@@ -286,13 +286,13 @@ def replay_command_for(file: Path, manifest: Manifest, *options: str) -> str:
     """Return the command that replays the case with the manifest's world, system and visibility."""
     if manifest.file:
         options += ("--rounds", str(relative_path(Path(manifest.file))))
-    return replay_command(file, manifest.visibility, *world_options(manifest.world, manifest.plan.system), *options)
+    return replay_command(file, manifest.visibility, *world_options(manifest.world, manifest.system), *options)
 
 
-def world_options(world: str, system: str) -> list[str]:
+def world_options(world: str, system: SystemSpec) -> list[str]:
     """Return the options of `replay` and `shrink` that select this world and system."""
-    if system != BUILT_IN:
-        return ["--system", system]
+    if system != DEFAULT_SYSTEM:
+        return ["--system", str(system)]
     return ["--world", "live"] if world == "live" else []
 
 

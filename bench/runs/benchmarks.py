@@ -16,7 +16,6 @@ from bench.core.workload import OpGenerator, Rate
 from bench.live.backend import LiveCluster
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.store import Recording, require_local_disk
-from bench.systems import find_system
 from bench.workloads import default_workload
 from faults.errors import UserError
 from faults.kinds import Crash, Pause
@@ -137,7 +136,7 @@ def _new_cluster(plan: Plan, server: Path) -> Iterator[LiveCluster]:
     manifest = Manifest(kind=RunKind.MEASURE, name="measure", world="live", plan=plan)
     require_local_disk(Path(tempfile.gettempdir()), "TMPDIR", example="/var/tmp")
     with tempfile.TemporaryDirectory(prefix="bench-") as folder, Recording(Path(folder), manifest) as recording:
-        yield LiveCluster(plan, recording, system=find_system(plan.system), server=server)
+        yield LiveCluster(plan, recording, server=server)
 
 
 def _lose_leader(cluster: LiveCluster, fault: Fault) -> list[float]:

@@ -14,7 +14,7 @@ from bench.core.verdict import Finding, Verdict, first_violation
 from bench.runs import checking, store
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.store import StoredRun
-from bench.systems import BUILT_IN
+from bench.systems.spec import DEFAULT_SYSTEM
 from bench.workloads import WORKLOADS
 from bench.workloads.key_value.linearizability import linearizable
 from bench.workloads.own import OWN
@@ -82,7 +82,7 @@ def as_test(run: StoredRun) -> str:
     manifest = run.manifest
     findings = run.findings() if manifest.verdict else checking.recheck(run).findings
     violation = first_violation(findings.all if findings else ())
-    system = "the bundled node" if manifest.plan.system == BUILT_IN else manifest.system_title
+    system = manifest.system_title if manifest.system.is_third_party else "the bundled node"
     about = [f"Recorded by hand on {system}, on {manifest.began:%Y-%m-%d}."]
     if violation:
         about.append(f"That run's result was {violation.verdict}: {violation.reason}.")
@@ -125,7 +125,7 @@ def _marker(case: Case, manifest: Manifest) -> dict[str, object]:
     return {
         "nodes": len(case.plan.members),
         "spare": len(case.plan.spares) or None,
-        "system": None if case.system == BUILT_IN else case.system.replace(f"{Path.cwd()}/", "./"),
+        "system": None if manifest.system == DEFAULT_SYSTEM else case.system.replace(f"{Path.cwd()}/", "./"),
         "flaw": case.flaw,
         "profile": next((name for name, timings in PROFILES.items() if timings == case.settings.timings), None),
         "needs": ["full_disk"] if "full_disk" in case.body.needs else None,

@@ -9,13 +9,13 @@ from bench.core.verdict import Visibility
 from bench.runs import by_hand, store
 from bench.runs.manifest import RunKind
 from bench.scenarios.known_bugs import BUGS
-from bench.systems import find_system, is_path, is_shipped, versions_of
+from bench.systems.spec import SystemSpec
 from bench.workloads import WORKLOADS
 from bench.workloads.own import OWN
 from faults.errors import UserError, require_known
 
 
-def load(file: Path, system: str | None = None) -> Case:
+def load(file: Path, system: SystemSpec | None = None) -> Case:
     """Return the case, to run on the user's `system` or else on the shipped one that it names.
 
     Raises OSError, and UserError if the case is invalid or would run a path or a command of its own.
@@ -23,21 +23,23 @@ def load(file: Path, system: str | None = None) -> Case:
     return _trusted(read(file), file, system)
 
 
-def _trusted(case: Case, file: Path, system: str | None) -> Case:
+def _trusted(case: Case, file: Path, system: SystemSpec | None) -> Case:
     """Return the case on `system`. Raises UserError if it would run code that is neither shipped nor in `system`."""
     if case.applications:
         problem = f"refusing to start the application {case.applications[0]}: a case is data, and runs no command"
         raise UserError(f"{file}: {problem}; write it as a test, and read that first: {PROGRAM} show RUN --as-test")
-    named = versions_of(system) if system else []
     for step in case.body.entries:
-        if isinstance(step, SetVersion) and not (is_shipped(step.system) or step.system in named):
+        if isinstance(step, SetVersion) and not SystemSpec.parse(step.system).is_trusted(system):
             advice = "if you trust it, add it to --system after a comma"
             raise UserError(f"{file}: refusing the version {step.system!r}: it can run any code; {advice}")
-    if system is not None or is_shipped(case.system):
-        return case.on(system)
-    if case.system.isalnum() and not is_path(case.system):  # Probably a misspelling.
+    if system is not None:
+        return case.on(str(system))
+    named = SystemSpec.parse(case.system)
+    if named.is_shipped:
+        return case
+    if case.system.isalnum() and not named.is_path:  # Probably a misspelling.
         try:
-            find_system(case.system)
+            _ = named.definition
         except UserError as error:
             raise UserError(f"{file}: {error}") from error
     raise UserError(
@@ -59,7 +61,7 @@ def read(file: Path) -> Case:
     return case
 
 
-def find(source: str, system: str | None, runs: Path) -> tuple[Case, str, Visibility]:
+def find(source: str, system: SystemSpec | None, runs: Path) -> tuple[Case, str, Visibility]:
     """Load a case from a file or a run under `runs`. Return it with its name and visibility. Raises UserError."""
     if source.endswith(".json") or Path(source).is_file():
         file = Path(source)

@@ -14,7 +14,7 @@ import msgspec
 from bench.core.case import Plan
 from bench.core.expected import Expected
 from bench.core.verdict import Verdict, Visibility
-from bench.systems import title_of, versions_of
+from bench.systems.spec import SystemSpec
 from faults.unpatched import now
 
 FORMAT = 5
@@ -97,10 +97,13 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     """The CRC32 of each evidence file."""
 
     @property
+    def system(self) -> SystemSpec:
+        return SystemSpec.parse(self.plan.system)
+
+    @property
     def system_title(self) -> str:
         """The system without any path, such as "etcd 3.4.23 (reads=serializable)" or "mydb"."""
-        first, *others = versions_of(self.plan.system)
-        return " and ".join([title_of(first, self.version), *map(title_of, others)])
+        return self.system.title(self.version)
 
 
 @cache

@@ -54,8 +54,8 @@ from bench.runs.scenario_files import check_unsupported, known_rounds
 from bench.runs.store import Findings, Recording, StoredRun
 from bench.scenarios import SCENARIOS
 from bench.simulated.backend import SimulatedCluster, observer_for
-from bench.systems import BUILT_IN, find_system
-from bench.systems.protocol import System
+from bench.systems.protocol import SystemDefinition
+from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
 from bench.text import event_listing
 from bench.user_code.timeouts import TimeLimitError, time_limit
 from bench.user_code.tracebacks import error_details, headline, line_of, user_traceback
@@ -162,29 +162,29 @@ def prepare(
     nodes: int | None = None,
     profile: str = "low-latency",
     seed: int = 0,
-    system: str = BUILT_IN,
+    system: str = str(DEFAULT_SYSTEM),
     flaw: str | None = None,
     limit_s: float | None = None,
     patience: float | None = None,
     disk: DiskModel | None = None,
 ) -> tuple[Scenario, Manifest, list[Finding]]:
     """Adapt the scenario to the system. Return it with its manifest, and a finding for each check that is skipped."""
-    adapter = find_system(system)
-    check_unsupported(adapter)
+    definition = SystemSpec.parse(system).definition
+    check_unsupported(definition)
     if patience is None and scenario.settings.patience == 1:
-        patience = adapter.patience
+        patience = definition.patience
     settings = scenario.settings.with_patience(patience).with_disk(disk)
-    scenario = replace(scenario, settings=settings, checks=checking.applicable(scenario.checks, adapter))
+    scenario = replace(scenario, settings=settings, checks=checking.applicable(scenario.checks, definition))
 
-    why_no_traces = adapter.why_unsupported("traces")
+    why_no_traces = definition.why_unsupported("traces")
     visibility = Visibility.BLACK_BOX if why_no_traces else Visibility.WHITE_BOX
-    workload = checking.workload_of(scenario.checks, adapter)
+    workload = checking.workload_of(scenario.checks, definition)
     checks: Any = checking.checks_for_scenario(scenario.checks, visibility, workload)
     wanted = checking.checks_for_scenario(scenario.checks, Visibility.WHITE_BOX, workload)
     dropped = [checking.name_of(check) for check in wanted if check not in checks]
     skipped = [Finding(name, Verdict.SKIPPED, str(why_no_traces)) for name in dropped]
 
-    size = nodes or len(adapter.roles) or max(scenario.nodes, adapter.nodes)
+    size = nodes or len(definition.roles) or max(scenario.nodes, definition.nodes)
     manifest = Manifest(
         kind=RunKind.SCENARIO,
         name=scenario.name,
@@ -196,19 +196,19 @@ def prepare(
         limit_s=limit_s,
         checks=tuple(map(checking.name_of, checks)),
         visibility=visibility,
-        **_system_fields(adapter),
+        **_system_fields(definition),
     )
     scenario = replace(scenario, checks=checks, limit_s=limit_s or _extended(scenario.limit_s, settings))
     return scenario, manifest, skipped
 
 
-def _system_fields(adapter: System) -> dict[str, Any]:
+def _system_fields(definition: SystemDefinition) -> dict[str, Any]:
     """Return the fields of a manifest that describe the system."""
     return {
-        "version": adapter.find_version(),
-        "leases": adapter.why_unsupported("lease") is None,
-        "guarantees": dict(adapter.guarantees),
-        "expected": adapter.expected,
+        "version": definition.find_version(),
+        "leases": definition.why_unsupported("lease") is None,
+        "guarantees": dict(definition.guarantees),
+        "expected": definition.expected,
     }
 
 
@@ -237,10 +237,10 @@ def run_case(
     body = case.body
     if isinstance(body, Rounds) and (unknown := {planned.name for planned in body.rounds} - known.keys()):
         raise UserError(f"there is no round {min(unknown)!r}; see `list --all`, or pass its file with --rounds")
-    adapter = find_system(case.system)
-    check_unsupported(adapter)
-    workload = find_workload(case.workload, adapter)
-    if adapter.why_unsupported("traces") is not None:
+    definition = SystemSpec.parse(case.system).definition
+    check_unsupported(definition)
+    workload = find_workload(case.workload, definition)
+    if definition.why_unsupported("traces") is not None:
         visibility = Visibility.BLACK_BOX
     elif world == "live" and visibility is Visibility.WHITE_BOX:
         visibility = Visibility.TRACES
@@ -253,7 +253,7 @@ def run_case(
         plan=case.plan,
         checks=tuple(map(checking.name_of, checks)),
         visibility=visibility,
-        **_system_fields(adapter),
+        **_system_fields(definition),
     )
     with Recording(runs, manifest) as recording:
         skipped: list[Finding] = []
@@ -436,9 +436,8 @@ def new_cluster(recording: Recording, needs: Collection[str] = (), left_out: Col
     """Return an unopened cluster for a run that will use the capabilities `needs`, and none of `left_out`."""
     plan = recording.manifest.plan
     if recording.manifest.world == "live":
-        system = find_system(plan.system)
         server = find_server(lambda _: None)
-        return LiveCluster(plan, recording, system=system, server=server, needs=needs, left_out=left_out)
+        return LiveCluster(plan, recording, server=server, needs=needs, left_out=left_out)
     observer = observer_for(recording.manifest.visibility)
     return SimulatedCluster(plan, recording, needs=needs, left_out=left_out, observer=observer)
 

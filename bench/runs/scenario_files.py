@@ -9,7 +9,7 @@ from bench.cluster.scenario import Scenario, find, gather
 from bench.core.capabilities import CAPABILITIES
 from bench.rounds import ROUNDS, Round
 from bench.scenarios import SCENARIOS
-from bench.systems.protocol import System
+from bench.systems.protocol import SystemDefinition
 from bench.user_code.loading import execute_file
 from bench.workloads import FUNCTIONS
 from faults.errors import UserError
@@ -61,7 +61,7 @@ def known_rounds(file: Path | None) -> dict[str, Round]:
     return ROUNDS | own
 
 
-def check_unsupported(system: System) -> None:
+def check_unsupported(system: SystemDefinition) -> None:
     """Raise UserError if the description's `unsupported` has a name that is neither a capability nor a round."""
     families = (built_in.family for built_in in ROUNDS.values())
     system.check_unsupported(dict.fromkeys((*CAPABILITIES, *FUNCTIONS, *families, *ROUNDS)))

@@ -44,7 +44,6 @@ from bench.core.history import HistoryRecord
 from bench.core.timeline import AnyRecord, Record
 from bench.core.verdict import Finding, combined
 from bench.runs.manifest import FORMAT, Manifest
-from bench.systems import BUILT_IN
 from bench.workloads import parse_history
 from faults.disk.file_system import why_unsuitable
 from faults.errors import UserError, error_at_line, require_utf8
@@ -330,7 +329,7 @@ class StoredRun:
                 traces[node] = self._parse_lines(name, _trace)
         operations = self._parse_lines(HISTORY, parse_history)
         timeline = self._parse_lines(TIMELINE, _timeline)
-        is_bundled = plan.system == BUILT_IN
+        is_bundled = not self.manifest.system.is_third_party
         leases = is_bundled if self.manifest.leases is None else self.manifest.leases
         guarantees = BUNDLED_GUARANTEES if is_bundled else self.manifest.guarantees
         return Evidence(

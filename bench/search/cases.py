@@ -16,7 +16,7 @@ from bench.runs.scenario_files import check_unsupported
 from bench.scenarios.random_schedules import generate
 from bench.search.order import plan_rounds
 from bench.search.selection import RoundSpec, fitting
-from bench.systems import BUILT_IN, find_system
+from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
 from bench.workloads import default_workload, supported_workloads
 from faults.disk.data_loss import DiskModel
 from faults.errors import UserError
@@ -49,7 +49,7 @@ class SearchSpace(NamedTuple):
     visibility: Visibility = Visibility.WHITE_BOX
     without: frozenset[str] = frozenset()
     """Capabilities that cases must not require (`bench.core.capabilities`)."""
-    system: str = BUILT_IN
+    system: SystemSpec = DEFAULT_SYSTEM
     patience: float = 1.0
     """The factor for deadlines. It also stretches schedules, so that faults outlast a slow failover."""
     disk: DiskModel | None = None
@@ -68,7 +68,7 @@ class SearchSpace(NamedTuple):
 
     def with_rounds(self, rounds: Iterable[Round], nodes: int | None = None) -> SearchSpace:
         """Return the live cases with those of the rounds that the system supports here. Raises UserError."""
-        system = find_system(self.system)
+        system = self.system.definition
         without = unsupported_here(self.system)
         if self.flaw and "flaws" in without:
             raise UserError(f"cannot seed a bug into {self.system}: --flaw works only with the bundled node")
@@ -116,7 +116,7 @@ class SearchSpace(NamedTuple):
         if seed % FULL_DISK_EVERY != FULL_DISK_EVERY - 1:
             rounds = fitting(rounds, size, ["full_disk"]) or rounds
         return Case(
-            system=self.system,
+            system=str(self.system),
             flaw=self.flaw,
             seed=seed,
             settings=self._live_settings(rng),

@@ -10,8 +10,8 @@ from bench import PROGRAM
 from bench.live.capabilities import UNSUPPORTED, why_unsupported_here
 from bench.rounds import ROUNDS, Round
 from bench.search.selection import FAULTS
-from bench.systems import find_system
 from bench.systems.described.capabilities import CHANGES
+from bench.systems.spec import SystemSpec
 from faults.phrases import counted, listed
 
 NEVER_PLAYED = ("disk_loss", "older_disk", "lost_files", "memory_limit")
@@ -80,7 +80,7 @@ def rank(gaps: Iterable[Gap]) -> list[Change]:
     return sorted(changes, key=lambda change: -change.weight)
 
 
-def description_changes(system: str) -> list[Change]:
+def description_changes(system: SystemSpec) -> list[Change]:
     """Return the additions to the system's description that would let a search test more, the best first.
 
     It starts no cluster. Raises UserError if the description is invalid.
@@ -91,7 +91,7 @@ def description_changes(system: str) -> list[Change]:
     return rank(gap for gap in gaps if gap and gap.change in CHANGES.values())
 
 
-def impossible_round(system: str, round_: Round, left_out: Collection[str] = ()) -> Gap | None:
+def impossible_round(system: SystemSpec, round_: Round, left_out: Collection[str] = ()) -> Gap | None:
     """Return the gap if the machine, the system or the faults that are `left_out` rule out this round."""
     gap = impossible(system, round_.name, (round_.name, round_.family, *round_.needs), left_out)
     if gap is None:
@@ -100,29 +100,29 @@ def impossible_round(system: str, round_: Round, left_out: Collection[str] = ())
     return gap._replace(change=change, kind="round", weight=round_.weight)
 
 
-def impossible_fault(system: str, fault: str, left_out: Collection[str] = ()) -> Gap | None:
+def impossible_fault(system: SystemSpec, fault: str, left_out: Collection[str] = ()) -> Gap | None:
     """Return the gap if the machine or the system rules out this fault, or if it is `left_out`."""
     gap = impossible(system, fault, [fault], left_out)
     return gap._replace(kind="fault") if gap else None
 
 
-def impossible_features(system: str) -> Iterator[Gap]:
+def impossible_features(system: SystemSpec) -> Iterator[Gap]:
     """Yield the `FEATURES` that a key-value system or this machine lacks."""
-    if find_system(system).why_unsupported("put"):
+    if system.definition.why_unsupported("put"):
         return
     for need, feature in FEATURES.items():
         if gap := impossible(system, feature, [need]):
             yield gap._replace(weight=FEATURE_WEIGHT)
 
 
-def impossible(system: str, name: str, needs: Collection[str], left_out: Collection[str] = ()) -> Gap | None:
+def impossible(system: SystemSpec, name: str, needs: Collection[str], left_out: Collection[str] = ()) -> Gap | None:
     """Return the gap `name` with its first obstacle, or None if all `needs` are met."""
-    adapter = find_system(system)
+    definition = system.definition
     changes_by_reason = {}
     for need in needs:
         if reason := why_unsupported_here(need, system):
             changes_by_reason[reason] = _change_outside_description(need)
-        elif reason := adapter.why_unsupported(need):
+        elif reason := definition.why_unsupported(need):
             changes_by_reason[reason] = CHANGES.get(reason, "")
     if any(need in left_out for need in needs):
         changes_by_reason["left out by --faults"] = "search without --faults"

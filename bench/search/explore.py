@@ -61,7 +61,7 @@ class Search:
         self._bundle = Bundle.of(space.system)
         self.result = SearchResult(
             code=code_digest(),
-            system=self._bundle.digest,
+            system=space.system.digest(),
             space=space,
             all_seeds=seeds,
             seeds=shard or seeds,

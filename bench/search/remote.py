@@ -12,8 +12,8 @@ from bench.live.capabilities import unsupported_here
 from bench.runs import store
 from bench.search.case_result import CaseResult
 from bench.search.worlds import World
-from bench.systems import find_system, versions_of
 from bench.systems.bundle import Bundle
+from bench.systems.spec import SystemSpec
 from faults.errors import UserError
 
 
@@ -39,7 +39,7 @@ class RemoteRunner:
                 world = replace(world, round_file=file)
             system = self.bundle.unpack(Path(scratch, "system"))
             with world.workers() as workers:
-                result = workers.executor.submit(_run, world, case.on(system), self.without).result()
+                result = workers.executor.submit(_run, world, case, system, self.without).result()
             assert result.run is not None
             folder = result.run.folder
             run = replace(result.run, folder=self.world.runs / folder.relative_to(world.runs))
@@ -47,15 +47,15 @@ class RemoteRunner:
             return replace(result, case=result.case.on(case.system), run=run, files=files)
 
 
-def _run(world: World, case: Case, without: frozenset[str]) -> CaseResult:
+def _run(world: World, case: Case, system: SystemSpec, without: frozenset[str]) -> CaseResult:
     try:
-        for version in versions_of(case.system):
-            find_system(version).fetch(lambda _: None)
-        if missing := unsupported_here(case.system) - without:
+        for version in system.versions:
+            version.definition.fetch(lambda _: None)
+        if missing := unsupported_here(system) - without:
             raise UserError(f"it lacks {', '.join(sorted(missing))}; run `doctor` there")
     except UserError as error:
         raise UserError(f"the worker on {platform.node()} cannot run the cases: {error}") from None
-    return world.run(case)
+    return world.run(case.on(str(system)))
 
 
 def receive(result: CaseResult) -> CaseResult:

@@ -26,6 +26,7 @@ from bench.search.case_result import CaseResult
 from bench.search.cases import SearchSpace
 from bench.search.reductions import size
 from bench.search.seeds import Ranges, count, difference, ranges_of, union
+from bench.systems.spec import DEFAULT_SYSTEM
 from faults.errors import UserError
 from faults.phrases import listed
 
@@ -44,7 +45,7 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     code: str
     """The digest of the bench's sources."""
     system: str
-    """The digest of the system (`bench.systems.bundle`), which is the same wherever its description is."""
+    """The system's `SystemSpec.digest`, which is the same wherever its description is."""
     space: SearchSpace
     all_seeds: Ranges
     """The seeds of all shards."""
@@ -79,7 +80,7 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
             raise ValueError("a range of seeds is invalid")
         if self.failures.keys() != self.failing_seeds.keys() or not all(self.failing_seeds.values()):
             raise ValueError("a violation lacks its seeds or its case")
-        if any(failure.case.system != self.space.system for failure in self.failures.values()):
+        if any(failure.case.system != str(self.space.system) for failure in self.failures.values()):
             raise ValueError("a case names another system than its search")
 
     # The verdict
@@ -172,7 +173,7 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     def merge(self, other: SearchResult) -> None:
         """Add what another shard, or an earlier command, has shown with the same sources, system and options."""
         for kind, failure in other.failures.items():
-            case = failure.case.on(self.space.system)  # The other search may have had the description elsewhere.
+            case = failure.case.on(str(self.space.system))  # The other search may have had the description elsewhere.
             self._add_failure(kind, replace(failure, case=case), other.failing_seeds[kind])
         self.faults_hit |= other.faults_hit
         self.rounds_reached |= other.rounds_reached
@@ -197,7 +198,7 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     @property
     def options_id(self) -> str:
         """A digest of the sources, the system and the options. Only results that share it can be merged."""
-        return _digest(self.code, self.space._replace(system=self.system))
+        return _digest(self.code, self.system, self.space._replace(system=DEFAULT_SYSTEM))
 
     @property
     def id(self) -> str:

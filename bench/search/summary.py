@@ -23,7 +23,6 @@ from bench.search.changes import (
 from bench.search.explore import Search
 from bench.search.seeds import count
 from bench.search.selection import CHECKSUM_ROUNDS, FAULTS
-from bench.systems import find_system
 from bench.systems.described.capabilities import COMPACTIONS, FOLDER_SYNCS
 from bench.workloads import supported_workloads
 from faults.phrases import counted
@@ -186,7 +185,7 @@ def _untested_faults(search: Search) -> Iterator[Gap]:
 
 
 def _untested_messages(space: SearchSpace) -> Gap:
-    udp = "delay, duplication and reordering of datagrams, " if find_system(space.system).udp_ports else ""
+    udp = "delay, duplication and reordering of datagrams, " if space.system.definition.udp_ports else ""
     return Gap(f"{udp}duplication and reordering of messages within a TCP connection", "no live fault does that")
 
 
@@ -194,7 +193,7 @@ def _untested_rounds(search: Search) -> Iterator[Gap]:
     space = search.space
     chosen = {spec.name: spec for spec in space.rounds}
     missed = never_reached(_decided_coverage(search).results)
-    largest_size = len(find_system(space.system).roles) or max(SIZES)
+    largest_size = len(space.system.definition.roles) or max(SIZES)
     for name, known in known_rounds(search.world.round_file).items():
         if name in search.result.rounds_reached:
             continue
@@ -212,7 +211,7 @@ def _untested_rounds(search: Search) -> Iterator[Gap]:
 def _untested_setups(search: Search) -> Iterator[Gap]:
     """Yield what another workload, description or disk model would test."""
     space = search.space
-    system = find_system(space.system)
+    system = space.system.definition
     faults_hit = search.result.faults_hit
     others = [workload for workload in supported_workloads(system) if workload.name not in space.workloads]
     first_by_checks = {workload.checks: workload.name for workload in reversed(others)}

@@ -23,8 +23,8 @@ from bench.simulated.invariants import Invariants
 from bench.simulated.mechanisms import SimulatedDisks, SimulatedLinks, SimulatedProcesses
 from bench.simulated.observer import Observer
 from bench.simulated.world import VirtualWorld
-from bench.systems import BUILT_IN, CANNOT_SIMULATE
 from bench.systems.konsul_http import why_no_function
+from bench.systems.spec import SystemSpec
 from faults.errors import UserError
 from faults.kinds.mechanisms import Mechanisms
 from node.flaws import Parts, load
@@ -58,8 +58,8 @@ class SimulatedBackend(Backend):
 
         Raises LookupError for an unknown flaw, and UserError for a third-party system.
         """
-        if plan.system != BUILT_IN:
-            raise UserError(CANNOT_SIMULATE.format(plan.system))
+        if reason := SystemSpec.parse(plan.system).why_not_simulated:
+            raise UserError(f"{reason}; add --world live")
         history, timeline = new_history_and_timeline(recorder, lambda: self.now_s)
         self.world = VirtualWorld(
             plan.seed,

@@ -11,7 +11,7 @@ from bench.core.status import NodeStatus
 from bench.systems import forkserver, konsul_http
 from bench.systems.konsul_http import STATUS, UNREADABLE, StatusBody, build_request, parse_response, redirect_target
 from bench.systems.module import NodeProcess
-from bench.systems.protocol import NodePlan, System
+from bench.systems.protocol import NodePlan, System, SystemDefinition
 from bench.systems.sessions import HttpConnection, ThreadLocalSession
 from faults.network.http_client import HttpResponse
 
@@ -31,21 +31,24 @@ LIMITS = (
 """Settings passed by name in KONSUL_RAFT_LIMITS."""
 
 
-class KonsulSystem(System):
+class KonsulDefinition(SystemDefinition):
     """The bundled node, which dials its links directly."""
 
-    name = "konsul"
     both_ways = False
     speaks_http = True
     get_only_reads = True
     guarantees = BUNDLED_GUARANTEES
 
-    def __init__(self) -> None:
-        super().__init__()
-        self._session = ThreadLocalSession()
-
     def why_unsupported(self, need: str) -> str | None:
         return konsul_http.why_no_function(need)
+
+
+class KonsulSystem(System):
+    """The adapter for bundled nodes."""
+
+    def __init__(self, definition: SystemDefinition) -> None:
+        super().__init__(definition)
+        self._session = ThreadLocalSession()
 
     # Processes
 

@@ -1,7 +1,7 @@
-"""The interface between the bench and a system under test.
+"""The interfaces between the bench and a system under test.
 
-`bench.live` starts and queries nodes only through this interface.
-There are two adapters: one for the bundled node, and one for descriptions (docs/guides/your-database.md).
+A `SystemDefinition` has what is known without a cluster. `bench.live` starts and queries nodes only through a `System`.
+Each has two implementations: one for the bundled node, and one for descriptions (docs/guides/your-database.md).
 """
 
 from __future__ import annotations
@@ -59,8 +59,8 @@ class NodePlan:
     helper_ports: Mapping[str, Address] = field(default_factory=dict)
     """The ports of the cluster's helper programs, which no link leads to."""
     role: str = ""
-    version: System | None = None
-    """In a cluster of mixed versions, the adapter whose program the node runs."""
+    version: SystemDefinition | None = None
+    """In a cluster of mixed versions, the version whose program the node runs."""
     synced: SyncTracker | None = None
     """The tracker of `data`, for the node's syscall interceptor."""
     watcher: FileWatcher | None = None
@@ -120,11 +120,9 @@ class Connection(Protocol):
     def close(self) -> None: ...
 
 
-class System(abc.ABC):
-    """An adapter for a system under test. Optional methods default to "unknown" or "unsupported"."""
+class SystemDefinition(abc.ABC):
+    """One version of a system: its shape, claims, capabilities and programs. All clusters of a process share it."""
 
-    name: str
-    """The name stored in cases."""
     roles: Mapping[str, str] = {}
     """The role of each node, if nodes differ. The cluster then has exactly these nodes."""
     without_clients: Collection[str] = ()
@@ -136,8 +134,6 @@ class System(abc.ABC):
     """The names of the ports whose datagrams the link faults can drop."""
     fixed_ports: Mapping[str, int] = {}
     """The ports that have the same number on every node. If there are any, each node has its own loopback address."""
-    key = "x"
-    """In a sharded system, the key whose leader `status` reports."""
     patience: float | None = None
     """The default for --patience."""
     disk: DiskModel = "ext4"
@@ -161,9 +157,17 @@ class System(abc.ABC):
     joins_before_start = False
     """Whether a node cannot run before it is a member, and needs an empty disk each time that it becomes one."""
 
-    def __init__(self, *, marks_actions: bool = False) -> None:
-        self.traffic = DirectTraffic(marks_actions=marks_actions)
-        """The connections that bypass the client links."""
+    def __init__(self, name: str) -> None:
+        self.name = name
+        """The text of its `SystemSpec`."""
+
+    def has_changed(self) -> bool:
+        """Return whether a file from which this was loaded now has another content."""
+        return False
+
+    def files(self) -> Iterable[Path]:
+        """Return the files outside the bench that make up the system, its programs among them. Raises OSError."""
+        return ()
 
     def follows(self, setting: str) -> bool:
         """Return whether this field of `Settings` affects the nodes."""
@@ -181,8 +185,6 @@ class System(abc.ABC):
         """The workload that the user has picked or written, if any. Raises UserError."""
         return None
 
-    # Processes
-
     def fetch(self, progress: Progress) -> None:  # noqa: B027
         """Check that the node's programs exist, installing them if necessary. Raises UserError."""
 
@@ -193,6 +195,36 @@ class System(abc.ABC):
     def find_version(self) -> str:
         """Return the version of the nodes' program, or "" if it is unknown."""
         return ""
+
+    def check_size(self, size: int) -> None:  # noqa: B027
+        """Raise UserError if the system cannot have this many nodes."""
+
+    def ports_of(self, node: str) -> tuple[str, Sequence[str]]:
+        """Return the names of the node's client port, and of the ports to which links lead, `NodePlan.peer` first."""
+        return "client", ("peer",)
+
+    def client_ports(self, node: str) -> Sequence[str]:
+        """Return the names of all ports of the node that have a client link."""
+        first, _ = self.ports_of(node)
+        return [first]
+
+    def compacts_after(self, cluster: Plan) -> int | None:
+        """Return the number of writes between two compactions of the log, or None to have it measured."""
+        return cluster.settings.snapshot_threshold
+
+
+class System(abc.ABC):
+    """The adapter for the nodes of one cluster. Optional methods default to "unknown" or "unsupported"."""
+
+    key = "x"
+    """In a sharded system, the key whose leader `status` reports."""
+
+    def __init__(self, definition: SystemDefinition, *, marks_actions: bool = False) -> None:
+        self.definition = definition
+        self.traffic = DirectTraffic(marks_actions=marks_actions)
+        """The connections that bypass the client links."""
+
+    # Processes
 
     def prepare(self) -> None:
         """Start the forkserver. Call this before starting any other process."""
@@ -211,18 +243,6 @@ class System(abc.ABC):
     def launch(self, node: NodePlan) -> Launch | None:
         """Describe the start of a node that has just started, or return None if the system has no versions."""
         return None
-
-    def check_size(self, size: int) -> None:  # noqa: B027
-        """Raise UserError if the system cannot have this many nodes."""
-
-    def ports_of(self, node: str) -> tuple[str, Sequence[str]]:
-        """Return the names of the node's client port, and of the ports to which links lead, `NodePlan.peer` first."""
-        return "client", ("peer",)
-
-    def client_ports(self, node: str) -> Sequence[str]:
-        """Return the names of all ports of the node that have a client link."""
-        first, _ = self.ports_of(node)
-        return [first]
 
     def running_helpers(self, node: NodePlan) -> AbstractContextManager[Callable[[], Iterable[str]]]:
         """Run the cluster's helper programs until the block ends. Its value describes each helper that has exited."""
@@ -285,10 +305,6 @@ class System(abc.ABC):
         return None
 
     # Data files
-
-    def compacts_after(self, cluster: Plan) -> int | None:
-        """Return the number of writes between two compactions of the log, or None to have it measured."""
-        return cluster.settings.snapshot_threshold
 
     @abc.abstractmethod
     def snapshot_files(self, node: NodePlan) -> list[Path]:

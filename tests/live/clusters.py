@@ -24,7 +24,6 @@ from bench.live.backend import LiveCluster
 from bench.live.waiting import wait_until
 from bench.runs import store
 from bench.runs.manifest import Manifest, RunKind
-from bench.systems import find_system
 from tests.docs import ROOT
 
 TOYS = Path(__file__).with_name("toys")
@@ -35,7 +34,7 @@ MAX_LEADERS = 4
 def unopened(planned: Plan, folder: Path, toxiproxy: Path) -> Iterator[LiveCluster]:
     """Yield a cluster that records into `folder` and has not been started."""
     with store.Recording(folder, Manifest(kind=RunKind.UP, name="test", world="live", plan=planned)) as recording:
-        yield LiveCluster(planned, recording, system=find_system(planned.system), server=toxiproxy)
+        yield LiveCluster(planned, recording, server=toxiproxy)
 
 
 def under_one_leader(leadership: Callable[[], tuple[str, int] | None], steps: Callable[[str], None]) -> None:

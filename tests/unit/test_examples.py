@@ -4,7 +4,7 @@ from xml.etree import ElementTree
 
 import pytest
 
-from bench.systems import find_system
+from bench.systems.spec import SystemSpec
 from tests.docs import PAGES, ROOT
 
 EXAMPLES = ROOT / "examples"
@@ -15,7 +15,7 @@ LOCK_FILES = {"go.mod": "go.sum", "Cargo.toml": "Cargo.lock", "package.json": "p
 @pytest.mark.parametrize("name", SERVERS)
 def test_a_server_is_listed_and_reports_its_leader(name: str) -> None:
     assert f"({name}/README.md)" in PAGES["examples/README.md"]
-    assert find_system(str(EXAMPLES / name)).why_unsupported("leader") is None
+    assert SystemSpec.parse(str(EXAMPLES / name)).definition.why_unsupported("leader") is None
 
 
 @pytest.mark.parametrize(("manifest", "lock"), LOCK_FILES.items())

@@ -7,7 +7,7 @@ import pytest
 from bench.runs import case_file
 from bench.runs.scenario_files import select_scenarios
 from bench.scenarios.known_bugs import THIRD_PARTY_BUGS
-from bench.systems import is_shipped
+from bench.systems.spec import SystemSpec
 from tests.docs import PAGES, ROOT
 
 FINDINGS = ROOT / "findings"
@@ -44,7 +44,7 @@ def test_a_case_or_scenario_outside_the_catalogue_has_its_command_on_the_page() 
 @pytest.mark.parametrize("name", CASES)
 def test_a_case_loads_and_names_a_shipped_system_or_an_example(name: str) -> None:
     system = case_file.read(FINDINGS / name / "case.json").system
-    assert is_shipped(system) or (ROOT / system / "system.toml").exists()
+    assert SystemSpec.parse(system).is_shipped or (ROOT / system / "system.toml").exists()
 
 
 @pytest.mark.parametrize("name", SCENARIOS)

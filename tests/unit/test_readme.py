@@ -10,7 +10,7 @@ from click.testing import CliRunner
 
 from bench.commands.main import COMMANDS, cli
 from bench.core.case import PROFILES
-from bench.systems import find_system
+from bench.systems.spec import SystemSpec
 from bench.workloads import WORKLOADS
 from tests.docs import PAGES, ROOT, commands, differences, pages_with, write_files
 
@@ -71,4 +71,4 @@ def test_examples_print_what_is_shown(page: str, tmp_path: Path, monkeypatch: py
 @pytest.mark.parametrize("page", pages_with("file: mydb.toml"))
 def test_the_example_database_supports_reads_and_writes(page: str, tmp_path: Path) -> None:
     write_files(page, tmp_path)
-    assert find_system(str(tmp_path / "mydb.toml")).why_unsupported("put") is None
+    assert SystemSpec.parse(str(tmp_path / "mydb.toml")).definition.why_unsupported("put") is None

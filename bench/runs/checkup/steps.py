@@ -95,7 +95,7 @@ class _Steps:
         self._on_progress = on_progress
         self._step = ""
         self._keys = KeyProbe(cluster, system, self._on_wait)
-        self._has_keys = cluster.supports("put", "get") and "put" in default_workload(system).needs
+        self._has_keys = cluster.supports("put", "get") and "put" in default_workload(system.definition).needs
         self._copied_value: str | None = None
         """The key's value in the copies of the disks, once there are any."""
         self._has_load_changed_files = False
@@ -199,7 +199,7 @@ class _Steps:
 
     def _await_service(self) -> str:
         """Wait for the probe that every run sends to a new cluster."""
-        if reason := self._system.why_unsupported("workload"):
+        if reason := self._system.definition.why_unsupported("workload"):
             raise StepError("the description has no writes and reads, so nothing can be checked", reason)
         self._await_stage("service", "correct that request or function")
         return "a node serves the client"
@@ -237,8 +237,8 @@ class _Steps:
     def _load(self) -> str:
         """Run the workload that has the most kinds of requests, among those that the run's checks understand."""
         self._backend.await_started()  # Its probe is not recorded, and could later take a message from a queue.
-        checks = default_workload(self._system).checks
-        workload = [other for other in supported_workloads(self._system) if other.checks == checks][-1]
+        checks = default_workload(self._system.definition).checks
+        workload = [other for other in supported_workloads(self._system.definition) if other.checks == checks][-1]
         files = self._files()
         try:
             with self._cluster.run_clients(workload.name):

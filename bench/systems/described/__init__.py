@@ -2,7 +2,7 @@
 
 docs/guides/your-database.md is the manual, and `bench/systems/shipped` has examples.
 
-* `schema`, `templates`: the file, and the fields in braces. `definition`: the file with its client functions.
+* `schema`, `templates`: the file, and the fields in braces. `definition`: the file with its client and programs.
 * `json_schema`: the keys with their documentation, for editors and for the reference.
 * `capabilities`: what each key or function enables. `probes`: the checks of a new cluster.
 * `system`: the adapter. `node`: one running node. `status`: its queries. `releases`: a version's programs.

@@ -1,15 +1,28 @@
 """The table from what a description has to what that enables. docs/reference/description.md has a generated copy."""
 
 import itertools
-from collections.abc import Callable, Iterator, Sequence
-from typing import NamedTuple
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from typing import NamedTuple, Protocol
 
 from bench.core.capabilities import NEEDS_INTERCEPTOR
-from bench.systems.described.definition import Definition
 from bench.systems.described.http import templates_of
 from bench.systems.described.schema import Description
 from bench.workloads import FUNCTIONS
 from faults.phrases import listed
+
+
+class Defined(Protocol):
+    """The parts of a `Definition` that decide its capabilities."""
+
+    description: Description
+    guarantees: Mapping[str, str]
+
+    @property
+    def functions(self) -> Collection[str]: ...
+    @property
+    def covered(self) -> set[str]: ...
+    @property
+    def is_sharded(self) -> bool: ...
 
 
 class Requirement(NamedTuple):
@@ -18,7 +31,7 @@ class Requirement(NamedTuple):
     enables: tuple[str, ...]
     advice: str
     """The message if the requirement is not met."""
-    is_met: Callable[[Definition], object] = lambda _: False
+    is_met: Callable[[Defined], object] = lambda _: False
     change: str = ""
     """The instruction that meets the requirement. Empty if it concerns the system's design."""
 
@@ -56,13 +69,13 @@ def _request(name: str) -> Requirement:
     table = f"[{name}] for HTTP, or " if hasattr(Description, name) else ""
     change = f"add {table}a function {name} in a client file"
 
-    def is_met(definition: Definition) -> bool:
+    def is_met(definition: Defined) -> bool:
         return name in templates_of(definition.description) or name in definition.functions
 
     return Requirement(f"`{name}`", (name,), f"the description does not cover {name}; {change}", is_met, change)
 
 
-def _has_only_commands(definition: Definition) -> bool:
+def _has_only_commands(definition: Defined) -> bool:
     """Return whether the description has nothing for which the bench must wait when it starts a cluster."""
     description = definition.description
     return not (description.client or description.put or description.actions or description.ready)
@@ -169,7 +182,7 @@ CHANGES = {row.advice: row.change for row in REQUIREMENTS if row.change}
 """The instruction in each advice that has one."""
 
 
-def why_lacking(definition: Definition, *needs: str) -> str | None:
+def why_lacking(definition: Defined, *needs: str) -> str | None:
     """Return the advice for the first of these capabilities that the description lacks, or None if it has all."""
     for need in needs:
         if need in definition.description.unsupported:

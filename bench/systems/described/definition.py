@@ -1,30 +1,76 @@
 """A description together with its client file and release."""
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
-from functools import cached_property
+import os
+import re
+import shlex
+import shutil
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from functools import cached_property, partial
 from pathlib import Path
 
 from msgspec.structs import asdict, replace
 
+from bench.core.case import Plan
+from bench.core.workload import Workload
+from bench.systems.described.capabilities import why_lacking
 from bench.systems.described.functions import ClientFile
 from bench.systems.described.http import templates_of
+from bench.systems.described.node import search_path
 from bench.systems.described.releases import Release
-from bench.systems.described.schema import ACTIONS, GUARANTEES, Action, Description, locate
+from bench.systems.described.schema import ACTIONS, GUARANTEES, Action, Description, decode_inline, locate, read
 from bench.systems.described.status import NUMBERS
-from bench.systems.described.templates import fields_in, fill
-from bench.workloads import FUNCTIONS, VARIANTS, WORKLOADS
+from bench.systems.described.templates import fields_in, fill, settings_fields
+from bench.systems.files import with_mentioned
+from bench.systems.protocol import SystemDefinition
+from bench.systems.spec import PICKS_WORKLOAD
+from bench.workloads import FUNCTIONS, VARIANTS, WORKLOADS, default_workload, served_workloads, supported_workloads
 from faults.errors import UserError
+from faults.install.go_build import Progress, UnavailableError
+from faults.processes.syscall_probe import why_unavailable
+
+LAUNCHER = re.compile(r"(ba|da|z)?sh|env|python[\d.]*|java|node|ruby|perl|erl|dotnet")
+"""Programs whose presence says nothing about the system that they run."""
+SEPARATORS = re.compile(r"""[\s:;,="'`()]+""")
+"""What may surround a path in an argument or a shell script, as in ``-cp a.jar:b.jar``."""
 
 
-class Definition:
-    """The keys, functions and actions that the user has defined, and their positions for error messages."""
+class Definition(SystemDefinition):
+    """The keys, functions and actions that the user has defined, and their positions for error messages.
 
-    def __init__(self, description: Description, source: Path, variants: Sequence[str]) -> None:
+    `source` is a TOML file, or the working folder of a `--command`. `variants` select the `Release` and the workload.
+    Raises UserError.
+    """
+
+    def __init__(self, name: str, description: Description, source: Path, variants: Sequence[str] = ()) -> None:
+        super().__init__(name)
+        self.roles = description.node_roles
+        self.without_clients = description.without_clients
+        self.helper_ports = description.helper_ports
+        self.operations = list(description.operations)
+        self.udp_ports = description.udp_ports
+        self.fixed_ports = description.fixed_ports
+        self.patience = description.patience
+        self.disk = description.disk
+        self.log_patterns = description.log
+        self.expected = description.expected
+        self.nodes = len(self.roles) or description.nodes
+        self.speaks_http = description.put is not None
+        self.scheme = description.scheme
+        self.get_only_reads = description.put is not None and description.put.method.upper() != "GET"
+        self.checksummed_files = description.checksummed_files
+        self.joins_before_start = description.join_arguments is not None
         self.description = description
         self._source = source
         self.folder = source.parent if source.is_file() else source
-        self.release = Release(description, self.folder, variants)
+        self._loaded = {source: _content(source)}
+        """The content that the description and the client file had when they were loaded."""
+        picked = [variant for variant in variants if variant.startswith(PICKS_WORKLOAD)]
+        self._picked = picked[-1].removeprefix(PICKS_WORKLOAD) if picked else None
+        self.release = Release(description, self.folder, [variant for variant in variants if variant not in picked])
         self.guarantees = dict(self._read_guarantees())
+
+    def has_changed(self) -> bool:
+        return any(_content(file) != content for file, content in list(self._loaded.items()))
 
     def _read_guarantees(self) -> Iterator[tuple[str, str]]:
         for key, values in GUARANTEES.items():
@@ -42,9 +88,11 @@ class Definition:
         description = self.description
         if not description.client:
             return None
-        if not (self.folder / description.client).is_file():
-            raise self.error_at("client", f"there is no file {self.folder / description.client}")
-        client = ClientFile(self.folder / description.client, description.requires)
+        file = self.folder / description.client
+        if not file.is_file():
+            raise self.error_at("client", f"there is no file {file}")
+        self._loaded[file] = _content(file)
+        client = ClientFile(file, description.requires)
         for name in self._required_functions(client):
             if name not in client.functions:
                 raise self.error_at("client", f"{description.client} has no function {name}; define it in that file")
@@ -90,6 +138,121 @@ class Definition:
             return self.client.takes(action.client, "key")
         return "key" in fields_in(asdict(action))
 
+    @cached_property
+    def chosen_workload(self) -> Workload | None:
+        own = self.client.workload if self.client else None
+        if self._picked is None:
+            return own
+        served = served_workloads(partial(why_lacking, self)).values()
+        known = {own.name: own} if own else {}
+        known |= {workload.name: workload for workload in served}
+        if self._picked not in known:
+            kind = self.name.partition("@")[0]
+            raise UserError(
+                f"{kind} has no workload {self._picked!r}; its functions allow {', '.join(known) or 'none'}"
+            )
+        return known[self._picked]
+
+    def why_unsupported(self, need: str) -> str | None:
+        if need == "workload":
+            return None if supported_workloads(self) else why_lacking(self, "put", "get")
+        if need == "single_writes":
+            workload = default_workload(self)
+            if workload.write is None:
+                return f"the workload {workload.name} has no single writes"
+            return self.why_unsupported("workload")
+        if self._picked and need in FUNCTIONS:
+            chosen = self.chosen_workload
+            if chosen and need not in chosen.needs:
+                return f"the workload {chosen.name} does not use {need}"
+        return why_lacking(self, need)
+
+    def follows(self, setting: str) -> bool:
+        client = self.client
+        prefix = "heartbeat" if setting == "heartbeat_timeout_s" else setting  # It has fields in milliseconds too.
+        field = f"settings.{prefix}"
+        client_source = client.file.read_bytes() if client else b""
+        return field in str(self.description) or field.encode() in client_source
+
+    def check_unsupported(self, known: Collection[str]) -> None:
+        if unknown := set(self.description.unsupported) - set(known):
+            problem = f"there is no capability or round {min(unknown)!r}; there are {', '.join(known)}"
+            raise self.error_at("unsupported", problem)
+
+    def check_size(self, size: int) -> None:
+        if self.roles and size != len(self.roles):
+            problem = f"the roles have {len(self.roles)} nodes, not {size}; use that number"
+            raise self.error_at("roles", problem)
+        if size < self.nodes:
+            problem = f"the cluster needs at least {self.nodes} nodes, not {size}; use more"
+            raise self.error_at("nodes", problem)
+
+    def ports_of(self, node: str) -> tuple[str, Sequence[str]]:
+        description = self.description.for_node(node)
+        ports = dict.fromkeys((description.first_port_for("peers"), *description.ports))
+        return description.first_port_for("clients"), [name for name in ports if name not in self.helper_ports]
+
+    def client_ports(self, node: str) -> Sequence[str]:
+        return [name for name, use in self.description.for_node(node).ports.items() if "clients" in use]
+
+    def compacts_after(self, cluster: Plan) -> int | None:
+        writes = fill(str(self.description.compacts_after), self.release.fields | settings_fields(cluster.settings))
+        if writes and not writes.isdecimal():
+            raise self.error_at("compacts_after", f"{writes!r} is not a number of writes")
+        return int(writes) if writes else None
+
+    # Programs
+
+    def commands_of(self, node: str) -> list[str]:
+        return self.description.for_node(node).commands if self.roles else self.release.commands
+
+    def fetch(self, progress: Progress) -> None:
+        """Install the version, if one is named, and check that programs and libraries exist. Raises UserError."""
+        reason = why_unavailable()
+        if reason is not None:
+            raise UserError(f"cannot intercept the command's system calls: {reason}")
+        _ = self.chosen_workload  # Loads the client file, which imports its libraries.
+        self.release.install(progress)
+        for key, find in (("command", self.release.programs), ("probe", self.release.probe)):
+            try:
+                find()
+            except (UserError, UnavailableError) as error:
+                raise self.error_at(key, f"{error}; {self.description.requires}".rstrip("; ")) from None
+
+    def installation(self, progress: Progress) -> str:
+        self.fetch(progress)
+        if self.description.probe:
+            return "found by the description's probe"
+        programs = dict.fromkeys(self.release.programs())
+        if programs and not any(LAUNCHER.fullmatch(Path(program).name) for program in programs):
+            return ", ".join(programs)
+        return "not checked: the command does not name the system's own program; add `probe` to the description"
+
+    def find_version(self) -> str:
+        return self.release.find_version()
+
+    def files(self) -> Iterator[Path]:
+        commands = [command for node in self.roles for command in self.commands_of(node)] or self.release.commands
+        words = [word for command in (*commands, *self.description.helpers) for word in shlex.split(command)]
+        programs = self._files_among(words)
+        for script in [program for program in programs if program.suffix == ".sh"]:
+            programs += self._files_among([script.read_text(errors="replace")])
+        for file in filter(Path.is_file, (self._source, self.folder / self.description.client, *programs)):
+            yield from with_mentioned(file)
+
+    def _files_among(self, texts: Iterable[str]) -> list[Path]:
+        """Return the files, Python modules and programs on PATH that the texts, or words within them, may name."""
+        paths = []
+        for text in texts:
+            filled = re.sub(r"\{(\w+)\}", lambda field: self.release.fields.get(field[1], ""), text)
+            for word in (filled, *SEPARATORS.split(filled)):
+                paths += [self.folder / word, self.folder / f"{word}.py"]
+                if program := shutil.which(word, path=search_path(self.release.fields)):
+                    paths.append(Path(program))
+        return [path for path in paths if os.path.isfile(path) and os.access(path, os.R_OK)]  # noqa: PTH113
+
+    # Positions for error messages
+
     def at(self, key: str, problem: str) -> str:
         """Prefix a problem with the position of the key in the description."""
         if not self._source.is_file():
@@ -108,6 +271,21 @@ class Definition:
         if self.client and is_function:
             return f"{self.client.locate(name)}: {problem}"
         return self.at(name, problem)
+
+
+def from_file(name: str, file: Path, variants: Sequence[str]) -> Definition:
+    """Return the system that a TOML file describes. Raises UserError."""
+    return Definition(name, read(file), file, variants)
+
+
+def from_command(name: str, options: str) -> Definition:
+    """Return the system that the encoded `--command` options describe. Raises UserError."""
+    description = decode_inline(options)
+    return Definition(name, description, Path(description.folder))
+
+
+def _content(file: Path) -> bytes | None:
+    return file.read_bytes() if file.is_file() else None
 
 
 def _functions_of_closest_workload(served: set[str]) -> list[str]:

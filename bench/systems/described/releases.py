@@ -10,10 +10,10 @@ from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 
-from bench.systems import RELEASE
 from bench.systems.described.node import Fields, find_program, search_path
 from bench.systems.described.schema import Description
 from bench.systems.described.templates import fields_in, fill, fill_command
+from bench.systems.spec import RELEASE
 from faults.errors import UserError, require_known
 from faults.install import go_build
 from faults.install.go_build import Progress, Recipe, ReportProgress, UnavailableError
@@ -52,8 +52,8 @@ class Release:
 
     def install(self, progress: Progress) -> None:
         """Install the version, if one is named and not cached. Raises UserError."""
-        if "/" not in self.fields["release"]:
-            self.fields["release"] = str(_install(self._description, self.fields["release"], progress))
+        if self._named_version:
+            self.fields["release"] = str(_install(self._description, self._named_version, progress))
         if not Path(self.fields["release"]).is_dir():
             raise UserError(f"{self.fields['release']} is not there; after @, name the program or its folder")
 

@@ -24,9 +24,7 @@ from bench.core.errors import DidNotStartError, NoDigestError, UnsupportedError
 from bench.core.operations import AdminRequest, Outcome, Perform, Response, TakeSnapshot, Transfer
 from bench.core.status import NodeStatus, members_of
 from bench.core.workload import Workload
-from bench.systems import PICKS_WORKLOAD, versions_of
 from bench.systems.described import helpers, probes
-from bench.systems.described.capabilities import why_lacking
 from bench.systems.described.definition import Definition
 from bench.systems.described.diagnosis import Diagnosis
 from bench.systems.described.functions import CallError, FunctionConnection
@@ -41,17 +39,14 @@ from bench.systems.described.node import (
     template_fields,
 )
 from bench.systems.described.releases import Release
-from bench.systems.described.schema import Description, decode_inline, read
 from bench.systems.described.status import StatusReader
 from bench.systems.described.templates import fill, fill_command, settings_fields
 from bench.systems.described.tls import Tls
 from bench.systems.protocol import Connection, Launch, NodePlan, System
-from bench.workloads import FUNCTIONS, default_workload, served_workloads, supported_workloads
+from bench.workloads import supported_workloads
 from bench.workloads.key_value.requests import Get, Put
 from bench.workloads.own import OWN
 from faults.errors import UserError, require_known
-from faults.install.go_build import Progress, UnavailableError
-from faults.processes.syscall_probe import why_unavailable
 from faults.unpatched import time
 
 ACTION_TIMEOUT_S = 20.0
@@ -59,43 +54,19 @@ ACTION_TIMEOUT_S = 20.0
 PROBE_TIMEOUT_S = 5.0
 """The timeout of one attempt of `started`, `ready` or a first request, before it is multiplied by the patience."""
 POLL_S = 0.02
-LAUNCHER = re.compile(r"(ba|da|z)?sh|env|python[\d.]*|java|node|ruby|perl|erl|dotnet")
-"""Programs whose presence says nothing about the system that they run."""
 
 Stage = Literal["actions", "service", "leader"]
 """A part of a cluster's first start: `init`, `started` and `ready` succeed; a node serves; a leader is reported."""
 
 
 class DescribedSystem(System):
-    """The system that `source` describes. That is a TOML file, or the working folder of a `--command`.
+    """The adapter for the nodes of a description."""
 
-    `variants` select the `Release`. Raises UserError.
-    """
+    definition: Definition
 
-    def __init__(self, description: Description, source: Path, variants: Sequence[str] = ()) -> None:
-        super().__init__(marks_actions=True)
-        self.roles = description.node_roles
-        self.without_clients = description.without_clients
-        self.helper_ports = description.helper_ports
-        self.operations = list(description.operations)
-        self.udp_ports = description.udp_ports
-        self.fixed_ports = description.fixed_ports
-        self.patience = description.patience
-        self.disk = description.disk
-        self.log_patterns = description.log
-        self.expected = description.expected
-        self.nodes = len(self.roles) or description.nodes
-        self.speaks_http = description.put is not None
-        self.scheme = description.scheme
-        self.get_only_reads = description.put is not None and description.put.method.upper() != "GET"
-        self.checksummed_files = description.checksummed_files
-        self.joins_before_start = description.join_arguments is not None
-        self._description = description
-        picked = [variant for variant in variants if variant.startswith(PICKS_WORKLOAD)]
-        self._picked = picked[-1].removeprefix(PICKS_WORKLOAD) if picked else None
-        self.definition = Definition(description, source, [variant for variant in variants if variant not in picked])
-        self.release = self.definition.release
-        self.guarantees = self.definition.guarantees
+    def __init__(self, definition: Definition) -> None:
+        super().__init__(definition, marks_actions=True)
+        self._description = definition.description
         self._is_initialised = False
         self._nodes: dict[str, DescribedNode] = {}
         self._peers: dict[str, NodePlan] = {}
@@ -103,84 +74,18 @@ class DescribedSystem(System):
         """The version of each node's latest start."""
 
     @cached_property
-    def chosen_workload(self) -> Workload | None:
-        own = self.definition.client.workload if self.definition.client else None
-        if self._picked is None:
-            return own
-        served = served_workloads(partial(why_lacking, self.definition)).values()
-        known = {own.name: own} if own else {}
-        known |= {workload.name: workload for workload in served}
-        if self._picked not in known:
-            kind = self.name.partition("@")[0]
-            raise UserError(
-                f"{kind} has no workload {self._picked!r}; its functions allow {', '.join(known) or 'none'}"
-            )
-        return known[self._picked]
-
-    @cached_property
     def _statuses(self) -> StatusReader:
-        unqueried = {node: self.roles[node] for node in self.without_clients}
+        unqueried = {node: self.definition.roles[node] for node in self.definition.without_clients}
         return StatusReader(self.definition.actions, self._peers, self._nodes, unqueried)
 
     @cached_property
     def _diagnosis(self) -> Diagnosis:
         return Diagnosis(self.definition, self._nodes, self._plan.settings.wait_factor)
 
-    def why_unsupported(self, need: str) -> str | None:
-        if need == "workload":
-            return None if supported_workloads(self) else why_lacking(self.definition, "put", "get")
-        if need == "single_writes":
-            workload = default_workload(self)
-            if workload.write is None:
-                return f"the workload {workload.name} has no single writes"
-            return self.why_unsupported("workload")
-        if self._picked and need in FUNCTIONS:
-            chosen = self.chosen_workload
-            if chosen and need not in chosen.needs:
-                return f"the workload {chosen.name} does not use {need}"
-        return why_lacking(self.definition, need)
-
-    def follows(self, setting: str) -> bool:
-        client = self.definition.client
-        prefix = "heartbeat" if setting == "heartbeat_timeout_s" else setting  # It has fields in milliseconds too.
-        field = f"settings.{prefix}"
-        client_source = client.file.read_bytes() if client else b""
-        return field in str(self._description) or field.encode() in client_source
-
-    def check_unsupported(self, known: Collection[str]) -> None:
-        if unknown := set(self._description.unsupported) - set(known):
-            problem = f"there is no capability or round {min(unknown)!r}; there are {', '.join(known)}"
-            raise self.definition.error_at("unsupported", problem)
-
     # Processes
 
-    def fetch(self, progress: Progress) -> None:
-        """Install the version, if one is named, and check that programs and libraries exist. Raises UserError."""
-        reason = why_unavailable()
-        if reason is not None:
-            raise UserError(f"cannot intercept the command's system calls: {reason}")
-        _ = self.chosen_workload  # Loads the client file, which imports its libraries.
-        self.release.install(progress)
-        for key, find in (("command", self.release.programs), ("probe", self.release.probe)):
-            try:
-                find()
-            except (UserError, UnavailableError) as error:
-                raise self.definition.error_at(key, f"{error}; {self._description.requires}".rstrip("; ")) from None
-
-    def installation(self, progress: Progress) -> str:
-        self.fetch(progress)
-        if self._description.probe:
-            return "found by the description's probe"
-        programs = dict.fromkeys(self.release.programs())
-        if programs and not any(LAUNCHER.fullmatch(Path(program).name) for program in programs):
-            return ", ".join(programs)
-        return "not checked: the command does not name the system's own program; add `probe` to the description"
-
-    def find_version(self) -> str:
-        return self.release.find_version()
-
-    def _version_of(self, node: NodePlan) -> DescribedSystem:
-        return node.version if isinstance(node.version, DescribedSystem) else self
+    def _version_of(self, node: NodePlan) -> Definition:
+        return node.version if isinstance(node.version, Definition) else self.definition
 
     def _fields(self, node: NodePlan, members: Sequence[str] = (), *, bootstrap: bool = False) -> Fields:
         is_first = bootstrap and node.name == self._plan.members[0]
@@ -199,7 +104,7 @@ class DescribedSystem(System):
         self._await_earlier_roles(node, timeout_s)
         first, *others = version.commands_of(node.name)
         members = cluster.members
-        if self.joins_before_start and not bootstrap:
+        if self.definition.joins_before_start and not bootstrap:
             first = f"{first} {self._description.join_arguments}"
             members = self._members_with(node)
         description = replace(self._description.for_node(node.name), command=[first, *others])
@@ -253,29 +158,10 @@ class DescribedSystem(System):
 
     def _starting_nodes(self, role: str, *, needs_all: bool) -> list[NodePlan]:
         """Return the role's nodes that run but have not started. Without `needs_all`, return none once one has."""
-        processes = {name: node.process for name, node in self._nodes.items() if self.roles[name] == role}
+        processes = {name: node.process for name, node in self._nodes.items() if self.definition.roles[name] == role}
         running = [self._peers[name] for name, process in processes.items() if process.alive and not process.paused]
         starting = [plan for plan in running if not self.is_ready(plan)]
         return starting if needs_all or starting == running else []
-
-    def commands_of(self, node: str) -> list[str]:
-        return self._description.for_node(node).commands if self.roles else self.release.commands
-
-    def check_size(self, size: int) -> None:
-        if self.roles and size != len(self.roles):
-            problem = f"the roles have {len(self.roles)} nodes, not {size}; use that number"
-            raise self.definition.error_at("roles", problem)
-        if size < self.nodes:
-            problem = f"the cluster needs at least {self.nodes} nodes, not {size}; use more"
-            raise self.definition.error_at("nodes", problem)
-
-    def ports_of(self, node: str) -> tuple[str, Sequence[str]]:
-        description = self._description.for_node(node)
-        ports = dict.fromkeys((description.first_port_for("peers"), *description.ports))
-        return description.first_port_for("clients"), [name for name in ports if name not in self.helper_ports]
-
-    def client_ports(self, node: str) -> Sequence[str]:
-        return [name for name, use in self._description.for_node(node).ports.items() if "clients" in use]
 
     def _begin_started_action(self, node: str) -> None:
         if "started" in self.definition.actions:
@@ -283,7 +169,7 @@ class DescribedSystem(System):
             self._nodes[node].begin_after_start(self.definition.actions["started"], timeout_s)
 
     def running_helpers(self, node: NodePlan) -> AbstractContextManager[Callable[[], Iterable[str]]]:
-        fields = {**self.release.fields, **node_fields(node, {node.name: node})}
+        fields = {**self.definition.release.fields, **node_fields(node, {node.name: node})}
         where = self.definition.at("helpers", "a helper")
         return helpers.running(self._description.helpers, self.definition.folder, node, fields, where)
 
@@ -296,8 +182,7 @@ class DescribedSystem(System):
         texts = {name: fill(text, fields) for name, text in (variables | description.files).items()}
         texts["arguments"] = " ".join(word for _, *arguments in commands for word in arguments)
         programs = [Path(find_program(command[0], self.definition.folder, fields)) for command in commands]
-        name = versions_of(version.name)[0]
-        return Launch(name, self.definition.folder / fields["release"], programs, texts)
+        return Launch(version.name, self.definition.folder / fields["release"], programs, texts)
 
     def _members_with(self, node: NodePlan) -> tuple[str, ...]:
         """Return the current members for a node that has just joined. A node that has data does not need them."""
@@ -309,7 +194,7 @@ class DescribedSystem(System):
         return tuple(dict.fromkeys((*self._plan.members, node.name)))
 
     def stop(self, node: NodePlan) -> bool:
-        if "stop" not in self.definition.actions or node.name in self.without_clients:
+        if "stop" not in self.definition.actions or node.name in self.definition.without_clients:
             return False
         timeout_s = ACTION_TIMEOUT_S * self._plan.settings.wait_factor
         # Many servers close the connection instead of responding. SIGTERM follows if the node keeps running.
@@ -351,7 +236,7 @@ class DescribedSystem(System):
                 node.is_forming = False
 
     def _form_cluster(self, stages: Collection[Stage]) -> Iterator[str]:
-        members = [node for node in self._plan.members if node not in self.without_clients]
+        members = [node for node in self._plan.members if node not in self.definition.without_clients]
         factor = self._plan.settings.wait_factor
         timeout_s = PROBE_TIMEOUT_S * factor
         if not self._is_initialised:
@@ -362,7 +247,7 @@ class DescribedSystem(System):
         if "actions" in stages and "ready" in self.definition.actions:
             for node in members:
                 yield from self._wait_for_action("ready", node, timeout_s)
-        workloads = supported_workloads(self)
+        workloads = supported_workloads(self.definition)
         if "service" in stages and workloads:
             yield from self._wait_for_service(workloads[0], members, timeout_s)
         if "leader" in stages and "leader" in self.definition.covered:
@@ -423,7 +308,7 @@ class DescribedSystem(System):
 
     def _administer(self, node: str, timeout_s: float, request: AdminRequest) -> Response:
         """Perform an operator's request with the description's action for it."""
-        reason = self.why_unsupported(request.function)
+        reason = self.definition.why_unsupported(request.function)
         if reason is not None:
             raise UnsupportedError(reason)
         if node not in self._nodes:
@@ -432,7 +317,7 @@ class DescribedSystem(System):
         target = ""
         fields = None
         if isinstance(request, Perform):
-            name = require_known("operation", request.name, self.operations)
+            name = require_known("operation", request.name, self.definition.operations)
         elif not isinstance(request, TakeSnapshot):
             if isinstance(request, Transfer):
                 any_other = next((other for other in self._plan.members if other != node), node)
@@ -479,12 +364,6 @@ class DescribedSystem(System):
 
     # Data files
 
-    def compacts_after(self, cluster: Plan) -> int | None:
-        writes = fill(str(self._description.compacts_after), self.release.fields | settings_fields(cluster.settings))
-        if writes and not writes.isdecimal():
-            raise self.definition.error_at("compacts_after", f"{writes!r} is not a number of writes")
-        return int(writes) if writes else None
-
     def snapshot_files(self, node: NodePlan) -> list[Path]:
         files = node.data.glob(self._description.snapshot_files)
         return sorted(files, key=lambda file: [int(number) for number in re.findall(r"\d+", str(file))])
@@ -492,15 +371,3 @@ class DescribedSystem(System):
     def data_files(self, node: NodePlan) -> Mapping[str, list[Path]]:
         patterns = self._description.data_files.items()
         return {kind: [path for path in node.data.glob(pattern) if path.is_file()] for kind, pattern in patterns}
-
-
-def load_system(path: Path, *variants: str) -> System:
-    """Return the system that a TOML file, or a folder with a system.toml, describes. Raises UserError."""
-    file = path if path.suffix == ".toml" else path / "system.toml"
-    return DescribedSystem(read(file), file, variants)
-
-
-def inline_system(options: str) -> System:
-    """Return the system that the encoded `--command` options describe. Raises UserError."""
-    description = decode_inline(options)
-    return DescribedSystem(description, Path(description.folder))

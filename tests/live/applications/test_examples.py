@@ -6,7 +6,7 @@ from xml.etree import ElementTree
 
 import pytest
 
-from bench.systems import find_system
+from bench.systems.spec import SystemSpec
 from faults.errors import UserError
 from tests.docs import ROOT, write_files
 from tests.live.clusters import run_pytest
@@ -27,7 +27,7 @@ ETCD_WITH_FIX = (3, 4, 31)
 
 def require(system: str) -> tuple[int, ...]:
     """Return the version of the system, or skip the test if it is not installed."""
-    adapter = find_system(system)
+    adapter = SystemSpec.parse(system).definition
     try:
         adapter.fetch(print)
     except UserError as error:

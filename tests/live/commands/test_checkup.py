@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from bench.live.waiting import wait_until
-from bench.systems import SHIPPED
+from bench.systems.spec import SHIPPED
 from tests.docs import PAGES, ROOT, commands, missing_lines
 from tests.live.clusters import TOYS, find_by_env
 

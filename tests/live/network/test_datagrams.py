@@ -11,7 +11,7 @@ from bench.cluster.scenario import Scenario
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
 from bench.runs.runner import run_scenario
-from bench.systems import find_system
+from bench.systems.spec import SystemSpec
 from faults.errors import UserError
 from faults.kinds import PacketLoss
 from tests.live.clusters import TOYS
@@ -45,4 +45,4 @@ def test_packet_loss_finds_an_update_that_is_never_repeated(arguments: str, verd
 def test_a_fixed_port_must_be_a_port_of_the_nodes(tmp_path: Path) -> None:
     (tmp_path / "system.toml").write_text(GOSSIP.replace("peer = 7946", "serf = 7946") % "")
     with pytest.raises(UserError, match=r"system\.toml:4: .*no node has a port `serf`"):
-        find_system(str(tmp_path))
+        _ = SystemSpec.parse(str(tmp_path)).definition

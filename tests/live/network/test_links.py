@@ -21,6 +21,7 @@ from bench.live.waiting import wait_until
 from bench.systems.konsul import KonsulSystem
 from bench.systems.module import NodeProcess
 from bench.systems.protocol import NodePlan
+from bench.systems.spec import DEFAULT_SYSTEM
 from faults import cuts
 from faults.kinds.mechanisms import Hits
 from faults.links import Link, Mode
@@ -85,7 +86,7 @@ class BypassingSystem(KonsulSystem):
     """A system in which the node `stray` dials its peers directly."""
 
     def __init__(self, stray: str) -> None:
-        super().__init__()
+        super().__init__(DEFAULT_SYSTEM.definition)
         self._stray = stray
 
     def start(

@@ -27,8 +27,8 @@ from bench.live.startup import form_cluster
 from bench.live.triggers import Triggers
 from bench.live.waiting import wait_until
 from bench.simulated.backend import SimulatedBackend, SimulatedCluster
-from bench.systems import find_system
 from bench.systems.protocol import NodePlan
+from bench.systems.spec import SystemSpec
 from faults.active import ActiveFaults
 from faults.kinds import Trigger
 from faults.kinds.mechanisms import Hits
@@ -47,7 +47,11 @@ class OneNode:
     def __init__(self, folder: Path, ports: Ports) -> None:
         (folder / "system.toml").write_text(DESCRIPTION)
         (own := folder / "nodes" / "n1").mkdir(parents=True)
-        self.system, self.timeline, self.fail = find_system(str(folder)), Timeline(time.monotonic), own / "fail"
+        self.system, self.timeline, self.fail = (
+            SystemSpec.parse(str(folder)).create_adapter(),
+            Timeline(time.monotonic),
+            own / "fail",
+        )
         self.faults = ActiveFaults(["n1"], HEALTHY, lambda _: None)
         at = {name: ports.first_free(20_000) for name in ("client", "peer", "gossip")}
         layout = NodePlan("n1", at["client"], at["client"], at["client"], at["peer"], own, own / "trace", 0.0, {}, at)

@@ -19,7 +19,7 @@ from bench.core.timeline import ShutDown, select
 from bench.live import rlimits
 from bench.live.bypasses import Bypasses
 from bench.live.waiting import wait_until
-from bench.systems import command_system_name
+from bench.systems.spec import SystemSpec
 from faults.kinds import Crash, Shutdown
 from faults.links import Address, Link, Route
 from faults.processes import proc, supervisor
@@ -193,7 +193,9 @@ def test_connections_of_all_processes_are_scanned_for_bypasses(node: ManagedProc
 def test_kill_during_fsync_ends_all_processes(workdir: Path, toxiproxy: Path, how: str) -> None:
     (workdir / "start.sh").write_text(f"ln -s $1/log log; shift; {STARTED_BY[how]}")
     with (
-        unopened(plan(1, system=command_system_name("sh start.sh {data}", "saved")), workdir, toxiproxy) as cluster,
+        unopened(
+            plan(1, system=str(SystemSpec.of_command("sh start.sh {data}", "saved"))), workdir, toxiproxy
+        ) as cluster,
         cluster,
     ):
         incarnation, log = cluster.backend.processes["n1"].incarnation, workdir / "log"
@@ -210,7 +212,7 @@ def test_kill_during_fsync_ends_all_processes(workdir: Path, toxiproxy: Path, ho
 def test_breakpoint_does_not_make_a_graceful_stop_hang(workdir: Path, toxiproxy: Path) -> None:
     (workdir / "start.sh").write_text("trap 'sleep 0.2; sync $1/log; exit' TERM; : > $1/log; sleep 99 & echo up; wait")
     with (
-        unopened(plan(1, system=command_system_name("sh start.sh {data}", "up")), workdir, toxiproxy) as cluster,
+        unopened(plan(1, system=str(SystemSpec.of_command("sh start.sh {data}", "up"))), workdir, toxiproxy) as cluster,
         cluster,
     ):
         cluster.begin(Crash("n1", during_fsync=True))
@@ -222,7 +224,7 @@ def test_breakpoint_does_not_make_a_graceful_stop_hang(workdir: Path, toxiproxy:
 def test_halt_stops_the_young_processes_of_all_nodes(workdir: Path, toxiproxy: Path) -> None:
     (workdir / "start.sh").write_text(STARTED_BY["a script in another session"])
     with (
-        unopened(plan(2, system=command_system_name("sh start.sh", "saved")), workdir, toxiproxy) as cluster,
+        unopened(plan(2, system=str(SystemSpec.of_command("sh start.sh", "saved"))), workdir, toxiproxy) as cluster,
         cluster,
     ):
         cluster.backend.processes.halt(cluster.nodes)

@@ -24,6 +24,7 @@ from bench.search.explore import Search
 from bench.search.pool import THIS_PROCESS
 from bench.search.summary import round_rows
 from bench.search.worlds import Live, Simulated
+from bench.systems.spec import SystemSpec
 from tests.live.clusters import TOYS, find_by_env
 from tests.live.shell import BASE
 from tests.marks import require_tool
@@ -88,7 +89,7 @@ def test_description_reaches_a_worker_by_content_and_the_failing_run_comes_back(
     description.write_text((toys / "register.toml").read_text().replace("{python}", "sh panic.sh {python}"))
     (toys / "panic.sh").write_text('echo "panic: at every start"; exec "$@"')
     own = write_rounds(tmp_path)
-    space = SearchSpace(system=str(description)).with_rounds([known_rounds(own)["once"]], 3)
+    space = SearchSpace(system=SystemSpec.parse(str(description))).with_rounds([known_rounds(own)["once"]], 3)
     search = Search(space, Live(tmp_path / "runs", jobs=1, round_file=own), ((1, 1),), keep_going=True)
     shutil.rmtree(toys)
     with dask_workers("local", search.world, lambda _: None) as workers:

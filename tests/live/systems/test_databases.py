@@ -17,7 +17,7 @@ from bench.runs.runner import run_scenario
 from bench.scenarios import SCENARIOS
 from bench.scenarios.known_bugs import THIRD_PARTY_BUGS
 from bench.search.worlds import REPRODUCTION_TRIES
-from bench.systems import SHIPPED, find_system
+from bench.systems.spec import SHIPPED, SystemSpec
 from faults.errors import UserError
 from tests.marks import long_except
 
@@ -37,7 +37,7 @@ OTHER_FORMS = {"zookeeper_autopurge": "CRASH"}
 
 def require(system: str) -> None:
     try:
-        find_system(system).fetch(print)
+        SystemSpec.parse(system).definition.fetch(print)
     except UserError as error:
         pytest.skip(str(error))
     if system.startswith(("galera", "patroni")) and not os.geteuid():
@@ -48,7 +48,7 @@ def require(system: str) -> None:
 @pytest.mark.timeout(900)  # A release may have to be built.
 def test_a_shipped_system_serves_clients(system: str, tmp_path: Path) -> None:
     require(system)
-    name = "power_loss" if find_system(system).why_unsupported("leader") else "three_nodes"
+    name = "power_loss" if SystemSpec.parse(system).definition.why_unsupported("leader") else "three_nodes"
     run = run_scenario((SCENARIOS | ROUNDS)[name], runs=tmp_path, world="live", system=system)
     assert run.verdict is Verdict.VALID, explain(run.stored)
 

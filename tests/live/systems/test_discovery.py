@@ -16,7 +16,7 @@ from bench.api import CLIENT, Cluster, Verdict
 from bench.cluster.scenario import Scenario
 from bench.report.terminal import explain
 from bench.runs.runner import run_scenario
-from bench.systems import find_system
+from bench.systems.spec import SystemSpec
 from tests.live.systems.test_databases import RELEASES, require
 from tests.marks import long_except
 
@@ -134,7 +134,7 @@ def test_a_cut_of_the_client_links_stops_a_driver_that_has_discovered_the_nodes(
             with cluster.network.isolated(CLIENT), ThreadPoolExecutor(len(discovered)) as pool:
                 assert not any(pool.map(succeeds, discovered)), "a request crossed the cut"
 
-    nodes = max(find_system(system).nodes, 3)
+    nodes = max(SystemSpec.parse(system).definition.nodes, 3)
     scenario = Scenario(name="discovery", family="client", description="the cut stops a driver", play=body, nodes=nodes)
     run = run_scenario(scenario, runs=tmp_path, world="live", system=system)
     assert run.verdict is Verdict.VALID, explain(run.stored)

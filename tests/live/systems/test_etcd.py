@@ -22,7 +22,7 @@ from bench.live.waiting import wait_until
 from bench.report.terminal import explain
 from bench.runs.runner import run_case, run_scenario
 from bench.scenarios import SCENARIOS
-from bench.systems import find_system
+from bench.systems.spec import SystemSpec
 from bench.workloads.key_value.requests import Freshness, Get, WriteRequest
 from faults.errors import UserError
 from faults.kinds import Crash, Cut, FullDisk, Pause, SlowDisk
@@ -40,7 +40,7 @@ FAULTS_PER_S = 2
 def etcd() -> None:
     """Skip these tests without etcd or the syscall interceptor."""
     try:
-        find_system(SYSTEM).fetch(lambda _: None)
+        SystemSpec.parse(SYSTEM).definition.fetch(lambda _: None)
     except UserError as error:
         pytest.skip(str(error))
 

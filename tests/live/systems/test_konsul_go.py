@@ -14,7 +14,7 @@ from bench.live.backend import LiveCluster
 from bench.report.terminal import explain
 from bench.runs.runner import run_scenario
 from bench.scenarios import SCENARIOS
-from bench.systems import find_system
+from bench.systems.spec import SystemSpec
 from bench.workloads.key_value.requests import Freshness, Get
 from faults.errors import UserError
 from tests.live.clusters import leadership_of, under_one_leader, unopened
@@ -25,7 +25,7 @@ def konsul() -> str:
     """The name of the system."""
     name = "konsul-go"
     try:
-        find_system(name).fetch(lambda _: None)
+        SystemSpec.parse(name).definition.fetch(lambda _: None)
     except UserError as error:
         pytest.skip(str(error))
     return name
@@ -71,4 +71,4 @@ def test_built_in_scenarios_pass(name: str, konsul: str, tmp_path: Path, toxipro
 
 def test_a_binary_that_is_not_there_is_named(interceptor: None) -> None:
     with pytest.raises(UserError, match="/nowhere/konsul is not there"):
-        find_system("konsul-go@/nowhere/konsul").fetch(lambda _: None)
+        SystemSpec.parse("konsul-go@/nowhere/konsul").definition.fetch(lambda _: None)

@@ -17,6 +17,7 @@ from bench.report.terminal import explain
 from bench.rounds import ROUNDS
 from bench.runs.runner import Run, run_case, run_scenario
 from bench.search.cases import SearchSpace
+from bench.systems.spec import SystemSpec
 from faults.kinds import Damage, DamagedFile
 
 SEALED = """
@@ -78,7 +79,7 @@ def test_a_helper_that_exits_is_named_with_its_line(tmp_path: Path) -> None:
 def test_a_search_performs_the_operations(tmp_path: Path) -> None:
     (tmp_path / "system.toml").write_text(SEALED)
     (tmp_path / "client.py").write_text(CLIENT)
-    case = SearchSpace(system=str(tmp_path)).with_rounds([ROUNDS["interrupted_operation"]]).case_of(0)
+    case = SearchSpace(system=SystemSpec(str(tmp_path))).with_rounds([ROUNDS["interrupted_operation"]]).case_of(0)
     done = run_case(case.with_body(rounds=case.body.entries[:1]), runs=tmp_path / "runs", world="live")
     assert Perform("compact") in [operation.request for operation in done.stored.evidence().history]
 

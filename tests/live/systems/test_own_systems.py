@@ -31,7 +31,7 @@ from bench.rounds import ROUNDS
 from bench.runs import case_file, store
 from bench.runs.runner import Run, run_case, run_scenario
 from bench.scenarios import SCENARIOS
-from bench.systems import command_system_name
+from bench.systems.spec import SystemSpec
 from faults.errors import UserError
 from faults.kinds import Crash, FullDisk
 from faults.links import Mode
@@ -110,7 +110,7 @@ def test_a_power_loss_discards_unsynced_writes_since_the_cluster_was_ready(tmp_p
 def test_a_scenario_that_the_description_rules_out_is_skipped_before_any_node_starts(
     tmp_path: Path, toxiproxy: Path, name: str, toy: str | None, reason: str
 ) -> None:
-    system = str(TOYS / toy) if toy else command_system_name("sleep 60")
+    system = str(TOYS / toy) if toy else str(SystemSpec.of_command("sleep 60"))
     done = run_scenario((SCENARIOS | ROUNDS)[name], runs=tmp_path, world="live", system=system)
     assert done.verdict is Verdict.SKIPPED, explain(done.stored)
     assert reason in reasons(done)
@@ -281,7 +281,7 @@ def test_a_failed_start_gives_the_reason_and_leaves_no_process(
     words: str,
 ) -> None:
     typed = typed.replace("mydb", "sh")
-    planned = plan(2, system=command_system_name(typed))
+    planned = plan(2, system=str(SystemSpec.of_command(typed)))
     with unopened(planned, here, toxiproxy) as found:
         if error is WaitTimeoutError:
             time_out_when(lambda: found.backend.recording.log.read_text().count("Serving") == 2, monkeypatch)
@@ -294,7 +294,7 @@ def test_nothing_starts_without_the_syscall_interceptor(
     here: Path, toxiproxy: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("bench.systems.described.system.why_unavailable", lambda: "a container forbids it")
-    planned = plan(2, system=command_system_name("sh silent.sh"))
+    planned = plan(2, system=str(SystemSpec.of_command("sh silent.sh")))
     with (
         unopened(planned, here, toxiproxy) as found,
         pytest.raises(UserError, match="cannot intercept the command's system calls: a container forbids it"),
@@ -305,7 +305,7 @@ def test_nothing_starts_without_the_syscall_interceptor(
 
 def test_a_node_that_ignores_sigterm_is_killed(here: Path, toxiproxy: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("bench.live.node.STOP_DEADLINE_S", 0.1)
-    planned = plan(1, system=command_system_name("sh stubborn.sh", "up"))
+    planned = plan(1, system=str(SystemSpec.of_command("sh stubborn.sh", "up")))
     with unopened(planned, here, toxiproxy) as found, found:
         assert found.shut_down("n1") == "n1"
         assert found.backend.processes["n1"].state == "down"
@@ -314,14 +314,17 @@ def test_a_node_that_ignores_sigterm_is_killed(here: Path, toxiproxy: Path, monk
 
 def test_last_output_without_a_newline_is_logged(here: Path, toxiproxy: Path) -> None:
     (here / "abrupt.sh").write_text("printf 'up\\nlast words'; exec sleep 60")
-    with unopened(plan(1, system=command_system_name("sh abrupt.sh", "up")), here, toxiproxy) as found, found:
+    with unopened(plan(1, system=str(SystemSpec.of_command("sh abrupt.sh", "up"))), here, toxiproxy) as found, found:
         found.kill("n1")
     assert "last words" in found.backend.recording.log.read_text()
 
 
 def test_output_is_logged_while_the_disk_is_full(here: Path, toxiproxy: Path) -> None:
     (here / "writer.sh").write_text("echo up; while echo x >> $1/file; do sleep 0.01; done; echo it failed")
-    with unopened(plan(1, system=command_system_name("sh writer.sh {data}", "up")), here, toxiproxy) as found, found:
+    with (
+        unopened(plan(1, system=str(SystemSpec.of_command("sh writer.sh {data}", "up"))), here, toxiproxy) as found,
+        found,
+    ):
         found.begin(FullDisk("n1"))
         found.wait_until(lambda: not found.is_running("n1"), "n1 has exited")
     assert "it failed" in found.backend.recording.log.read_text()
@@ -348,7 +351,7 @@ def test_a_node_may_exit_after_asking_for_an_operator(
 
 @pytest.mark.long
 def test_a_node_with_huge_output_does_not_block_the_start(here: Path, toxiproxy: Path) -> None:
-    system = command_system_name("{python} chatty.py {client}")
+    system = str(SystemSpec.of_command("{python} chatty.py {client}"))
     with unopened(plan(1, system=system), here, toxiproxy) as found, found:
         assert found.is_running("n1")
     assert found.backend.recording.log.stat().st_size < 10_000_000
@@ -394,7 +397,10 @@ def test_a_port_is_reachable_as_soon_as_it_listens(tmp_path: Path, toxiproxy: Pa
 
 def test_files_of_the_first_start_survive_a_power_loss_of_a_bare_command(here: Path, toxiproxy: Path) -> None:
     (here / "first.sh").write_text('mkdir "$1/sub"; echo 1 | tee "$1/id" > "$1/sub/id"; echo up; exec sleep 60')
-    with unopened(plan(1, system=command_system_name("sh first.sh {data}", "up")), here, toxiproxy) as found, found:
+    with (
+        unopened(plan(1, system=str(SystemSpec.of_command("sh first.sh {data}", "up"))), here, toxiproxy) as found,
+        found,
+    ):
         data = found.backend.processes["n1"].plan.data
         (data / "later").write_text("1\n")
         found.backend.await_started()
@@ -459,7 +465,7 @@ def test_status_shows_only_what_the_nodes_report(
 
 
 def test_status_of_a_bare_command_has_no_url_member_or_leader(tmp_path: Path, toxiproxy: Path) -> None:
-    system = command_system_name("{python} -m http.server --bind {client.host} {client.port}")
+    system = str(SystemSpec.of_command("{python} -m http.server --bind {client.host} {client.port}"))
     with unopened(plan(1, system=system), tmp_path, toxiproxy) as found, found:
         status, address = Commands(found, print).status(), str(found.client_address("n1"))
     (row,) = status["nodes"]

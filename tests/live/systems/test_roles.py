@@ -12,7 +12,7 @@ from bench.core.verdict import Verdict
 from bench.report.terminal import explain
 from bench.runs.runner import run_scenario
 from bench.scenarios import SCENARIOS
-from bench.systems import find_system
+from bench.systems.spec import SystemSpec
 from faults.errors import UserError
 from faults.kinds import PowerLoss
 from tests.live.clusters import TOYS
@@ -83,7 +83,7 @@ def test_a_size_that_contradicts_the_roles_is_refused_with_their_line(tmp_path: 
 )
 def test_a_mistake_in_the_roles_is_refused(old: str, new: str, message: str, tmp_path: Path) -> None:
     with pytest.raises(UserError, match=message):
-        find_system(describe(tmp_path, ROLES.replace(old, new)))
+        _ = SystemSpec.parse(describe(tmp_path, ROLES.replace(old, new))).definition
 
 
 @pytest.mark.usefixtures("toxiproxy", "interceptor")

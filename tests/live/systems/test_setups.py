@@ -14,7 +14,7 @@ import pytest
 from bench.core.case import plan
 from bench.core.errors import DidNotStartError, WaitTimeoutError
 from bench.live.backend import LiveCluster
-from bench.systems import find_system
+from bench.systems.spec import SystemSpec
 from faults.errors import UserError
 from faults.install.download import find_server
 from tests.live.clusters import TOYS, time_out_when, unopened
@@ -196,4 +196,4 @@ def test_a_role_that_starts_too_early_is_advised_to_wait(tmp_path: Path) -> None
 def test_after_must_name_an_earlier_role(tmp_path: Path, role: str) -> None:
     (tmp_path / "system.toml").write_text(ORDERED.replace('after = "store"', f'after = "{role}"'))
     with pytest.raises(UserError, match=f"system.toml:8: .*no role `{role}` above this one"):
-        find_system(str(tmp_path))
+        _ = SystemSpec.parse(str(tmp_path)).definition

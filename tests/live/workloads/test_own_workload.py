@@ -15,7 +15,7 @@ from bench.core.verdict import Verdict
 from bench.rounds import ROUNDS
 from bench.runs.runner import Run, run_scenario
 from bench.search.cases import SearchSpace
-from bench.systems import find_system
+from bench.systems.spec import SystemSpec
 from faults.errors import UserError
 from tests.unit.bench.cases import rounds_of
 
@@ -77,12 +77,12 @@ def test_the_users_model_or_check_decides(client: str, verdict: Verdict, words: 
 
 def test_a_generator_without_a_check_is_refused(tmp_path: Path) -> None:
     with pytest.raises(UserError, match=r"client\.py:7: a generator needs a check"):
-        find_system(describe(tmp_path, TICKETS % "port")).fetch(print)
+        SystemSpec.parse(describe(tmp_path, TICKETS % "port")).definition.fetch(print)
 
 
 def test_a_search_plays_the_users_workload_in_its_rounds(tmp_path: Path) -> None:
     system = describe(tmp_path, TICKETS % "port" + MODEL)
-    space = SearchSpace(system=system).with_rounds(ROUNDS.values())
+    space = SearchSpace(system=SystemSpec.parse(system)).with_rounds(ROUNDS.values())
     cases = [space.case_of(seed) for seed in range(30)]
     assert {case.workload for case in cases} == {"own"}
     assert {turn.name for case in cases for turn in rounds_of(case).rounds} >= {"power_loss", "flapping_network"}
@@ -90,7 +90,7 @@ def test_a_search_plays_the_users_workload_in_its_rounds(tmp_path: Path) -> None
 
 def test_an_unknown_workload_is_refused_with_the_systems_own() -> None:
     with pytest.raises(UserError, match=r"pysyncobj has no workload 'counter'.*keys, plain"):
-        find_system("pysyncobj@workload=counter").fetch(print)
+        SystemSpec.parse("pysyncobj@workload=counter").definition.fetch(print)
 
 
 class Lock:

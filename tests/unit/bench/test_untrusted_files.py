@@ -23,7 +23,7 @@ from bench.core.steps import Spawn, Steps
 from bench.runs import case_file, store
 from bench.scenarios.known_bugs import BUGS
 from bench.simulated.backend import SimulatedCluster
-from bench.systems import command_system_name
+from bench.systems.spec import SystemSpec
 from faults.errors import UserError
 from tests.docs import ROOT
 from tests.live.clusters import run_pytest
@@ -36,7 +36,7 @@ REFUSED = [
     ".py",
     "mydb",
     "mydb/system.toml",
-    command_system_name("touch executed"),
+    str(SystemSpec.of_command("touch executed")),
     "etcd@./program",
     "konsul-go@./program",
     "etcd@3.5.2,etcd@./program",

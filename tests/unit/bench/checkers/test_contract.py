@@ -12,8 +12,8 @@ from bench.core.operations import Operation, Outcome, Request, Response
 from bench.core.verdict import Verdict
 from bench.runs.check_table import BUILT_IN_CHECKS
 from bench.runs.checking import needs_traces
-from bench.systems import find_system
 from bench.systems.described.schema import GUARANTEES
+from bench.systems.spec import SystemSpec
 from bench.workloads import WORKLOADS
 from bench.workloads.key_value import CLIENTS, KEY_VALUE
 from bench.workloads.key_value.linearizability import calls_of, kv, linearizable
@@ -137,11 +137,11 @@ def test_a_description_claims_only_what_it_states(tmp_path: Path) -> None:
     def claims_of(name: str, keys: str) -> object:
         file = tmp_path / f"{name}.toml"
         file.write_text(f'command = "mydb {{client}} {{peer}} {{peers}}"\n{keys}')
-        return find_system(str(file)).guarantees
+        return SystemSpec.parse(str(file)).definition.guarantees
 
     assert claims_of("silent", "") == {}
     assert claims_of("strict", 'deletes = "strict"\nmonotonic_reads = "all"') == BUNDLED_GUARANTEES
-    assert find_system("konsul").guarantees == BUNDLED_GUARANTEES
+    assert SystemSpec.parse("konsul").definition.guarantees == BUNDLED_GUARANTEES
     with pytest.raises(UserError, match="there are none, stale, all"):
         claims_of("wrong", 'monotonic_reads = "yes"')
 

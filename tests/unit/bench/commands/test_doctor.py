@@ -9,9 +9,9 @@ import pytest
 from click.testing import CliRunner
 
 from bench.commands.main import cli
-from bench.systems import SHIPPED
+from bench.systems.described.definition import LAUNCHER
 from bench.systems.described.schema import read
-from bench.systems.described.system import LAUNCHER
+from bench.systems.spec import SHIPPED
 from faults.processes.syscall_probe import why_unavailable
 
 

@@ -11,7 +11,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from bench.commands.main import cli
-from bench.systems import find_system
+from bench.systems.spec import SystemSpec
 from faults.errors import UserError
 
 
@@ -69,9 +69,9 @@ def test_each_todo_is_reported_with_its_line_until_all_are_replaced() -> None:
         text = description.read_text()
         line = text[: text.index(f"TODO: {todo}")].count("\n") + 1
         with pytest.raises(UserError, match=rf"mydb.toml:{line}: .*replace it with {re.escape(todo)}"):
-            find_system("mydb.toml")
+            _ = SystemSpec.parse("mydb.toml").definition
         description.write_text(text.replace(f"TODO: {todo}", "/{key}" if "path" in todo else "mydb"))
-    assert find_system("mydb.toml").why_unsupported("workload") is None
+    assert SystemSpec.parse("mydb.toml").definition.why_unsupported("workload") is None
 
 
 def test_the_templates_cover_a_system_without_failover_and_one_that_starts_in_steps() -> None:

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from bench.commands.prerequisites import fetch_programs
+from bench.systems.spec import DEFAULT_SYSTEM
 
 BUILDS = """#!/bin/sh
 /bin/mkdir -p "$GOBIN"
@@ -31,7 +32,7 @@ def go(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 def test_piped_progress_shows_only_start_and_end(go: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    assert fetch_programs("konsul").read_text() == "built\n"
+    assert fetch_programs(DEFAULT_SYSTEM).read_text() == "built\n"
     out, err = capsys.readouterr()
     began, ended = err.splitlines()
     assert out == ""
@@ -40,7 +41,7 @@ def test_piped_progress_shows_only_start_and_end(go: Path, capsys: pytest.Captur
 
 
 def test_cached_program_prints_nothing(go: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    fetch_programs("konsul")
+    fetch_programs(DEFAULT_SYSTEM)
     capsys.readouterr()
-    fetch_programs("konsul")
+    fetch_programs(DEFAULT_SYSTEM)
     assert capsys.readouterr() == ("", "")

@@ -8,7 +8,7 @@ from typing import cast
 from bench.live.files import RunFiles
 from bench.live.layout import lay_out, lay_out_application
 from bench.live.ports import Ports
-from bench.systems import find_system
+from bench.systems.spec import SystemSpec
 
 
 def test_a_connection_to_the_proxy_of_another_link_takes_the_own_link(tmp_path: Path) -> None:
@@ -18,7 +18,7 @@ def test_a_connection_to_the_proxy_of_another_link_takes_the_own_link(tmp_path: 
     """)
     files = cast("RunFiles", SimpleNamespace(node_folder=Path, trace_file=Path, zero_s=0))
     with closing(Ports()) as ports:
-        plans, _ = lay_out(["n1", "n2", "n3"], find_system(str(tmp_path)), ports, files)
+        plans, _ = lay_out(["n1", "n2", "n3"], SystemSpec.parse(str(tmp_path)).definition, ports, files)
         application, _ = lay_out_application("alice", plans, ports)
     n1, n2, n3 = plans.values()
     for address in n2.ports["peer"], n2.ports["gossip"]:

@@ -97,7 +97,7 @@ def test_same(cluster): pass
     result.assert_outcomes(skipped=4)
     for test in ("replay", "test_marker", "test_factory"):
         result.stdout.fnmatch_lines([f"SKIPPED *::{test}: the test is for konsul, but --cluster-system is etcd; *"])
-    result.stdout.fnmatch_lines(["SKIPPED *::test_same: only the bundled node can be simulated, not etcd"])
+    result.stdout.fnmatch_lines(["SKIPPED *::test_same: cannot simulate etcd: only the bundled node can be simulated"])
 
 
 def test_the_documented_split_brain_fails_only_with_its_bug(pytester: pytest.Pytester) -> None:

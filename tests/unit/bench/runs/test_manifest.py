@@ -11,7 +11,7 @@ from bench.core.case import plan
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.runner import prepare
 from bench.scenarios import SCENARIOS
-from bench.systems import command_system_name
+from bench.systems.spec import SystemSpec
 
 
 @pytest.mark.parametrize(
@@ -22,7 +22,7 @@ from bench.systems import command_system_name
         ("etcd@3.5.17,etcd@3.6.14", "3.5.17", "etcd 3.5.17 and etcd 3.6.14"),
         ("/src/mydb/system.toml", "", "mydb"),
         ("/src/mydb.toml@config=/src/fast.conf", "", "mydb (config=fast.conf)"),
-        (command_system_name("/src/mydb a@b=c"), "", "command"),
+        (str(SystemSpec.of_command("/src/mydb a@b=c")), "", "command"),
     ],
 )
 def test_the_title_has_the_version_and_options_but_no_path(system: str, version: str, title: str) -> None:

@@ -7,6 +7,7 @@ from pathlib import Path
 from bench.rounds import ROUNDS
 from bench.search.cases import SearchSpace
 from bench.search.changes import Gap, description_changes, rank
+from bench.systems.spec import SystemSpec
 
 MINIMAL = """
 command = "true {http}"
@@ -17,12 +18,12 @@ get = { path = "/{key}" }
 LEADER = 'leader = { path = "/status", name = "leader" }\n'
 
 
-def describe(file: Path, text: str) -> str:
+def describe(file: Path, text: str) -> SystemSpec:
     file.write_text(text)
-    return str(file)
+    return SystemSpec(str(file))
 
 
-def playable(system: str) -> set[str]:
+def playable(system: SystemSpec) -> set[str]:
     return {spec.name for spec in SearchSpace(system=system).with_rounds(ROUNDS.values()).rounds}
 
 

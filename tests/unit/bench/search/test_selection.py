@@ -19,6 +19,7 @@ from bench.search.order import Order
 from bench.search.search_result import BASIC_FAULTS, SearchResult
 from bench.search.seeds import ranges_of
 from bench.search.selection import FAULTS, faults_left_out, select_rounds
+from bench.systems.spec import SystemSpec
 from faults.errors import UserError
 from tests.unit.bench.cases import rounds_of
 
@@ -32,7 +33,7 @@ DEFAULT = {name for name, it in ROUNDS.items() if it.family not in ("empty_voter
 
 
 def space_of(system: str = "etcd", faults: str = "", nodes: int | None = None) -> SearchSpace:
-    space = SearchSpace(system=system, left_out=faults_left_out(faults.split()))
+    space = SearchSpace(system=SystemSpec.parse(system), left_out=faults_left_out(faults.split()))
     return space.with_rounds(select_rounds([], ROUNDS), nodes)
 
 

@@ -27,6 +27,7 @@ from bench.search.explore import Search
 from bench.search.pool import Workers
 from bench.search.summary import best_changes, not_tested, round_rows, total_coverage, where_it_showed
 from bench.search.worlds import Live
+from bench.systems.spec import SystemSpec
 
 ROUND, POINTS = "crash_while_serving[crash]", ("create log", "remove log")
 PLAYED = (
@@ -47,7 +48,7 @@ COVERAGE = Coverage(
 @pytest.fixture
 def search(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Search:
     monkeypatch.setattr(Run, "stored", SimpleNamespace(report="report.html"))
-    return Search(SearchSpace(system="etcd").with_rounds(ROUNDS.values()), Live(tmp_path), ((0, 9),))
+    return Search(SearchSpace(system=SystemSpec.parse("etcd")).with_rounds(ROUNDS.values()), Live(tmp_path), ((0, 9),))
 
 
 def play(search: Search, cases: list[list[Finding] | None], coverage: Coverage = COVERAGE) -> str:
@@ -114,7 +115,9 @@ def test_the_missing_faults_of_messages_are_listed_as_not_tested(peers: str, tmp
         put = {{ path = "/{{key}}", body = "{{value}}" }}
         get = {{ path = "/{{key}}" }}
     """)
-    search = Search(SearchSpace(system=str(tmp_path)).with_rounds(ROUNDS.values()), Live(tmp_path), ((0, 9),))
+    search = Search(
+        SearchSpace(system=SystemSpec.parse(str(tmp_path))).with_rounds(ROUNDS.values()), Live(tmp_path), ((0, 9),)
+    )
     gaps = " ".join(not_tested(search))
     assert "duplication and reordering of messages within a TCP connection" in gaps
     assert ("delay, duplication and reordering of datagrams" in gaps) == ("udp" in peers)
@@ -187,7 +190,7 @@ def test_the_cause_of_many_missing_verdicts_is_the_first_advice(search: Search, 
 
 
 def test_a_resumed_search_goes_on_with_other_rounds(tmp_path: Path) -> None:
-    space = SearchSpace(system="etcd").with_rounds(ROUNDS.values())
+    space = SearchSpace(system=SystemSpec.parse("etcd")).with_rounds(ROUNDS.values())
     played: list[str] = []
 
     def submit(_: object, code: str, seeds: range, __: object, run: Any, *rest: object) -> Future[list[CaseResult]]:

@@ -17,11 +17,11 @@ import pytest
 
 from bench.core.case import Plan, Settings, plan
 from bench.core.operations import Join, Leave, Operation, Outcome, Request, Response, TakeSnapshot, Transfer
-from bench.systems import NAMES, find_system
 from bench.systems.http_request import HttpRequest
-from bench.systems.konsul import KonsulSystem, environment
+from bench.systems.konsul import environment
 from bench.systems.konsul_http import build_request, parse_response
 from bench.systems.protocol import NodePlan
+from bench.systems.spec import DEFAULT_SYSTEM, NAMES, SystemSpec
 from bench.workloads import WORKLOADS
 from bench.workloads.key_value import KEY_VALUE
 from bench.workloads.key_value.requests import (
@@ -48,19 +48,19 @@ from node.web.bodies import BATCH_GET, BATCHES, PUT
 
 @pytest.mark.parametrize("name", NAMES)
 def test_system_name_matches_lookup_name(name: str) -> None:
-    assert find_system(name).name == name
+    assert SystemSpec.parse(name).definition.name == name
 
 
 def test_unknown_system_error_lists_known_systems() -> None:
     with pytest.raises(UserError, match="no system 'paxos'; use konsul"):
-        find_system("paxos")
+        _ = SystemSpec.parse("paxos").definition
 
 
 # Examples
 
 
 def test_examples_follow_redirects(tmp_path: Path) -> None:
-    put, *reads = KonsulSystem().examples(node_plan(tmp_path))
+    put, *reads = DEFAULT_SYSTEM.create_adapter().examples(node_plan(tmp_path))
     assert put.startswith("curl -L -X PUT http://127.0.0.1:7201/kv/"), "without -X a redirected PUT is sent as a POST"
     assert [line for line in reads if not line.startswith("curl -L http://127.0.0.1:7201/")] == []
 
@@ -325,7 +325,7 @@ def test_broken_response_is_unknown_and_client_recovers(
     body = b'{"modify_index": 7}'
     replies += [reply, b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body)]
     node = replace(node_plan(tmp_path), proxy=address)
-    with closing(KonsulSystem().connect(node, {}, 5.0)) as connection:
+    with closing(DEFAULT_SYSTEM.create_adapter().connect(node, {}, 5.0)) as connection:
         assert connection.call(Put("k", "v")).outcome is Outcome.UNKNOWN
         assert connection.call(Put("k", "v")) == Response(Outcome.OK, modify_index=7)
 
@@ -335,4 +335,4 @@ def test_missing_or_invalid_status_is_none(stub_server: tuple[Address, list[byte
     node = replace(node_plan(tmp_path), listen=address)
     for reply in (b"", b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}"):
         replies.append(reply)
-        assert KonsulSystem().status(node) is None
+        assert DEFAULT_SYSTEM.create_adapter().status(node) is None

@@ -11,7 +11,7 @@ from bench.core.timeline import FaultBegan, FaultEnded, Started
 from bench.core.verdict import Verdict
 from bench.live.capabilities import unsupported_live
 from bench.scenarios import SCENARIOS
-from bench.systems import find_system
+from bench.systems.spec import SystemSpec
 from bench.workloads import supported_workloads
 from bench.workloads.eventual import EVENTUAL, newer_writes_win
 from bench.workloads.key_value.requests import NO_KEY, Delete, Get, Put
@@ -84,9 +84,9 @@ def test_early_or_missing_reads_decide_nothing(history: list[Operation]) -> None
 @pytest.mark.parametrize("is_eventual", [False, True])
 def test_an_eventual_store_gets_nothing_that_needs_strong_consistency(is_eventual: bool) -> None:
     system = "etcd@consistency=eventual" if is_eventual else "etcd"
-    workloads = {workload.name for workload in supported_workloads(find_system(system))}
+    workloads = {workload.name for workload in supported_workloads(SystemSpec.parse(system).definition)}
     assert workloads & {"keys", "mixed", "eventual"} == ({"eventual"} if is_eventual else {"keys", "mixed"})
-    without = unsupported_live(system)
+    without = unsupported_live(SystemSpec.parse(system))
     families = {scenario.family for scenario in SCENARIOS.values() if without.isdisjoint(scenario.needs)}
     assert "kill_leader" in families
     assert ("split_brain" in families) is not is_eventual
@@ -155,7 +155,7 @@ def test_the_final_reads_stop_waiting_for_an_overwrite_only_after_a_possible_tie
 
 @pytest.mark.parametrize("option", ["", "@workload=eventual"])
 def test_clients_delete_if_the_store_can(option: str) -> None:
-    deleting = supported_workloads(find_system(f"etcd@consistency=eventual{option}"))[0]
+    deleting = supported_workloads(SystemSpec.parse(f"etcd@consistency=eventual{option}").definition)[0]
     for workload in (EVENTUAL, deleting):
         requests = [next(client := workload.generator(0, Random(0)))]
         for at_s in range(200):

@@ -17,12 +17,12 @@ from bench.core.operations import Outcome, Request, Response
 from bench.runs.case_file import load
 from bench.runs.runner import prepare
 from bench.scenarios import SCENARIOS
-from bench.systems import SHIPPED, find_system
 from bench.systems.described.http import DescribedConnection, build_request, parse_response
 from bench.systems.described.node import follow_version
 from bench.systems.described.releases import Release
 from bench.systems.described.schema import ACTIONS, Description, read
 from bench.systems.described.templates import fill, fill_command, fill_table
+from bench.systems.spec import SHIPPED, SystemSpec
 from bench.workloads.key_value.requests import Cas, Delete, Get, Put
 from faults.errors import UserError
 from faults.links import Address
@@ -138,7 +138,7 @@ def test_lists_become_several_arguments_or_lines() -> None:
 
 @pytest.mark.parametrize("name", SHIPPED)
 def test_a_shipped_description_loads_by_its_name(name: str) -> None:
-    assert find_system(name).name == name
+    assert SystemSpec.parse(name).definition.name == name
 
 
 def test_a_name_keeps_its_options_and_makes_paths_absolute(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -146,10 +146,10 @@ def test_a_name_keeps_its_options_and_makes_paths_absolute(tmp_path: Path, monke
     folder.mkdir(parents=True)
     (folder / "system.toml").write_text("command = 'db {sync}'\noptions = { sync = 'no' }")
     monkeypatch.chdir(folder.parent)
-    name = find_system("mydb@./v2@sync=yes").name
-    assert name == find_system(name).name == f"{folder}@{folder.parent}/v2@sync=yes"
+    name = SystemSpec.parse("mydb@./v2@sync=yes").definition.name
+    assert name == SystemSpec.parse(name).definition.name == f"{folder}@{folder.parent}/v2@sync=yes"
     with pytest.raises(UserError, match="there is no option 'snyc'; did you mean sync"):
-        find_system("mydb@snyc=yes")
+        _ = SystemSpec.parse("mydb@snyc=yes").definition
 
 
 def install(command: str, version: str) -> Path:
@@ -285,7 +285,7 @@ def test_error_field_overrides_a_successful_status(
 def test_omitted_features_are_unsupported(tmp_path: Path) -> None:
     file = tmp_path / "mydb.toml"
     file.write_text("command = 'mydb'")
-    system = find_system(str(file))
+    system = SystemSpec.parse(str(file)).definition
     assert system.name == str(file)
     for need, part in {"put": "[put]", "cas": "[cas]", "leader": "[leader]"}.items():
         assert f"add {part}" in str(system.why_unsupported(need))
@@ -298,7 +298,7 @@ def test_case_loads_after_system_file_has_moved(tmp_path: Path) -> None:
     case.write_text(
         '{"version": 2, "system": "/gone/mydb.toml", "body": {"kind": "rounds", "rounds": [{"name": "two_votes"}]}}'
     )
-    assert load(case, "etcd").system == "etcd"
+    assert load(case, SystemSpec("etcd")).system == "etcd"
     case.write_text(case.read_text().replace("/gone/mydb.toml", "mydb"))
     with pytest.raises(UserError, match="there is no system 'mydb'"):
         load(case)
@@ -310,7 +310,7 @@ def test_status_fields_and_functions_give_capabilities(tmp_path: Path) -> None:
     )
     paths = "leader = 'l', last_index = 'i', commit_index = 'i', applied_index = 'i', snapshot_index = 's'"
     (tmp_path / "system.toml").write_text(f"command = 'db'\nclient = 'client.py'\nstatus = {{ {paths} }}")
-    system = find_system(str(tmp_path))
+    system = SystemSpec.parse(str(tmp_path)).definition
     needs = ("leader", "snapshot_index", "terms", "applied_index", "set_all")
     assert [need for need in needs if system.why_unsupported(need) is None] == ["leader", "snapshot_index"]
     assert "a function get_all" in str(system.why_unsupported("applied_index"))
@@ -321,7 +321,7 @@ def test_snapshot_files_are_sorted_by_their_numbers(tmp_path: Path) -> None:
     for name in (*reversed(names), "10-1300-1766079300000.tmp"):
         (node.data / "snapshots" / name).mkdir(parents=True)
         (node.data / "snapshots" / name / "state.bin").touch()
-    assert [path.parent.name for path in find_system("konsul-go").snapshot_files(node)] == names
+    assert [path.parent.name for path in SystemSpec.parse("konsul-go").create_adapter().snapshot_files(node)] == names
 
 
 def exchange(tmp_path: Path, request: Request, sent: bytes) -> tuple[bytes, Response]:

@@ -1,0 +1,39 @@
+"""The files that a description, a script or a file of rounds consists of."""
+
+import hashlib
+import os
+import re
+from collections.abc import Iterable
+from pathlib import Path
+
+SOURCES = (".toml", ".py", ".sh")
+"""The files that are searched for the names of more files."""
+
+
+def with_mentioned(first: Path) -> list[Path]:
+    """Return the file, the files below its folder that it mentions, and those that they mention. Raises OSError."""
+    files = [first]
+    for source in files:  # The list grows during the loop.
+        if source.suffix in SOURCES:
+            mentioned = {first.parent / name for name in _possible_file_names(source)} - set(files)
+            files += sorted(filter(os.path.isfile, mentioned))  # Path.is_file raises for a name that is too long.
+    return files
+
+
+def digest_of(files: Iterable[Path], texts: Iterable[str] = ()) -> str:
+    """Return a digest of the texts and of the files' contents, but not of their paths. Raises OSError."""
+    parts = list(texts)
+    for file in dict.fromkeys(files):
+        with file.open("rb") as stream:
+            parts.append(hashlib.file_digest(stream, "sha256").hexdigest())
+    return hashlib.blake2b(repr(parts).encode(), digest_size=8).hexdigest()
+
+
+def _possible_file_names(source: Path) -> set[str]:
+    """Return each word of a file that could be a relative path, also with ".py" for a module that it imports."""
+    names = set()
+    for word in re.findall(r"[\w.-]+(?:/[\w.-]+)*", source.read_text(errors="replace")):
+        if ".." not in word:
+            names.add(os.path.normpath(word))
+            names.add(os.path.normpath(f"{word}.py"))
+    return names

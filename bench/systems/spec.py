@@ -1,0 +1,214 @@
+"""The name of a system, parsed.
+
+Users type it, and cases and runs store it, as text: ``etcd`` (on PATH), ``etcd@3.5.2`` (a release),
+``etcd@/path/to/etcd`` (a binary), ``nats@2.15.3@sync=always`` (with an option), ``etcd@3.5.17,etcd@3.6.14`` (two
+versions), the path of a description, or the encoded `--command` options.
+
+Parsing runs no code. A definition may run any, so a name from a data file must be `is_shipped` before that is used.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+from dataclasses import dataclass, replace
+from pathlib import Path
+from pkgutil import resolve_name
+from typing import TYPE_CHECKING, Any
+
+from bench.systems.files import digest_of
+from faults.errors import UserError
+
+if TYPE_CHECKING:
+    from bench.systems.protocol import System, SystemDefinition
+
+BUNDLED = "konsul"
+COMMAND = "command"
+"""The source of a system that was described on the command line."""
+SHIPPED = {file.parent.name: file.parent for file in sorted(Path(__file__).parent.glob("shipped/*/system.toml"))}
+"""The folders of the descriptions that come with the bench."""
+NAMES = (BUNDLED, *SHIPPED)
+PICKS_WORKLOAD = "workload="
+RELEASE = r"[0-9]+(\.[0-9]+){1,3}(-?(alpha|beta|rc|RC)\.?[0-9]+)?"
+"""A published version. It excludes Go's pseudo-versions, which can name a commit of anybody's fork."""
+PLAIN_OPTION = "[a-z_]+=[a-z0-9]+(-[a-z0-9]+)*"
+"""An option whose value is a single word, and so cannot inject anything into a command line or a file."""
+
+_definitions: dict[SystemSpec, SystemDefinition] = {}
+
+
+@dataclass(frozen=True)
+class SystemSpec:
+    """A system under test, with its versions and options. `str` returns the text that `parse` accepts."""
+
+    source: str = BUNDLED
+    """One of `NAMES`, `COMMAND`, or the path of a description or of its folder."""
+    variants: tuple[tuple[str, ...], ...] = ((),)
+    """For each version, the words after "@": a release, a program or its folder, and options."""
+
+    @classmethod
+    def parse(cls, text: str) -> SystemSpec:
+        """Split any text into its parts. Only `definition` shows whether there is such a system."""
+        source = _source_of(text)
+        if source == COMMAND:
+            return cls(source, ((text.partition("@")[2],),))
+        words = [version.removeprefix(source).split("@") for version in _split_versions(text, source)]
+        return cls(source, tuple(tuple(filter(None, version)) for version in words))
+
+    @classmethod
+    def of_command(cls, command: str, ready: str = "") -> SystemSpec:
+        """Return the system whose nodes run `command` in the current folder, and have started once they are `ready`."""
+        options = {"command": command, "ready": ready, "folder": str(Path.cwd())}
+        return cls(COMMAND, ((json.dumps(options),),))
+
+    def __str__(self) -> str:
+        return ",".join("@".join((self.source, *words)) for words in self.variants)
+
+    @property
+    def versions(self) -> list[SystemSpec]:
+        """Each version as a system of its own."""
+        return [replace(self, variants=(words,)) for words in self.variants]
+
+    @property
+    def options(self) -> dict[str, str]:
+        """The options of all versions."""
+        matches = (re.fullmatch(r"(\w+)=(.*)", word) for words in self.variants for word in words)
+        return {match[1]: match[2] for match in matches if match}
+
+    @property
+    def is_shipped(self) -> bool:
+        """Whether the name has only a shipped system, its releases and plain options, and no path or command."""
+        plain = f"{self.source}(@{RELEASE})?(@{PLAIN_OPTION})*"
+        return self.source in NAMES and all(re.fullmatch(plain, str(version)) for version in self.versions)
+
+    def is_trusted(self, chosen: SystemSpec | None) -> bool:
+        """Return whether this version is shipped, or one of those of the system that the user has `chosen`."""
+        return self.is_shipped or (chosen is not None and self in chosen.versions)
+
+    @property
+    def is_path(self) -> bool:
+        """Whether the source is the path of a user's description, which need not exist."""
+        return _is_path(self.source)
+
+    @property
+    def is_third_party(self) -> bool:
+        """Whether a description or a command defines the system. Only then can it have versions and workloads."""
+        return self.source != BUNDLED
+
+    @property
+    def needs_interceptor(self) -> bool:
+        """Whether the nodes reach their links only through the syscall interceptor."""
+        return self.is_third_party
+
+    @property
+    def why_not_simulated(self) -> str | None:
+        """Why the simulator cannot run the system, or None if it can."""
+        return f"cannot simulate {self}: only the bundled node can be simulated" if self.is_third_party else None
+
+    @property
+    def description_file(self) -> Path | None:
+        """The TOML file that describes the system, if it has one."""
+        path = Path(self.source) if self.is_path else SHIPPED.get(self.source)
+        return path if path is None or path.suffix == ".toml" else path / "system.toml"
+
+    def title(self, version: str = "") -> str:
+        """Return the system without any path, such as "etcd 3.4.23 (reads=serializable)" or "mydb".
+
+        `version` replaces the release in the name of the first version.
+        """
+        first, *others = self.versions
+        words = [Path(self.source.removesuffix("/system.toml")).name.removesuffix(".toml")]
+        words.append(version or next((word for word in self.variants[0] if re.fullmatch(RELEASE, word)), ""))
+        if options := [f"{name}={Path(value).name}" for name, value in first.options.items()]:
+            words.append(f"({', '.join(options)})")
+        return " and ".join([" ".join(filter(None, words)), *(other.title() for other in others)])
+
+    def absolute(self) -> SystemSpec:
+        """Return the system with absolute paths."""
+        if self.source == COMMAND:
+            return self
+        source = str(Path(self.source).absolute()) if self.is_path else self.source
+        return SystemSpec(source, tuple(map(_with_absolute_program, self.variants)))
+
+    def with_workload(self, workload: str | None) -> SystemSpec:
+        """Return the system with this workload picked, if any. Raises UserError unless it has a description."""
+        if workload is None:
+            return self
+        if self.source in (BUNDLED, COMMAND):
+            raise UserError("cannot pick a workload: only a description can have several; name one with --system")
+        return replace(self, variants=tuple((*words, PICKS_WORKLOAD + workload) for words in self.variants))
+
+    @property
+    def definition(self) -> SystemDefinition:
+        """The first version's definition. A process loads it once, and again if it has changed. Raises UserError."""
+        first = self.absolute().versions[0]
+        if first not in _definitions or _definitions[first].has_changed():
+            _definitions[first] = _load(first)
+        return _definitions[first]
+
+    def create_adapter(self) -> System:
+        """Return a new adapter, for the nodes of one cluster. Raises UserError."""
+        factory = "described.system:DescribedSystem" if self.is_third_party else "konsul:KonsulSystem"
+        adapter: System = _create(factory, self.definition)
+        return adapter
+
+    def digest(self) -> str:
+        """Return a digest of the options, description, client and programs, wherever the description's folder is.
+
+        Fetch the programs first. Raises UserError and OSError.
+        """
+        definitions = [version.definition for version in self.versions]
+        name = replace(self, source="") if self.is_path else self
+        texts = [str(name), *(definition.find_version() for definition in definitions)]
+        return digest_of([file for definition in definitions for file in definition.files()], texts)
+
+
+DEFAULT_SYSTEM = SystemSpec()
+"""The system of a command, a marker or a case that names none: the bundled node."""
+
+
+def _split_versions(text: str, start: str) -> list[str]:
+    """Split at each comma before a repetition of the name's `start`. Other commas belong to a path or an option."""
+    return re.split(f",(?={re.escape(start)}(?:[@,]|$))", text)
+
+
+def _source_of(text: str) -> str:
+    first_version = _split_versions(text, re.split("[@,]", text)[0])[0]
+    parts = first_version.split("@")
+    if _is_path(parts[0]):  # It may itself contain "@", as Jenkins's workspaces do.
+        for count in range(len(parts), 1, -1):
+            longer = "@".join(parts[:count])
+            if os.path.exists(longer):  # noqa: PTH110  # Path.exists raises for a name that is too long.
+                return longer
+    return parts[0]
+
+
+def _is_path(source: str) -> bool:
+    if source in (COMMAND, *NAMES):
+        return False
+    return "/" in source or source.endswith(".toml") or os.path.exists(Path(source, "system.toml"))  # noqa: PTH110
+
+
+def _with_absolute_program(words: tuple[str, ...]) -> tuple[str, ...]:
+    is_program = bool(words) and "/" in words[0].partition("=")[0]
+    return (str(Path(words[0]).absolute()), *words[1:]) if is_program else words
+
+
+def _load(version: SystemSpec) -> SystemDefinition:
+    definition: SystemDefinition
+    (words,) = version.variants
+    if version == DEFAULT_SYSTEM:
+        definition = _create("konsul:KonsulDefinition", str(version))
+    elif version.source == COMMAND:
+        definition = _create("described.definition:from_command", str(version), *words)
+    elif file := version.description_file:
+        definition = _create("described.definition:from_file", str(version), file, words)
+    else:
+        raise UserError(f"there is no system {str(version)!r}; use {', '.join(NAMES)}, a *.toml file, or a folder")
+    return definition
+
+
+def _create(factory: str, *arguments: object) -> Any:
+    """Import and call a factory of this package. The late import lets the forkserver start early."""
+    return resolve_name(f"bench.systems.{factory}")(*arguments)
