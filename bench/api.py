@@ -3,7 +3,8 @@
 A pytest test needs no import, because the fixture `cluster` is a `Cluster`. Start reading there.
 
 * Your own programs: `Cluster.spawn` returns an `Application`.
-* Declaring: `scenario`, `fault_round` with its `RoundContext`, `Load` and `Sides`, and `Settings`.
+* Declaring: `scenario`, `fault_round` with its `RoundContext`, `Load` and `Sides`, and `Settings` with its
+  `NodeSettings`.
 * Faults, for `Cluster.inject` and `Cluster.begin`: `Crash`, `Pause`, `SlowDisk`, `Cut` and the others, and `Trigger`.
 * Links: `Link`, `CLIENT`, `Mode`, and the sets of links from `peer_links` and `cuts`.
 * Requests, for `Cluster.send`: `Put`, `Get`, `Delete`, `Join`, `Leave`, `Transfer` and `Perform`. Their result is an
@@ -19,7 +20,7 @@ from bench.checkers.models import ILLEGAL
 from bench.cluster import Cluster
 from bench.cluster.application import Application
 from bench.cluster.scenario import scenario
-from bench.core.case import Settings
+from bench.core.case import NodeSettings, Settings
 from bench.core.errors import DidNotStartError, WaitTimeoutError
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Join, Leave, Operation, Outcome, Perform, Transfer
@@ -89,6 +90,7 @@ __all__ = [
     "MessageFaults",
     "Mode",
     "NoMemory",
+    "NodeSettings",
     "NodeStatus",
     "Operation",
     "Outcome",

@@ -34,10 +34,8 @@ from faults.phrases import counted, in_term, listed
 
 CHECK = "healthy_majority_is_available"
 RECOVERY = "service_recovers"
-DEADLINE_TIMEOUTS = 10
-"""The deadline for electing a leader or serving a client, in election timeouts."""
-MIN_DEADLINE_S = 5.0
-"""A busy machine or a real disk can stall this long, however short the timeouts are."""
+SETTLING_S = 10.0
+"""Twice the time for which a busy machine or a real disk can stall."""
 MAX_RESPONSES = 4
 """The number of distinct responses that a finding lists for each node."""
 DURATION = re.compile(r" after [\d.]+ s")
@@ -276,12 +274,12 @@ def _responses(evidence: Evidence, since_s: float, until_s: float) -> Iterator[s
 
 def liveness_deadline_s(settings: Settings) -> float:
     """Return the time within which a healthy majority must elect a leader and serve a client."""
-    return max(DEADLINE_TIMEOUTS * settings.election_timeout_s, MIN_DEADLINE_S) * settings.patience
+    return settings.outage_after_s * settings.patience
 
 
 def settling_s(settings: Settings) -> float:
     """Return the time for which data must stay missing in a healed cluster to count as lost rather than late."""
-    return 2 * MIN_DEADLINE_S * settings.patience
+    return SETTLING_S * settings.patience
 
 
 def healed_s(evidence: Evidence) -> float:

@@ -93,7 +93,7 @@ def small_latencies(evidence: Evidence) -> dict[Period, float]:
     Each has its latency in seconds, including that of the faults that overlap it on its target.
     """
     settings = evidence.settings
-    without_election_s = settings.heartbeat_timeout_s / HEARTBEAT_TIMEOUT_DIVISOR
+    without_election_s = settings.node.heartbeat_timeout_s / HEARTBEAT_TIMEOUT_DIVISOR
     without_timeout_s = settings.client_timeout_s / (2 * ROUND_TRIPS)
     limit_s = min(without_election_s, without_timeout_s)
     slowed = [period for period in fault_periods(evidence.timeline) if isinstance(period.fault, Delay | SlowDisk)]

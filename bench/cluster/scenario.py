@@ -193,7 +193,7 @@ def validate(scenario: Scenario) -> None:
         raise UserError(f"{scenario.name}: spare must be at least 0, not {scenario.spare}")
     if not scenario.limit_s > 0:
         raise UserError(f"{scenario.name}: limit_s must be more than 0, not {scenario.limit_s:g}")
-    if scenario.settings.timings != Settings().timings:
+    if scenario.settings.node.timings != Settings().node.timings:
         problem = "the profile would replace the heartbeat, election and lease timeouts of its settings"
         raise UserError(f"{scenario.name}: {problem}; leave them out, and choose a profile: {', '.join(case.PROFILES)}")
     known = (*CAPABILITIES, *FUNCTIONS)

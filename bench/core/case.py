@@ -40,13 +40,21 @@ Seconds = Annotated[float, msgspec.Meta(gt=0, le=86_400)]
 Patience = Annotated[float, msgspec.Meta(ge=0.01, le=100)]
 Count = Annotated[int, msgspec.Meta(ge=1, le=2**31)]
 
+OUTAGE_AFTER_S = 10.0
+"""The default of `Settings.outage_after_s`."""
+
 
 class Timings(NamedTuple):
-    """A profile's timeouts, in seconds."""
+    """The timeouts of a profile, in seconds."""
 
     heartbeat_timeout_s: float
     election_timeout_s: float
     leader_lease_timeout_s: float
+
+    @property
+    def outage_after_s(self) -> float:
+        """Ten election timeouts, but at least the 5 s for which a busy machine or a real disk can stall."""
+        return max(10 * self.election_timeout_s, 5.0)
 
     def __str__(self) -> str:
         return "/".join(map(_duration, self))
@@ -65,27 +73,23 @@ PROFILES = {
 """Named sets of timeouts. `tight` has the shortest timeouts that keep a stable leader on an idle machine."""
 
 
-class Settings(msgspec.Struct, omit_defaults=True, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The configuration of a cluster's nodes, clients and deadlines. Immutable; all arguments are keywords.
+class NodeSettings(msgspec.Struct, omit_defaults=True, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """The tuning of the nodes, for `Settings.node`. Immutable; all arguments are keywords.
 
-    A name that ends in ``_s`` is in seconds. The fields up to `trailing_logs` configure the bundled node. They reach a
-    third-party system only where its description uses them, as in ``{settings.snapshot_threshold}``.
+    The bundled node follows all fields. Any other system follows those that its description uses, as in
+    ``{settings.snapshot_threshold}``, and its runs store no others. A name that ends in ``_s`` is in seconds.
 
     Raises UserError for a value of the wrong type or range, and for timeouts that rule out a stable leader. They must
     satisfy ``election_timeout_s >= heartbeat_timeout_s >= leader_lease_timeout_s > heartbeat_timeout_s / 10``.
     A scenario or a pytest test must leave these three at their defaults, because its profile sets them.
-
-    Example::
-
-        Settings(client_timeout_s=2, snapshot_threshold=100, trailing_logs=20)
     """
 
     heartbeat_timeout_s: Seconds = 1.0
     """A follower suspects its leader after this long without contact."""
     election_timeout_s: Seconds = 1.0
-    """An election times out after a random time between this and twice this. The liveness deadline grows with it."""
-    leader_lease_timeout_s: Seconds = 0.5
-    """A leader's lease lasts this long from the last request that a majority acknowledged."""
+    """An election times out after a random time between this and twice this."""
+    leader_lease_timeout_s: Seconds | None = None
+    """A lease lasts this long after a request that a majority acknowledged. None is half the heartbeat timeout."""
     commit_timeout_s: Seconds = 0.05
     """A leader sends a new commit index within this time, even if it has nothing else to send."""
 
@@ -109,16 +113,6 @@ class Settings(msgspec.Struct, omit_defaults=True, frozen=True, kw_only=True, fo
     trailing_logs: Annotated[int, msgspec.Meta(ge=0, le=2**31)] = 10240
     """Number of log entries kept behind a snapshot."""
 
-    client_timeout_s: Seconds = 8.0
-    """A request without a response ends as UNKNOWN after this time. `patience` does not extend it."""
-    patience: Patience = 1.0
-    """The factor on every deadline for the cluster: to start, elect a leader, converge and serve again. A factor below
-    1 shortens only the time after which a stall counts as an outage or a loss."""
-    escalates: bool = True
-    """Whether a stalled ending goes on to a longer wait and a restart of all nodes."""
-    disk: DiskModel | None = None
-    """The model for a power loss of a live node. None means the model in the system's description."""
-
     # Simulation only: real processes start as fast as they can, and share one clock
     clock_spread: Annotated[float, msgspec.Meta(ge=0, le=0.5)] = 0.02
     """Maximum relative drift of a node's clock."""
@@ -127,9 +121,10 @@ class Settings(msgspec.Struct, omit_defaults=True, frozen=True, kw_only=True, fo
 
     def __post_init__(self) -> None:
         convert_fields(self)
-        if not self.election_timeout_s >= self.heartbeat_timeout_s >= self.leader_lease_timeout_s:
+        heartbeat_s, election_s, lease_s = self.timings
+        if not election_s >= heartbeat_s >= lease_s:
             raise UserError("election_timeout_s >= heartbeat_timeout_s >= leader_lease_timeout_s must hold")
-        if self.leader_lease_timeout_s <= self.heartbeat_timeout_s / 10:
+        if lease_s <= heartbeat_s / 10:
             # The heartbeat interval is a tenth of the timeout, so the lease would expire between heartbeats.
             raise UserError(
                 "leader_lease_timeout_s must be more than a tenth of heartbeat_timeout_s, or every lease expires"
@@ -138,7 +133,36 @@ class Settings(msgspec.Struct, omit_defaults=True, frozen=True, kw_only=True, fo
     @property
     def timings(self) -> Timings:
         """The three timeouts that a profile sets."""
-        return Timings(self.heartbeat_timeout_s, self.election_timeout_s, self.leader_lease_timeout_s)
+        lease_s = self.leader_lease_timeout_s or self.heartbeat_timeout_s / 2
+        return Timings(self.heartbeat_timeout_s, self.election_timeout_s, lease_s)
+
+
+class Settings(msgspec.Struct, omit_defaults=True, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """The configuration of a cluster's clients, deadlines and nodes. Immutable; all arguments are keywords.
+
+    A name that ends in ``_s`` is in seconds. Raises UserError for a value of the wrong type or range.
+
+    Example::
+
+        Settings(client_timeout_s=2, outage_after_s=30, node=NodeSettings(snapshot_threshold=100))
+    """
+
+    client_timeout_s: Seconds = 8.0
+    """A request without a response ends as UNKNOWN after this time. `patience` does not extend it."""
+    outage_after_s: Seconds = OUTAGE_AFTER_S
+    """A healthy majority must elect a leader and serve a client within this time, times the `patience`."""
+    patience: Patience = 1.0
+    """The factor on every deadline for the cluster: to start, elect a leader, converge and serve again. A factor below
+    1 shortens only the time after which a stall counts as an outage or a loss."""
+    escalates: bool = True
+    """Whether a stalled ending goes on to a longer wait and a restart of all nodes."""
+    disk: DiskModel | None = None
+    """The model for a power loss of a live node. None means the model in the system's description."""
+    node: NodeSettings = NodeSettings()
+    """The timeouts, limits and compaction of the nodes."""
+
+    def __post_init__(self) -> None:
+        convert_fields(self)
 
     @property
     def wait_factor(self) -> float:
@@ -154,11 +178,25 @@ class Settings(msgspec.Struct, omit_defaults=True, frozen=True, kw_only=True, fo
         return msgspec.structs.replace(self, disk=disk or self.disk)
 
     def with_profile(self, name: str) -> Settings:
-        """Return a copy with the `timings` of a profile: "default", "low-latency", "high-latency" or "tight".
+        """Return a copy with the timeouts of a profile: "default", "low-latency", "high-latency" or "tight".
 
-        Raises KeyError for another `name`.
+        An `outage_after_s` that has its default becomes the profile's. Raises KeyError for another `name`.
         """
-        return msgspec.structs.replace(self, **PROFILES[name]._asdict())
+        profile = PROFILES[name]
+        node = msgspec.structs.replace(
+            self.node,
+            heartbeat_timeout_s=profile.heartbeat_timeout_s,
+            election_timeout_s=profile.election_timeout_s,
+            leader_lease_timeout_s=None,
+        )
+        outage_after_s = profile.outage_after_s if self.outage_after_s == OUTAGE_AFTER_S else self.outage_after_s
+        return msgspec.structs.replace(self, outage_after_s=outage_after_s, node=node)
+
+
+def changed_fields(value: msgspec.Struct) -> dict[str, Any]:
+    """Return the fields that differ from their defaults. `omit_defaults` alone would keep a float that was parsed."""
+    defaults = {field.name: field.default for field in msgspec.structs.fields(value)}
+    return {name: field for name, field in msgspec.structs.asdict(value).items() if field != defaults[name]}
 
 
 class Plan(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -300,8 +338,10 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, tag_field="version", tag=V
         fields = msgspec.to_builtins(self)
         head = {name: value for name, value in fields.items() if name not in ("settings", "body") and value is not None}
         first_line = msgspec.json.encode(head).removesuffix(b"}")
-        settings = msgspec.json.encode(self.settings)
-        return b'%s,\n"settings": %s,\n"body": %s}\n' % (first_line, settings, self.body.to_json())
+        settings = changed_fields(self.settings)
+        if "node" in settings:
+            settings["node"] = changed_fields(self.settings.node)
+        return b'%s,\n"settings": %s,\n"body": %s}\n' % (first_line, msgspec.json.encode(settings), self.body.to_json())
 
     @classmethod
     def from_json(cls, data: bytes) -> Case:

@@ -12,7 +12,7 @@ from bench.checkers.fault_coverage import some_fault_hit
 from bench.cluster.cluster import Cluster
 from bench.cluster.scenario import SCENARIOS_ATTRIBUTE, Body, Scenario, scenario, scenarios_of, value_for
 from bench.core.capabilities import STOPS
-from bench.core.case import Settings
+from bench.core.case import NodeSettings, Settings
 from bench.core.errors import UnsupportedError
 from bench.core.timeline import FaultArmed, FaultBegan
 from bench.round_engine.context import RoundContext
@@ -20,7 +20,9 @@ from bench.round_engine.runner import RoundFunction, play_alone
 from faults.arguments import converts_arguments
 from faults.errors import UserError
 
-SETTINGS = Settings(snapshot_threshold=100, trailing_logs=20, snapshot_interval_s=0.3, client_timeout_s=2.0)
+SETTINGS = Settings(
+    client_timeout_s=2.0, node=NodeSettings(snapshot_threshold=100, trailing_logs=20, snapshot_interval_s=0.3)
+)
 """The settings of a round that `run` plays alone. Compactions come soon, and clients give up soon."""
 Place = Literal["first", "any", "last"]
 

@@ -127,7 +127,7 @@ def _marker(case: Case, manifest: Manifest) -> dict[str, object]:
         "spare": len(case.plan.spares) or None,
         "system": None if manifest.system == DEFAULT_SYSTEM else case.system.replace(f"{Path.cwd()}/", "./"),
         "flaw": case.flaw,
-        "profile": next((name for name, timings in PROFILES.items() if timings == case.settings.timings), None),
+        "profile": next((name for name, timings in PROFILES.items() if timings == case.settings.node.timings), None),
         "needs": ["full_disk"] if "full_disk" in case.body.needs else None,
         "settings": None if settings == Settings() else settings,
     }

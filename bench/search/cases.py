@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from bench.core.case import PROFILES, Case, LoadSize, Rounds, Settings
+from bench.core.case import Case, LoadSize, NodeSettings, Rounds, Settings
 from bench.core.verdict import Visibility
 from bench.live.capabilities import unsupported_here
 from bench.rounds import Round
@@ -60,7 +60,7 @@ class SearchSpace(NamedTuple):
     workloads: tuple[str, ...] = ()
     """The workloads that have the checks of the system's default one."""
     settings: tuple[str, ...] = ()
-    """The fields of `Settings` that affect the system."""
+    """The fields of `NodeSettings` that affect the system."""
 
     @property
     def world(self) -> str:
@@ -95,7 +95,7 @@ class SearchSpace(NamedTuple):
             rounds=tuple(playable),
             sizes=tuple(size for size in sizes if fitting(playable, size)),
             workloads=tuple(workload.name for workload in supported_workloads(system) if workload.checks == checks),
-            settings=tuple(filter(system.follows, Settings.__struct_fields__)),
+            settings=tuple(filter(system.follows, NodeSettings.__struct_fields__)),
         )
 
     def case_of(self, seed: int) -> Case:
@@ -140,9 +140,8 @@ class SearchSpace(NamedTuple):
         }
         drawn = {name: value for name, value in drawn.items() if name in self.settings}
         if "heartbeat_timeout_s" in self.settings:
-            timeout_s = rng.choice((0.3, 0.4, 0.5))
-            drawn |= {"heartbeat_timeout_s": timeout_s, "leader_lease_timeout_s": timeout_s / 2}
-        return Settings(**drawn, client_timeout_s=rng.choice((2.0, 4.0)))
+            drawn["heartbeat_timeout_s"] = rng.choice((0.3, 0.4, 0.5))
+        return Settings(client_timeout_s=rng.choice((2.0, 4.0)), node=NodeSettings(**drawn))
 
 
 def settings_of(seed: int) -> Settings:
@@ -160,18 +159,18 @@ def settings_of(seed: int) -> Settings:
     threshold = rng.choice((5, 15, 50))
     trailing_logs = rng.choice((0, 3, 20))
     unanswered_bytes, waiting_messages = rng.choice(((1024 * 1024, 1024), (2048, 16)))
-    return Settings(
-        **PROFILES[profile]._asdict(),
+    client_timeout_s = rng.choice((0.1, 0.5, 8.0))
+    node = NodeSettings(
         **limits,
         snapshot_threshold=threshold,
         trailing_logs=trailing_logs,
         unanswered_bytes=unanswered_bytes,
         waiting_messages=waiting_messages,
-        client_timeout_s=rng.choice((0.1, 0.5, 8.0)),
         snapshot_interval_s=rng.choice((120.0, 120.0, 1.0)),
         clock_spread=0.05,
         start_s=0.0,
     )
+    return Settings(client_timeout_s=client_timeout_s, node=node).with_profile(profile)
 
 
 def case_of(seed: int, nodes: int, flaw: str | None = None, length_s: float | None = None) -> Case:

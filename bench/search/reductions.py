@@ -6,13 +6,13 @@ Each of `PASSES` simplifies one aspect of a case, largest steps first. The shrin
 
 import itertools
 import math
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from functools import cache
 from typing import Any, NamedTuple, TypeVar
 
 import msgspec
 
-from bench.core.case import Case, Settings
+from bench.core.case import Case, Settings, changed_fields
 from bench.core.schedule import Admin, AnyAction, Clients, Schedule
 from bench.workloads import WORKLOADS
 from faults.errors import UserError
@@ -20,7 +20,7 @@ from faults.errors import UserError
 S = TypeVar("S", bound=msgspec.Struct)
 
 SETTING_GROUPS = (
-    ("heartbeat_timeout_s", "election_timeout_s", "leader_lease_timeout_s"),
+    ("heartbeat_timeout_s", "election_timeout_s", "leader_lease_timeout_s", "outage_after_s"),
     ("entries_per_message", "bytes_per_message", "entries_in_flight", "bytes_in_flight", "entries_applied_at_once"),
     ("unanswered_bytes", "waiting_messages"),
     ("snapshot_interval_s", "snapshot_threshold", "trailing_logs", "snapshot_chunk_bytes", "snapshot_bytes_in_flight"),
@@ -51,7 +51,7 @@ class Size(NamedTuple):
 
 def size(case: Case) -> Size:
     complexity = SIMPLEST_FIRST.index(case.workload) if case.workload in WORKLOADS else 0
-    non_defaults = _count_non_defaults(case.settings) + complexity
+    non_defaults = _count_non_defaults(case.settings) + _count_non_defaults(case.settings.node) + complexity
     if not isinstance(case.body, Schedule):
         return Size(len(case.body.entries), len(case.body.names.nodes), non_defaults=non_defaults)
     schedule = case.body
@@ -150,14 +150,21 @@ def _fewer_clients(case: Case) -> Iterator[Case]:
 
 def _default_settings(case: Case) -> Iterator[Case]:
     """Reset all settings, then each group, then each single setting."""
-    defaults = _defaults(Settings)
-    singles = [(field,) for field in defaults]
-    for fields in (tuple(defaults), *SETTING_GROUPS, *singles):
+    settings = case.settings
+    yield msgspec.structs.replace(case, settings=Settings())
+    singles = [(field,) for field in (*changed_fields(settings.node), *changed_fields(settings))]
+    for fields in (*SETTING_GROUPS, *singles):
         try:
-            settings = msgspec.structs.replace(case.settings, **{field: defaults[field] for field in fields})
+            node = _reset(settings.node, fields)
         except ValueError:  # Inconsistent timeouts.
             continue
-        yield msgspec.structs.replace(case, settings=settings)
+        yield msgspec.structs.replace(case, settings=_reset(msgspec.structs.replace(settings, node=node), fields))
+
+
+def _reset(value: S, fields: Collection[str]) -> S:
+    """Return a copy in which those of the fields that it has are at their defaults."""
+    defaults = {field: default for field, default in _defaults(type(value)).items() if field in fields}
+    return msgspec.structs.replace(value, **defaults)
 
 
 def _simpler_workload(case: Case) -> Iterator[Case]:

@@ -70,7 +70,7 @@ class SimulatedBackend(Backend):
             observer=observer,
         )
         self.processes: SimulatedProcesses = SimulatedProcesses(self.world, plan, self, self._on_violation)
-        disks = SimulatedDisks(self.world.nodes, plan.settings.snapshot_threshold)
+        disks = SimulatedDisks(self.world.nodes, plan.settings.node.snapshot_threshold)
         mechanisms = Mechanisms(self.processes, disks, SimulatedLinks(self.world))
         super().__init__(plan, history, timeline, mechanisms, needs=needs, left_out=left_out)
         self._last_reported: dict[str, Status] = {}

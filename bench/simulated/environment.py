@@ -33,7 +33,7 @@ class Environment:
         """The node for each current or former HTTP address."""
         self.addresses: dict[str, frozenset[str]] = {}
         """The Raft addresses that route to each node."""
-        bounds = Bounds(settings.unanswered_bytes, settings.waiting_messages)
+        bounds = Bounds(settings.node.unanswered_bytes, settings.node.waiting_messages)
         self.network = SimulatedNetwork(self.engine, names, self._on_fault, bounds)
         self._outstanding: dict[int, ClientCall] = {}
 

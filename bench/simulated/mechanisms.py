@@ -220,7 +220,7 @@ class SimulatedProcesses(Processes):
             return
         plan = self._backend.plan
         bootstrap = node in self.founders and node == plan.members[0]
-        start_s = plan.settings.start_s
+        start_s = plan.settings.node.start_s
         if not start_s:
             self._start_process(node, bootstrap)
             return

@@ -62,7 +62,7 @@ class SimulatedNode:
         self._world = world
         self.draw_random = rng.random
         initial_s = MAX_CLOCK_OFFSET_S * rng.random()
-        spread = world.settings.clock_spread
+        spread = world.settings.node.clock_spread
         self.clock = DriftingClock(initial_s=initial_s, rate=rng.uniform(1 - spread, 1 + spread))
         self.disk = SimulatedDisk(world.engine.random(f"disk/{name}"))
         self.address = initial_address(name)
@@ -105,7 +105,7 @@ class SimulatedNode:
         self.process.step(() if first is None else (Bootstrap(first),))
 
     def _load_server(self) -> Server:
-        settings = self._world.settings
+        settings = self._world.settings.node
         content = self.disk.load()
         now = self.clock.at(self._world.engine.now)
         parts = self._world.parts
@@ -117,7 +117,7 @@ class SimulatedNode:
             log=Log(content.entries, base_index=content.base_index, base_term=content.base_term),
             hard_state=content.hard_state,
             snapshot=content.snapshot,
-            timing=msgspec.convert(settings, Timing, from_attributes=True),
+            timing=Timing(**settings.timings._asdict(), commit_timeout_s=settings.commit_timeout_s),
             limits=msgspec.convert(settings, FlowLimits, from_attributes=True),
             rng=self._world.engine.random(f"raft/{self.name}/{self._incarnations}"),
             now=now,

@@ -205,7 +205,7 @@ class Process:
         if output.draft is not None:
             world.engine.after(MAX_SNAPSHOT_WRITE_S * self.draw_random(), self._write_snapshot, output.draft)
         if output.first_kept:
-            world.observer.compacted(self.name, output.first_kept, world.settings.trailing_logs, world.engine.now)
+            world.observer.compacted(self.name, output.first_kept, world.settings.node.trailing_logs, world.engine.now)
             self.disk.compact(output.first_kept)
         for line in output.log_lines:
             world.log_line(self.name, line)

@@ -128,7 +128,7 @@ class KonsulSystem(System):
 
 def environment(node: NodePlan, cluster: Plan, initial_members: Sequence[NodePlan]) -> dict[str, str]:
     """Return the node's environment. `initial_members` is empty unless this node bootstraps the cluster."""
-    settings = cluster.settings
+    settings = cluster.settings.node
     variables = {
         "KONSUL_HOST": node.listen.host,
         "KONSUL_PORT": str(node.listen.port),
@@ -144,7 +144,7 @@ def environment(node: NodePlan, cluster: Plan, initial_members: Sequence[NodePla
         "KONSUL_RAFT_DIAL": ",".join(f"{peer}={listener}" for peer, listener in node.dial.items()),
         "KONSUL_RAFT_HEARTBEAT_TIMEOUT": _duration(settings.heartbeat_timeout_s),
         "KONSUL_RAFT_ELECTION_TIMEOUT": _duration(settings.election_timeout_s),
-        "KONSUL_RAFT_LEADER_LEASE_TIMEOUT": _duration(settings.leader_lease_timeout_s),
+        "KONSUL_RAFT_LEADER_LEASE_TIMEOUT": _duration(settings.timings.leader_lease_timeout_s),
         "KONSUL_RAFT_COMMIT_TIMEOUT": _duration(settings.commit_timeout_s),
         "KONSUL_RAFT_MAX_APPEND_ENTRIES": str(settings.entries_per_message),
         "KONSUL_RAFT_LIMITS": ",".join(f"{name}={getattr(settings, name)}" for name in LIMITS),

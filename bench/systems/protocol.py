@@ -170,7 +170,7 @@ class SystemDefinition(abc.ABC):
         return ()
 
     def follows(self, setting: str) -> bool:
-        """Return whether this field of `Settings` affects the nodes."""
+        """Return whether this field of `NodeSettings` affects the nodes."""
         return True
 
     def check_unsupported(self, known: Collection[str]) -> None:  # noqa: B027
@@ -210,7 +210,7 @@ class SystemDefinition(abc.ABC):
 
     def compacts_after(self, cluster: Plan) -> int | None:
         """Return the number of writes between two compactions of the log, or None to have it measured."""
-        return cluster.settings.snapshot_threshold
+        return cluster.settings.node.snapshot_threshold
 
 
 class System(abc.ABC):

@@ -6,7 +6,7 @@ from functools import partial
 
 import pytest
 
-from bench.api import CLIENT, Cluster, Mode, Operation, Put, Settings, cuts
+from bench.api import CLIENT, Cluster, Mode, NodeSettings, Operation, Put, Settings, cuts
 from bench.cluster import Client
 from bench.core.workload import OpGenerator, retrying
 from bench.workloads.key_value.requests import Cas
@@ -95,7 +95,7 @@ def complete_on_leader(cluster: Cluster, requests: Callable[[Client, str], Seque
     return cluster.wait_until(attempt, "a leader completes all requests")
 
 
-@pytest.mark.cluster(settings=Settings(snapshot_threshold=60, trailing_logs=10))
+@pytest.mark.cluster(settings=Settings(node=NodeSettings(snapshot_threshold=60, trailing_logs=10)))
 @pytest.mark.parametrize("mode", list(Mode))
 def test_a_write_that_is_retried_after_a_lost_response_takes_effect_once(cluster: Cluster, mode: Mode) -> None:
     """Thesis 6.3. This holds on any leader, also one that has restarted from a snapshot."""

@@ -4,12 +4,12 @@ import itertools
 
 import pytest
 
-from bench.api import Cluster, DamagedFile, Settings
+from bench.api import Cluster, DamagedFile, NodeSettings, Settings
 from bench.core.workload import OpGenerator
 from bench.workloads.key_value.requests import Item, SetAll
 from tests.integration.konsul import snapshot_index
 
-pytestmark = pytest.mark.cluster(settings=Settings(trailing_logs=1))
+pytestmark = pytest.mark.cluster(settings=Settings(node=NodeSettings(trailing_logs=1)))
 
 RETAINED = 2
 """The number of snapshots that a node keeps. Its log reaches back to the oldest."""

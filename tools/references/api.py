@@ -51,7 +51,15 @@ def _subclasses(base: type) -> list[str]:
 
 SECTIONS = {
     "Controlling a cluster": ["Cluster", "Network", "Client", "Application", "NodeStatus", "Rate"],
-    "Declaring scenarios and rounds": ["scenario", "Settings", "fault_round", "RoundContext", "Load", "Sides"],
+    "Declaring scenarios and rounds": [
+        "scenario",
+        "Settings",
+        "NodeSettings",
+        "fault_round",
+        "RoundContext",
+        "Load",
+        "Sides",
+    ],
     "Faults": ["Fault", *_subclasses(Fault), "Damage", "Trigger", "FileCall"],
     "Links": ["Link", "CLIENT", "Mode", "peer_links", "cuts"],
     "Requests and their results": [*_subclasses(Request), "Freshness", "Operation", "Outcome", "Access"],

@@ -88,7 +88,7 @@ These fields are available in commands, `files`, `env` and actions:
 | `{members:server}` | Any of these lists, or `{size}`, for one role only. |
 | `{each:TEXT}`, `{each server:TEXT}` | TEXT once for each member, or for each node of a role, with that node's fields. It gives lines in a file, and arguments in a command. |
 | `{bootstrap}` | `true` on the first member unless its data was wiped, and `false` otherwise. |
-| `{settings.heartbeat_timeout_ms}`, `{settings.snapshot_threshold}` | Any of the run's [settings](../../bench/core/case.py), for a program that should follow `--profile`. |
+| `{settings.heartbeat_timeout_ms}`, `{settings.snapshot_threshold}` | Any field of the run's [settings](api.md#settings) or [node settings](api.md#nodesettings), for a program that should follow `--profile` and the search. |
 | `{python}` | The Python interpreter that runs the bench. |
 | `{release}` | The folder of the [version](../guides/your-database.md#versions-and-options) under test. |
 

@@ -43,8 +43,10 @@ def fields_in(template: object) -> set[str]:
 
 def settings_fields(settings: Settings) -> dict[str, str]:
     """Return the fields such as ``settings.snapshot_threshold``, for programs that follow the bench's profiles."""
-    timeout_ms = round(settings.heartbeat_timeout_s * 1000)
+    timeout_ms = round(settings.node.heartbeat_timeout_s * 1000)
     values = msgspec.structs.asdict(settings)
+    node = values.pop("node")
+    values |= msgspec.structs.asdict(node) | node.timings._asdict()
     values["heartbeat_timeout_ms"] = timeout_ms
     values["heartbeat_interval_ms"] = max(1, timeout_ms // HEARTBEATS_PER_TIMEOUT)
     return {f"settings.{name}": str(value) for name, value in values.items()}

@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 import pytest
 
-from bench.core.case import Case, PlannedRound, Rounds, Settings
+from bench.core.case import Case, NodeSettings, PlannedRound, Rounds, Settings
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
 from bench.rounds import ROUNDS
@@ -15,7 +15,12 @@ from tests.live.toys.quorum import BUGS
 from tests.marks import long_except
 from tests.unit.bench.rounds.test_controls import IDLE
 
-SETTINGS = Settings(heartbeat_timeout_s=0.5, election_timeout_s=0.5, client_timeout_s=2, escalates=False)
+SETTINGS = Settings(
+    client_timeout_s=2,
+    outage_after_s=5,
+    escalates=False,
+    node=NodeSettings(heartbeat_timeout_s=0.5, election_timeout_s=0.5),
+)
 SEEDS = range(3)
 
 

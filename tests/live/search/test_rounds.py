@@ -6,7 +6,7 @@ from typing import NamedTuple
 import pytest
 
 from bench.checkers.leaks import leak_notes
-from bench.core.case import Case, PlannedRound, Rounds, Settings
+from bench.core.case import Case, NodeSettings, PlannedRound, Rounds, Settings
 from bench.core.timeline import RoundEnded
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
@@ -20,7 +20,9 @@ from tests.marks import long_except
 from tests.unit.bench.rounds import test_controls as simulated
 
 TOY = TOYS / "raft.toml"
-SETTINGS = Settings(heartbeat_timeout_s=0.3, election_timeout_s=0.3, leader_lease_timeout_s=0.15, client_timeout_s=2)
+SETTINGS = Settings(
+    client_timeout_s=2, outage_after_s=5, node=NodeSettings(heartbeat_timeout_s=0.3, election_timeout_s=0.3)
+)
 CLUSTERS, TURNS = 4, 3
 """Many rounds hit only with some probability, so a bug gets this many clusters, each with this many turns."""
 

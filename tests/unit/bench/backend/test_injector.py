@@ -10,7 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from bench.analysis.periods import fault_periods
-from bench.core.case import Case, Settings, plan
+from bench.core.case import Case, NodeSettings, Settings, plan
 from bench.core.errors import NoSuchNodeError
 from bench.core.schedule import AnyAction, Clients, Schedule
 from bench.core.timeline import FaultEnded, select
@@ -291,7 +291,7 @@ SAMPLE_TIMES_S = (1.9, 2.9, 3.9, 5.9)
 def set_up(*faults: AnyAction, length_s: float, **settings: float) -> tuple[SimulatedCluster, Case]:
     """Return a cluster and a case with these faults."""
     schedule = Schedule(nodes=NODES, members=NODES, length_s=length_s, faults=faults)
-    case = Case(settings=Settings(**{"start_s": 0.0, **settings}), seed=1, body=schedule)  # type: ignore[arg-type]
+    case = Case(settings=Settings(node=NodeSettings(**{"start_s": 0.0, **settings})), seed=1, body=schedule)  # type: ignore[arg-type]
     return SimulatedCluster(case.plan, observer=Invariants()), case
 
 

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from bench.cluster import Cluster
-from bench.core.case import Settings, plan
+from bench.core.case import NodeSettings, Settings, plan
 from bench.core.errors import NoSuchNodeError, ViolationError, WaitTimeoutError
 from bench.core.status import NodeStatus, leader_among, members_of
 from bench.core.timeline import Killed, Remark, Started, select
@@ -90,7 +90,7 @@ def test_a_failed_wait_for_a_leader_names_the_nodes_that_should_lead() -> None:
 
 
 def test_restart_during_startup_takes_the_full_startup_time() -> None:
-    cluster = SimulatedCluster(plan(1, seed=1, settings=Settings(start_s=1.0)))
+    cluster = SimulatedCluster(plan(1, seed=1, settings=Settings(node=NodeSettings(start_s=1.0))))
     with cluster.backend.opened():
         cluster.backend.processes.start("n1")
         cluster.backend.pass_time(0.9)

@@ -10,7 +10,7 @@ from bench.analysis.periods import fault_periods
 from bench.checkers.crashes import no_node_crashes
 from bench.checkers.liveness import service_recovers
 from bench.cluster import Cluster
-from bench.core.case import Case, Settings
+from bench.core.case import Case, NodeSettings, Settings
 from bench.core.operations import AdminRequest, Join, Leave, TakeSnapshot, Transfer
 from bench.core.schedule import Admin, AnyAction, Clients, Schedule
 from bench.core.status import NodeStatus
@@ -32,7 +32,7 @@ def run_faults(
     *faults: AnyAction, kind: type[SimulatedBackend] = SimulatedBackend, recovers: bool = True
 ) -> SimulatedBackend:
     schedule = Schedule(nodes=THREE, members=THREE, length_s=3.0, faults=faults)
-    case = Case(settings=Settings(start_s=0.0), seed=3, body=schedule)
+    case = Case(settings=Settings(node=NodeSettings(start_s=0.0)), seed=3, body=schedule)
     cluster = Cluster(backend := kind(case.plan))
     with cluster.backend.opened():
         backend.pass_time(BEFORE_S)

@@ -10,7 +10,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from bench.commands.main import cli
-from bench.core.case import Case, Settings
+from bench.core.case import Case, NodeSettings, Settings
 from bench.core.schedule import Clients, Schedule
 from bench.core.verdict import Visibility
 from bench.runs import case_file, store
@@ -18,7 +18,7 @@ from faults.kinds import Crash
 
 NODES = ("n1", "n2", "n3")
 CASE = Case(
-    settings=Settings(start_s=0.0),
+    settings=Settings(node=NodeSettings(start_s=0.0)),
     seed=4,
     flaw="forget_term",
     body=Schedule(

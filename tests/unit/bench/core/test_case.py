@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from bench.core.case import PROFILES, Case, LoadSize, PlannedRound, Rounds, Settings, plan
+from bench.core.case import PROFILES, Case, LoadSize, NodeSettings, PlannedRound, Rounds, Settings, plan
 from bench.core.operations import Leave
 from bench.core.schedule import Admin, Clients, Schedule
 from bench.core.steps import Steps, Wait
@@ -26,7 +26,7 @@ FAULTS = (
     Admin(at_s=2, for_s=1, node="leader", request=Leave("n2")),
 )
 CASE = Case(
-    settings=Settings(trailing_logs=3).with_profile("tight"),
+    settings=Settings(node=NodeSettings(trailing_logs=3)).with_profile("tight"),
     seed=7,
     flaw="forget_vote",
     body=Schedule(nodes=("n1", "n2", "n3"), members=("n1", "n2"), length_s=5, faults=FAULTS),
@@ -42,7 +42,7 @@ def test_case_round_trips_through_json(case: Case) -> None:
 
 
 def test_json_has_one_line_for_changed_settings_and_one_per_fault() -> None:
-    lines = CASE.to_json().decode().splitlines()
+    lines = Case.from_json(edited(set_to(0.05, "settings", "node", "commit_timeout_s"))).to_json().decode().splitlines()
     assert '"trailing_logs":3' in lines[1]
     assert "commit_timeout_s" not in lines[1]
     assert sum('"fault":' in line for line in lines) == len(FAULTS)
@@ -95,7 +95,8 @@ def set_to(value: object, *path: str | int) -> Callable[[dict[str, Any]], None]:
         (set_to(1e9, "body", "length_s"), "body.length_s", "86400"),
         (set_to([PAUSE] * 10_001, "body", "faults"), "body.faults", "length"),
         (set_to(0, "settings", "client_timeout_s"), "settings.client_timeout_s", "> 0"),
-        (set_to(9.0, "settings", "leader_lease_timeout_s"), "settings", "must hold"),
+        (set_to(9.0, "settings", "node", "leader_lease_timeout_s"), "settings.node", "must hold"),
+        (set_to(9, "settings", "trailing_logs"), "settings", "trailing_logs"),
         (set_to(1, "settings", "luck"), "settings", "luck"),
         (set_to(-1, "seed"), "seed", ">= 0"),
         (set_to(2**64, "seed"), "seed", "int"),
@@ -158,7 +159,7 @@ def test_case_lists_its_needs_and_drops_unsupported_faults() -> None:
 
 
 def test_default_settings_match_node_defaults() -> None:
-    settings = msgspec.structs.asdict(Settings())
+    settings = msgspec.structs.asdict(NodeSettings()) | NodeSettings().timings._asdict()
     for defaults in (Timing(), FlowLimits()):
         assert {name: settings[name] for name in vars(defaults)} == vars(defaults)
 
@@ -173,19 +174,24 @@ def test_default_settings_match_node_defaults() -> None:
 )
 def test_inconsistent_timeouts_are_rejected(timings: dict[str, float], message: str) -> None:
     with pytest.raises(UserError, match=message):
-        Settings(**timings)  # type: ignore[arg-type]
+        NodeSettings(**timings)  # type: ignore[arg-type]
 
 
 def test_profile_changes_only_timeouts() -> None:
-    settings = Settings(trailing_logs=3)
+    settings = Settings(node=NodeSettings(trailing_logs=3))
     for name, timings in PROFILES.items():
         changed = settings.with_profile(name)
-        assert (changed.heartbeat_timeout_s, changed.election_timeout_s, changed.leader_lease_timeout_s) == timings
-        assert changed.trailing_logs == 3
+        assert changed.node.timings == timings
+        assert changed.node.trailing_logs == 3
+
+
+def test_a_profile_sets_the_deadline_for_an_outage_unless_the_settings_have_their_own() -> None:
+    assert [Settings().with_profile(name).outage_after_s for name in PROFILES] == [10, 10, 20, 5]
+    assert {Settings(outage_after_s=45).with_profile(name).outage_after_s for name in PROFILES} == {45}
 
 
 def test_spare_nodes_are_not_members() -> None:
     cluster_plan = plan(3, spare=2, seed=4, profile="tight")
     assert cluster_plan.nodes == ("n1", "n2", "n3", "n4", "n5")
     assert cluster_plan.members == ("n1", "n2", "n3")
-    assert (cluster_plan.seed, cluster_plan.settings.election_timeout_s) == (4, 0.1)
+    assert (cluster_plan.seed, cluster_plan.settings.node.election_timeout_s) == (4, 0.1)

@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from bench.core.capabilities import NOT_SIMULATED
-from bench.core.case import Case, PlannedRound, Rounds, Settings
+from bench.core.case import Case, NodeSettings, PlannedRound, Rounds, Settings
 from bench.core.verdict import Verdict, Visibility
 from bench.rounds import ROUNDS
 from bench.runs.runner import Run, run_case
@@ -20,14 +20,18 @@ from node.server import Server
 from tests.marks import long_except
 
 SETTINGS = Settings(
-    heartbeat_timeout_s=0.3,
-    election_timeout_s=0.3,
-    leader_lease_timeout_s=0.15,
     client_timeout_s=2,
-    entries_per_message=3,
-    start_s=0.05,
+    outage_after_s=5,
+    node=NodeSettings(
+        heartbeat_timeout_s=0.3,
+        election_timeout_s=0.3,
+        entries_per_message=3,
+        start_s=0.05,
+    ),
 )
-COMPACTING = replace(SETTINGS, snapshot_threshold=50, trailing_logs=20, snapshot_interval_s=0.3)
+COMPACTING = replace(
+    SETTINGS, node=replace(SETTINGS.node, snapshot_threshold=50, trailing_logs=20, snapshot_interval_s=0.3)
+)
 SIZES, SEEDS = (3, 4, 5), range(10)
 SIMULATED = [name for name, it in ROUNDS.items() if {*NOT_SIMULATED, "perform"}.isdisjoint(it.needs)]
 IDLE = Path(__file__).with_name("idle.py")

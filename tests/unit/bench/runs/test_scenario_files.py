@@ -151,7 +151,7 @@ def test_error_in_a_sibling_module_shows_both_frames(write: Write) -> None:
 
 
 def test_chained_exception_omits_bench_frames(write: Write) -> None:
-    content = "from bench.api import Settings\ntry:\n    Settings(heartbeat_timeout_s=9)\nfinally:\n    1 / 0\n"
+    content = "from bench.api import NodeSettings\ntry:\n    NodeSettings(heartbeat_timeout_s=9)\nfinally:\n    1 / 0\n"
     with pytest.raises(UserCodeError) as error:
         load(write(content))
     assert "heartbeat_timeout_s >= leader_lease_timeout_s must hold" in str(error.value)

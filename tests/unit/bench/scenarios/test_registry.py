@@ -13,7 +13,7 @@ from bench.checkers.traces.transitions import traces_follow_raft
 from bench.cluster import Cluster
 from bench.cluster.scenario import Scenario, find, gather, scenarios_of
 from bench.core.capabilities import CAPABILITIES
-from bench.core.case import Settings
+from bench.core.case import NodeSettings, Settings
 from bench.scenarios import SCENARIOS
 from faults.errors import UserError
 
@@ -45,16 +45,18 @@ def test_description_is_the_first_docstring_line() -> None:
 
 
 def test_scenario_builds_its_cluster_plan() -> None:
-    (member,) = declare(spare=1, settings=Settings(trailing_logs=1))
+    (member,) = declare(spare=1, settings=Settings(node=NodeSettings(trailing_logs=1)))
     plan = member.plan(profile="tight", seed=7)
     assert (plan.nodes, plan.members, plan.seed) == (("n1", "n2", "n3", "n4"), ("n1", "n2", "n3"), 7)
-    assert (plan.settings.trailing_logs, plan.settings.heartbeat_timeout_s) == (1, 0.1), "timings are the profile's"
+    assert (plan.settings.node.trailing_logs, plan.settings.node.heartbeat_timeout_s) == (1, 0.1), (
+        "timings are the profile's"
+    )
     assert len(member.plan(5).members) == 5
 
 
 def test_timeouts_that_the_profile_would_replace_are_refused() -> None:
     with pytest.raises(UserError, match="choose a profile"):
-        declare(settings=Settings(election_timeout_s=3))
+        declare(settings=Settings(node=NodeSettings(election_timeout_s=3)))
 
 
 def test_one_check_and_one_need_stand_for_lists() -> None:

@@ -15,7 +15,7 @@ import pytest
 from click import testing
 
 from bench.commands.main import cli
-from bench.core.case import Case, Settings
+from bench.core.case import Case, NodeSettings, Settings
 from bench.core.operations import Leave, Outcome
 from bench.core.schedule import Admin, AnyAction, Clients, Schedule
 from bench.core.verdict import Fingerprint, Verdict, Visibility
@@ -83,7 +83,7 @@ class Sampler:
 
 def run_faults(*faults: AnyAction, length_s: float = 4.0) -> tuple[VirtualWorld, Sampler]:
     schedule = Schedule(nodes=NODES, members=NODES, length_s=length_s, faults=faults)
-    case = Case(settings=Settings(start_s=0.0, trailing_logs=1024), seed=1, body=schedule)
+    case = Case(settings=Settings(node=NodeSettings(start_s=0.0, trailing_logs=1024)), seed=1, body=schedule)
     cluster = SimulatedCluster(case.plan, observer=Invariants())
     sampler = Sampler(cluster.backend.world)
     with cluster.backend.opened():

@@ -127,7 +127,7 @@ def test_every_case_survives_its_file() -> None:
 @pytest.mark.parametrize("setting", ["snapshot_threshold", "trailing_logs"])
 def test_a_case_has_only_the_settings_that_the_system_follows(setting: str, tmp_path: Path) -> None:
     case = described(tmp_path, f'env.VALUE = "{{settings.{setting}}}"').case_of(0)
-    assert json.loads(case.to_json())["settings"].keys() - {"client_timeout_s", "patience"} == {setting}
+    assert json.loads(case.to_json())["settings"]["node"].keys() == {setting}
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from bench.core.case import Case, Settings
+from bench.core.case import Case, NodeSettings, Settings
 from bench.core.operations import Leave, Transfer
 from bench.core.schedule import Admin, Clients, Schedule
 from bench.core.verdict import Finding, Verdict
@@ -22,7 +22,7 @@ from faults.kinds import Crash, Cut, MessageFaults, Pause
 
 NODES = ("n1", "n2", "n3", "n4", "n5")
 LARGE = Case(
-    settings=Settings(snapshot_threshold=5, trailing_logs=0, client_timeout_s=0.5),
+    settings=Settings(client_timeout_s=0.5, node=NodeSettings(snapshot_threshold=5, trailing_logs=0)),
     seed=77,
     workload="mixed",
     body=Schedule(

@@ -8,7 +8,7 @@ from typing import TypeVar
 import msgspec
 import pytest
 
-from bench.core.case import Settings
+from bench.core.case import NodeSettings, Settings
 from bench.core.operations import Join, Leave, Outcome, TakeSnapshot, Transfer
 from bench.simulated.disk import Save
 from bench.simulated.network import initial_address
@@ -22,7 +22,7 @@ from node.raft.transitions import RoleChanged, SnapshotInstalled, TermChanged
 from tests.unit.bench.simulated.worlds import call, cutting, followers_of, leader_of, pass_time, put, start_cluster
 
 T = TypeVar("T", bound=msgspec.Struct)
-SMALL_SNAPSHOTS = Settings(snapshot_threshold=20, trailing_logs=5)
+SMALL_SNAPSHOTS = Settings(node=NodeSettings(snapshot_threshold=20, trailing_logs=5))
 
 
 def last_synced(world: VirtualWorld, name: str) -> int:
@@ -256,7 +256,7 @@ def test_peers_detect_a_crash() -> None:
 
 
 def test_cluster_works_with_clock_offset_and_drift() -> None:
-    world = start_cluster(5, settings=Settings(clock_spread=0.1))
+    world = start_cluster(5, settings=Settings(node=NodeSettings(clock_spread=0.1)))
     rates = {node.clock.rate for node in world.nodes.values()}
     assert len(rates) == 5
     assert put(world, leader_of(world)).outcome is Outcome.OK
@@ -264,7 +264,7 @@ def test_cluster_works_with_clock_offset_and_drift() -> None:
 
 def test_faster_clock_times_out_earlier() -> None:
     def elected_after(rate: float) -> float:
-        world = start_cluster(settings=Settings(clock_spread=0.0))
+        world = start_cluster(settings=Settings(node=NodeSettings(clock_spread=0.0)))
         world.nodes[leader_of(world)].crash()
         crashed_s = world.engine.now
         for node in world.nodes.values():

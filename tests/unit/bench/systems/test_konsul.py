@@ -15,7 +15,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from bench.core.case import Plan, Settings, plan
+from bench.core.case import NodeSettings, Plan, Settings, plan
 from bench.core.operations import Join, Leave, Operation, Outcome, Request, Response, TakeSnapshot, Transfer
 from bench.systems.http_request import HttpRequest
 from bench.systems.konsul import environment
@@ -91,36 +91,37 @@ def config_of(cluster: Plan, folder: Path) -> RaftConfig:
 
 SIMULATION_ONLY = {"clock_spread", "start_s"}
 """Settings that apply only to simulation."""
-CLIENTS = {"client_timeout_s", "patience", "escalates", "disk"}
 
 
-@pytest.mark.parametrize("field", sorted({*Settings.__struct_fields__} - SIMULATION_ONLY - CLIENTS))
+@pytest.mark.parametrize("field", sorted({*NodeSettings.__struct_fields__} - SIMULATION_ONLY))
 def test_every_node_setting_affects_config(field: str, tmp_path: Path) -> None:
-    defaults = Settings(election_timeout_s=3)
+    defaults = NodeSettings(election_timeout_s=3, leader_lease_timeout_s=0.5)
     value = getattr(defaults, field)
     halved = msgspec.structs.replace(defaults, **{field: type(value)(value / 2)})
-    configs = [config_of(Plan(nodes=("n1",), members=("n1",), settings=each), tmp_path) for each in (defaults, halved)]
-    assert configs[0] != configs[1]
+    plans = [Plan(nodes=("n1",), members=("n1",), settings=Settings(node=node)) for node in (defaults, halved)]
+    assert config_of(plans[0], tmp_path) != config_of(plans[1], tmp_path)
 
 
 def test_settings_map_to_matching_config_fields(tmp_path: Path) -> None:
     settings = Settings(
-        heartbeat_timeout_s=0.4,
-        election_timeout_s=61.5,
-        leader_lease_timeout_s=0.3,
-        commit_timeout_s=0.000125,
-        entries_per_message=11,
-        bytes_per_message=12,
-        entries_in_flight=13,
-        bytes_in_flight=14,
-        entries_applied_at_once=15,
-        snapshot_chunk_bytes=16,
-        snapshot_bytes_in_flight=17,
-        unanswered_bytes=18,
-        waiting_messages=19,
-        snapshot_interval_s=86_400,
-        snapshot_threshold=21,
-        trailing_logs=0,
+        node=NodeSettings(
+            heartbeat_timeout_s=0.4,
+            election_timeout_s=61.5,
+            leader_lease_timeout_s=0.3,
+            commit_timeout_s=0.000125,
+            entries_per_message=11,
+            bytes_per_message=12,
+            entries_in_flight=13,
+            bytes_in_flight=14,
+            entries_applied_at_once=15,
+            snapshot_chunk_bytes=16,
+            snapshot_bytes_in_flight=17,
+            unanswered_bytes=18,
+            waiting_messages=19,
+            snapshot_interval_s=86_400,
+            snapshot_threshold=21,
+            trailing_logs=0,
+        )
     )
     config = config_of(Plan(nodes=("n1",), members=("n1",), settings=settings), tmp_path)
     assert config.timing == Timing(0.4, 61.5, 0.3, 0.000125)

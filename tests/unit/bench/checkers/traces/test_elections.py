@@ -8,7 +8,7 @@ import pytest
 from bench.checkers.fault_coverage import faults_hit, some_fault_hit
 from bench.checkers.traces.clocks import MAX_RATIO, drift_bounded_until_s, drift_is_bounded
 from bench.checkers.traces.elections import leadership_transfer_is_prompt, no_disruptive_elections, one_leader_at_a_time
-from bench.core.case import Settings
+from bench.core.case import NodeSettings, Settings
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.operations import Operation, Outcome, Request, Response, Try
 from bench.core.timeline import (
@@ -310,7 +310,7 @@ def test_bounded_drift_excuses_nothing(rate: float) -> None:
 
 def test_drift_bound_includes_the_usual_clock_spread() -> None:
     for spread, is_excessive in ((0.0, False), (0.05, True)):
-        run = Evidence((), {}, tuple(clock(0.5, "n1", 1.07)), settings=Settings(clock_spread=spread))
+        run = Evidence((), {}, tuple(clock(0.5, "n1", 1.07)), settings=Settings(node=NodeSettings(clock_spread=spread)))
         assert math.isfinite(drift_bounded_until_s(run)) is is_excessive
 
 
