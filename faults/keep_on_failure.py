@@ -13,14 +13,14 @@ Callback = Callable[[], None]
 
 
 class KeepOnFailure:
-    """The cleanup policy of fault blocks: while `enabled` is set, an exception leaves the faults active.
+    """The cleanup policy of fault blocks.
 
-    `on_error` is called once per exception, before any cleanup.
+    `on_error` is called once per exception, before any cleanup. If it returns True, the faults stay active.
     """
 
-    def __init__(self, on_error: Callable[[], None] = lambda: None) -> None:
-        self.enabled = False
+    def __init__(self, on_error: Callable[[BaseException], bool]) -> None:
         self._on_error = on_error
+        self._keeps_faults = False
         self.last: BaseException | None = None
         """The error that last ended a block."""
         self._deferred: list[tuple[BaseException, Callback]] = []
@@ -32,14 +32,16 @@ class KeepOnFailure:
         try:
             yield
         except BaseException as error:
-            if error is not self.last:
-                self.last = error
-                self._on_error()
-            if not self.enabled:
-                end()
-                raise
-            self._thread = threading.get_ident()
-            self._deferred.append((error, end))
+            try:
+                if error is not self.last:
+                    self.last = error
+                    self._keeps_faults = self._on_error(error)
+            finally:
+                if self._keeps_faults:
+                    self._thread = threading.get_ident()
+                    self._deferred.append((error, end))
+                else:
+                    end()
             raise
         else:
             end()
@@ -57,7 +59,6 @@ class KeepOnFailure:
 
     def keep_faults(self) -> None:
         """Drop the deferred cleanups at the end of the scenario, leaving the faults active."""
-        self.enabled = False
         self._deferred.clear()
 
     def _is_unwinding(self) -> bool:

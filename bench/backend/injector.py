@@ -32,6 +32,8 @@ FAULTS_OF_APPLICATIONS = ("crash", "shutdown", "pause", "clock_jump")
 """The bench does not know the files of an application, so it has no faults of its disk."""
 
 Resolve = Callable[[str], str]
+OnError = Callable[[BaseException], bool]
+"""Returns whether the faults stay active, although this exception ends their blocks."""
 
 
 @dataclass(eq=False)
@@ -48,16 +50,23 @@ class Injection:
 
 
 class Injector:
-    """The active faults of one cluster. Thread-safe."""
+    """The active faults of one cluster. Thread-safe.
 
-    def __init__(self, backend: Backend) -> None:
+    `on_error` gets each exception that ends the block of a fault, while that fault is still active.
+    """
+
+    def __init__(self, backend: Backend, on_error: OnError | None = None) -> None:
+        self._on_error = on_error
         self._backend = backend
         self._injections: list[Injection] = []
         self._unentered: list[Fault] = []
         self._numbers = itertools.count()
         self._lock = threading.Lock()
-        self.keep_on_failure = KeepOnFailure(lambda: backend.timeline.record(ScenarioFailed(backend.now_s)))
-        """Controls whether a fault stays active when an exception ends its block."""
+        self.keep_on_failure = KeepOnFailure(self._note_error)
+
+    def _note_error(self, error: BaseException) -> bool:
+        self._backend.timeline.record(ScenarioFailed(self._backend.now_s))
+        return self._on_error is not None and self._on_error(error)
 
     def resolve(self, name: str) -> str:
         """Return the party that a name means now: a node, an application or `CLIENT`. Raises NoSuchNodeError."""

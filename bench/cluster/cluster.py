@@ -12,7 +12,7 @@ from typing import Annotated, Any, Self, TypeVar
 
 import msgspec
 
-from bench.backend.injector import Injector
+from bench.backend.injector import Injector, OnError
 from bench.backend.protocol import Backend, Monitor, Watch, Workers
 from bench.cluster.application import Application, check_name
 from bench.cluster.client import Client, Recorded, recording
@@ -108,7 +108,7 @@ class Cluster:
         operations: The names that `Perform` accepts, from the system's description.
     """
 
-    def __init__(self, backend: Backend) -> None:
+    def __init__(self, backend: Backend, on_error: OnError | None = None) -> None:
         self.backend = backend
         self.plan = backend.plan
         self.nodes = backend.nodes
@@ -116,7 +116,7 @@ class Cluster:
         self.history = backend.history
         self.timeline = backend.timeline
         """The bench's actions and observations, in order."""
-        self.injector = Injector(backend)
+        self.injector = Injector(backend, on_error)
         self.network = Network(backend, self.injector)
         self.default_timeout_s = DEFAULT_TIMEOUT_S
         self.outage_logs: set[str] = set()
@@ -144,7 +144,7 @@ class Cluster:
         self._exits.__exit__(*failure)
 
     def close(self) -> None:
-        """Stop all processes before the cluster's block ends. The bench calls this after a test. Idempotent."""
+        """Stop all processes before the cluster's block ends. A run then has no ending, and is UNKNOWN. Idempotent."""
         self._exits.close()
 
     # State

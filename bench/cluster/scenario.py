@@ -32,35 +32,38 @@ LAZY_KINDS = (inspect.iscoroutinefunction, inspect.isgeneratorfunction, inspect.
 
 
 @dataclass(frozen=True, kw_only=True)
-class Scenario:
-    """A scenario function with its cluster requirements and checks."""
+class Requirements:
+    """The cluster, checks and time that a scenario, a pytest test or a command asks for. Raises UserError."""
 
     name: str
-    family: str
-    """The function's name, which all of its parameter combinations share."""
-    description: str
-    play: Callable[..., None]
-    """The function, with all arguments bound except the `Cluster`."""
     nodes: int
-    minimum: int = 1
-    """The smallest supported cluster size."""
     spare: int = 0
     """Number of extra nodes that run outside the cluster until they join."""
     checks: tuple[Check, ...] = ()
     """Checks besides those of every run."""
     needs: tuple[str, ...] = ()
-    """Required capabilities (`bench.core.capabilities`). The scenario is SKIPPED if one is missing."""
+    """Required capabilities (`bench.core.capabilities`). The run is SKIPPED if one is missing."""
     settings: Settings = field(default_factory=Settings)
     """Node and client settings. Timeouts come from the profile."""
     limit_s: float = LIMIT_S
     """Wall-clock time limit, for simulated runs too."""
-    starts_nodes: bool = True
-    """Whether the bench starts the nodes. The schedule of a case starts them itself."""
     file: Path | None = None
-    """The user's file, or None for a built-in scenario."""
+    """The user's file, or None for built-in code."""
 
     def __post_init__(self) -> None:
         convert_fields(self)
+        if not 1 <= self.nodes <= MAX_NODES:
+            raise UserError(f"{self.name}: 1 <= nodes <= {MAX_NODES} must hold")
+        if self.spare < 0:
+            raise UserError(f"{self.name}: spare must be at least 0, not {self.spare}")
+        if not self.limit_s > 0:
+            raise UserError(f"{self.name}: limit_s must be more than 0, not {self.limit_s:g}")
+        if self.settings.node.timings != Settings().node.timings:
+            problem = "the profile would replace the heartbeat, election and lease timeouts of its settings"
+            raise UserError(f"{self.name}: {problem}; leave them out, and choose a profile: {', '.join(case.PROFILES)}")
+        known = (*CAPABILITIES, *FUNCTIONS)
+        if unknown := [need for need in self.needs if need not in known]:
+            raise UserError(f"{self.name}: unknown capability {', '.join(unknown)}; choose from {', '.join(known)}")
 
     def plan(
         self,
@@ -71,7 +74,7 @@ class Scenario:
         system: str = "konsul",
         flaw: str | None = None,
     ) -> Plan:
-        """Return the cluster plan. `nodes` overrides the scenario's default size."""
+        """Return the cluster plan. `nodes` overrides the default size."""
         return case.plan(
             nodes or self.nodes,
             spare=self.spare,
@@ -81,6 +84,24 @@ class Scenario:
             system=system,
             flaw=flaw,
         )
+
+
+@dataclass(frozen=True, kw_only=True)
+class Scenario(Requirements):
+    """A function that `@scenario` has declared, with its requirements."""
+
+    family: str
+    """The function's name, which all of its parameter combinations share."""
+    description: str
+    play: Callable[..., None]
+    """The function, with all arguments bound except the `Cluster`."""
+    minimum: int = 1
+    """The smallest supported cluster size."""
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        if not 1 <= self.minimum <= self.nodes:
+            raise UserError(f"{self.name}: 1 <= minimum <= nodes must hold")
 
 
 @converts_arguments
@@ -125,7 +146,7 @@ def scenario(
         family = function.__name__
         size = value_for(nodes, arguments)
         labels = "-".join(map(_label, arguments.values()))
-        variant = Scenario(
+        return Scenario(
             name=f"{family}[{labels}]" if arguments else family,
             family=family,
             description=_description_of(function),
@@ -138,8 +159,6 @@ def scenario(
             settings=settings or Settings(),
             limit_s=limit_s,
         )
-        validate(variant)
-        return variant
 
     def mark(function: Body) -> Body:
         if any(is_lazy(function) for is_lazy in LAZY_KINDS):
@@ -184,21 +203,6 @@ def _checks_of(checks: Callable[..., Any] | Sequence[Check], arguments: Mapping[
 
 def scenarios_of(function: object) -> tuple[Scenario, ...]:
     return getattr(function, SCENARIOS_ATTRIBUTE, ())
-
-
-def validate(scenario: Scenario) -> None:
-    if not 1 <= scenario.minimum <= scenario.nodes <= MAX_NODES:
-        raise UserError(f"{scenario.name}: 1 <= minimum <= nodes <= {MAX_NODES} must hold")
-    if scenario.spare < 0:
-        raise UserError(f"{scenario.name}: spare must be at least 0, not {scenario.spare}")
-    if not scenario.limit_s > 0:
-        raise UserError(f"{scenario.name}: limit_s must be more than 0, not {scenario.limit_s:g}")
-    if scenario.settings.node.timings != Settings().node.timings:
-        problem = "the profile would replace the heartbeat, election and lease timeouts of its settings"
-        raise UserError(f"{scenario.name}: {problem}; leave them out, and choose a profile: {', '.join(case.PROFILES)}")
-    known = (*CAPABILITIES, *FUNCTIONS)
-    if unknown := [need for need in scenario.needs if need not in known]:
-        raise UserError(f"{scenario.name}: unknown capability {', '.join(unknown)}; choose from {', '.join(known)}")
 
 
 def gather(module: ModuleType) -> dict[str, Scenario]:

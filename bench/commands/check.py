@@ -134,7 +134,7 @@ def _check_run(run: StoredRun, scenarios: Path | None, system: SystemSpec | None
     elif state is RunState.ENDED and run.manifest.verdict is None:
         comparison = ", checked only now"
         if run.manifest.kind is RunKind.UP:
-            by_hand.store_result(run, result.findings)
+            by_hand.store_case(store.with_findings(run, result.findings))
     print_lines(out, comparison, beside=f"[{VERDICT_COLOURS[result.verdict]}]{result.verdict}[/]")
     return result.verdict
 

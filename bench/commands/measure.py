@@ -14,7 +14,6 @@ from bench import PROGRAM
 from bench.commands.options import profile_option, refuse, runs_folder
 from bench.commands.output import console
 from bench.commands.prerequisites import fetch_programs
-from bench.core.case import plan
 from bench.report.benchmarks import Series, svg
 from bench.runs.benchmarks import FAULTS, MEASUREMENTS, sample_interleaved
 from bench.runs.manifest import this_machine
@@ -45,22 +44,21 @@ def measure_command(
     if names and "failover" not in names and "election" not in names:
         refuse("is for failover and election; measure one of them, or leave the option out", "--fault")
     systems = [SystemSpec.parse(name).absolute() for name in dict.fromkeys(system_names)]
-    plans = [plan(max(3, system.definition.nodes), profile=profile, system=str(system)) for system in systems]
     picture = runs_folder().absolute() / f"measured-{datetime.now(UTC):%Y%m%dT%H%M%SZ}.svg"
     for system in systems:
-        server = fetch_programs(system=system)
+        fetch_programs(system=system)
     results: list[Series] = []
     try:
         for name in names or MEASUREMENTS:
             measurement = MEASUREMENTS[name]
             count = trials or measurement.default_trials
-            series = {cluster_plan: Series(name, cluster_plan.system, measurement.unit, []) for cluster_plan in plans}
+            series = {system: Series(name, str(system), measurement.unit, []) for system in systems}
             results += series.values()
-            samples = sample_interleaved(measurement, plans, FAULTS[fault], count, server)
+            samples = sample_interleaved(measurement, systems, profile, FAULTS[fault], count)
             with closing(samples), console(stderr=True).status(name) as progress:
-                for number, (cluster_plan, sample) in enumerate(samples, 1):
-                    series[cluster_plan].samples.append(sample)
-                    progress.update(f"{name}: {number} of {count * len(plans)}")
+                for number, (system, sample) in enumerate(samples, 1):
+                    series[system].samples.append(sample)
+                    progress.update(f"{name}: {number} of {count * len(systems)}")
     finally:
         _print(results, picture, as_json)
         picture.write_text(svg(results), encoding="utf-8")

@@ -12,6 +12,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -21,6 +22,7 @@ import psutil
 from rich.console import Console
 
 from bench import PROGRAM
+from bench.cluster.scenario import Requirements
 from bench.commands.options import (
     cluster_command,
     disk_option,
@@ -37,22 +39,19 @@ from bench.commands.prerequisites import fetch_programs
 from bench.control import registry
 from bench.control.client import send_command
 from bench.control.command_log import record_last_state
-from bench.core.case import Plan, Settings, plan
 from bench.core.errors import WaitTimeoutError
 from bench.core.operations import Outcome
 from bench.core.timeline import Bypassed, NoPacketDrops, select
-from bench.core.verdict import Visibility
 from bench.live.backend import LiveCluster
 from bench.live.capabilities import why_no_prometheus
 from bench.live.monitoring.files import MAX_SPEEDUP
 from bench.report.terminal import result_by_hand, storage_summary
 from bench.runs import by_hand, store
-from bench.runs.checking import checks_for_scenario, name_of, recheck
-from bench.runs.manifest import Manifest, RunKind
-from bench.runs.scenario_files import check_unsupported
-from bench.systems.protocol import SystemDefinition
+from bench.runs.checking import NO_ENDING
+from bench.runs.manifest import RunKind
+from bench.runs.runner import open_run
+from bench.runs.specs import RunSpec, spec_of
 from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
-from bench.workloads import default_workload
 from faults.disk.data_loss import DiskModel
 from faults.errors import UserError, printable
 from faults.links import LOCALHOST, Address
@@ -84,9 +83,6 @@ class UpOptions(NamedTuple):
 
     name: str
     detached: bool
-    full_disk: bool
-    profile: str
-    patience: float | None
     alerts_faster: int | None
     """The divisor for the delays of Prometheus alerts, or None to run without Prometheus."""
     listener: socket.socket | None
@@ -172,14 +168,23 @@ def up_command(
         _require(system, "join", "--spare is for nodes that may join")
     if flaw:
         _require(system, "flaws", "--flaw is for the bundled node")
-    settings = Settings().with_patience(patience or system.definition.patience).with_disk(disk)
-    cluster_plan = plan(nodes, spare=spare, profile=profile, settings=settings, system=str(system), flaw=flaw)
+    required = Requirements(name=f"up-{name}", nodes=nodes, spare=spare, needs=("full_disk",) if full_disk else ())
     if detach:
         _detach(name, system)
         return
+    fetch_s = _fetch(system)
     with registry.reserved(name), _listen(listen) if listen else contextlib.nullcontext() as listener:
-        speedup = alerts_faster if prometheus else None
-        _run(system, cluster_plan, runs, UpOptions(name, detached, full_disk, profile, patience, speedup, listener))
+        spec = spec_of(
+            required,
+            RunKind.UP,
+            system=str(system),
+            nodes=nodes,
+            profile=profile,
+            flaw=flaw,
+            patience=patience,
+            disk=disk,
+        )
+        _run(spec, runs, UpOptions(name, detached, alerts_faster if prometheus else None, listener), fetch_s)
 
 
 def _listen(address: Address) -> socket.socket:
@@ -209,55 +214,44 @@ def _require(system: SystemSpec, capability: str, problem: str) -> None:
         raise click.UsageError(f"{problem}: {reason}")
 
 
-def _run(system: SystemSpec, cluster_plan: Plan, runs: Path, options: UpOptions) -> None:
+def _fetch(system: SystemSpec) -> float:
+    """Install the programs that the cluster needs, and return the seconds that this took."""
+    started_s = time.monotonic()
+    fetch_programs(system=system)
+    return time.monotonic() - started_s
+
+
+def _run(spec: RunSpec, runs: Path, options: UpOptions, fetch_s: float) -> None:
     from bench.control.serving import SIGNALS, Shutdown  # Slow to import, and --detach does not need it.
 
     shutdown = Shutdown()
     out = console()
-    started_s = time.monotonic()
-    toxiproxy = fetch_programs(system)
-    fetch_s = time.monotonic() - started_s
     # Install the handlers only now: fetching Toxiproxy can take a minute, and Ctrl-C must abort it.
     for number in SIGNALS:
         if signal.getsignal(number) is not signal.SIG_IGN:  # As under nohup.
             signal.signal(number, shutdown.on_signal)
-    check_unsupported(system.definition)
-    with store.Recording(runs, _manifest(cluster_plan, system.definition, options)) as recording:
-        needs = ["full_disk"] if options.full_disk else []
-        cluster = LiveCluster(cluster_plan, recording, server=toxiproxy, needs=needs)
-        with contextlib.ExitStack() as exits:
-            with out.status(f"starting {len(cluster_plan.nodes)} nodes and Toxiproxy"):
-                exits.enter_context(cluster)
-            reason = _serve(cluster, options, shutdown, out, fetch_s)
-            print_last(reason)
-            record_last_state(cluster)
-            cluster.injector.end_scenario()
-        recording.finish(store.Findings())
-    _conclude(store.read(recording.folder), system.definition)
-
-
-def _manifest(cluster_plan: Plan, system: SystemDefinition, options: UpOptions) -> Manifest:
-    visibility = Visibility.BLACK_BOX if system.why_unsupported("traces") else Visibility.WHITE_BOX
-    return Manifest(
-        kind=RunKind.UP,
-        name=f"up-{options.name}",
-        world="live",
-        plan=cluster_plan,
-        profile=options.profile,
-        patience=options.patience,
-        leases=system.why_unsupported("lease") is None,
-        guarantees=dict(system.guarantees),
-        expected=system.expected,
-        version=system.find_version(),
-        checks=tuple(map(name_of, checks_for_scenario((), visibility, default_workload(system)))),
+    spec = replace(
+        spec,
+        success="all commands were carried out",
+        skipped=(NO_ENDING,),
+        has_ending=False,
+        max_checked_bytes=MAX_AUTO_CHECK_BYTES,
     )
+    starting = out.status(f"starting {len(spec.manifest.plan.nodes)} nodes and Toxiproxy")
+    with starting, open_run(spec, runs) as session:
+        starting.stop()
+        cluster = session.live_cluster()
+        reason = _serve(cluster, options, shutdown, out, fetch_s)
+        print_last(reason)
+        record_last_state(cluster)
+        session.end_test()
+    _print_result(session.run.stored)
 
 
-def _conclude(run: store.StoredRun, system: SystemDefinition) -> None:
-    """Check the run and write its report, as far as that is quick, and print the result."""
-    if run.evidence_bytes <= MAX_AUTO_CHECK_BYTES:
-        result = recheck(run, default_workload(system).all_checks)
-        run = by_hand.store_result(run, result.findings)
+def _print_result(run: store.StoredRun) -> None:
+    """Store the run's case and its report, as far as that is quick, and print its result."""
+    if run.manifest.verdict:
+        by_hand.store_case(run)
     print_last("\n".join(map(printable, result_by_hand(run))))
     if run.size_bytes <= MAX_AUTO_REPORT_BYTES:
         write_report(run.folder)

@@ -56,5 +56,5 @@ class UnsupportedError(UserError):
     """The cluster lacks a required capability."""
 
 
-class ClusterStoppedError(UnsupportedError):
+class ClusterStoppedError(UserError):
     """The cluster has been stopped and accepts no more requests."""

@@ -373,14 +373,23 @@ def _round_rows(evidence: Evidence) -> Iterator[Row]:
 # The check
 
 
-def obligations(evidence: Evidence) -> list[Row]:
-    """Return the table as the run's last ending has left it, or no rows unless that ending has finished."""
+def finished_ending(evidence: Evidence) -> tuple[EndingBegan, EndingFinished] | None:
+    """Return the two records of the run's last ending, or None unless there is one and it has finished."""
     records = [record for record in evidence.timeline if isinstance(record, EndingBegan | EndingFinished)]
     match records[-2:]:
-        case [EndingBegan() as began, EndingFinished() as ended]:
-            evidence = evidence.until(ended.at_s)
-            return Obligations(evidence, began, WORKLOADS.get(began.workload) or _own(began, evidence)).rows()
-    return []
+        case [EndingBegan() as began, EndingFinished() as finished]:
+            return began, finished
+    return None
+
+
+def obligations(evidence: Evidence) -> list[Row]:
+    """Return the table as the run's last ending has left it, or no rows unless that ending has finished."""
+    ending = finished_ending(evidence)
+    if ending is None:
+        return []
+    began, finished = ending
+    evidence = evidence.until(finished.at_s)
+    return Obligations(evidence, began, WORKLOADS.get(began.workload) or _own(began, evidence)).rows()
 
 
 def _own(began: EndingBegan, evidence: Evidence) -> Workload:
@@ -394,7 +403,7 @@ def obligations_are_met(evidence: Evidence) -> list[Finding]:
     """Check that every member has shown all that it must since the last fault.
 
     A row that was tried and refused is an OUTAGE, and one that was not tried is UNKNOWN. Each row that the run cannot
-    show is listed as not tested. A run without an ending has no table, and its outcome says why.
+    show is listed as not tested. A run without an ending has no table, and its outcome is not VALID.
     """
     rows = obligations(evidence)
     if not rows:

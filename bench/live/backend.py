@@ -10,11 +10,12 @@ from dataclasses import replace
 from functools import partial
 from itertools import chain
 from pathlib import Path
-from typing import TypeVar
+from typing import Any, TypeVar
 
 import msgspec
 
 from bench.analysis.backoff import backoff_end_s
+from bench.backend.injector import OnError
 from bench.backend.protocol import Backend, Watch, Workers, new_history_and_timeline
 from bench.cluster import Cluster
 from bench.core.case import Plan
@@ -443,14 +444,6 @@ class LiveBackend(Backend):
 class LiveCluster(Cluster):
     """A `Cluster` on a `LiveBackend`, whose arguments it takes."""
 
-    def __init__(
-        self,
-        plan: Plan,
-        recording: RunFiles,
-        *,
-        server: Path,
-        needs: Collection[str] = (),
-        left_out: Collection[str] = (),
-    ) -> None:
-        self.backend: LiveBackend = LiveBackend(plan, recording, server=server, needs=needs, left_out=left_out)
-        super().__init__(self.backend)
+    def __init__(self, plan: Plan, recording: RunFiles, *, on_error: OnError | None = None, **options: Any) -> None:
+        self.backend: LiveBackend = LiveBackend(plan, recording, **options)
+        super().__init__(self.backend, on_error)

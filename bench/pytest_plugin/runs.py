@@ -1,9 +1,8 @@
-"""The pipeline of `bench.runs.runner`, with a pytest test in the place of the scenario."""
+"""The run around a pytest test, and its result as the test's own."""
 
 import contextlib
 import warnings
 from collections.abc import Iterator, Sequence
-from dataclasses import replace
 from pathlib import Path
 from typing import Self
 
@@ -12,7 +11,7 @@ import pytest
 
 from bench.checkers.fault_coverage import REAL_PARTITIONS
 from bench.cluster import Cluster
-from bench.cluster.scenario import Scenario, validate
+from bench.cluster.scenario import Requirements
 from bench.commands.keep import keep_cluster
 from bench.commands.prerequisites import fetch_programs
 from bench.core.capabilities import CAPABILITIES
@@ -23,8 +22,10 @@ from bench.core.verdict import Check, Finding, Verdict, first_violation
 from bench.pytest_plugin import reporting
 from bench.pytest_plugin.options import NO_FLAW, OPTIONS
 from bench.report.writer import try_write_report
-from bench.runs import case_file, checking, runner, store
-from bench.runs.runner import Run
+from bench.runs import case_file, checking, store
+from bench.runs.manifest import RunKind
+from bench.runs.runner import Run, open_run, run_case, unmet_needs
+from bench.runs.specs import LEFT_OUT, spec_of
 from bench.scenarios.known_bugs import BUGS
 from bench.systems import forkserver
 from bench.systems.spec import DEFAULT_SYSTEM, NAMES, SystemSpec
@@ -72,9 +73,11 @@ class ClusterRun:
         self._config = owner.config
         self._options = owner.config.stash[OPTIONS]
         self._is_shared = isinstance(owner, pytest.Module)
-        self._error: BaseException | None = None
+        self._life = contextlib.ExitStack()
         self._result: Run | None = None
-        self._outcome = Finding(checking.OUTCOME, Verdict.UNKNOWN, "the test did not end")
+        self._has_failed = False
+        """Whether a test has failed on this cluster."""
+        self._exit_signal: int | None = None
         profile = self._options.profile or profile
         if self._options.flaw:
             flaw = None if self._options.flaw == NO_FLAW else self._options.flaw
@@ -83,63 +86,55 @@ class ClusterRun:
         if owner.config.getoption("cluster_system"):
             spec = self._options.system  # Another version or option of the marker's system, such as a fixed one.
         checks = convert(checks or (), Sequence[Check], "checks", MARKER)
-        needs = _as_list(needs)
-        if flaw:
-            needs.append("flaws")
-        scenario = Scenario(
+        required = Requirements(
             name=owner.name,
-            family=owner.name,
-            description="the test passed",
-            play=self._repeat_error,
             nodes=nodes,
             spare=spare,
             checks=tuple(checks),
-            needs=tuple(needs),
+            needs=tuple(_as_list(needs)),
             settings=settings or Settings(),
         )
-        validate(scenario)
         world = self._options.world or "live"
         _fetch(owner.config, spec, world)
-        self._scenario, manifest, self._skipped = runner.prepare(
-            scenario,
+        self._spec = spec_of(
+            required,
+            RunKind.TEST,
             world=world,
             system=str(spec.with_workload(workload or self._options.workload)),
             seed=seed,
             profile=require_known("profile", profile, PROFILES),
             flaw=require_known("flaw", flaw, BUGS) if flaw else flaw,
             patience=self._options.patience,
+            command=reporting.replay_command(owner, seed),
         )
-        self._manifest = msgspec.structs.replace(manifest, command=reporting.replay_command(owner, seed))
 
     @contextlib.contextmanager
     def started(self) -> Iterator[Self]:
         """Start the cluster, and stop it when the block ends at the latest. Raises UserError."""
-        with store.Recording(self._options.runs, self._manifest) as self._recording:
-            self.cluster = runner.new_cluster(self._recording, self._scenario.needs)
-            self.cluster.injector.keep_on_failure.enabled = self._options.keep
+        on_failure = self._keep if self._options.keep else None
+        with self._life:
+            self._session = self._life.enter_context(open_run(self._spec, self._options.runs, on_failure))
             try:
-                self._require(self._scenario.needs)
-            except UnsupportedError as error:
-                self._outcome = Finding(checking.OUTCOME, Verdict.SKIPPED, str(error))
-                _report_or_discard(self._config, self._conclude())
+                self.cluster = self._session.started_cluster()
+            except Exception:
+                _report_or_discard(self._config, self._finish())
                 raise
-            with self.cluster:
-                yield self
-                if self._result is None:
-                    self._conclude_at_teardown()
+            yield self
+            if self._result is None:
+                self._finish_at_teardown()
 
-    def _conclude_at_teardown(self) -> None:
-        run = self._conclude()
+    def _finish_at_teardown(self) -> None:
+        run = self._finish()
         _warn_if_unknown(run)
         _report_or_discard(self._config, run)
         # Each test was checked when it ended, so this violation arose in a fixture's teardown.
         violation = first_violation(run.findings)
-        if violation and self._outcome.verdict is Verdict.VALID:
+        if violation and not self._has_failed:
             pytest.fail(f"{violation.check}: {violation.reason}; see {run.folder}", pytrace=False)
 
     def _require(self, needs: Sequence[str]) -> None:
         known = [require_known("capability", need, CAPABILITIES) for need in needs]
-        if unmet := runner.unmet_needs(self.cluster, known):
+        if unmet := unmet_needs(self.cluster, known):
             raise UnsupportedError("; ".join(unmet.values()))
 
     def before_test(self, item: pytest.Item) -> None:
@@ -159,63 +154,33 @@ class ClusterRun:
     def after_test(self, item: pytest.Item, error: BaseException | None) -> None:
         """Check the cluster. Raises pytest's skip or failure if that changes the test's result."""
         if self._result is None:
-            outcome = self._play(error)
+            outcome = self._session.end_test(error)
             may_fail = error is None or outcome.verdict is Verdict.SKIPPED
-            if not self._is_shared or self._is_unusable(outcome):
-                _report(item, self._end(outcome), may_fail=may_fail)
+            failed_ending = self._session.play_ending()
+            self._has_failed |= bool(outcome.verdict.exit_status)
+            if self._is_shared and not failed_ending and self._can_go_on(outcome, error):
+                reporting.attach(item, self._session.folder, outcome, outcome.verdict, outcome.reason)
             else:
-                if self._outcome.at_s is None:  # The module's run keeps its first failure.
-                    self._outcome = replace(outcome, verdict=Verdict.VALID) if may_fail else outcome
-                reporting.attach(item, self._recording.folder, outcome, outcome.verdict, outcome.reason)
+                _report(item, self._finish(), may_fail=may_fail)
         if isinstance(error, UnsupportedError):
             with as_test_outcome():
                 raise error
 
-    def _play(self, error: BaseException | None) -> Finding:
-        """Recover from a test that ended with this error or None, and return its outcome."""
-        if isinstance(error, pytest.skip.Exception):
-            error = UnsupportedError(str(error))
-        elif isinstance(error, pytest.fail.Exception):
-            error = AssertionError(str(error))
-        self._error = error
-        traceback = error.__traceback__ if error else None
-        outcome = runner.play(self._scenario, self.cluster)
-        if error is not None:
-            error.__traceback__ = traceback  # Raising the error again has added the runner's frames.
-        if self._options.keep and outcome.verdict.exit_status:
-            return outcome
-        return runner.recover(self._scenario, self.cluster, outcome)
+    def _can_go_on(self, outcome: Finding, error: BaseException | None) -> bool:
+        """Return whether further tests can use a shared cluster. A failed assertion alone does not prevent that."""
+        has_failed = outcome.verdict.exit_status and (error is None or self._options.keep)
+        return not (has_failed or self.cluster.backend.violation or self._session.violation_so_far())
 
-    def _repeat_error(self, _: Cluster) -> None:
-        """Raise the test's error again, so that the runner classifies it."""
-        if self._error is not None:
-            raise self._error
+    def _keep(self, cluster: Cluster, failure: Finding) -> None:
+        with _uncaptured(self._config):
+            self._exit_signal = keep_cluster(cluster, failure)
 
-    def _is_unusable(self, outcome: Finding) -> bool:
-        """Return whether the outcome ends a shared cluster; a failed assertion alone does not."""
-        has_failed = outcome.verdict.exit_status and (self._error is None or self._options.keep)
-        return bool(has_failed or self.cluster.backend.violation or self._violation_so_far())
-
-    def _violation_so_far(self) -> Finding | None:
-        return runner.violation_so_far(self._scenario, self.cluster, self._recording)
-
-    def _end(self, outcome: Finding) -> Run:
-        self._outcome = outcome
-        exit_signal = None
-        if self._options.keep:
-            failure = outcome if outcome.verdict.exit_status else self._violation_so_far()
-            if failure:
-                with _uncaptured(self._config):
-                    exit_signal = keep_cluster(self.cluster, failure)
-        run = self._conclude()
-        if exit_signal:
-            pytest.exit(f"terminated; evidence in {run.folder}")
-        return run
-
-    def _conclude(self) -> Run:
-        self.cluster.injector.end_scenario()
-        self.cluster.close()
-        self._result = runner.conclude(self._scenario, self.cluster, self._recording, self._skipped, self._outcome)
+    def _finish(self) -> Run:
+        """Stop the cluster, and return its checked run."""
+        self._life.close()
+        self._result = self._session.run
+        if self._exit_signal:
+            pytest.exit(f"terminated; evidence in {self._result.folder}")
         return self._result
 
 
@@ -234,10 +199,10 @@ def replay_case(item: pytest.Item, system: str | Path) -> None:
         name = item.path.name.removesuffix(".case.json")
         own_rounds = item.path.with_name("rounds.py")
         round_file = own_rounds if isinstance(case.body, Rounds) and own_rounds.exists() else None
-        run = runner.run_case(case, runs=options.runs, world=world, name=name, round_file=round_file)
+        run = run_case(case, runs=options.runs, world=world, name=name, round_file=round_file)
         _report(item, run, may_fail=True)
         for finding in run.findings:  # Passing without one of its faults proves nothing.
-            if finding.rule == runner.LEFT_OUT or run.verdict is Verdict.SKIPPED:
+            if finding.rule == LEFT_OUT or run.verdict is Verdict.SKIPPED:
                 raise UnsupportedError(finding.reason)
 
 

@@ -15,7 +15,7 @@ from bench.report.causes import Explanation
 from bench.report.explain import explain_stored_run
 from bench.report.log_excerpts import application_excerpts, node_excerpts
 from bench.report.run_view import RunView
-from bench.runs.runner import LEFT_OUT
+from bench.runs.specs import LEFT_OUT
 from bench.text.events import Kind
 
 COLUMNS = 120

@@ -12,8 +12,9 @@ from bench.core.evidence import Evidence, TraceRecord
 from bench.core.timeline import Exited, Started
 from bench.core.verdict import Finding, Verdict, Visibility, first_violation
 from bench.report.causes import Explanation, black_box_causes, select_causes
-from bench.runs.in_memory import play
 from bench.runs.manifest import Manifest
+from bench.runs.runner import open_run
+from bench.runs.specs import prepare_case
 from bench.simulated.backend import SimulatedCluster, observer_for
 from bench.simulated.causal_recorder import CausalRecorder, ObserverGroup, Sent
 from bench.text.events import Event, Kind, of_states, of_traces
@@ -58,10 +59,12 @@ def _record(
         raise ViolationError("replay", "the time of the violation has come")
 
     recorder = CausalRecorder()
-    cluster = SimulatedCluster(case.plan, observer=ObserverGroup(recorder, observer_for(visibility)))
-    cluster.backend.world.engine.at(math.nextafter(until_s, math.inf), stop)
-    findings = play(cluster, case, visibility)
-    return cluster, recorder, first_violation(findings)
+    spec, test = prepare_case(case, world="simulated", visibility=visibility)
+    observer = ObserverGroup(recorder, observer_for(visibility))
+    with open_run(replace(spec, observer=observer), runs=None) as session:
+        session.simulated_cluster.backend.world.engine.at(math.nextafter(until_s, math.inf), stop)
+        session.play(test)
+    return session.simulated_cluster, recorder, first_violation(session.findings)
 
 
 def explain_case(case: Case, visibility: Visibility = Visibility.WHITE_BOX) -> Explanation | None:

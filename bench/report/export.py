@@ -79,8 +79,8 @@ def export(run: StoredRun, folder: Path) -> list[str]:
 
 
 def _is_case_or_scenario(manifest: Manifest) -> bool:
-    """Return whether the run is no pytest test, and its code is either built in or in a Python file."""
-    if manifest.command:
+    """Return whether the run is no pytest test or checkup, and its code is either built in or in a Python file."""
+    if manifest.kind in (RunKind.TEST, RunKind.CHECKUP):
         return False
     return not manifest.file or (manifest.file.endswith(".py") and "/" in manifest.file)
 

@@ -241,10 +241,12 @@ def finding(finding: Finding, evidence: Evidence | None = None, system: str = ""
 def repeat_command(run: StoredRun) -> str:
     """Return the command that repeats the run, or "" if there is none."""
     manifest = run.manifest
-    if manifest.command:
-        # Quoted again, so that a forged manifest cannot add a second command.
-        return shlex.join(["pytest", *shlex.split(manifest.command)[1:]])
     match manifest.kind:
+        case RunKind.TEST if manifest.command:
+            # Quoted again, so that a forged manifest cannot add a second command.
+            return shlex.join(["pytest", *shlex.split(manifest.command)[1:]])
+        case RunKind.CHECKUP:
+            return shlex.join([*PROGRAM.split(), "doctor", "--system", manifest.plan.system])
         case RunKind.SCENARIO:
             return _run_command(manifest)
         case RunKind.UP if case := run.case():

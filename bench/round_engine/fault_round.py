@@ -1,7 +1,6 @@
 """The `@fault_round` decorator."""
 
 import inspect
-import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -13,10 +12,10 @@ from bench.cluster.cluster import Cluster
 from bench.cluster.scenario import SCENARIOS_ATTRIBUTE, Body, Scenario, scenario, scenarios_of, value_for
 from bench.core.capabilities import STOPS
 from bench.core.case import NodeSettings, Settings
-from bench.core.errors import UnsupportedError
 from bench.core.timeline import FaultArmed, FaultBegan
 from bench.round_engine.context import RoundContext
 from bench.round_engine.runner import RoundFunction, play_alone
+from bench.user_code.asserts import without_pytest
 from faults.arguments import converts_arguments
 from faults.errors import UserError
 
@@ -134,16 +133,14 @@ def _as_round(
 
 @contextmanager
 def _translating_pytest_outcomes() -> Iterator[None]:
-    """Make `pytest.fail` and `pytest.raises` act like an assertion, and `pytest.skip` like a missing capability."""
+    """Raise pytest's outcomes as ordinary exceptions, which the runner of rounds handles."""
     try:
         yield
     except BaseException as error:
-        pytest = sys.modules.get("pytest")  # It takes long to import, and a round that raises these has done so.
-        if pytest and isinstance(error, pytest.skip.Exception):
-            raise UnsupportedError(str(error)) from None
-        if pytest and isinstance(error, pytest.fail.Exception):
-            raise AssertionError(str(error)).with_traceback(error.__traceback__) from None
-        raise
+        translated = without_pytest(error)
+        if translated is error:
+            raise
+        raise translated from None
 
 
 @_translating_pytest_outcomes()

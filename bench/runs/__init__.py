@@ -1,1 +1,8 @@
-"""One run: `runner` executes it, `checking` applies the checks, and `store` keeps it on disk with its `manifest`."""
+"""One run, from its specification to its stored verdict.
+
+* `runner`: the life of every run. `specs` has its inputs, and `outcomes` turns its errors into findings.
+* `checking`: the selection and execution of its checks.
+* `store`, `manifest`: its folder on disk.
+* `scenario_files`, `case_file`: the loaders of the tests that users name.
+* `by_hand`, `checkup`, `benchmarks`: the runs of `up`, `doctor --system` and `measure`.
+"""

@@ -1,4 +1,4 @@
-"""The measurements. Each is a generator that starts a cluster, yields samples, and stops the cluster when closed."""
+"""The measurements. Each is a generator of samples from a cluster that has just started."""
 
 import itertools
 import statistics
@@ -6,16 +6,20 @@ import tempfile
 import time
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, closing, contextmanager
+from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
 
-from bench.core.case import Plan
+from bench.cluster.scenario import Requirements
 from bench.core.evidence import TraceRecord
 from bench.core.operations import Operation
 from bench.core.workload import OpGenerator, Rate
 from bench.live.backend import LiveCluster
-from bench.runs.manifest import Manifest, RunKind
-from bench.runs.store import Recording, require_local_disk
+from bench.runs.manifest import RunKind
+from bench.runs.runner import open_run
+from bench.runs.specs import spec_of
+from bench.runs.store import require_local_disk
+from bench.systems.spec import SystemSpec
 from bench.workloads import default_workload
 from faults.errors import UserError
 from faults.kinds import Crash, Pause
@@ -51,23 +55,19 @@ FAULTS: dict[str, Fault] = {
 
 def failover(cluster: LiveCluster, fault: Fault) -> Samples:
     """Yield the longest gap between acknowledged writes when the leader is lost."""
-    with cluster:
-        while True:
-            acknowledged_s = _lose_leader(cluster, fault)
-            yield 1000 * max(later - earlier for earlier, later in itertools.pairwise(acknowledged_s))
+    while True:
+        acknowledged_s = _lose_leader(cluster, fault)
+        yield 1000 * max(later - earlier for earlier, later in itertools.pairwise(acknowledged_s))
 
 
 def election(cluster: LiveCluster, fault: Fault) -> Samples:
-    """Yield the time from the first pre-vote or candidacy to the new leader's first commit, if there are traces."""
-    if cluster.backend.why_unsupported("traces") is not None:
-        return
-    with cluster:
-        while True:
-            cluster.wait_until_converged()
-            old = cluster.wait_for_leader()
-            since_s = _lose_leader(cluster, fault)[0]
-            traces = cluster.backend.recording.evidence().traces
-            yield 1000 * _election_s(traces, old, since_s)
+    """Yield the time from the first pre-vote or candidacy to the new leader's first commit."""
+    while True:
+        cluster.wait_until_converged()
+        old = cluster.wait_for_leader()
+        since_s = _lose_leader(cluster, fault)[0]
+        traces = cluster.backend.recording.evidence().traces
+        yield 1000 * _election_s(traces, old, since_s)
 
 
 def _election_s(traces: Mapping[str, Sequence[TraceRecord]], old_leader: str, since_s: float) -> float:
@@ -83,20 +83,20 @@ def _election_s(traces: Mapping[str, Sequence[TraceRecord]], old_leader: str, si
 
 def start(cluster: LiveCluster, _: Fault) -> Samples:
     """Yield the time from starting the first process to the first acknowledged write."""
-    with cluster, _writing(cluster, cluster.nodes, PROBES, PROBE_RATE) as done:
+    with _writing(cluster, cluster.nodes, PROBES, PROBE_RATE) as done:
         first = cluster.wait_until(lambda: next((op for op in done if op.ok), None), "a write succeeds", DEADLINE_S)
     yield 1000 * first.completed_s
 
 
 def writes(cluster: LiveCluster, _: Fault) -> Samples:
     """Yield the latency of each write of a single client, through Toxiproxy."""
-    with cluster, closing(_leader_writes(cluster, clients=1)) as done:
+    with closing(_leader_writes(cluster, clients=1)) as done:
         yield from (1000 * (op.completed_s - op.invoked_s) for op in done)
 
 
 def throughput(cluster: LiveCluster, _: Fault) -> Samples:
     """Yield the acknowledged writes per second, with `THROUGHPUT_CLIENTS` concurrent clients."""
-    with cluster, closing(_leader_writes(cluster, clients=THROUGHPUT_CLIENTS)) as done:
+    with closing(_leader_writes(cluster, clients=THROUGHPUT_CLIENTS)) as done:
         until_s = next(done).completed_s
         while True:
             until_s += 1
@@ -108,11 +108,13 @@ class Measurement(NamedTuple):
     unit: str
     default_trials: int
     trials_per_cluster: int
+    needs: tuple[str, ...] = ()
+    """A system without these capabilities has no samples."""
 
 
 MEASUREMENTS = {
     "failover": Measurement(failover, "ms", 10, 5),
-    "election": Measurement(election, "ms", 10, 5),
+    "election": Measurement(election, "ms", 10, 5, needs=("traces",)),
     "start": Measurement(start, "ms", 5, 1),
     "writes": Measurement(writes, "ms", 2000, 500),
     "throughput": Measurement(throughput, "writes/s", 10, 5),
@@ -120,23 +122,26 @@ MEASUREMENTS = {
 
 
 def sample_interleaved(
-    measurement: Measurement, plans: Sequence[Plan], fault: Fault, trials: int, server: Path
-) -> Generator[tuple[Plan, float], None, None]:
-    """Yield `trials` samples for each plan. `server` is the Toxiproxy binary. Raises UserError if a cluster fails."""
+    measurement: Measurement, systems: Sequence[SystemSpec], profile: str, fault: Fault, trials: int
+) -> Generator[tuple[SystemSpec, float], None, None]:
+    """Yield `trials` samples for each system, on three nodes or as many as it needs. Raises UserError."""
+    measurable = [system for system in systems if not any(map(system.definition.why_unsupported, measurement.needs))]
     for done in range(0, trials, measurement.trials_per_cluster):
         count = min(measurement.trials_per_cluster, trials - done)
-        for plan in plans:
-            with _new_cluster(plan, server) as cluster, closing(measurement.sample(cluster, fault)) as samples:
+        for system in measurable:
+            with _new_cluster(system, profile) as cluster, closing(measurement.sample(cluster, fault)) as samples:
                 for sample in itertools.islice(samples, count):
-                    yield plan, sample
+                    yield system, sample
 
 
 @contextmanager
-def _new_cluster(plan: Plan, server: Path) -> Iterator[LiveCluster]:
-    manifest = Manifest(kind=RunKind.MEASURE, name="measure", world="live", plan=plan)
+def _new_cluster(system: SystemSpec, profile: str) -> Iterator[LiveCluster]:
+    """Start a cluster whose run is neither checked nor kept."""
+    spec = spec_of(Requirements(name="measure", nodes=3), RunKind.MEASURE, system=str(system), profile=profile)
+    spec = replace(spec, has_ending=False, max_checked_bytes=0)
     require_local_disk(Path(tempfile.gettempdir()), "TMPDIR", example="/var/tmp")
-    with tempfile.TemporaryDirectory(prefix="bench-") as folder, Recording(Path(folder), manifest) as recording:
-        yield LiveCluster(plan, recording, server=server)
+    with tempfile.TemporaryDirectory(prefix="bench-") as folder, open_run(spec, Path(folder)) as session:
+        yield session.live_cluster()
 
 
 def _lose_leader(cluster: LiveCluster, fault: Fault) -> list[float]:

@@ -30,11 +30,12 @@ WITH_APPLICATIONS = (
 )
 
 
-def store_result(run: StoredRun, findings: store.Findings) -> StoredRun:
-    """Store the findings and the case of a run that has ended, and return the updated run."""
-    if case := _derive_case(run, findings):
+def store_case(run: StoredRun) -> None:
+    """Store the case of a run that has ended and was checked, if it has any steps."""
+    findings = run.findings()
+    case = _derive_case(run, findings) if findings else None
+    if case:
         store.write_atomically(run.folder / store.CASE, case.to_json())
-    return store.with_findings(run, findings)
 
 
 def case_of(run: StoredRun) -> Case:

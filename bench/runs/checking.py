@@ -18,7 +18,6 @@ from bench.checkers.fault_coverage import (
     some_fault_hit,
 )
 from bench.checkers.unrecorded import unless_explained
-from bench.core.errors import ViolationError
 from bench.core.evidence import Evidence
 from bench.core.verdict import Check, Finding, Verdict, Visibility, combined
 from bench.core.workload import Workload
@@ -152,12 +151,6 @@ def find(name: str, own: Iterable[AnyCheck] = ()) -> AnyCheck | None:
     return next((check for check in own if name_of(check) == name), None)
 
 
-def finding_of(error: ViolationError, now_s: float) -> Finding:
-    """Return the finding for an invariant that was violated during the run."""
-    finding = error.finding
-    return replace(finding, at_s=now_s if finding.at_s is None else finding.at_s, detected_by=Visibility.WHITE_BOX)
-
-
 def _other_workloads(evidence: Evidence, checks: Collection[AnyCheck]) -> Iterator[Finding]:
     """Check the requests of workloads that `checks` do not cover. The ending sent no final reads for those."""
     checked = [workload for workload in WORKLOADS.values() if any(check in checks for check in workload.all_checks)]
@@ -225,13 +218,22 @@ def recheck(run: StoredRun, own: Iterable[Check] = ()) -> Recheck:
         return Recheck(stored, stored)
     unused: list[AnyCheck] = list(own)
     checks = [_take(name, unused) for name in run.manifest.checks]
-    if run.manifest.kind is not RunKind.UP:
-        online = (DID_NOT_END,) if stored is None else stored.online
-        return Recheck(Findings(online=online, offline=check_all(checks, run.evidence())), stored)
-    state = run.state
-    run_one = partial(_run_without_ending, is_running=state is RunState.RUNNING)
-    online = (DID_NOT_END,) if state is RunState.ABORTED else (NO_ENDING,)
-    return Recheck(Findings(online=online, offline=check_all(checks, run.evidence(), run_one)), stored)
+    offline = check_run(run.manifest.kind, checks, run.evidence(), is_running=run.state is RunState.RUNNING)
+    if stored is not None and stored.all:
+        online = stored.online
+    elif run.manifest.kind is RunKind.UP and run.state is not RunState.ABORTED:
+        online = (NO_ENDING,)
+    else:
+        online = (DID_NOT_END,)
+    return Recheck(Findings(online=online, offline=offline), stored)
+
+
+def check_run(
+    kind: RunKind, checks: Iterable[AnyCheck], evidence: Evidence, *, is_running: bool = False
+) -> tuple[Finding, ...]:
+    """Return `check_all` for a run of this kind, allowing for a run by hand to have no ending."""
+    run_one = partial(_run_without_ending, is_running=is_running) if kind is RunKind.UP else run_check
+    return check_all(checks, evidence, run_one)
 
 
 def _run_without_ending(check: AnyCheck, evidence: Evidence, *, is_running: bool) -> list[Finding]:

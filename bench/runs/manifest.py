@@ -29,7 +29,10 @@ Instant = Annotated[datetime, msgspec.Meta(tz=True)]
 class RunKind(StrEnum):
     SCENARIO = "scenario"
     CASE = "case"
+    TEST = "test"
+    """A pytest test, or the tests of a module that share a cluster."""
     UP = "up"
+    CHECKUP = "checkup"
     MEASURE = "measure"
 
 
@@ -74,7 +77,7 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     limit_s: float | None = None
     """The time limit, if overridden."""
     patience: float | None = None
-    """The patience of `up`, if overridden."""
+    """The patience, if overridden."""
     checks: tuple[str, ...] = ()
     """The names of the offline checks (`bench.runs.checking`)."""
     visibility: Visibility = Visibility.WHITE_BOX

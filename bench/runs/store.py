@@ -107,7 +107,7 @@ def require_local_disk(runs: Path, variable: str = "BENCH_RUNS", example: str = 
 class Recording:
     """A run being written to a new folder under `runs`. Thread-safe. Its methods raise OSError if a write fails."""
 
-    def __init__(self, runs: Path, manifest: Manifest) -> None:
+    def __init__(self, runs: Path, manifest: Manifest, case: Case | None = None) -> None:
         for path in (runs.absolute(), manifest.file, manifest.name, manifest.command, manifest.plan.system):
             require_utf8(path)
         if manifest.world == "live":
@@ -130,16 +130,18 @@ class Recording:
         # Lock first: other processes see the run as soon as it has a manifest.
         fcntl.flock(self._history, fcntl.LOCK_EX | fcntl.LOCK_NB)
         self._update_manifest(zero_s=self.zero_s or None)
+        if case:
+            (self.folder / CASE).write_bytes(case.to_json())
 
     def __enter__(self) -> Recording:
         return self
 
     def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
         self._history.close()
         self._timeline.close()
-
-    def store_case(self, case: Case) -> None:
-        (self.folder / CASE).write_bytes(case.to_json())
 
     def add_to_history(self, event: HistoryRecord) -> None:
         """Append to the history. Raises RunOverError after `end_writes`."""
@@ -181,6 +183,15 @@ class Recording:
                 (self.folder / KEPT_LOG).write_bytes(file.read_bytes()[size:])
             os.truncate(file, size)
 
+    @property
+    def evidence_bytes(self) -> int:
+        """The size of the files that the checks read."""
+        return sum(file.stat().st_size for file in self._evidence_files().values())
+
+    def _evidence_files(self) -> dict[str, Path]:
+        names = (HISTORY, TIMELINE, *map(TRACE.format, self.manifest.plan.nodes))
+        return {name: self.folder / name for name in names if (self.folder / name).exists()}
+
     def evidence(self) -> Evidence:
         """Read the evidence back from disk, exactly as `check` will later. Raises UserError."""
         return StoredRun(self.folder, self.manifest).read_evidence()
@@ -189,15 +200,13 @@ class Recording:
         """Store the findings and mark the run as finished."""
         self.end_writes()
         _write_json(self.folder / VERDICT, findings)
-        names = (HISTORY, TIMELINE, *map(TRACE.format, self.manifest.plan.nodes))
-        files = {name: self.folder / name for name in names}
         ended_s = self._ended_s or time.monotonic()
         self._update_manifest(
             ended=now(),
             seconds=round(ended_s - self._began_s, 3),
             verdict=combined(findings.all) if findings.all else None,
             digest=digest,
-            checksums={name: zlib.crc32(file.read_bytes()) for name, file in files.items() if file.exists()},
+            checksums={name: zlib.crc32(file.read_bytes()) for name, file in self._evidence_files().items()},
         )
         self._history.close()  # Releases the lock.
 
@@ -302,11 +311,6 @@ class StoredRun:
         if self.manifest.ended is None:
             return None
         return _load(self.folder / VERDICT, msgspec.json.Decoder(Findings).decode)
-
-    @property
-    def evidence_bytes(self) -> int:
-        """The size of the files that the checks of a finished run read."""
-        return sum((self.folder / name).stat().st_size for name in self.manifest.checksums)
 
     def evidence(self) -> Evidence:
         """Return the evidence.

@@ -10,14 +10,12 @@ import msgspec
 
 from bench.core.case import Case
 from bench.core.verdict import Anomaly, Finding, Fingerprint, Verdict, Visibility, by_precedence, distinct_violations
-from bench.runs.checking import OUTCOME
-from bench.runs.in_memory import play
-from bench.runs.runner import Run
-from bench.simulated.backend import SimulatedCluster, observer_for
+from bench.runs.checking import CRASHED
+from bench.runs.runner import Run, open_run
+from bench.runs.specs import prepare_case
 
 OTHER_SEEDS = range(101, 106)
 """Seeds for testing whether a violation reproduces reliably. Their number is odd, so one outcome has a majority."""
-PASSED = Finding(OUTCOME, Verdict.VALID, "no violation")
 
 
 @dataclass(frozen=True)
@@ -84,10 +82,16 @@ RunCase = Callable[[Case], CaseResult]
 
 
 def simulate(case: Case, visibility: Visibility = Visibility.WHITE_BOX) -> CaseResult:
-    """Simulate the case in memory. Raises LookupError for an unknown flaw."""
+    """Simulate the case in memory. Raises LookupError for an unknown flaw, and RuntimeError for a bug of the bench."""
     began_s = time.process_time()
-    cluster = SimulatedCluster(case.plan, observer=observer_for(visibility))
-    findings = by_precedence([PASSED, *play(cluster, case, visibility)])
+    spec, test = prepare_case(case, world="simulated", visibility=visibility)
+    with open_run(spec, runs=None) as session:
+        session.play(test)
+    for finding in session.findings:
+        if finding.rule == CRASHED:  # No stored run would keep the traceback.
+            raise RuntimeError("\n".join((f"cannot simulate seed {case.seed}:", *finding.details, finding.reason)))
+    cluster = session.simulated_cluster
+    findings = by_precedence(session.findings)
     violations = distinct_violations(findings)
     return CaseResult(
         case,

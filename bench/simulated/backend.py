@@ -6,6 +6,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
+from bench.backend.injector import OnError
 from bench.backend.protocol import Backend, Recorder, Workers, new_history_and_timeline
 from bench.cluster import Cluster
 from bench.core.capabilities import NOT_SIMULATED
@@ -39,6 +40,11 @@ NEGLIGIBLE_DELAY_MS = 20
 
 def observer_for(visibility: Visibility) -> Observer:
     return Invariants() if visibility is Visibility.WHITE_BOX else Observer()
+
+
+def why_not_simulated(need: str) -> str | None:
+    """Return why simulated clusters lack a capability, or None if they have it."""
+    return NOT_SIMULATED.get(need) or why_no_function(need)
 
 
 class SimulatedBackend(Backend):
@@ -86,7 +92,7 @@ class SimulatedBackend(Backend):
         return self.world.engine.now
 
     def why_unsupported(self, need: str) -> str | None:
-        return NOT_SIMULATED.get(need) or why_no_function(need)
+        return why_not_simulated(need)
 
     def status(self, node: str) -> NodeStatus | None:
         """Return the status that the node would report over HTTP."""
@@ -208,6 +214,8 @@ class SimulatedBackend(Backend):
 class SimulatedCluster(Cluster):
     """A `Cluster` on a `SimulatedBackend`, whose arguments it takes."""
 
-    def __init__(self, plan: Plan, recorder: Recorder | None = None, **options: Any) -> None:
+    def __init__(
+        self, plan: Plan, recorder: Recorder | None = None, *, on_error: OnError | None = None, **options: Any
+    ) -> None:
         self.backend: SimulatedBackend = SimulatedBackend(plan, recorder, **options)
-        super().__init__(self.backend)
+        super().__init__(self.backend, on_error)

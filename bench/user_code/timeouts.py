@@ -29,6 +29,13 @@ _last_resort: list[Callable[[], None]] = []
 class TimeLimitError(BaseException):
     """A block exceeded its time limit. Like KeyboardInterrupt, it bypasses ``except Exception``."""
 
+    def __init__(self, seconds: float) -> None:
+        super().__init__(seconds)
+        self.seconds = seconds
+
+    def __str__(self) -> str:
+        return f"still running after {self.seconds:g} s"
+
 
 @contextlib.contextmanager
 def last_resort(end: Callable[[], None]) -> Iterator[None]:
@@ -56,14 +63,13 @@ def time_limit(seconds: float) -> Iterator[None]:
     reached = threading.Event()
     ended = threading.Event()
     grace_ends_s = time.monotonic() + seconds + GRACE_S
-    message = f"still running after {seconds:g} s"
 
     def on_signal(*_: object) -> None:
         _last_handled_s[0] = time.monotonic()
         is_unwinding = any(isinstance(error, TimeLimitError) for error in handled_errors())
         may_interrupt = not is_unwinding or time.monotonic() > grace_ends_s
         if reached.is_set() and not ended.is_set() and may_interrupt:
-            raise TimeLimitError(message)
+            raise TimeLimitError(seconds)
 
     watchdog = threading.Thread(target=_watch, args=(seconds, reached, ended), name="time limit", daemon=True)
     previous_handler = signal.signal(SIGNAL, on_signal)
@@ -76,7 +82,7 @@ def time_limit(seconds: float) -> Iterator[None]:
             ended.set()
     except (Exception, SystemExit) as error:
         if reached.is_set():
-            raise TimeLimitError(message).with_traceback(error.__traceback__) from error
+            raise TimeLimitError(seconds).with_traceback(error.__traceback__) from error
         raise
     finally:
         ended.set()
@@ -84,7 +90,7 @@ def time_limit(seconds: float) -> Iterator[None]:
             watchdog.join()
         signal.signal(SIGNAL, previous_handler)
     if reached.is_set():
-        raise TimeLimitError(message)
+        raise TimeLimitError(seconds)
 
 
 def _watch(seconds: float, reached: threading.Event, ended: threading.Event) -> None:

@@ -14,6 +14,8 @@ ROOT = Path(__file__).resolve().parents[2]
 OWN_PACKAGES = (ROOT / "bench", ROOT / "faults", ROOT / "node")
 BUILT_IN_SCENARIOS = ROOT / "bench" / "scenarios" / "built_in.py"
 """They count as user code."""
+INSTALLED_FINDINGS = ROOT / "raft_bench" / "findings"
+"""The wheel has the scenarios of findings/ here, among the libraries."""
 GLUE_FILES = (contextlib.__file__, "<string>")
 """Frames of context managers and generated dataclass methods."""
 LIBRARIES = {Path(sysconfig.get_path(name)).resolve() for name in ("stdlib", "platstdlib", "purelib", "platlib")}
@@ -60,9 +62,23 @@ def _source_lines(error: BaseException) -> list[str]:
     return textwrap.dedent("".join(lines)).splitlines()
 
 
+def is_raised_by_user(error: BaseException) -> bool:
+    """Return whether the user's code raised the error, or a library that it called, such as unittest."""
+    frames = _frames_outside_libraries(error)
+    return bool(frames) and _is_user_file(frames[-1].filename)
+
+
 def _user_frames(error: BaseException) -> list[traceback.FrameSummary]:
-    frames = [frame for frame in traceback.extract_tb(error.__traceback__) if _is_user_file(frame.filename)]
-    return [frame for frame in frames if LIBRARIES.isdisjoint(Path(frame.filename).resolve().parents)]
+    return [frame for frame in _frames_outside_libraries(error) if _is_user_file(frame.filename)]
+
+
+def _frames_outside_libraries(error: BaseException) -> list[traceback.FrameSummary]:
+    def is_in_library(filename: str) -> bool:
+        folders = Path(filename).resolve().parents
+        is_installed_bench = any(folder in folders for folder in (*OWN_PACKAGES, INSTALLED_FINDINGS))
+        return _is_glue(filename) or not (is_installed_bench or LIBRARIES.isdisjoint(folders))
+
+    return [frame for frame in traceback.extract_tb(error.__traceback__) if not is_in_library(frame.filename)]
 
 
 def user_traceback(error: BaseException) -> str:
@@ -90,8 +106,12 @@ def drop_own_frames(error: BaseException) -> None:
         last_user_entry.tb_next = None
 
 
+def _is_glue(filename: str) -> bool:
+    return filename in GLUE_FILES or filename.startswith("<frozen ")
+
+
 def _is_user_file(filename: str) -> bool:
-    if filename in GLUE_FILES or filename.startswith("<frozen "):
+    if _is_glue(filename):
         return False
     file = Path(filename).resolve()
     return file == BUILT_IN_SCENARIOS or not any(package in file.parents for package in OWN_PACKAGES)

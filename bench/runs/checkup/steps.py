@@ -1,23 +1,26 @@
 """The steps of a checkup, and the run around them."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
 
-from bench.cluster.scenario import Scenario
+from bench.cluster.scenario import Requirements
 from bench.core.case import Settings
 from bench.core.errors import DidNotStartError, UnsupportedError, WaitTimeoutError
 from bench.core.operations import Access
 from bench.core.timeline import NotFollowed, Record, Remark, select
-from bench.core.verdict import Finding, Verdict, first_violation
+from bench.core.verdict import Verdict, first_violation
 from bench.live.backend import LiveCluster
 from bench.live.log import LAST_LINES
 from bench.live.startup import form_cluster
 from bench.runs import checking
+from bench.runs.check_table import AnyCheck
 from bench.runs.checkup.keys import KeyProbe
 from bench.runs.checkup.results import StepError, StepResult
-from bench.runs.runner import conclude, new_cluster, prepare
-from bench.runs.store import Recording
+from bench.runs.manifest import RunKind
+from bench.runs.runner import open_run
+from bench.runs.specs import spec_of
 from bench.systems.described.system import DescribedSystem, Stage
 from bench.text.phrases import without_middle
 from bench.workloads import default_workload, supported_workloads
@@ -25,14 +28,7 @@ from faults.errors import UserError
 from faults.kinds import Crash, DiskLoss
 from faults.phrases import counted, listed
 
-SCENARIO = Scenario(
-    name="doctor",
-    family="doctor",
-    description="the description works",
-    play=lambda _: None,
-    nodes=3,
-    settings=Settings(escalates=False),
-)
+REQUIRED = Requirements(name="doctor", nodes=3, settings=Settings(escalates=False))
 """The name, size and settings of a checkup's run. A cluster that stalls is reported at once."""
 LOAD_WRITES = 30
 """Enough for the load to send each kind of request several times."""
@@ -65,33 +61,33 @@ def check_up(
     `on_progress` gets a phrase for the step that is under way, and `on_result` the result of each step. The run is
     stored under `runs`. Raises UserError if the cluster cannot even be laid out.
     """
-    scenario, manifest, skipped = prepare(SCENARIO, world="live", system=system, patience=patience)
-    outcome = Finding(checking.OUTCOME, Verdict.VALID, scenario.description)
-    with Recording(runs, manifest) as recording:
-        cluster = new_cluster(recording)
-        assert isinstance(cluster, LiveCluster)
-        with cluster.backend.opened():
-            for result in _Steps(cluster, scenario, on_progress).results():
-                on_result(result)
-                if result.state == "failed":
-                    outcome = Finding(checking.OUTCOME, Verdict.UNKNOWN, f"{result.step}: {result.summary}")
-                    break
-        conclude(scenario, cluster, recording, skipped, outcome)
+    spec = spec_of(REQUIRED, RunKind.CHECKUP, system=system, patience=patience)
+    # The steps start the nodes one stage at a time, and play the ending themselves.
+    spec = replace(spec, success="the description works", starts_nodes=False, has_ending=False)
+    failure = None
+    with open_run(spec, runs) as session:
+        cluster = session.live_cluster()
+        for result in _Steps(cluster, spec.checks, on_progress).results():
+            on_result(result)
+            if result.state == "failed":
+                failure = UserError(f"{result.step}: {result.summary}")
+                break
+        outcome = session.end_test(failure)
     notes = [f"{record.interface}: {record.effect}" for record in select(cluster.timeline, NotFollowed)]
-    return Checkup(outcome.verdict is Verdict.VALID, recording.folder, notes)
+    return Checkup(outcome.verdict is Verdict.VALID, session.folder, notes)
 
 
 class _Steps:
     """The steps on one open cluster. Each returns its summary, and raises UserError if it fails."""
 
-    def __init__(self, cluster: LiveCluster, scenario: Scenario, on_progress: Callable[[str], None]) -> None:
+    def __init__(self, cluster: LiveCluster, checks: Sequence[AnyCheck], on_progress: Callable[[str], None]) -> None:
         system = cluster.backend.system
         assert isinstance(system, DescribedSystem)
         self._cluster = cluster
         self._backend = cluster.backend
         self._system = system
         self._at = system.definition.at
-        self._checks = scenario.checks
+        self._checks = checks
         self._on_progress = on_progress
         self._step = ""
         self._keys = KeyProbe(cluster, system, self._on_wait)

@@ -290,7 +290,7 @@ def test_a_stall_is_an_outage_although_the_time_limit_ends_the_longer_wait(
         def pass_time_until_stalled(until_s: float) -> None:
             if "waited longer" in str([*select(cluster.timeline, Remark)]):
                 monkeypatch.setattr(cluster.backend, "pass_time", pass_time)
-                raise TimeLimitError
+                raise TimeLimitError(1)
             pass_time(until_s)
 
         switch(cluster, "n3", "refuses").touch()

@@ -12,12 +12,14 @@ from bench.cluster import Cluster
 from bench.cluster.nemesis import Nemesis
 from bench.core.case import Case, Rounds
 from bench.core.evidence import Evidence
-from bench.core.verdict import Verdict
+from bench.core.verdict import Finding, Verdict
 from bench.ending.ending import Ending
 from bench.scenarios.random_schedules import generate
 from bench.search.cases import LENGTHS_S
 from bench.simulated.backend import SimulatedCluster
 from bench.workloads import WORKLOADS
+
+PASSED = Finding("outcome", Verdict.VALID, "no violation")
 
 
 def rounds_of(case: Case) -> Rounds:

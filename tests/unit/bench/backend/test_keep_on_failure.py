@@ -21,8 +21,7 @@ DELAY = Delay(links=(OTHER,), latency_ms=5)
 
 @pytest.fixture
 def cluster() -> Iterator[Cluster]:
-    with SimulatedCluster(plan(3, seed=1)) as started:
-        started.injector.keep_on_failure.enabled = True
+    with SimulatedCluster(plan(3, seed=1), on_error=lambda _: True) as started:
         yield started
 
 

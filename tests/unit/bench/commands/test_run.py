@@ -20,7 +20,8 @@ from bench.rounds import ROUNDS
 from bench.runs import store
 from bench.runs.runner import Run
 from bench.scenarios import SCENARIOS
-from bench.search.case_result import PASSED, CaseResult
+from bench.search.case_result import CaseResult
+from tests.unit.bench.cases import PASSED
 
 
 @scenario(nodes=3)

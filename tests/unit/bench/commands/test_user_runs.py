@@ -22,7 +22,7 @@ basic = scenario(nodes=3)
 """
 
 LIMIT = "300ms"
-ENDLESS = "it did not end within 0.3 s"
+ENDLESS = "the test did not finish within 0.3 s"
 
 LINE = 5 + len(HEADING.splitlines())
 """The line number of the first scenario's body."""
@@ -211,7 +211,7 @@ def test_one_scenario_of_a_file_can_be_selected(run_file: RunFile) -> None:
 
 def test_limit_option_overrides_time_limit(run_file: RunFile) -> None:
     result = run_file(source_of("sleeps", "time.sleep(600)"), "--limit", "50ms")
-    assert (result.exit_code, "it did not end within 0.05 s" in result.output) == (2, True)
+    assert (result.exit_code, "the test did not finish within 0.05 s" in result.output) == (2, True)
 
 
 def test_user_check_decides_verdict(run_file: RunFile) -> None:

@@ -9,7 +9,7 @@ import pytest
 
 from bench.core.case import plan
 from bench.runs.manifest import Manifest, RunKind
-from bench.runs.runner import prepare
+from bench.runs.specs import spec_of
 from bench.scenarios import SCENARIOS
 from bench.systems.spec import SystemSpec
 
@@ -46,5 +46,7 @@ def test_the_version_comes_from_the_name_or_description(tmp_path: Path, key: str
         (tmp_path / name).write_text(f"#!/bin/sh\necho mydb v{printed}, go1.22")
         (tmp_path / name).chmod(0o755)
     (tmp_path / "system.toml").write_text(f"command = 'mydb {{data}}'\nversion = '{key}'")
-    _, manifest, _ = prepare(SCENARIOS["three_nodes"], world="live", system=f"{tmp_path}{variant.format(tmp_path)}")
+    manifest = spec_of(
+        SCENARIOS["three_nodes"], RunKind.SCENARIO, system=f"{tmp_path}{variant.format(tmp_path)}"
+    ).manifest
     assert manifest.version == version

@@ -20,6 +20,7 @@ from bench.cluster import Cluster
 from bench.cluster.nemesis import Nemesis
 from bench.cluster.scenario import Scenario
 from bench.commands.ci_output import reasons
+from bench.core.capabilities import NOT_SIMULATED
 from bench.core.case import Case, Settings
 from bench.core.errors import DidNotStartError, ViolationError
 from bench.core.evidence import Evidence
@@ -34,6 +35,7 @@ from bench.rounds import ROUNDS
 from bench.runs import checking, runner, store
 from bench.runs.checking import recheck
 from bench.runs.runner import Run, run_case, run_scenario
+from bench.runs.specs import LEFT_OUT
 from bench.runs.store import RunOverError, RunState
 from bench.scenarios import SCENARIOS
 from bench.search.case_result import simulate
@@ -139,13 +141,6 @@ def test_recovery_waits_for_work_delayed_by_healed_fault(fault: AnyAction) -> No
     assert simulate(case(Clients(at_s=0.0, for_s=4.0, number=1), fault)).violation is None
 
 
-class LimitedBackend(SimulatedBackend):
-    """A cluster that supports neither noise nor flaws."""
-
-    def why_unsupported(self, need: str) -> str | None:
-        return f"no {need} here" if need in ("message_faults", "flaws") else super().why_unsupported(need)
-
-
 NOISY = case(MessageFaults(at_s=1.0, for_s=1.0, loss=0.5), Clients(at_s=0.0, for_s=4.0, number=2))
 
 
@@ -161,12 +156,9 @@ def test_case_with_unsupported_workload_is_skipped(
 ) -> None:
     """Faults can be omitted, but the workload cannot."""
 
-    class Plain(SimulatedBackend):
-        def why_unsupported(self, need: str) -> str | None:
-            return "it writes one key, once" if need in ("set_all", "deduplication") else super().why_unsupported(need)
-
     variant = msgspec.structs.replace(NOISY, workload=workload).with_body(retries=retries)
-    monkeypatch.setattr(simulated, "SimulatedBackend", Plain)
+    monkeypatch.setitem(NOT_SIMULATED, "set_all", "it writes one key")
+    monkeypatch.setitem(NOT_SIMULATED, "deduplication", "it writes once")
     result = run_case(variant, runs=tmp_path, world="simulated")
     assert (result.verdict, [finding.check for finding in result.findings]) == (Verdict.SKIPPED, skipped)
 
@@ -174,9 +166,9 @@ def test_case_with_unsupported_workload_is_skipped(
 def test_omitted_faults_are_listed_and_a_case_without_any_is_unknown(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(simulated, "SimulatedBackend", LimitedBackend)
+    monkeypatch.setitem(NOT_SIMULATED, "message_faults", "no message_faults here")
     result = run_case(NOISY, runs=tmp_path, world="simulated")
-    (left_out,) = [finding for finding in result.findings if finding.rule == runner.LEFT_OUT]
+    (left_out,) = [finding for finding in result.findings if finding.rule == LEFT_OUT]
     assert (result.verdict, "every fault was left out" in result.decisive.reason) == (Verdict.UNKNOWN, True)
     assert left_out.reason == "no message_faults here"
     assert left_out.details == ("left out: at 1 s all links are noisy (50% lost, 0% duplicated, 0% reordered) for 1 s",)
@@ -210,7 +202,7 @@ def test_full_bench_disk_aborts_without_verdict(tmp_path: Path, monkeypatch: pyt
 
 
 def test_a_flaw_is_never_left_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(simulated, "SimulatedBackend", LimitedBackend)
+    monkeypatch.setitem(NOT_SIMULATED, "flaws", "no flaws here")
     result = run_case(case(flaw="vote_twice"), runs=tmp_path, world="simulated")
     assert result.findings == (Finding("flaws", Verdict.SKIPPED, "no flaws here"),)
 
@@ -387,7 +379,7 @@ def test_bench_bug_is_unknown_with_traceback(tmp_path: Path, monkeypatch: pytest
         (FailsToOpen, "no free port"),
         (FailsToStart, "n1 did not start; last output: no licence"),
         (ExitsOnStart, "SystemExit: 3"),
-        (HangsOnStart, "the cluster did not start within 0.2 s"),
+        (HangsOnStart, "the start of the cluster did not finish within 0.2 s"),
     ],
 )
 def test_failure_to_start_is_unknown(

@@ -41,11 +41,8 @@ LED: TraceRecord = {"event": "role", "at_s": 1.5, "term": 1, "role": "Leader"}
 
 
 def new(runs: Path, name: str = "kill_leader[n1-both_ways]", world: str = "simulated") -> Recording:
-    recording = store.Recording(
-        runs, Manifest(kind=RunKind.CASE, name=name, world=world, plan=CASE.plan, checks=("state_machine_safety",))
-    )
-    recording.store_case(CASE)
-    return recording
+    manifest = Manifest(kind=RunKind.CASE, name=name, world=world, plan=CASE.plan, checks=("state_machine_safety",))
+    return store.Recording(runs, manifest, CASE)
 
 
 def unfinished_run(runs: Path, world: str = "simulated") -> Recording:

@@ -21,7 +21,7 @@ from bench.core.schedule import Admin, AnyAction, Clients, Schedule
 from bench.core.verdict import Fingerprint, Verdict, Visibility
 from bench.live.capabilities import UNSUPPORTED
 from bench.runs import case_file
-from bench.search.case_result import PASSED, CaseResult, simulate
+from bench.search.case_result import CaseResult, simulate
 from bench.search.cases import SearchSpace, case_of
 from bench.search.explore import Search
 from bench.search.seeds import ranges_of
@@ -39,7 +39,7 @@ from node.client_requests import Read
 from node.machine.kv import Command, Decision, KeyValueStore, Result, Session
 from node.machine.state_machine import FrozenState, StateMachine
 from node.raft import Role
-from tests.unit.bench.cases import assert_recovered, play_with_ending
+from tests.unit.bench.cases import PASSED, assert_recovered, play_with_ending
 
 NODES = ("n1", "n2", "n3")
 

@@ -21,13 +21,14 @@ from bench.core.timeline import RoundEnded
 from bench.core.verdict import Finding, Verdict
 from bench.rounds import ROUNDS
 from bench.runs.runner import Run
-from bench.search.case_result import PASSED, CaseResult
+from bench.search.case_result import CaseResult
 from bench.search.cases import SearchSpace
 from bench.search.explore import Search
 from bench.search.pool import Workers
 from bench.search.summary import best_changes, not_tested, round_rows, total_coverage, where_it_showed
 from bench.search.worlds import Live
 from bench.systems.spec import SystemSpec
+from tests.unit.bench.cases import PASSED
 
 ROUND, POINTS = "crash_while_serving[crash]", ("create log", "remove log")
 PLAYED = (

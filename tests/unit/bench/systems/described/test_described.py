@@ -15,7 +15,8 @@ import pytest
 from bench.core.errors import UnsupportedError
 from bench.core.operations import Outcome, Request, Response
 from bench.runs.case_file import load
-from bench.runs.runner import prepare
+from bench.runs.manifest import RunKind
+from bench.runs.specs import spec_of
 from bench.scenarios import SCENARIOS
 from bench.systems.described.http import DescribedConnection, build_request, parse_response
 from bench.systems.described.node import follow_version
@@ -197,7 +198,9 @@ def test_unfinished_or_deleted_version_is_installed_afresh(tmp_path: Path, monke
 @pytest.mark.parametrize(("described", "option", "size"), [(6, None, 6), (2, None, 3), (6, 4, 4)])
 def test_description_sets_the_smallest_cluster(tmp_path: Path, described: int, option: int | None, size: int) -> None:
     load_description(tmp_path, f"command = 'mydb'\nnodes = {described}")
-    _, manifest, _ = prepare(SCENARIOS["three_nodes"], world="live", system=str(tmp_path / "mydb.toml"), nodes=option)
+    manifest = spec_of(
+        SCENARIOS["three_nodes"], RunKind.SCENARIO, system=str(tmp_path / "mydb.toml"), nodes=option
+    ).manifest
     assert len(manifest.plan.members) == size
 
 

@@ -1,0 +1,127 @@
+"""The outcome of a test: the one place that turns an exception into a finding."""
+
+import math
+import traceback
+from dataclasses import replace
+from enum import StrEnum
+
+from bench.cluster import Cluster
+from bench.core.errors import DidNotStartError, NodeCrashedError, UnsupportedError, ViolationError, WaitTimeoutError
+from bench.core.operations import Outcome
+from bench.core.timeline import PortTaken, ScenarioFailed, select
+from bench.core.verdict import Finding, Verdict, Visibility, cite
+from bench.round_engine.runner import NeverServedError
+from bench.runs.checking import CRASHED, OUTCOME
+from bench.runs.manifest import Manifest, RunKind
+from bench.text import event_listing
+from bench.user_code.asserts import without_pytest
+from bench.user_code.timeouts import TimeLimitError
+from bench.user_code.tracebacks import error_details, headline, is_raised_by_user, line_of, user_traceback
+
+MAX_PENDING_SHOWN = 5
+"""The number of pending operations that the finding for a violated invariant cites."""
+
+# The values of an outcome's `rule`.
+FAILED_WAIT = "wait"
+TIME_LIMIT = "time limit"
+NEVER_SERVED = "never served"
+"""The cluster never served the load of its rounds."""
+
+
+class Phase(StrEnum):
+    """A part of a run in which an error can occur. Each value completes "... did not finish"."""
+
+    START = "the start of the cluster"
+    TEST = "the test"
+    ENDING = "the ending"
+    STOP = "the stop of the cluster"
+
+
+def classify(error: BaseException, phase: Phase, cluster: Cluster, manifest: Manifest) -> Finding:
+    """Return the outcome of a run in whose `phase` this error was raised. It is never VALID.
+
+    A violated invariant is INVALID. A failed assertion of the user is FAILED, and so is a failed wait of a scenario or
+    pytest test. A capability that the test lacks is SKIPPED. Everything else is UNKNOWN.
+    """
+    error = without_pytest(error)
+    is_test = phase is Phase.TEST
+    match error:
+        case KeyboardInterrupt():
+            return Finding(OUTCOME, Verdict.UNKNOWN, "interrupted")
+        case ViolationError():
+            return _violation(cluster, error)
+        case TimeLimitError():
+            reason = f"{line_of(error)} {phase} did not finish within {error.seconds:.4g} s".strip()
+            return Finding(OUTCOME, Verdict.UNKNOWN, reason, cluster.now_s, error_details(error), rule=TIME_LIMIT)
+        case NeverServedError():
+            return Finding(OUTCOME, Verdict.UNKNOWN, str(error), cluster.now_s, rule=NEVER_SERVED)
+        case UnsupportedError() if is_test:
+            return Finding(OUTCOME, Verdict.SKIPPED, str(error))
+        case AssertionError() if phase in (Phase.TEST, Phase.ENDING) and is_raised_by_user(error):
+            return _failed(cluster, error)
+        case DidNotStartError() if any(select(cluster.timeline, PortTaken)):  # That is not the system's fault.
+            return _unknown(cluster, error)
+        case WaitTimeoutError() | NodeCrashedError() if is_test and cluster.backend.has_been_ready:
+            return _failed_wait(cluster, error, manifest)
+    unknown = _unknown(cluster, error)
+    if phase in (Phase.ENDING, Phase.STOP):
+        return replace(unknown, reason=f"{phase} did not finish: {unknown.reason}")
+    return unknown
+
+
+def waits_can_fail(manifest: Manifest) -> bool:
+    """Return whether the test's waits assert a property. Those of a case only lead the cluster into a state."""
+    return manifest.kind in (RunKind.SCENARIO, RunKind.TEST)
+
+
+def _failed(cluster: Cluster, error: BaseException) -> Finding:
+    # Report when the failure happened, not when the enclosing `with` blocks finished healing.
+    at_s = cluster.now_s
+    if cluster.injector.keep_on_failure.last is error:
+        at_s = max(failure.at_s for failure in select(cluster.timeline, ScenarioFailed))
+    return Finding(OUTCOME, Verdict.FAILED, headline(error), at_s, error_details(error))
+
+
+def _failed_wait(cluster: Cluster, error: WaitTimeoutError | NodeCrashedError, manifest: Manifest) -> Finding:
+    failure = _failed(cluster, error)
+    if isinstance(error, WaitTimeoutError):
+        failure = replace(failure, rule=FAILED_WAIT, nodes=(error.application,) if error.application else ())
+    elif manifest.file:  # Also in the user's rounds, an application must not crash.
+        return failure
+    if waits_can_fail(manifest):
+        return failure
+    return replace(failure, verdict=Verdict.UNKNOWN, reason=f"did not reach its state: {failure.reason}")
+
+
+def _unknown(cluster: Cluster, error: BaseException) -> Finding:
+    """Return the message of an error that the bench has raised on purpose, and the traceback of any other."""
+    if type(error).__module__.startswith(("bench.", "faults.")):
+        return Finding(OUTCOME, Verdict.UNKNOWN, headline(error), cluster.now_s, error_details(error))
+    location = line_of(error)
+    is_own_assertion = isinstance(error, AssertionError) and not is_raised_by_user(error)
+    is_bug_of_bench = is_own_assertion or not location
+    text = "".join(traceback.format_exception(error)) if is_bug_of_bench else user_traceback(error)
+    *frames, last = text.splitlines()
+    reason = f"{location} {last}".strip()
+    if is_own_assertion:
+        reason = f"an assertion of the bench failed: {reason}; please report this bug"
+    return Finding(OUTCOME, Verdict.UNKNOWN, reason, cluster.now_s, tuple(frames), rule=CRASHED)
+
+
+def _violation(cluster: Cluster, error: ViolationError) -> Finding:
+    """Return a finding for the first violation, citing related operations. Later violations usually follow from it."""
+    finding = (cluster.backend.violation or error).finding
+    acknowledged = [op for op in cluster.history if op.outcome is Outcome.OK and op.modify_index in finding.indexes]
+    pending = [op for op in cluster.history if math.isinf(op.completed_s)][-MAX_PENDING_SHOWN:]
+    details = (
+        *finding.details,
+        *(f"acknowledged: {event_listing.line(op).strip()}" for op in acknowledged),
+        *(f"under way: {event_listing.line(op).strip()}" for op in pending),
+    )
+    return replace(
+        finding,
+        at_s=cluster.now_s if finding.at_s is None else finding.at_s,
+        details=details,
+        operations=cite([*acknowledged, *pending]),
+        detected_by=Visibility.WHITE_BOX,
+    )

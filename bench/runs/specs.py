@@ -1,0 +1,275 @@
+"""The specification of a run, and its derivation from a test's requirements or from a case."""
+
+import math
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from bench.by_hand.player import play_steps
+from bench.checkers.fault_coverage import some_fault_hit
+from bench.cluster import Cluster
+from bench.cluster.nemesis import Nemesis
+from bench.cluster.scenario import LIMIT_S, Requirements
+from bench.core.case import Case, Rounds
+from bench.core.schedule import Admin, Schedule
+from bench.core.steps import Steps, Wait
+from bench.core.verdict import Finding, Verdict, Visibility, first_violation
+from bench.core.workload import Workload
+from bench.live.capabilities import why_unsupported_here
+from bench.round_engine.runner import Budget, RoundRunner
+from bench.rounds import Round
+from bench.runs import checking
+from bench.runs.check_table import AnyCheck
+from bench.runs.manifest import Manifest, RunKind
+from bench.runs.scenario_files import check_unsupported, known_rounds
+from bench.simulated.backend import why_not_simulated
+from bench.simulated.observer import Observer
+from bench.systems.protocol import SystemDefinition
+from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
+from bench.workloads import find_workload, needs_of
+from faults.disk.data_loss import DiskModel
+from faults.errors import UserError
+from faults.kinds import Fault
+
+SCHEDULE_SLACK = 3
+"""A case may take this many times the length of its schedule, because real processes can fall behind."""
+ROUNDS_PER_LIMIT = 10
+"""A case gets its time limit once more for this many rounds."""
+LEFT_OUT = "left out"
+"""The `rule` of the finding for the faults of a case that the cluster cannot inject."""
+
+Test = Callable[[Cluster], None]
+
+
+@dataclass(frozen=True, kw_only=True)
+class RunSpec:
+    """Everything that `bench.runs.runner.open_run` needs to start, end and check a run."""
+
+    manifest: Manifest
+    """The run's name, world and plan."""
+    checks: tuple[AnyCheck, ...]
+    workload: Workload | None
+    """The source of the ending's requests. None stands for the system's first workload."""
+    success: str = "the test passed"
+    """The reason in the outcome of a test that has raised no error."""
+    case: Case | None = None
+    """The case to store with the run."""
+    needs: tuple[str, ...] = ()
+    """The capabilities without which the run is SKIPPED."""
+    left_out: Collection[str] = ()
+    """The capabilities that the run must not use."""
+    skipped: tuple[Finding, ...] = ()
+    """A finding for each check and fault that this run omits."""
+    limit_s: float = LIMIT_S
+    """The time limit of the test, in real seconds."""
+    starts_nodes: bool = True
+    """False if the test starts the nodes itself."""
+    has_ending: bool = True
+    """False if the cluster stops as the test has left it."""
+    max_checked_bytes: float = math.inf
+    """A run with more evidence is stored without a verdict, which the command `check` adds on request."""
+    on_slow_start: Callable[[str], None] | None = None
+    """Gets each reason why the cluster is not ready yet."""
+    observer: Observer | None = None
+    """The observer of a simulated cluster, in place of the one for the manifest's visibility."""
+
+
+def spec_of(
+    required: Requirements,
+    kind: RunKind,
+    *,
+    world: str = "live",
+    system: str = str(DEFAULT_SYSTEM),
+    nodes: int | None = None,
+    profile: str = "low-latency",
+    seed: int = 0,
+    flaw: str | None = None,
+    patience: float | None = None,
+    disk: DiskModel | None = None,
+    limit_s: float | None = None,
+    command: str | None = None,
+) -> RunSpec:
+    """Return the specification of a run on `system`. The options replace what is `required`. Raises UserError.
+
+    `command` is the pytest command that repeats the run.
+    """
+    definition = SystemSpec.parse(system).definition
+    check_unsupported(definition)
+    default_patience = definition.patience if required.settings.patience == 1 else None
+    settings = required.settings.with_patience(patience or default_patience).with_disk(disk)
+    size = nodes or len(definition.roles) or max(required.nodes, definition.nodes)
+    plan = replace(required, settings=settings).plan(size, profile=profile, seed=seed, system=system, flaw=flaw)
+
+    own_checks = checking.applicable(required.checks, definition)
+    workload = checking.workload_of(own_checks, definition)
+    visibility = _visibility(definition, world, Visibility.WHITE_BOX)
+    checks = checking.checks_for_scenario(own_checks, visibility, workload)
+    wanted = checking.checks_for_scenario(own_checks, Visibility.WHITE_BOX, workload)
+    dropped = [checking.name_of(check) for check in wanted if check not in checks]
+    manifest = Manifest(
+        kind=kind,
+        name=required.name,
+        file=str(required.file.absolute()) if required.file else None,
+        command=command,
+        world=world,
+        plan=plan,
+        profile=profile,
+        nodes=nodes,
+        limit_s=limit_s,
+        patience=patience,
+        checks=tuple(map(checking.name_of, checks)),
+        visibility=visibility,
+        **_system_fields(definition),
+    )
+    return RunSpec(
+        manifest=manifest,
+        checks=checks,
+        workload=workload,
+        needs=required.needs,
+        skipped=tuple(Finding(name, Verdict.SKIPPED, str(definition.why_unsupported("traces"))) for name in dropped),
+        limit_s=limit_s or required.limit_s * settings.wait_factor,
+    )
+
+
+def _visibility(definition: SystemDefinition, world: str, wanted: Visibility) -> Visibility:
+    """Return `wanted`, or the highest visibility that the system and the world allow if that is lower."""
+    if definition.why_unsupported("traces") is not None:
+        return Visibility.BLACK_BOX
+    if world == "live" and wanted is Visibility.WHITE_BOX:
+        return Visibility.TRACES
+    return wanted
+
+
+def _system_fields(definition: SystemDefinition) -> dict[str, Any]:
+    """Return the fields of a manifest that describe the system."""
+    return {
+        "version": definition.find_version(),
+        "leases": definition.why_unsupported("lease") is None,
+        "guarantees": dict(definition.guarantees),
+        "expected": definition.expected,
+    }
+
+
+# Cases
+
+
+def prepare_case(
+    case: Case,
+    *,
+    world: str,
+    name: str = "case",
+    visibility: Visibility = Visibility.WHITE_BOX,
+    round_file: Path | None = None,
+    budget: Budget | None = None,
+) -> tuple[RunSpec, Test]:
+    """Return the specification of the case's run, and the function that plays the case.
+
+    Faults that the cluster cannot inject are left out, and SKIPPED findings list them. If that leaves none, the run is
+    UNKNOWN. Clients retry only if the system deduplicates writes. `round_file` has the user's own rounds. Under the
+    `budget` of a search, the case plays only as many rounds as that allows. Raises UserError for an unknown round.
+    """
+    known = known_rounds(round_file)
+    system = SystemSpec.parse(case.system)
+    definition = system.definition
+    check_unsupported(definition)
+    skipped: list[Finding] = []
+    if isinstance(case.body, Schedule):
+        case, skipped = _without_unmet_needs(case, system, world)
+    workload = find_workload(case.workload, definition)
+    visibility = _visibility(definition, world, visibility)
+    checks = checking.checks_for_scenario([some_fault_hit], visibility, workload)
+    manifest = Manifest(
+        kind=RunKind.CASE,
+        name=name,
+        file=str(round_file) if round_file else None,
+        world=world,
+        plan=case.plan,
+        checks=tuple(map(checking.name_of, checks)),
+        visibility=visibility,
+        **_system_fields(definition),
+    )
+    limit_s = LIMIT_S * case.settings.wait_factor
+    spec = RunSpec(
+        manifest=manifest, checks=checks, workload=workload, case=case, skipped=tuple(skipped), limit_s=limit_s
+    )
+    match case.body:
+        case Rounds() as body:
+            test = partial(_play_rounds, body=body, workload=workload, checks=checks, known=known, budget=budget)
+            return _for_rounds(spec, body, workload, known), test
+        case Steps() as body:
+            limit_s += sum(step.seconds for step in body.steps if isinstance(step, Wait))
+            spec = replace(spec, success="all steps were played", needs=body.needs, limit_s=limit_s)
+            return spec, partial(play_steps, all_steps=body.steps)
+        case Schedule() as body:
+            return _for_schedule(spec, body, workload), lambda cluster: Nemesis(cluster, case).play()
+
+
+def _for_rounds(spec: RunSpec, body: Rounds, workload: Workload, known: Mapping[str, Round]) -> RunSpec:
+    needs = dict.fromkeys(needs_of(workload, retries=False))
+    for planned in body.rounds:
+        if planned.name not in known:
+            raise UserError(f"there is no round {planned.name!r}; see `list --all`, or pass its file with --rounds")
+        needs |= dict.fromkeys(known[planned.name].needs)
+    return replace(
+        spec,
+        success="the rounds were played",
+        needs=tuple(needs),
+        # Intercepting every write is slow and needs a restart, so only a case that asks for it fills a disk.
+        left_out={*body.left_out, "full_disk"} - needs.keys(),
+        limit_s=spec.limit_s * (1 + len(body.rounds) * body.repeat / ROUNDS_PER_LIMIT),
+    )
+
+
+def _for_schedule(spec: RunSpec, schedule: Schedule, workload: Workload) -> RunSpec:
+    return replace(
+        spec,
+        success="the whole schedule was played",
+        needs=(*needs_of(workload, retries=schedule.retries), *schedule.needs),
+        limit_s=spec.limit_s + SCHEDULE_SLACK * schedule.length_s,
+        starts_nodes=False,
+    )
+
+
+def _without_unmet_needs(case: Case, system: SystemSpec, world: str) -> tuple[Case, list[Finding]]:
+    """Return the case without the faults that its cluster cannot inject, and the findings that list them."""
+
+    def why_unsupported(need: str) -> str | None:
+        if world != "live":
+            return why_not_simulated(need)
+        return why_unsupported_here(need, system) or system.definition.why_unsupported(need)
+
+    schedule = case.schedule
+    unmet = {need: reason for need in schedule.needs if (reason := why_unsupported(need))}
+    skipped = [_skipped_faults(schedule, need, reason) for need, reason in unmet.items()]
+    retries = schedule.retries and not why_unsupported("deduplication")
+    case = case.with_body(faults=schedule.without(unmet).faults, retries=retries)
+    if unmet and not any(isinstance(action, Fault | Admin) for action in case.schedule.faults):
+        advice = "add --world live" if world != "live" else "see the SKIPPED findings"
+        skipped.append(Finding(some_fault_hit.__name__, Verdict.UNKNOWN, f"every fault was left out; {advice}"))
+    return case, skipped
+
+
+def _skipped_faults(schedule: Schedule, need: str, reason: str) -> Finding:
+    faults = [f"left out: {fault}" for fault in schedule.faults if need in fault.all_needs]
+    return Finding(f"without {need}", Verdict.SKIPPED, reason, details=tuple(faults), rule=LEFT_OUT)
+
+
+def _play_rounds(
+    cluster: Cluster,
+    body: Rounds,
+    workload: Workload,
+    checks: Sequence[AnyCheck],
+    known: Mapping[str, Round],
+    budget: Budget | None,
+) -> None:
+    between_rounds = [check for check in checks if not checking.needs_traces(check)]
+
+    def find_violation() -> Finding | None:
+        evidence = cluster.backend.evidence()
+        return first_violation(checking.check_all(between_rounds, evidence, checking.run_unguarded))
+
+    runner = RoundRunner(cluster, workload, body.load)
+    bodies = {name: known_round.function for name, known_round in known.items()}
+    runner.play_case(body, bodies, find_violation, budget)

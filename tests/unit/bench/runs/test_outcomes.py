@@ -1,0 +1,157 @@
+"""The verdict of a run, for every kind of error in every phase."""
+
+from __future__ import annotations
+
+import errno
+import unittest
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+import pytest
+
+from bench.api import Cluster, Evidence, Finding, UserError, Verdict, WaitTimeoutError, cuts
+from bench.cluster.scenario import Scenario
+from bench.core.errors import (
+    ClusterStoppedError,
+    DidNotStartError,
+    NodeCrashedError,
+    NoSuchNodeError,
+    UnsupportedError,
+    ViolationError,
+)
+from bench.ending.ending import Ending
+from bench.round_engine.runner import NeverServedError
+from bench.runs import store
+from bench.runs.checking import recheck
+from bench.runs.runner import Run, run_scenario
+from bench.simulated import backend as simulated
+from bench.simulated.backend import SimulatedBackend, SimulatedCluster
+from bench.user_code.timeouts import TimeLimitError
+from faults.links import UP
+
+PHASES = ("open", "start", "test", "ending", "stop", "check")
+ERRORS: list[tuple[Callable[[], BaseException], Verdict | None]] = [
+    (lambda: ViolationError("logs_match", "they differ"), Verdict.INVALID),
+    (lambda: AssertionError("no"), Verdict.FAILED),
+    (lambda: pytest.fail.Exception("no"), Verdict.FAILED),
+    (lambda: WaitTimeoutError("timed out"), Verdict.FAILED),
+    (lambda: DidNotStartError("n1 did not start"), Verdict.FAILED),
+    (lambda: NodeCrashedError("n1 crashed"), Verdict.FAILED),
+    (lambda: UnsupportedError("not here"), Verdict.SKIPPED),
+    (lambda: pytest.skip.Exception("not here"), Verdict.SKIPPED),
+    (lambda: ClusterStoppedError("stopped"), Verdict.UNKNOWN),
+    (lambda: NoSuchNodeError("no leader"), Verdict.UNKNOWN),
+    (lambda: NeverServedError("no write"), Verdict.UNKNOWN),
+    (lambda: UserError("a mistake"), Verdict.UNKNOWN),
+    (lambda: TimeLimitError(1), Verdict.UNKNOWN),
+    (lambda: KeyError("a bug"), Verdict.UNKNOWN),
+    (lambda: SystemExit(0), Verdict.UNKNOWN),
+    (KeyboardInterrupt, Verdict.UNKNOWN),
+    (lambda: OSError(errno.ENOSPC, "no space left"), None),
+]
+"""Each kind of error, with the verdict if the test itself raises it."""
+
+
+def run(play: Callable[[Cluster], object], runs: Path, name: str = "mine", flaw: str | None = None) -> Run:
+    def test(cluster: Cluster) -> None:
+        play(cluster)
+
+    scenario = Scenario(name=name, family=name, description="it works", play=test, nodes=3)
+    return run_scenario(scenario, runs=runs, world="simulated", flaw=flaw)
+
+
+def verdict_with(
+    error: BaseException | None, phase: str, runs: Path, monkeypatch: pytest.MonkeyPatch
+) -> Verdict | None:
+    """Return the stored verdict of a run that passes, except that it raises `error` in `phase`."""
+
+    def reach(reached: str) -> None:
+        if error and reached == phase:
+            raise error
+
+    class FailingBackend(SimulatedBackend):
+        @contextmanager
+        def opened(self) -> Iterator[None]:
+            reach("open")
+            yield
+            reach("stop")
+
+        def start_all(self) -> None:
+            super().start_all()
+            reach("start")
+
+        def check_final_state(self) -> None:
+            reach("ending")
+
+    def play(cluster: Cluster) -> None:
+        cluster.put("x", "1")
+        reach("test")
+
+    def check(_: Evidence) -> Finding:
+        reach("check")
+        return Finding("check", Verdict.VALID, "it holds")
+
+    monkeypatch.setattr(simulated, "SimulatedBackend", FailingBackend)
+    scenario = Scenario(name="mine", family="mine", description="", play=play, nodes=1, checks=(check,))
+    with suppress(KeyboardInterrupt, OSError):
+        run_scenario(scenario, runs=runs, world="simulated")
+    (stored,) = store.runs_in(runs).runs
+    return stored.manifest.verdict
+
+
+@pytest.mark.parametrize("phase", PHASES)
+def test_no_error_in_any_phase_leaves_a_run_valid(phase: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert verdict_with(None, phase, tmp_path / "without", monkeypatch) is Verdict.VALID
+    for number, (new_error, in_test) in enumerate(ERRORS):
+        error = new_error()
+        verdict = verdict_with(error, phase, tmp_path / str(number), monkeypatch)
+        assert verdict is not Verdict.VALID, repr(error)
+        if phase == "test":
+            assert verdict is in_test, repr(error)
+        else:
+            assert verdict is not Verdict.SKIPPED, repr(error)
+
+
+def test_a_run_whose_ending_was_left_out_is_unknown(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Ending, "is_done", lambda _: True)
+    result = run(lambda cluster: cluster.wait_for_leader(), tmp_path)
+    assert (result.verdict, result.reason) == (Verdict.UNKNOWN, "the ending did not finish; please report this bug")
+    assert recheck(result.stored).agrees
+
+
+def test_an_assertion_of_the_bench_is_unknown_with_its_whole_traceback(tmp_path: Path) -> None:
+    def start_twice(cluster: Cluster) -> None:
+        assert isinstance(cluster, SimulatedCluster)
+        cluster.backend.world.nodes["n1"].start()
+
+    outcome = run(start_twice, tmp_path).decisive
+    assert outcome.verdict is Verdict.UNKNOWN
+    assert outcome.reason.startswith("an assertion of the bench failed: test_outcomes.py")
+    assert any("bench/simulated/node.py" in line for line in outcome.details)
+
+
+def test_an_assertion_of_a_library_that_the_test_calls_is_failed(tmp_path: Path) -> None:
+    assert run(lambda _: unittest.TestCase().assertEqual(1, 2), tmp_path).verdict is Verdict.FAILED  # noqa: PT009
+
+
+def wait_for_a_deaf_leader_to_be_replaced(cluster: Cluster) -> None:
+    cluster.put("x", "1")
+    old = cluster.wait_for_leader()
+    with cluster.network.cutting(cuts.one_way(cluster.others(old), [old])):
+        cluster.wait_for_leader(other_than=old, timeout_s=3)
+
+
+@pytest.mark.parametrize("name", ["kill_leader", "my_test"])
+def test_a_failed_wait_shows_the_outage_under_its_faults_whatever_the_name(name: str, tmp_path: Path) -> None:
+    assert run(wait_for_a_deaf_leader_to_be_replaced, tmp_path, name, flaw="deaf_leader").verdict is Verdict.OUTAGE
+
+
+def test_a_fault_ends_with_its_block_if_the_test_expects_the_failed_wait(tmp_path: Path) -> None:
+    def play(cluster: Cluster) -> None:
+        cluster.put("x", "1")
+        with pytest.raises(WaitTimeoutError), cluster.network.isolated("n1"):
+            cluster.wait_until(lambda: False, "it rains", timeout_s=1)
+        assert set(cluster.network.state().values()) == {UP}
+
+    assert run(play, tmp_path).verdict is Verdict.VALID
