@@ -8,7 +8,7 @@ from rich.markup import escape
 from bench.commands.output import console, print_lines
 from bench.systems.spec import SystemSpec
 from faults.install.download import find_server
-from faults.install.go_build import Step
+from faults.install.go_build import InstallStep
 from faults.processes.linux import require_linux
 
 
@@ -17,7 +17,7 @@ def fetch_programs(system: SystemSpec, *, spinner: bool = True) -> Path:
     require_linux()
     out = console(stderr=True)
 
-    def show(step: Step) -> None:
+    def show(step: InstallStep) -> None:
         progress.update(escape(str(step)))
         if not step.is_transient:
             print_lines(out, str(step))

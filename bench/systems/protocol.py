@@ -23,7 +23,7 @@ from bench.core.workload import Workload
 from bench.systems.direct_traffic import DirectTraffic
 from faults.disk.data_loss import DiskModel
 from faults.disk.power_loss import SyncTracker
-from faults.install.go_build import Progress
+from faults.install.go_build import ReportStep
 from faults.links import Address
 from faults.processes import managed
 from faults.processes.managed import ManagedProcess
@@ -185,10 +185,10 @@ class SystemDefinition(abc.ABC):
         """The workload that the user has picked or written, if any. Raises UserError."""
         return None
 
-    def fetch(self, progress: Progress) -> None:  # noqa: B027
+    def fetch(self, progress: ReportStep) -> None:  # noqa: B027
         """Check that the node's programs exist, installing them if necessary. Raises UserError."""
 
-    def installation(self, progress: Progress) -> str:
+    def installation(self, progress: ReportStep) -> str:
         """Fetch the system, and return what was found, for `doctor`. Raises UserError."""
         return "built in"
 

@@ -43,7 +43,7 @@ def _do_nothing() -> None:
 
 
 @dataclass
-class Change:
+class PendingChange:
     """A call that awaits a commit. It is recorded before it runs, so `undo` must allow for its failure."""
 
     keep: Callable[[], object] = _do_nothing
@@ -64,7 +64,7 @@ class Journal:
     """The uncommitted changes. `track` returns the file at a path, and `write_back` makes a file's content durable."""
 
     def __init__(self, track: Callable[[Path], TrackedFile], write_back: Callable[[TrackedFile], None]) -> None:
-        self.changes: list[Change] = []
+        self.changes: list[PendingChange] = []
         self._track = track
         self._write_back = write_back
         self._committed_ns = 0
@@ -82,7 +82,7 @@ class Journal:
 
     def record_creation(self, path: Path) -> None:
         if not os.path.lexists(path):
-            self._add(Change(undo=lambda: remove(path)))
+            self._add(PendingChange(undo=lambda: remove(path)))
 
     def record_removal(self, path: Path) -> None:
         self._add(self._removal(path))
@@ -100,7 +100,7 @@ class Journal:
                     target.rename(source)
                 removal.undo()
 
-        change = Change(undo=undo, removed=removal.removed)
+        change = PendingChange(undo=undo, removed=removal.removed)
         if change.removed and source.is_file():
             file = self._track(source)
             if file.awaits_blocks():  # auto_da_alloc writes its data, which becomes durable with the rename.
@@ -126,7 +126,7 @@ class Journal:
                 with contextlib.suppress(OSError):  # The caller has exited.
                     self._rewritten[file] += filter(file.is_opened_by, descriptors.iterdir())
 
-        self._add(Change(keep, resized=file, before=before))
+        self._add(PendingChange(keep, resized=file, before=before))
 
     def record_allocation(self, path: Path, end: int, *, grows: bool) -> None:
         """Record an `fallocate` up to the offset `end`, which `grows` the file unless it has a mode."""
@@ -134,7 +134,7 @@ class Journal:
         file.may_be_preallocated = True
         file.allocated_bytes = max(file.allocated_bytes, end)
         min_size = end if grows else 0
-        self._add(Change(lambda: file.resize_copy(max(file.size, min_size)), resized=file))
+        self._add(PendingChange(lambda: file.resize_copy(max(file.size, min_size)), resized=file))
 
     def record_sync(self, file: TrackedFile, span: range, *, data_only: bool) -> None:
         """Commit if ext4 does at this sync of the bytes `span`. Call this before the file's copy changes."""
@@ -167,7 +167,7 @@ class Journal:
         self._notice_closes()
         self._keep(self._count_until(file_clock_ns() - COMMIT_NS))
 
-    def lose_power(self, rng: random.Random | None, committed_ns: int) -> list[Change]:
+    def lose_power(self, rng: random.Random | None, committed_ns: int) -> list[PendingChange]:
         """Return the lost changes, newest first. Those up to `committed_ns` survive, and by chance some more."""
         if count := self._count_until(max(committed_ns, file_clock_ns() - COMMIT_NS)):
             self._keep(count)
@@ -182,7 +182,7 @@ class Journal:
             if descriptors and not any(map(file.is_opened_by, descriptors)):
                 del self._rewritten[file]
                 mark_as_closed = partial(self._rewritten.setdefault, file, [])
-                self.changes.append(Change(mark_as_closed, resized=file))
+                self.changes.append(PendingChange(mark_as_closed, resized=file))
 
     def _is_resized(self, file: TrackedFile) -> bool:
         return any(change.resized is file for change in self.changes)
@@ -190,7 +190,7 @@ class Journal:
     def _count_until(self, until_ns: int) -> int:
         return sum(change.at_ns <= until_ns for change in self.changes)
 
-    def _add(self, change: Change) -> None:
+    def _add(self, change: PendingChange) -> None:
         self.changes.append(change)
         if len(self.changes) > MAX_CHANGES:
             self._keep(1)
@@ -204,7 +204,7 @@ class Journal:
                 self._write_back(file)
                 del self._rewritten[file]
 
-    def _removal(self, path: Path) -> Change:
+    def _removal(self, path: Path) -> PendingChange:
         """Return the change by which the path loses its present file, if it has one."""
         link = path.readlink() if path.is_symlink() else None
         file = self._track(path) if not link and (path.is_file() or path.is_dir()) else None
@@ -215,4 +215,4 @@ class Journal:
             elif file and not os.path.lexists(path):
                 file.restore(path)
 
-        return Change(undo=undo, removed={path: file} if file else {})
+        return PendingChange(undo=undo, removed={path: file} if file else {})

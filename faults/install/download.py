@@ -15,7 +15,7 @@ from pathlib import Path
 
 from faults.errors import UserError
 from faults.install import go_build
-from faults.install.go_build import Progress, Recipe, ReportProgress, UnavailableError
+from faults.install.go_build import Recipe, ReportProgress, ReportStep, UnavailableError
 from faults.processes.linux import require_linux
 from faults.unpatched import new_session
 
@@ -49,7 +49,7 @@ def cached_server() -> Path:
     return go_build.default_cache() / f"{NAME}-{VERSION}"
 
 
-def find_server(progress: Progress) -> Path:
+def find_server(progress: ReportStep) -> Path:
     """Return the path of toxiproxy-server, installing it if necessary. Raises UserError."""
     require_linux()
     target = cached_server()

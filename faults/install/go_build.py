@@ -28,7 +28,7 @@ GO_TOOLCHAIN = "go1.27.3"
 
 
 @dataclass(frozen=True)
-class Step:
+class InstallStep:
     """A progress report from an installation attempt."""
 
     method: str
@@ -40,7 +40,7 @@ class Step:
         return f"{self.method}: {self.message}"
 
 
-Progress = Callable[[Step], None]
+ReportStep = Callable[[InstallStep], None]
 ReportProgress = Callable[[str], None]
 
 
@@ -81,7 +81,7 @@ Installer = Callable[[ReportProgress], None]
 
 
 def try_installers(
-    program: str, target: Path, installers: Mapping[str, Installer], progress: Progress
+    program: str, target: Path, installers: Mapping[str, Installer], progress: ReportStep
 ) -> Iterator[tuple[str, UnavailableError]]:
     """Try the installers in order until `target` exists, and yield each failure.
 
@@ -91,31 +91,31 @@ def try_installers(
     with _install_lock(program, target, progress):
         if target.exists():
             return
-        progress(Step("first use", f"installing {program} in {target.parent}"))
+        progress(InstallStep("first use", f"installing {program} in {target.parent}"))
         for name, installer in installers.items():
             started_s = time.monotonic()
-            progress(Step(name, f"getting {program}", is_transient=True))
+            progress(InstallStep(name, f"getting {program}", is_transient=True))
             try:
                 installer(partial(_report_progress, progress, name))
             except UnavailableError as error:
                 yield name, error
             else:
                 took_s = time.monotonic() - started_s
-                progress(Step(name, f"{program} is in the cache after {took_s:.0f} s"))
+                progress(InstallStep(name, f"{program} is in the cache after {took_s:.0f} s"))
                 return
 
 
-def _report_progress(progress: Progress, method: str, message: str) -> None:
-    progress(Step(method, message, is_transient=True))
+def _report_progress(progress: ReportStep, method: str, message: str) -> None:
+    progress(InstallStep(method, message, is_transient=True))
 
 
-def _install_lock(program: str, target: Path, progress: Progress) -> contextlib.AbstractContextManager[object]:
+def _install_lock(program: str, target: Path, progress: ReportStep) -> contextlib.AbstractContextManager[object]:
     name, _, _version = program.partition(" ")
     lock = filelock.FileLock(target.with_name(f"{name}.lock"))
     try:
         return lock.acquire(blocking=False)
     except filelock.Timeout:
-        progress(Step("another bench", f"already installing {program}; waiting"))
+        progress(InstallStep("another bench", f"already installing {program}; waiting"))
         return lock.acquire()
 
 

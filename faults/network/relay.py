@@ -14,7 +14,7 @@ from faults.network.listening import BACKLOG
 CHUNK_BYTES = 1 << 16
 
 
-class Observer(Protocol):
+class ConnectionObserver(Protocol):
     """The observer of one connection. It gets each chunk before the other end does."""
 
     def on_request(self, chunk: bytes) -> None: ...
@@ -25,7 +25,7 @@ class Observer(Protocol):
 class Relay:
     """A server on a free port that forwards each connection to `upstream`, until it is closed."""
 
-    def __init__(self, upstream: Address, new_observer: Callable[[], Observer]) -> None:
+    def __init__(self, upstream: Address, new_observer: Callable[[], ConnectionObserver]) -> None:
         self._upstream = upstream
         self._new_observer = new_observer
         self._listener = socket.create_server((LOCALHOST, 0), backlog=BACKLOG)

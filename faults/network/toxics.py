@@ -34,7 +34,7 @@ CLEAR = Streams(UP, UP)
 REFUSED = Streams(LinkState(cut=Mode.REFUSE), UP)
 
 
-Call = Callable[[], object]
+ProxyCall = Callable[[], object]
 
 
 class ProxyChange(NamedTuple):
@@ -200,7 +200,7 @@ def defer_while_cut(previous: Streams, wanted: Streams) -> Streams:
     return Streams(*states)
 
 
-def new_cuts(changes: Iterable[ProxyChange]) -> list[Call]:
+def new_cuts(changes: Iterable[ProxyChange]) -> list[ProxyCall]:
     """Return the calls that add cuts. They may be pipelined.
 
     They go first so that nothing leaks when one cut replaces another, and are interleaved so that all proxies are cut
@@ -211,8 +211,8 @@ def new_cuts(changes: Iterable[ProxyChange]) -> list[Call]:
     return [call for call in interleaved if call is not None]
 
 
-def _new_cuts(proxy: Any, previous: Streams, wanted: Streams) -> list[Call]:
-    calls: list[Call] = []
+def _new_cuts(proxy: Any, previous: Streams, wanted: Streams) -> list[ProxyCall]:
+    calls: list[ProxyCall] = []
     if is_refused(wanted) and not is_refused(previous):
         calls.append(proxy.disable)
     old = _cuts_of(previous)
@@ -220,7 +220,7 @@ def _new_cuts(proxy: Any, previous: Streams, wanted: Streams) -> list[Call]:
     return calls
 
 
-def remaining_calls(proxy: Any, previous: Streams, wanted: Streams) -> Iterator[Call]:
+def remaining_calls(proxy: Any, previous: Streams, wanted: Streams) -> Iterator[ProxyCall]:
     """Yield the calls that remain after `released_holds` and `new_cuts`.
 
     A changed toxic is deleted and re-added, because an update in place corrupts the stream. Do not pipeline these
@@ -241,7 +241,7 @@ def remaining_calls(proxy: Any, previous: Streams, wanted: Streams) -> Iterator[
         yield proxy.enable
 
 
-def _add_call(proxy: Any, name: str, toxic: Mapping[str, Any]) -> Call:
+def _add_call(proxy: Any, name: str, toxic: Mapping[str, Any]) -> ProxyCall:
     return partial(proxy.add_toxic, name=name, toxicity=1.0, **toxic)
 
 

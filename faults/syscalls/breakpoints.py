@@ -13,7 +13,7 @@ from pathlib import Path
 from faults.disk.file_calls import FileCall
 from faults.processes import proc
 from faults.syscalls import seccomp
-from faults.syscalls.seccomp import Call
+from faults.syscalls.seccomp import Syscall
 from faults.syscalls.syscall_files import kind_and_paths
 from faults.unpatched import time
 
@@ -38,7 +38,7 @@ class Breakpoint:
         self._is_decided = threading.Event()
         self._lock = threading.Lock()
 
-    def stop(self, listener: int, call: Call) -> bool:
+    def stop(self, listener: int, call: Syscall) -> bool:
         """Make the caller stop, unless `wait` has given up. Return whether the call should run now."""
         with self._lock:
             if self._is_decided.is_set():
@@ -71,7 +71,7 @@ class FileWatcher:
         """Runs in the interceptor's thread before each call, and returns a breakpoint to stop at it."""
         self._data = str(data.resolve())
 
-    def breakpoint_at(self, call: Call) -> Breakpoint | None:
+    def breakpoint_at(self, call: Syscall) -> Breakpoint | None:
         on_call = self.on_call  # Another thread may change it.
         if on_call is None:
             return None

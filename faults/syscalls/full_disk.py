@@ -20,7 +20,7 @@ from fnmatch import fnmatchcase
 from pathlib import Path
 
 from faults.disk.tracked_file import BLOCK_BYTES, STAT_BLOCK_BYTES, round_up
-from faults.syscalls.seccomp import Call
+from faults.syscalls.seccomp import Syscall
 from faults.syscalls.syscall_files import (
     AT_FDCWD,
     descriptor_path,
@@ -68,7 +68,7 @@ class DiskSpace:
         self._has_cut = False
         """Whether a write has been short since then."""
 
-    def refuses(self, call: Call) -> bool:
+    def refuses(self, call: Syscall) -> bool:
         """Return whether the call needs more space than there is."""
         if not self.is_full:
             self._has_refused = False
@@ -81,7 +81,7 @@ class DiskSpace:
         self._has_refused |= refuses
         return refuses
 
-    def write_what_fits(self, call: Call) -> int:
+    def write_what_fits(self, call: Syscall) -> int:
         """Write the start of a refused write on the caller's behalf. Return its length, or 0 for ENOSPC."""
         if call.name not in WRITING_FROM_MEMORY:
             return 0
@@ -94,7 +94,7 @@ class DiskSpace:
         except (OSError, OverflowError):  # Some containers forbid pidfd_getfd. A write may also fail as a whole.
             return 0
 
-    def _fitting_bytes(self, call: Call) -> int:
+    def _fitting_bytes(self, call: Syscall) -> int:
         """Return the length to which a refused write is cut."""
         file = descriptor_path(call, call.arguments[0])
         offset, length = _place(call, file)
@@ -114,7 +114,7 @@ class DiskSpace:
         divides_block = BLOCK_BYTES % length == 0 and offset % length == 0
         return 0 if divides_block else length // 2
 
-    def _needs_space(self, call: Call) -> bool:
+    def _needs_space(self, call: Syscall) -> bool:
         if call.name in WRITING:
             file = descriptor_path(call, call.arguments[WRITING[call.name]])
             return self._holds(file.readlink()) and stat.S_ISREG(file.stat().st_mode) and _allocates(call, file)
@@ -133,7 +133,7 @@ class DiskSpace:
         return path.is_relative_to(self._data) and not any(fnmatchcase(str(path), log) for log in self._logs)
 
 
-def _creates_file(call: Call, path: Path) -> bool:
+def _creates_file(call: Syscall, path: Path) -> bool:
     """Return whether a call that opens `path` creates a file."""
     flags = open_flags(call)
     if flags & os.O_TMPFILE == os.O_TMPFILE:
@@ -141,7 +141,7 @@ def _creates_file(call: Call, path: Path) -> bool:
     return bool(flags & os.O_CREAT) and not path.exists()
 
 
-def _allocates(call: Call, file: Path) -> bool:
+def _allocates(call: Syscall, file: Path) -> bool:
     """Return whether a call of `WRITING` needs space that the file does not have."""
     if call.name == "fallocate":
         _, mode, offset, length, *_ = call.arguments
@@ -149,7 +149,7 @@ def _allocates(call: Call, file: Path) -> bool:
     return not _is_allocated(file, *_place(call, file))
 
 
-def _place(call: Call, file: Path) -> tuple[int, int]:
+def _place(call: Syscall, file: Path) -> tuple[int, int]:
     """Return the offset at which the call writes, and the number of bytes."""
     offset, length = _written_range(call)
     position, flags = _position_and_flags(file)
@@ -160,7 +160,7 @@ def _place(call: Call, file: Path) -> tuple[int, int]:
     return offset, length
 
 
-def _write_part(call: Call, length: int) -> int:
+def _write_part(call: Syscall, length: int) -> int:
     """Write the first bytes of the call through the caller's own descriptor, which moves its position."""
     descriptor, pointer, count, offset, _, flags = call.arguments
     buffers = _vectors(call) if "writev" in call.name else [(pointer, count)]
@@ -173,7 +173,7 @@ def _write_part(call: Call, length: int) -> int:
         os.close(shared)
 
 
-def _duplicate(call: Call, descriptor: int) -> int:
+def _duplicate(call: Syscall, descriptor: int) -> int:
     """Return a duplicate of the caller's descriptor, or -1 if the kernel refuses one."""
     status = Path(f"/proc/{call.thread}/status").read_text()
     pid = int(status.partition("Tgid:")[2].split()[0])
@@ -184,13 +184,13 @@ def _duplicate(call: Call, descriptor: int) -> int:
         os.close(process)
 
 
-def _vectors(call: Call) -> list[tuple[int, int]]:
+def _vectors(call: Syscall) -> list[tuple[int, int]]:
     """Return the pointer and the length of each buffer of a `writev`."""
     _, pointer, count, *_ = call.arguments
     return read_vectors(call, pointer, count)
 
 
-def _written_range(call: Call) -> tuple[int, int]:
+def _written_range(call: Syscall) -> tuple[int, int]:
     """Return the offset, or CURRENT_OFFSET, and the number of bytes that the call writes."""
     first, second, third, fourth, fifth, _ = call.arguments
     offset = fourth if call.name.startswith("pwrite") else CURRENT_OFFSET
@@ -205,7 +205,7 @@ def _written_range(call: Call) -> tuple[int, int]:
     return offset, third
 
 
-def _readable_bytes(call: Call, descriptor: int, offset_pointer: int, length: int) -> int:
+def _readable_bytes(call: Syscall, descriptor: int, offset_pointer: int, length: int) -> int:
     """Return how many of `length` bytes the source of a copy has. Programs often ask for far more."""
     source = descriptor_path(call, descriptor)
     status = source.stat()
@@ -245,7 +245,7 @@ def _position_and_flags(descriptor: Path) -> tuple[int, int]:
     return int(position), int(flags, 8)
 
 
-def _path(call: Call, position: int) -> Path:
+def _path(call: Syscall, position: int) -> Path:
     """Return the real path of the name that is the call's argument at `position`."""
     folder = call.arguments[position - 1] if call.name in CREATING_AT else AT_FDCWD
     return Path(os.path.realpath(named_path(call, folder, call.arguments[position])))

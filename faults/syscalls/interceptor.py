@@ -46,7 +46,7 @@ from faults.network.sockets import HOST_SLICE, Endpoint, parse_sockaddr, protoco
 from faults.syscalls import seccomp
 from faults.syscalls.breakpoints import Breakpoint, FileWatcher
 from faults.syscalls.full_disk import DiskSpace
-from faults.syscalls.seccomp import Call
+from faults.syscalls.seccomp import Syscall
 from faults.syscalls.syscall_files import FSYNC_CALLS, SyncRecorder, read_memory, read_vectors
 from faults.unpatched import time
 
@@ -116,10 +116,10 @@ class SyscallInterceptor:
         self._recorder: SyncRecorder | None = None
         self._bench_socket, self._child_socket = socket.socketpair()
         self._thread = threading.Thread(target=self._serve, name="interceptor", daemon=True)
-        self._delayed: dict[int, tuple[float, Call]] = {}
+        self._delayed: dict[int, tuple[float, Syscall]] = {}
         """The deadline and call of each thread's delayed fsync."""
         self._watcher = watcher
-        self._held: dict[int, tuple[Breakpoint, Call]] = {}
+        self._held: dict[int, tuple[Breakpoint, Syscall]] = {}
         """The call of each thread that is about to stop."""
 
     @contextlib.contextmanager
@@ -194,14 +194,14 @@ class SyscallInterceptor:
         deadlines_s += [due_s for due_s, _ in self._delayed.values()]
         return max(0.0, min(deadlines_s) - time.monotonic()) * 1000
 
-    def _breakpoint_of(self, call: Call) -> Breakpoint | None:
+    def _breakpoint_of(self, call: Syscall) -> Breakpoint | None:
         """Return the breakpoint that the call meets. A call that a signal has restarted keeps its breakpoint."""
         if call.thread in self._held:
             point, _ = self._held[call.thread]
             return point
         return self._watcher.breakpoint_at(call) if self._watcher else None
 
-    def _handle(self, listener: int, call: Call) -> None:
+    def _handle(self, listener: int, call: Syscall) -> None:
         if self.space is not None and self.space.refuses(call):
             self.hits["full"] += 1
             written = self.space.write_what_fits(call)
@@ -225,13 +225,13 @@ class SyscallInterceptor:
         else:
             self._allow(listener, call)
 
-    def _allow(self, listener: int, call: Call) -> None:
+    def _allow(self, listener: int, call: Syscall) -> None:
         """Record the call and let it run. In the other order, the caller's next write could count as synced."""
         if self._recorder:
             self._recorder.record(call)
         seccomp.respond(listener, call, errno.EPERM if call.name == "io_uring_setup" else 0)
 
-    def _filtered_datagram(self, call: Call) -> tuple[Callable[[], bool], int] | None:
+    def _filtered_datagram(self, call: Syscall) -> tuple[Callable[[], bool], int] | None:
         """Return the filter and the length of a datagram to one of `datagram_filters`, or None for any other call."""
         if call.name not in ("sendto", "sendmsg") or not self._datagram_filters:
             return None
@@ -247,7 +247,7 @@ class SyscallInterceptor:
                 return drops, length
         return None
 
-    def _handle_addresses(self, listener: int, call: Call) -> int:
+    def _handle_addresses(self, listener: int, call: Syscall) -> int:
         """Redirect or note the destinations of a call. Return the errno to fail it with, or 0."""
         try:
             memory = os.open(f"/proc/{call.thread}/mem", os.O_RDWR)
@@ -272,7 +272,7 @@ class SyscallInterceptor:
             os.close(memory)
         return 0
 
-    def _route(self, call: Call, memory: int, pointer: int, sockaddr: bytes) -> None:
+    def _route(self, call: Syscall, memory: int, pointer: int, sockaddr: bytes) -> None:
         """Redirect a TCP connection to a peer to the link's proxy, and note the destination. Raises OSError."""
         protocol = protocol_of(call.thread, call.arguments[0])
         if call.name == "connect" and protocol == "TCP":
@@ -288,7 +288,7 @@ class SyscallInterceptor:
 
     # Fsync
 
-    def _handle_fsync(self, listener: int, call: Call) -> None:
+    def _handle_fsync(self, listener: int, call: Syscall) -> None:
         fails = self.fails_next
         if fails and self._recorder:
             fails = self._recorder.record_failure(call)
@@ -305,7 +305,7 @@ class SyscallInterceptor:
                 self.hits["slow"] += 1
             self._delayed[call.thread] = (self._fsync_deadline_s(call), call)
 
-    def _fsync_deadline_s(self, call: Call) -> float:
+    def _fsync_deadline_s(self, call: Syscall) -> float:
         """Return when the fsync may proceed.
 
         A restarted call keeps its deadline, or frequent signals would starve it.
@@ -332,7 +332,7 @@ class SyscallInterceptor:
                 self._allow(listener, call)
 
 
-def _address_buffers(call: Call, memory: int) -> list[tuple[int, int]]:
+def _address_buffers(call: Syscall, memory: int) -> list[tuple[int, int]]:
     """Return the pointer and length of each address in one of the `ADDRESSED_CALLS`."""
     _, pointer, count, _, destination, length = call.arguments
     if call.name == "connect":
@@ -345,7 +345,7 @@ def _address_buffers(call: Call, memory: int) -> list[tuple[int, int]]:
     return [(name, name_bytes) for name, name_bytes in MESSAGE_HEADER.iter_unpack(headers) if name and name_bytes]
 
 
-def _datagram(call: Call) -> tuple[bytes, int]:
+def _datagram(call: Syscall) -> tuple[bytes, int]:
     """Return the destination's sockaddr and the number of bytes of a `sendto` or `sendmsg`. Raises OSError."""
     _, pointer, length, _, name, name_bytes = call.arguments
     if call.name == "sendmsg":

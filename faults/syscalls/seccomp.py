@@ -161,7 +161,7 @@ FLAG_CONTINUE = 1
 """The flag of a response that lets the call run."""
 
 
-class Call(NamedTuple):
+class Syscall(NamedTuple):
     """An intercepted system call that awaits a response."""
 
     id: int
@@ -214,7 +214,7 @@ def _architecture() -> Architecture:
     return ARCHITECTURES[platform.machine()]
 
 
-def is_always_intercepted(call: Call) -> bool:
+def is_always_intercepted(call: Syscall) -> bool:
     """Return whether a filter without `ALLOCATING_CALLS` would also have stopped this call."""
     if call.name in FLAG_CONDITIONS:
         argument, flags = FLAG_CONDITIONS[call.name]
@@ -260,7 +260,7 @@ def enable_sync_wakeups(listener: int) -> None:
         fcntl.ioctl(listener, SET_FLAGS, WAKE_SYNC)
 
 
-def receive(listener: int) -> Call | None:
+def receive(listener: int) -> Syscall | None:
     """Return the next call from a readable listener, or None if the caller was killed."""
     notification = bytearray(NOTIFICATION.size)
     try:
@@ -268,10 +268,10 @@ def receive(listener: int) -> Call | None:
     except FileNotFoundError:
         return None
     call_id, thread, _, number, _, _, *arguments = NOTIFICATION.unpack(notification)
-    return Call(call_id, thread, _architecture().names[number], tuple(arguments))
+    return Syscall(call_id, thread, _architecture().names[number], tuple(arguments))
 
 
-def is_pending(listener: int, call: Call) -> bool:
+def is_pending(listener: int, call: Syscall) -> bool:
     """Return whether the call is still pending. If not, its thread ID may have been reused."""
     try:
         fcntl.ioctl(listener, IS_VALID, struct.pack("=Q", call.id))
@@ -280,7 +280,7 @@ def is_pending(listener: int, call: Call) -> bool:
     return True
 
 
-def respond(listener: int, call: Call, error: int = 0) -> bool:
+def respond(listener: int, call: Syscall, error: int = 0) -> bool:
     """Let the call proceed, or fail it with `error`. Return False if the caller was interrupted or killed."""
     try:
         fcntl.ioctl(listener, SEND, RESPONSE.pack(call.id, 0, -error, 0 if error else FLAG_CONTINUE))
@@ -289,7 +289,7 @@ def respond(listener: int, call: Call, error: int = 0) -> bool:
     return True
 
 
-def skip(listener: int, call: Call, result: int) -> None:
+def skip(listener: int, call: Syscall, result: int) -> None:
     """Make the call return `result` without running it."""
     with contextlib.suppress(FileNotFoundError):
         fcntl.ioctl(listener, SEND, RESPONSE.pack(call.id, result, 0, 0))

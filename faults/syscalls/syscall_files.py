@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from faults.disk.power_loss import SyncTracker
 from faults.disk.tracked_file import WHOLE_FILE, round_up
-from faults.syscalls.seccomp import O_DSYNC, RWF_DSYNC, RWF_SYNC, Call
+from faults.syscalls.seccomp import O_DSYNC, RWF_DSYNC, RWF_SYNC, Syscall
 
 INT_MASK = 0xFFFFFFFF
 """A descriptor is a C int, so the upper half of its argument is undefined."""
@@ -85,7 +85,7 @@ class SyncRecorder:
             os.close(opening.folder)
         self._tracker.record_exit()
 
-    def record(self, call: Call) -> None:
+    def record(self, call: Syscall) -> None:
         """Record a call that is about to run."""
         self._resolve_opens()  # Before a rename, or this thread's next open.
         if call.name in PARTLY_FOLLOWED:
@@ -107,7 +107,7 @@ class SyncRecorder:
                 if call.name.startswith("open"):
                     self._record_open(call)
 
-    def record_failure(self, call: Call) -> bool:
+    def record_failure(self, call: Syscall) -> bool:
         """Record a sync that is about to fail. Return False if it must succeed, and the next one fail instead."""
         self._resolve_opens()
         with self._following():
@@ -115,14 +115,14 @@ class SyncRecorder:
             return all(can_fail)
         return True
 
-    def _sync(self, path: Path, call: Call, span: range = WHOLE_FILE) -> None:
+    def _sync(self, path: Path, call: Syscall, span: range = WHOLE_FILE) -> None:
         try:
             self._tracker.record_sync(path, span, data_only=call.name in ("fdatasync", "msync"))
         except FileNotFoundError:
             if call.name == "msync":  # The mapped file has another name by now, or none.
                 self._tracker.record_sync_all()
 
-    def _record_aio(self, call: Call) -> None:
+    def _record_aio(self, call: Syscall) -> None:
         _, count, pointers, *_ = call.arguments
         packed = read_memory(call, pointers, POINTER.size * min(count, MAX_IOCBS))
         for (pointer,) in POINTER.iter_unpack(packed):
@@ -132,7 +132,7 @@ class SyncRecorder:
             elif flags & (RWF_DSYNC | RWF_SYNC):
                 self._tracker.record_bypass(descriptor_path(call, descriptor), "RWF_DSYNC", is_durable=True)
 
-    def _record_change(self, call: Call) -> None:
+    def _record_change(self, call: Syscall) -> None:
         kind, paths = kind_and_paths(call)
         if not paths:
             return
@@ -143,7 +143,7 @@ class SyncRecorder:
         else:
             self._tracker.record_name(kind, paths)
 
-    def _record_size(self, call: Call, kind: str, path: Path) -> None:
+    def _record_size(self, call: Syscall, kind: str, path: Path) -> None:
         if call.name == "fallocate":
             _, mode, offset, length, *_ = call.arguments
             size = offset + length
@@ -161,7 +161,7 @@ class SyncRecorder:
         if may_write and 0 <= size < MAX_FILE_BYTES:  # Otherwise the call fails.
             self._tracker.record_size(kind, path, size, _descriptors_folder(call))
 
-    def _record_open(self, call: Call) -> None:
+    def _record_open(self, call: Syscall) -> None:
         flags = open_flags(call)
         if not flags & (O_DSYNC | os.O_DIRECT) or not flags & (os.O_WRONLY | os.O_RDWR):
             return
@@ -195,7 +195,7 @@ class SyncRecorder:
             self._tracker.record_unknown_sync(str(error))
 
 
-def kind_and_paths(call: Call) -> tuple[str, list[Path]]:
+def kind_and_paths(call: Syscall) -> tuple[str, list[Path]]:
     """Return the kind of the call and the real paths of its files, or no paths if it changes nothing."""
     if call.name == "msync":
         files = synced_files(call)
@@ -210,7 +210,7 @@ def kind_and_paths(call: Call) -> tuple[str, list[Path]]:
     return "", []
 
 
-def _kind_and_named_paths(call: Call) -> tuple[str, list[Path]]:
+def _kind_and_named_paths(call: Syscall) -> tuple[str, list[Path]]:
     """Return `kind_and_paths` for one of the calls in `BY_NAME`."""
     kind = BY_NAME[call.name]
     is_symlink = call.name.startswith("symlink")
@@ -236,7 +236,7 @@ def _kind_and_named_paths(call: Call) -> tuple[str, list[Path]]:
     return kind, paths if changes else []
 
 
-def open_flags(call: Call) -> int:
+def open_flags(call: Syscall) -> int:
     """Return the flags of `creat`, `open`, `openat` or `openat2`. Raises OSError."""
     if call.name == "creat":
         return os.O_CREAT | os.O_TRUNC
@@ -247,16 +247,16 @@ def open_flags(call: Call) -> int:
     return read_number(call, call.arguments[2])
 
 
-def descriptor_path(call: Call, descriptor: int) -> Path:
+def descriptor_path(call: Syscall, descriptor: int) -> Path:
     """Return a path that leads to the caller's open file."""
     return Path(f"/proc/{call.thread}/fd/{descriptor & INT_MASK}")
 
 
-def _descriptors_folder(call: Call) -> Path:
+def _descriptors_folder(call: Syscall) -> Path:
     return Path(f"/proc/{call.thread}/fd")
 
 
-def named_path(call: Call, folder: int, pointer: int) -> Path:
+def named_path(call: Syscall, folder: int, pointer: int) -> Path:
     """Return a path for the name at `pointer`, relative to the caller's descriptor `folder`. Raises OSError."""
     name = os.fsdecode(read_memory(call, pointer, PATH_MAX).partition(b"\0")[0])
     if name.startswith("/proc/self/"):
@@ -271,7 +271,7 @@ def named_path(call: Call, folder: int, pointer: int) -> Path:
     return Path(f"/proc/{call.thread}/{start}/{name}")
 
 
-def synced_files(call: Call) -> list[tuple[Path, range]]:
+def synced_files(call: Syscall) -> list[tuple[Path, range]]:
     """Return a path to each file of an fsync, fdatasync or msync, with the bytes that it covers. Raises OSError."""
     if call.name != "msync":
         return [(descriptor_path(call, call.arguments[0]), WHOLE_FILE)]
@@ -294,7 +294,7 @@ def synced_files(call: Call) -> list[tuple[Path, range]]:
     return files
 
 
-def _mapped_file(call: Call, name: str, inode: int) -> Path:
+def _mapped_file(call: Syscall, name: str, inode: int) -> Path:
     """Return a path to a mapped file. A removed one can only be reached if the caller has kept it open."""
     if name.endswith(" (deleted)"):
         for descriptor in _descriptors_folder(call).iterdir():
@@ -304,18 +304,18 @@ def _mapped_file(call: Call, name: str, inode: int) -> Path:
     return Path(f"/proc/{call.thread}/root{name}")
 
 
-def read_number(call: Call, pointer: int) -> int:
+def read_number(call: Syscall, pointer: int) -> int:
     """Return the 64-bit number at `pointer` in the caller's memory. Raises OSError."""
     return int.from_bytes(read_memory(call, pointer, 8), "little")
 
 
-def read_vectors(call: Call, pointer: int, count: int) -> list[tuple[int, int]]:
+def read_vectors(call: Syscall, pointer: int, count: int) -> list[tuple[int, int]]:
     """Return the pointer and the length of each buffer in the caller's array of `struct iovec`. Raises OSError."""
     packed = read_memory(call, pointer, IOVEC.size * min(count, IOV_MAX))
     return list(IOVEC.iter_unpack(packed))
 
 
-def read_memory(call: Call, pointer: int, length: int) -> bytes:
+def read_memory(call: Syscall, pointer: int, length: int) -> bytes:
     """Return up to `length` bytes of the caller's memory. Raises OSError."""
     with Path(f"/proc/{call.thread}/mem").open("rb", buffering=0) as memory:
         data = os.pread(memory.fileno(), length, pointer)

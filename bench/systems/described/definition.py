@@ -25,7 +25,7 @@ from bench.systems.protocol import SystemDefinition
 from bench.systems.spec import PICKS_WORKLOAD
 from bench.workloads import FUNCTIONS, VARIANTS, WORKLOADS, default_workload, served_workloads, supported_workloads
 from faults.errors import UserError
-from faults.install.go_build import Progress, UnavailableError
+from faults.install.go_build import ReportStep, UnavailableError
 from faults.processes.syscall_probe import why_unavailable
 
 LAUNCHER = re.compile(r"(ba|da|z)?sh|env|python[\d.]*|java|node|ruby|perl|erl|dotnet")
@@ -206,7 +206,7 @@ class Definition(SystemDefinition):
     def commands_of(self, node: str) -> list[str]:
         return self.description.for_node(node).commands if self.roles else self.release.commands
 
-    def fetch(self, progress: Progress) -> None:
+    def fetch(self, progress: ReportStep) -> None:
         """Install the version, if one is named, and check that programs and libraries exist. Raises UserError."""
         reason = why_unavailable()
         if reason is not None:
@@ -219,7 +219,7 @@ class Definition(SystemDefinition):
             except (UserError, UnavailableError) as error:
                 raise self.error_at(key, f"{error}; {self.description.requires}".rstrip("; ")) from None
 
-    def installation(self, progress: Progress) -> str:
+    def installation(self, progress: ReportStep) -> str:
         self.fetch(progress)
         if self.description.probe:
             return "found by the description's probe"

@@ -16,7 +16,7 @@ from bench.systems.described.templates import fields_in, fill, fill_command
 from bench.systems.spec import RELEASE
 from faults.errors import UserError, require_known
 from faults.install import go_build
-from faults.install.go_build import Progress, Recipe, ReportProgress, UnavailableError
+from faults.install.go_build import Recipe, ReportProgress, ReportStep, UnavailableError
 
 GO_TOOLCHAINS = {"go build": None, f"go build with {go_build.GO_TOOLCHAIN}": go_build.GO_TOOLCHAIN}
 """The toolchain of each attempt. The second is for a release that needs a newer Go than the installed one."""
@@ -50,7 +50,7 @@ class Release:
                 self.fields["release"] = variant
         self._named_version = "" if "/" in self.fields["release"] else self.fields["release"]
 
-    def install(self, progress: Progress) -> None:
+    def install(self, progress: ReportStep) -> None:
         """Install the version, if one is named and not cached. Raises UserError."""
         if self._named_version:
             self.fields["release"] = str(_install(self._description, self._named_version, progress))
@@ -95,7 +95,7 @@ class Release:
         return {name: fill(text, self.fields) for name, text in templates.items() if fields_in(text) <= common}
 
 
-def _install(description: Description, version: str, progress: Progress) -> Path:
+def _install(description: Description, version: str, progress: ReportStep) -> Path:
     """Return the version's folder in the cache, and install it first if necessary. Raises UserError."""
     source = description.install or description.go_package
     if not source:

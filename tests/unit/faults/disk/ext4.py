@@ -17,7 +17,7 @@ from pathlib import Path
 
 from faults.disk.journal import file_clock_ns
 from faults.disk.power_loss import SyncTracker
-from faults.syscalls.seccomp import MS_SYNC, Call
+from faults.syscalls.seccomp import MS_SYNC, Syscall
 from faults.syscalls.syscall_files import SyncRecorder
 
 SETUP = (
@@ -43,7 +43,7 @@ class Program:
         numbers = [
             ctypes.addressof(paths[argument]) if isinstance(argument, str) else argument for argument in arguments
         ]
-        self.recorder.record(Call(0, threading.get_native_id(), name, (*numbers, *[0] * (6 - len(numbers)))))
+        self.recorder.record(Syscall(0, threading.get_native_id(), name, (*numbers, *[0] * (6 - len(numbers)))))
         return int(getattr(LIBC, name)(*map(ctypes.c_long, numbers)))
 
     def play(self, call: str, name: str = "", *rest: str) -> None:
@@ -68,7 +68,7 @@ class Program:
                 self.call("msync", pages, sizes[1], MS_SYNC)
                 self.call("munmap", pages, sizes[1])
             case "sync":  # A real one would wait for all disks of this machine.
-                self.recorder.record(Call(0, 0, call, ()))
+                self.recorder.record(Syscall(0, 0, call, ()))
             case "fsync" | "fdatasync":
                 self.call(call, file)
             case _:

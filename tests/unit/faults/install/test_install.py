@@ -17,12 +17,12 @@ import pytest
 from bench.live.waiting import wait_until
 from faults.errors import UserError
 from faults.install.download import VERSION, cached_server, find_server, installed_server
-from faults.install.go_build import Step, UnavailableError
+from faults.install.go_build import InstallStep, UnavailableError
 
 ASSET = f"toxiproxy-server-{platform.system().lower()}-"
 
 
-def silent(_: Step) -> None:
+def silent(_: InstallStep) -> None:
     pass
 
 
@@ -127,7 +127,7 @@ def test_path_comes_before_the_cache(bin_dir: Path) -> None:
 
 def test_go_build_leaves_only_the_binary(bin_dir: Path) -> None:
     executable(bin_dir / "go", '#!/bin/sh\n/bin/mkdir -p "$GOBIN" "$GOPATH" "$GOCACHE"\necho built > "$GOBIN/server"\n')
-    steps: list[Step] = []
+    steps: list[InstallStep] = []
     binary = find_server(steps.append)
     assert binary.read_text() == "built\n"
     assert {path.name for path in cached_server().parent.iterdir()} <= {binary.name, "toxiproxy-server.lock"}
@@ -149,7 +149,7 @@ def test_go_is_given_the_toolchain_that_the_build_needs(bin_dir: Path, monkeypat
 def test_go_output_is_transient_progress(bin_dir: Path) -> None:
     commands = "echo go: downloading example.com/a v1.0.0 >&2\necho example.com/a >&2\necho example.com/b >&2\n"
     executable(bin_dir / "go", f'{ONLY_INSTALL}/bin/mkdir -p "$GOBIN"\n{commands}echo built > "$GOBIN/server"\n')
-    steps: list[Step] = []
+    steps: list[InstallStep] = []
     find_server(steps.append)
     assert [step.message for step in steps if step.is_transient][-3:] == [
         "go: downloading example.com/a v1.0.0",
@@ -166,7 +166,7 @@ def test_the_release_comes_before_a_build(bin_dir: Path, release: Path) -> None:
 
 def test_a_failed_download_is_not_shown_if_the_build_succeeds(bin_dir: Path) -> None:
     executable(bin_dir / "go", '#!/bin/sh\n/bin/mkdir -p "$GOBIN"\necho built > "$GOBIN/server"\n')
-    steps: list[Step] = []
+    steps: list[InstallStep] = []
     find_server(steps.append)
     assert [step.method for step in steps if not step.is_transient] == ["first use", "go install"]
     assert not any("cannot be reached" in step.message for step in steps)
@@ -184,7 +184,7 @@ def test_interrupted_build_leaves_no_files_or_processes(bin_dir: Path) -> None:
     commands = f"/bin/sleep 600 &\necho $! > {pid}\necho example.com/a >&2\nwait\n"
     executable(bin_dir / "go", f"#!/bin/sh\n{commands}")
 
-    def interrupt(step: Step) -> None:
+    def interrupt(step: InstallStep) -> None:
         if step.message == "example.com/a":
             raise KeyboardInterrupt
 
@@ -197,11 +197,11 @@ def test_interrupted_build_leaves_no_files_or_processes(bin_dir: Path) -> None:
 def test_waiting_for_install_lock_is_reported(bin_dir: Path) -> None:
     executable(bin_dir / "go", '#!/bin/sh\n/bin/mkdir -p "$GOBIN"\necho built > "$GOBIN/server"\n')
     cached_server().parent.mkdir()
-    steps: list[Step] = []
+    steps: list[InstallStep] = []
     other = filelock.FileLock(cached_server().parent / "toxiproxy-server.lock")
     other.acquire()
 
-    def record(step: Step) -> None:
+    def record(step: InstallStep) -> None:
         steps.append(step)
         other.release()
 
