@@ -20,7 +20,7 @@ ENOUGH_SHARE = 0.05
 """Fewer successes suffice if they are this share of all operations."""
 
 
-class Gap(NamedTuple):
+class WriteGap(NamedTuple):
     """An interval in which clients attempted writes and none was acknowledged."""
 
     lasted_s: float
@@ -49,7 +49,7 @@ def enough_operations_succeed(evidence: Evidence) -> list[Finding]:
     return []
 
 
-def gaps_of(evidence: Evidence) -> list[Gap]:
+def gaps_of(evidence: Evidence) -> list[WriteGap]:
     """Return the gaps between acknowledgements, longest first."""
     end_s = evidence.end_s
     writes = [
@@ -60,14 +60,14 @@ def gaps_of(evidence: Evidence) -> list[Gap]:
     return sorted(_gaps(writes, end_s), key=lambda gap: (-gap.lasted_s, gap.since_s))
 
 
-def _gaps(writes: list[Operation], end_s: float) -> Iterator[Gap]:
+def _gaps(writes: list[Operation], end_s: float) -> Iterator[WriteGap]:
     """Yield the gaps in each period of demand. A refusal by the state machine counts as an acknowledgement."""
     acknowledged_s = sorted(write.completed_s for write in writes if write.is_final)
     for since_s, until_s in _demand_periods(writes, end_s):
         first = bisect.bisect_right(acknowledged_s, since_s)
         end = bisect.bisect_left(acknowledged_s, until_s)
         boundaries_s = [since_s, *acknowledged_s[first:end], until_s]
-        yield from (Gap(after_s - before_s, before_s) for before_s, after_s in itertools.pairwise(boundaries_s))
+        yield from (WriteGap(after_s - before_s, before_s) for before_s, after_s in itertools.pairwise(boundaries_s))
 
 
 def _demand_periods(writes: list[Operation], end_s: float) -> list[tuple[float, float]]:

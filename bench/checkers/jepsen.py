@@ -19,7 +19,7 @@ _SEPARATORS = re.compile(r"[\s,]*")
 _PLAIN_STRINGS = re.compile(r'(?:[^"]++|"[-\w]*")*+')
 
 
-class Event(msgspec.Struct, Generic[Value], rename={"version": "modify-index", "refused": REFUSED}, gc=False):
+class JepsenEvent(msgspec.Struct, Generic[Value], rename={"version": "modify-index", "refused": REFUSED}, gc=False):
     """The invocation or completion of a call."""
 
     type: Literal["invoke", "ok", "fail", "info"]
@@ -103,11 +103,11 @@ def plain(value: Any) -> Any:
     return [plain(item) for item in value] if isinstance(value, tuple) else value
 
 
-def client_events(maps: Numbered, convert: Callable[[Any], Any]) -> Iterator[Event[Any]]:
+def client_events(maps: Numbered, convert: Callable[[Any], Any]) -> Iterator[JepsenEvent[Any]]:
     """Yield the events except those of the nemesis. `convert` gets a map's `:value`. Raises UserError."""
     last_index = -1
     for at, (line, event) in enumerate(maps):
-        if not isinstance(event, Event):
+        if not isinstance(event, JepsenEvent):
             event = _as_event(line, event, convert)
         if event is None or event.process in NEMESIS:
             continue
@@ -120,22 +120,22 @@ def client_events(maps: Numbered, convert: Callable[[Any], Any]) -> Iterator[Eve
         yield event
 
 
-def _as_event(line: int, fields: Any, convert: Callable[[Any], Any]) -> Event[Any] | None:
+def _as_event(line: int, fields: Any, convert: Callable[[Any], Any]) -> JepsenEvent[Any] | None:
     if isinstance(fields, Map):
         named = ((str(plain(name)), item) for name, item in fields.items())
         fields = {name: item if name in ("value", "key") else plain(item) for name, item in named}
     if isinstance(fields, dict) and fields.get("process") in NEMESIS:
         return None
     try:
-        event: Event[Any] = msgspec.convert(fields, Event)
+        event: JepsenEvent[Any] = msgspec.convert(fields, JepsenEvent)
         return msgspec.structs.replace(event, value=convert(event.value), key=from_json(event.key))
     except (msgspec.ValidationError, RecursionError) as error:
         raise error_at_line(line, f"not an operation: {error}") from None
 
 
-def pairs(events: Iterable[Event[Any]]) -> Iterator[tuple[Event[Any], Event[Any]]]:
+def pairs(events: Iterable[JepsenEvent[Any]]) -> Iterator[tuple[JepsenEvent[Any], JepsenEvent[Any]]]:
     """Yield each invocation with its completion, or else with an `:info` at infinity. Raises UserError."""
-    pending: dict[int | str | None, Event[Any]] = {}
+    pending: dict[int | str | None, JepsenEvent[Any]] = {}
     for event in events:
         start = pending.get(event.process)
         if start is None and event.type == "invoke":

@@ -12,7 +12,15 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from bench.checkers.models import Call, Model, format_value
-from bench.checkers.order_search import Cost, ModelFailedError, Part, Search, Stuck, breadth_first, depth_first
+from bench.checkers.order_search import (
+    Cost,
+    ModelFailedError,
+    ObjectHistory,
+    OrderSearch,
+    Stuck,
+    breadth_first,
+    depth_first,
+)
 from bench.core.verdict import Verdict
 from bench.text import phrases
 from faults.phrases import counted
@@ -44,7 +52,7 @@ class Budget:
 class Counterexample:
     """The shortest non-linearizable prefix of one object's calls. It ends with the completion of `call`."""
 
-    def __init__(self, name: str, part: Part, stuck: Stuck) -> None:
+    def __init__(self, name: str, part: ObjectHistory, stuck: Stuck) -> None:
         self.part = name
         call = part.calls[stuck.position]
         self.call = call
@@ -141,7 +149,7 @@ def check_linearizable(calls: Sequence[Call], model: Model, budget: Budget | Non
         return LinearizabilityResult(Verdict.UNKNOWN, problem)
     try:
         by_object = model.partition(model.resolve_unknown(calls))
-        parts = {name: Part(model, own_calls) for name, own_calls in by_object.items()}
+        parts = {name: ObjectHistory(model, own_calls) for name, own_calls in by_object.items()}
         return _Check(parts, budget or Budget()).result()
     except Exception as error:  # noqa: BLE001  A user's model, or a comparison of its states, can raise anything.
         return LinearizabilityResult(Verdict.UNKNOWN, f"the model {model.name} failed: {type(error).__name__}: {error}")
@@ -181,9 +189,9 @@ class _OverBudgetError(Exception):
 class _Check:
     """The searches of all parts, which share one budget."""
 
-    def __init__(self, parts: Mapping[str, Part], budget: Budget) -> None:
+    def __init__(self, parts: Mapping[str, ObjectHistory], budget: Budget) -> None:
         self._parts = parts
-        self._undecided: dict[str, dict[Search, int]] = {}
+        self._undecided: dict[str, dict[OrderSearch, int]] = {}
         """The running searches of each undecided part, with their states in memory."""
         self._budget = budget
         self._began_s = budget.clock() if budget.clock is not None else 0.0
@@ -229,7 +237,7 @@ class _Check:
             slice_steps *= 2
         return None
 
-    def _run_slices(self, searches: dict[Search, int], slice_steps: int) -> None:
+    def _run_slices(self, searches: dict[OrderSearch, int], slice_steps: int) -> None:
         """Run each search for one slice. A search that ends raises StopIteration, with its result."""
         for search in tuple(searches):
             left = slice_steps
@@ -239,7 +247,7 @@ class _Check:
                 searches[search] = spent.in_memory
                 self._spend(spent, searches)
 
-    def _spend(self, spent: Cost, searches: dict[Search, int]) -> None:
+    def _spend(self, spent: Cost, searches: dict[OrderSearch, int]) -> None:
         """Charge the budget, or raise _OverBudgetError. If memory runs out, first drop this part's larger search."""
         budget = self._budget
         self._steps += spent.steps

@@ -51,7 +51,7 @@ class Members(NamedTuple):
     others: Nodes
 
 
-class Change(NamedTuple):
+class HealthChange(NamedTuple):
     """The start or end of a period in which a node or link is not healthy."""
 
     at_s: float
@@ -75,7 +75,7 @@ def majorities(evidence: Evidence) -> Iterator[Majority]:
             members_changed |= cluster.apply(event)
         if current is not None:
             # A node that is killed and restarts at the same instant still counts as disturbed.
-            disturbed = {event.target for event in simultaneous if isinstance(event, Change) and event.begins}
+            disturbed = {event.target for event in simultaneous if isinstance(event, HealthChange) and event.begins}
             remaining = Nodes() if members_changed else cluster.majority_of(current.nodes - disturbed)
             if remaining:
                 current = current._replace(nodes=remaining)
@@ -106,11 +106,11 @@ def small_latencies(evidence: Evidence) -> dict[Period, float]:
     return small
 
 
-def _events(evidence: Evidence) -> Iterator[Change | Members]:
+def _events(evidence: Evidence) -> Iterator[HealthChange | Members]:
     for period in _unhealthy_periods(evidence):
-        yield Change(period.since_s, period.target, begins=True, delay_s=period.delay_s)
+        yield HealthChange(period.since_s, period.target, begins=True, delay_s=period.delay_s)
         if not isinstance(period.fault, Move):  # No record shows when a moved node is reachable again.
-            yield Change(period.until_s, period.target, begins=False)
+            yield HealthChange(period.until_s, period.target, begins=False)
     yield from _configurations(evidence)
 
 
@@ -193,7 +193,7 @@ class _ClusterState:
         """The time of healing plus `_delay_s`, by node or link."""
         self._members: dict[str, Members] = {}
 
-    def apply(self, event: Change | Members) -> bool:
+    def apply(self, event: HealthChange | Members) -> bool:
         """Apply an event, and return whether it changes the membership."""
         if isinstance(event, Members):
             previous = self._members.get(event.node)

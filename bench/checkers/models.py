@@ -92,12 +92,14 @@ def format_value(value: Any) -> str:
         return f"unprintable: {type(error).__name__}"
 
 
-Parts = Mapping[str, Sequence[Call]]
-Rule = Callable[[Any, Call], Any]
+CallsByObject = Mapping[str, Sequence[Call]]
+StepFunction = Callable[[Any, Call], Any]
 """A function that returns the state after a call, or ILLEGAL."""
 
 
-def by_key(calls: Sequence[Call], keys_of: Callable[[Call], Sequence[str]] = lambda call: [call.key or ""]) -> Parts:
+def by_key(
+    calls: Sequence[Call], keys_of: Callable[[Call], Sequence[str]] = lambda call: [call.key or ""]
+) -> CallsByObject:
     """Treat each key as a separate object, except that the keys of one call belong to one object."""
     parents: dict[str, str] = {}  # A union-find structure of the keys.
 
@@ -130,8 +132,8 @@ class Model:
 
     name: str
     initial: Hashable
-    step: Rule
-    partition: Callable[[Sequence[Call]], Parts] = lambda calls: {"": calls}
+    step: StepFunction
+    partition: Callable[[Sequence[Call]], CallsByObject] = lambda calls: {"": calls}
     read_only: Callable[[Call], bool] = lambda _: False
     """Returns whether the call never changes the state."""
     operations: frozenset[str] = frozenset()
@@ -158,7 +160,7 @@ def as_model(rules: Model | type) -> Model:
 # Simple objects, one per key
 
 
-def _simple(name: str, initial: Hashable, as_state: Callable[[Any], Any], **writes: Rule) -> Model:
+def _simple(name: str, initial: Hashable, as_state: Callable[[Any], Any], **writes: StepFunction) -> Model:
     """Return the model of an object that is read as a whole. `as_state` converts the response of a read."""
 
     def step(state: Any, call: Call) -> Any:

@@ -44,10 +44,10 @@ class Cost(NamedTuple):
     """Configurations now in memory."""
 
 
-Order = tuple[int, int, Any]
+LegalOrder = tuple[int, int, Any]
 """A linked list of calls: its length, the number of the last call, and the preceding order."""
-EMPTY_ORDER: Order = (0, -1, None)
-Configuration = tuple[int, int, Any, Order]
+EMPTY_ORDER: LegalOrder = (0, -1, None)
+Configuration = tuple[int, int, Any, LegalOrder]
 """The mask of linearized open calls, the mask of used unknown calls, the state, and an order that reaches it."""
 
 
@@ -55,17 +55,17 @@ class Stuck(NamedTuple):
     """The point beyond which no order is legal."""
 
     position: int
-    """The index in `Part.calls` of the call that cannot be linearized."""
-    order: Order
+    """The index in `ObjectHistory.calls` of the call that cannot be linearized."""
+    order: LegalOrder
     """The longest legal order found that includes all calls completed before that call."""
     state: Any
     """The state after `order`."""
 
 
-Search = Generator[Cost, None, Stuck | None]
+OrderSearch = Generator[Cost, None, Stuck | None]
 
 
-class Part:
+class ObjectHistory:
     """The calls on one object, prepared for a search.
 
     Known calls are numbered first, in order of completion. Unknown calls follow in order of invocation.
@@ -152,7 +152,7 @@ class Part:
         self.steps = 0
         return cost
 
-    def linearize_reads(self, position: int, mask: int, state: Any, order: Order) -> tuple[int, Order]:
+    def linearize_reads(self, position: int, mask: int, state: Any, order: LegalOrder) -> tuple[int, LegalOrder]:
         """Linearize all open read-only calls that are legal in this state."""
         for number in self.open_reads[position]:
             if not mask & self.bits[number] and self.step(number, state) == state:
@@ -160,7 +160,7 @@ class Part:
                 order = (order[0] + 1, number, order)
         return mask, order
 
-    def children(self, position: int, mask: int, used: int, state: Any, order: Order) -> Iterator[Configuration]:
+    def children(self, position: int, mask: int, used: int, state: Any, order: LegalOrder) -> Iterator[Configuration]:
         """Yield the configurations that one more call can reach before call `position` completes."""
         for number in self.open[position]:
             bit = self.bits[number]
@@ -177,7 +177,7 @@ class Part:
             if new is not ILLEGAL and new != state:
                 yield mask, used | bit, new, (order[0] + 1, number, order)
 
-    def in_order(self, order: Order) -> tuple[Call, ...]:
+    def in_order(self, order: LegalOrder) -> tuple[Call, ...]:
         """Return the calls of an order, from the first to the last."""
         numbers: list[int] = []
         while order[0]:
@@ -194,7 +194,7 @@ def _is_hashable(value: object) -> bool:
     return True
 
 
-def depth_first(part: Part) -> Search:
+def depth_first(part: ObjectHistory) -> OrderSearch:
     """Search one order at a time. Raises ModelFailedError."""
     seen: set[tuple[int, int, int, Any]] = set()
     farthest = Stuck(0, EMPTY_ORDER, part.initial)
@@ -225,11 +225,11 @@ def depth_first(part: Part) -> Search:
     return farthest
 
 
-Frontier = dict[tuple[Any, int], dict[int, Order]]
+Frontier = dict[tuple[Any, int], dict[int, LegalOrder]]
 """Per state and mask of open calls: the minimal masks of unknown calls that reach it, each with an order."""
 
 
-def breadth_first(part: Part) -> Search:
+def breadth_first(part: ObjectHistory) -> OrderSearch:
     """Search all orders together, one completion at a time. Raises ModelFailedError."""
     frontier: Frontier = {(part.initial, 0): {0: EMPTY_ORDER}}
     for position in range(part.end):
@@ -260,7 +260,7 @@ def breadth_first(part: Part) -> Search:
     return None
 
 
-def _keep_minimal(frontier: Frontier, key: tuple[Any, int], used: int, order: Order) -> bool:
+def _keep_minimal(frontier: Frontier, key: tuple[Any, int], used: int, order: LegalOrder) -> bool:
     """Add `used` and drop its supersets, unless a subset is present. Return whether it was added."""
     orders = frontier.setdefault(key, {})
     if any(fewer & ~used == 0 for fewer in orders):

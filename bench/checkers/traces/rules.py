@@ -23,7 +23,7 @@ from bench.checkers.traces.state import (
     LEADER,
     PRE_CANDIDATE,
     ClusterState,
-    NodeState,
+    TracedNode,
     configuration_after,
 )
 from bench.core.evidence import TraceRecord
@@ -49,7 +49,7 @@ class Rule(NamedTuple):
     paper: str
     risk: str
     """The possible consequence of a violation, as a sentence. Empty if there is no direct one."""
-    why_not: Callable[[NodeState, TraceRecord, ClusterState], str]
+    why_not: Callable[[TracedNode, TraceRecord, ClusterState], str]
 
 
 TWO_LEADERS = "One term may have two leaders, which commit different entries at one index."
@@ -59,7 +59,7 @@ DIVERGENCE = "Nodes may apply different entries at one index, and hold different
 STALE_READS = "A leader that was replaced may answer reads with old values."
 
 
-def rule(paper: str, risk: str = "") -> Callable[[Callable[[NodeState, TraceRecord, ClusterState], str]], Rule]:
+def rule(paper: str, risk: str = "") -> Callable[[Callable[[TracedNode, TraceRecord, ClusterState], str]], Rule]:
     """Turn a function into a `Rule`, given its source in the paper and the consequence of violating it."""
     return lambda why_not: Rule(why_not.__name__, paper, risk, why_not)
 
@@ -68,13 +68,13 @@ def rule(paper: str, risk: str = "") -> Callable[[Callable[[NodeState, TraceReco
 
 
 @rule("§5.1", TWO_LEADERS)
-def term_increases(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
+def term_increases(state: TracedNode, record: TraceRecord, cluster: ClusterState) -> str:
     """currentTerm increases monotonically."""
     return f"its term was {state.term} before" if record["term"] <= state.term else ""
 
 
 @rule("§5.1", TWO_LEADERS)
-def acts_in_current_term(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
+def acts_in_current_term(state: TracedNode, record: TraceRecord, cluster: ClusterState) -> str:
     """Every record carries the node's current term."""
     return f"its term is {state.term}" if record["term"] != state.term else ""
 
@@ -83,13 +83,13 @@ def acts_in_current_term(state: NodeState, record: TraceRecord, cluster: Cluster
 
 
 @rule("Figure 2, persistent state", TWO_LEADERS)
-def term_is_persistent(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
+def term_is_persistent(state: TracedNode, record: TraceRecord, cluster: ClusterState) -> str:
     """currentTerm survives a crash."""
     return f"it was in term {state.term} before it was down" if record["term"] < state.term else ""
 
 
 @rule("Figure 2, persistent state", TWO_LEADERS)
-def vote_is_persistent(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
+def vote_is_persistent(state: TracedNode, record: TraceRecord, cluster: ClusterState) -> str:
     """votedFor survives a crash. A node may also restart with a vote that it persisted but never traced."""
     if record["term"] != state.term or state.voted_for in (None, record["voted_for"]):
         return ""
@@ -97,7 +97,7 @@ def vote_is_persistent(state: NodeState, record: TraceRecord, cluster: ClusterSt
 
 
 @rule("Figure 2, persistent state", LOST_WRITE)
-def log_is_persistent(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
+def log_is_persistent(state: TracedNode, record: TraceRecord, cluster: ClusterState) -> str:
     """Committed entries survive a crash, in the log or in a snapshot."""
     if record["last_index"] >= state.max_committed:
         return ""
@@ -110,7 +110,7 @@ def log_is_persistent(state: NodeState, record: TraceRecord, cluster: ClusterSta
 
 
 @rule("§5.2", TWO_LEADERS)
-def one_vote_per_term(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
+def one_vote_per_term(state: TracedNode, record: TraceRecord, cluster: ClusterState) -> str:
     """A node votes for at most one candidate per term."""
     if state.voted_for in (None, record["candidate"]):
         return ""
@@ -118,7 +118,7 @@ def one_vote_per_term(state: NodeState, record: TraceRecord, cluster: ClusterSta
 
 
 @rule("§5.2", TWO_LEADERS)
-def vote_requires_candidate(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
+def vote_requires_candidate(state: TracedNode, record: TraceRecord, cluster: ClusterState) -> str:
     """A vote goes only to a candidate that has already voted for itself."""
     candidate = record["candidate"]
     if candidate == state.node or candidate in cluster.votes.get((record["term"], candidate), ()):
@@ -130,13 +130,13 @@ def vote_requires_candidate(state: NodeState, record: TraceRecord, cluster: Clus
 
 
 @rule("Figure 4")
-def role_transition_is_legal(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
+def role_transition_is_legal(state: TracedNode, record: TraceRecord, cluster: ClusterState) -> str:
     """Only a candidate becomes leader, and a leader can only become a follower."""
     return "" if record["role"] in NEXT_ROLES[state.role] else f"it was {state.role} before"
 
 
 @rule("§5.2", TWO_LEADERS)
-def candidates_vote_for_themselves(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
+def candidates_vote_for_themselves(state: TracedNode, record: TraceRecord, cluster: ClusterState) -> str:
     """A candidate or leader has voted for itself in its term."""
     if record["role"] not in (CANDIDATE, LEADER) or state.voted_for == state.node:
         return ""
@@ -144,21 +144,21 @@ def candidates_vote_for_themselves(state: NodeState, record: TraceRecord, cluste
 
 
 @rule("§5.2", TWO_LEADERS)
-def election_increments_term(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
+def election_increments_term(state: TracedNode, record: TraceRecord, cluster: ClusterState) -> str:
     """To begin an election, a follower increments its current term."""
     again = record["role"] == CANDIDATE and state.candidate_term == record["term"]
     return "it was already a candidate in this term" if again else ""
 
 
 @rule("§5.2, Election Safety", TWO_LEADERS)
-def election_safety(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
+def election_safety(state: TracedNode, record: TraceRecord, cluster: ClusterState) -> str:
     """At most one leader can be elected in a given term."""
     leader = cluster.leaders.get(record["term"], state.node)
     return f"{leader} leads in this term" if record["role"] == LEADER and leader != state.node else ""
 
 
 @rule("§5.2", TWO_LEADERS)
-def election_requires_majority(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
+def election_requires_majority(state: TracedNode, record: TraceRecord, cluster: ClusterState) -> str:
     """A leader has the votes of a majority. A voter whose trace ends before the election counts as a yes."""
     if record["role"] != LEADER or state.configuration is None:
         return ""
@@ -171,7 +171,7 @@ def election_requires_majority(state: NodeState, record: TraceRecord, cluster: C
 
 
 @rule("thesis 4.2.2", TWO_MAJORITIES)
-def leader_is_voter(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
+def leader_is_voter(state: TracedNode, record: TraceRecord, cluster: ClusterState) -> str:
     """A non-voter may be elected only while its removal is uncommitted."""
     known = state.configuration
     if record["role"] != LEADER or known is None or state.node in known.voters or known.index > state.commit_index:
@@ -180,12 +180,12 @@ def leader_is_voter(state: NodeState, record: TraceRecord, cluster: ClusterState
 
 
 @rule("thesis 6.4.1", STALE_READS)
-def only_leader_holds_lease(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
+def only_leader_holds_lease(state: TracedNode, record: TraceRecord, cluster: ClusterState) -> str:
     return "" if state.leads else "it does not lead in this term"
 
 
 @rule("thesis 3.10")
-def only_leader_transfers(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
+def only_leader_transfers(state: TracedNode, record: TraceRecord, cluster: ClusterState) -> str:
     """Only the leader of a term may transfer leadership."""
     return "" if state.leader_term == record["term"] else "it has not led in this term"
 
@@ -194,26 +194,26 @@ def only_leader_transfers(state: NodeState, record: TraceRecord, cluster: Cluste
 
 
 @rule("Figure 2, volatile state")
-def commit_index_is_monotonic(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
+def commit_index_is_monotonic(state: TracedNode, record: TraceRecord, cluster: ClusterState) -> str:
     """commitIndex increases monotonically."""
     return f"it had committed up to {state.commit_index}" if record["commit_index"] < state.commit_index else ""
 
 
 @rule("§5.3")
-def no_entry_from_future_term(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
+def no_entry_from_future_term(state: TracedNode, record: TraceRecord, cluster: ClusterState) -> str:
     """An entry's term is at most the node's current term."""
     return "the entry is from a later term" if record["entry_term"] > record["term"] else ""
 
 
 @rule("§5.4.2, Figure 8", LOST_WRITE)
-def leader_commits_current_term(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
+def leader_commits_current_term(state: TracedNode, record: TraceRecord, cluster: ClusterState) -> str:
     """A leader commits only entries of its own term by counting replicas."""
     from_other_term = state.leads and record["entry_term"] != record["term"]
     return "it is the leader, and the entry is from another term" if from_other_term else ""
 
 
 @rule("Figure 2, AppendEntries step 5", DIVERGENCE)
-def follower_commit_trails_leader(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
+def follower_commit_trails_leader(state: TracedNode, record: TraceRecord, cluster: ClusterState) -> str:
     """A follower's commit index never exceeds its leader's."""
     if state.leads:
         return ""
@@ -225,7 +225,7 @@ def follower_commit_trails_leader(state: NodeState, record: TraceRecord, cluster
 
 
 @rule("§5.4.3, State Machine Safety, Leader Completeness", DIVERGENCE)
-def committed_entries_agree(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
+def committed_entries_agree(state: TracedNode, record: TraceRecord, cluster: ClusterState) -> str:
     """All committed entries form one log whose terms never decrease.
 
     So each index has one term, and a leader's entries follow everything committed in earlier terms.
@@ -245,37 +245,37 @@ def committed_entries_agree(state: NodeState, record: TraceRecord, cluster: Clus
 
 
 @rule("§5.3", DIVERGENCE)
-def applies_only_committed(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
+def applies_only_committed(state: TracedNode, record: TraceRecord, cluster: ClusterState) -> str:
     """lastApplied never exceeds commitIndex, except that a starting node applies its snapshot without a commit."""
     beyond = record["index"] > state.commit_index > 0
     return f"it has committed only up to {state.commit_index}" if beyond else ""
 
 
 @rule("Figure 2, volatile state", DIVERGENCE)
-def last_applied_is_monotonic(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
+def last_applied_is_monotonic(state: TracedNode, record: TraceRecord, cluster: ClusterState) -> str:
     """lastApplied increases monotonically."""
     return f"it had applied up to {state.applied}" if record["index"] < state.applied else ""
 
 
 @rule("§5.4.3, State Machine Safety", DIVERGENCE)
-def state_machine_safety(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
+def state_machine_safety(state: TracedNode, record: TraceRecord, cluster: ClusterState) -> str:
     """Nodes that have applied the log up to the same index have the same digest, which chains all those entries."""
     node, digest = cluster.digests.get(record["index"], (state.node, record["digest"]))
     return f"{node} had applied a different log up to there" if digest != record["digest"] else ""
 
 
 @rule("§7", DIVERGENCE)
-def snapshots_only_applied(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
+def snapshots_only_applied(state: TracedNode, record: TraceRecord, cluster: ClusterState) -> str:
     return f"it has applied only up to {state.applied}" if record["index"] > state.applied else ""
 
 
 @rule("§7")
-def snapshot_index_is_monotonic(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
+def snapshot_index_is_monotonic(state: TracedNode, record: TraceRecord, cluster: ClusterState) -> str:
     return f"it had a snapshot at index {state.snapshot}" if record["index"] < state.snapshot else ""
 
 
 @rule("Figure 13, step 6", LOST_WRITE)
-def old_snapshots_are_not_installed(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
+def old_snapshots_are_not_installed(state: TracedNode, record: TraceRecord, cluster: ClusterState) -> str:
     """Installing a snapshot behind the commit index would discard committed entries."""
     return f"it had committed up to {state.commit_index}" if record["index"] < state.commit_index else ""
 
@@ -284,7 +284,7 @@ def old_snapshots_are_not_installed(state: NodeState, record: TraceRecord, clust
 
 
 @rule("§5.3, Leader Append-Only", LOST_WRITE)
-def leader_append_only(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
+def leader_append_only(state: TracedNode, record: TraceRecord, cluster: ClusterState) -> str:
     """A leader never takes a configuration out of its log."""
     known = state.configuration
     if not state.leads or known is None or record["index"] > known.index:
@@ -293,7 +293,7 @@ def leader_append_only(state: NodeState, record: TraceRecord, cluster: ClusterSt
 
 
 @rule("thesis 4.1", TWO_MAJORITIES)
-def single_server_change(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
+def single_server_change(state: TracedNode, record: TraceRecord, cluster: ClusterState) -> str:
     """A leader adds or removes one voter, so that any two majorities share a member."""
     if not state.leads or state.configuration is None:
         return ""
@@ -302,7 +302,7 @@ def single_server_change(state: NodeState, record: TraceRecord, cluster: Cluster
 
 
 @rule("thesis 4.1", TWO_MAJORITIES)
-def one_config_change_at_a_time(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
+def one_config_change_at_a_time(state: TracedNode, record: TraceRecord, cluster: ClusterState) -> str:
     """A leader starts a membership change only after the previous one is committed."""
     known = state.configuration
     if not state.leads or known is None or known.index <= state.commit_index:
@@ -311,14 +311,14 @@ def one_config_change_at_a_time(state: NodeState, record: TraceRecord, cluster: 
 
 
 @rule("thesis 4.1, as corrected in 2015", TWO_MAJORITIES)
-def config_change_needs_commit_in_term(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
+def config_change_needs_commit_in_term(state: TracedNode, record: TraceRecord, cluster: ClusterState) -> str:
     """A leader starts a membership change only after committing an entry of its own term."""
     early = state.leads and state.commit_term != state.term
     return "it had not committed anything in this term yet" if early else ""
 
 
 @rule("thesis 4.1, State Machine Safety", TWO_MAJORITIES)
-def configurations_agree(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
+def configurations_agree(state: TracedNode, record: TraceRecord, cluster: ClusterState) -> str:
     """All nodes have the same committed configuration at the same index."""
     current = configuration_after(state, record)
     if current is None or current.index > record.get("commit_index", state.commit_index):

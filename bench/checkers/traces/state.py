@@ -14,7 +14,7 @@ LEADER = "Leader"
 
 
 @dataclass(frozen=True, slots=True)
-class Configuration:
+class Membership:
     """The members as of one entry of the log."""
 
     index: int
@@ -27,7 +27,7 @@ class Configuration:
 
 
 @dataclass(slots=True)
-class NodeState:
+class TracedNode:
     """A node's state according to its trace so far."""
 
     node: str
@@ -45,7 +45,7 @@ class NodeState:
     commit_term: int = 0
     applied: int = 0
     snapshot: int = 0
-    configuration: Configuration | None = None
+    configuration: Membership | None = None
     """None until this incarnation traces a configuration."""
 
     @property
@@ -69,7 +69,7 @@ class ClusterState:
     """The leader's highest commit index, by term."""
     spans: dict[int, tuple[int, int]] = field(default_factory=dict)
     """The lowest and highest commit index traced for entries of each term."""
-    configurations: dict[int, Configuration] = field(default_factory=dict)
+    configurations: dict[int, Membership] = field(default_factory=dict)
     """Committed configurations by index."""
 
     def traced_after(self, node: str, after_s: float) -> bool:
@@ -77,14 +77,14 @@ class ClusterState:
         return self.last_s is None or after_s < self.last_s.get(node, -math.inf)
 
 
-def configuration_after(state: NodeState, record: TraceRecord) -> Configuration | None:
+def configuration_after(state: TracedNode, record: TraceRecord) -> Membership | None:
     """Return the node's configuration after this record."""
     if record["event"] != "membership":
         return state.configuration
-    return Configuration(record["index"], frozenset(record["voters"]), frozenset(record["others"]))
+    return Membership(record["index"], frozenset(record["voters"]), frozenset(record["others"]))
 
 
-def advance(state: NodeState, record: TraceRecord, cluster: ClusterState) -> None:
+def advance(state: TracedNode, record: TraceRecord, cluster: ClusterState) -> None:
     """Apply a legal record to the state of its node and of the cluster."""
     event = record["event"]
     if event == "start":
@@ -118,7 +118,7 @@ def advance(state: NodeState, record: TraceRecord, cluster: ClusterState) -> Non
         state.snapshot = record["index"]
 
 
-def _start(state: NodeState, record: TraceRecord, cluster: ClusterState) -> None:
+def _start(state: TracedNode, record: TraceRecord, cluster: ClusterState) -> None:
     """Load the persistent state and reset the volatile state (Figure 2)."""
     state.term = record["term"]
     state.voted_for = record["voted_for"]
@@ -129,7 +129,7 @@ def _start(state: NodeState, record: TraceRecord, cluster: ClusterState) -> None
         cluster.votes.setdefault((state.term, state.voted_for), set()).add(state.node)
 
 
-def _commit(state: NodeState, record: TraceRecord, cluster: ClusterState) -> None:
+def _commit(state: TracedNode, record: TraceRecord, cluster: ClusterState) -> None:
     index = record["commit_index"]
     term = record["entry_term"]
     state.commit_index = index
@@ -142,7 +142,7 @@ def _commit(state: NodeState, record: TraceRecord, cluster: ClusterState) -> Non
     _record_configuration(state, cluster)
 
 
-def _record_configuration(state: NodeState, cluster: ClusterState) -> None:
+def _record_configuration(state: TracedNode, cluster: ClusterState) -> None:
     current = state.configuration
     if current is not None and current.index <= state.commit_index:
         cluster.configurations[current.index] = current

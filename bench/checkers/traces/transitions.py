@@ -10,7 +10,7 @@ from operator import itemgetter
 from typing import NamedTuple
 
 from bench.checkers.traces.rules import RULES, Rule
-from bench.checkers.traces.state import LEADER, ClusterState, NodeState, advance
+from bench.checkers.traces.state import LEADER, ClusterState, TracedNode, advance
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.timeline import FaultBegan, FileDamaged
 from bench.core.verdict import Finding, Verdict
@@ -36,7 +36,7 @@ RELATED: Mapping[str, tuple[str, tuple[str, ...]]] = {
     "snapshot_installed": ("index", ("snapshot_taken", "snapshot_installed")),
 }
 """Selects other nodes' records to show with a violation: event -> (field that must match, events to show)."""
-COMPARED_INDEXES: Mapping[str, Callable[[NodeState, TraceRecord], tuple[int, ...]]] = {
+COMPARED_INDEXES: Mapping[str, Callable[[TracedNode, TraceRecord], tuple[int, ...]]] = {
     "log_is_persistent": lambda _, record: (record["last_index"], record["last_index"] + 1),
     "leader_is_voter": lambda state, _: (state.configuration.index,) if state.configuration else (),
     "one_config_change_at_a_time": lambda state, _: (state.configuration.index,) if state.configuration else (),
@@ -63,7 +63,7 @@ class RuleViolation(NamedTuple):
     record: TraceRecord
     rule: Rule
     why_not: str
-    state: NodeState
+    state: TracedNode
     """The node's state before the transition."""
 
     def __str__(self) -> str:
@@ -75,14 +75,14 @@ class TraceChecker:
 
     def __init__(self, last_s: Mapping[str, float] | None = None) -> None:
         self.cluster = ClusterState(last_s)
-        self.states: dict[str, NodeState] = {}
+        self.states: dict[str, TracedNode] = {}
 
     def check(self, node: str, record: TraceRecord) -> RuleViolation | None:
         """Return the first rule that the record violates; if there is none, advance the node's state."""
         cluster = self.cluster
         state = self.states.get(node)
         if state is None:
-            state = self.states[node] = NodeState(node)
+            state = self.states[node] = TracedNode(node)
         for rule in RULES.get(record["event"], ()):
             if why_not := rule.why_not(state, record, cluster):
                 return RuleViolation(node, record, rule, why_not, state)

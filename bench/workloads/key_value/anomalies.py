@@ -19,7 +19,7 @@ from bench.core.operations import Operation
 from bench.core.timeline import Status, Stopped, UnrecordedRequest
 from bench.core.verdict import Anomaly, Finding
 from bench.text.phrases import short
-from bench.workloads.key_value.histories import Effect, KeyHistory, Read
+from bench.workloads.key_value.histories import Effect, KeyHistory, KeyRead
 from bench.workloads.key_value.requests import MISMATCH, Cas
 from faults.phrases import listed
 
@@ -31,7 +31,7 @@ def name_wrong_read(
     check: str,
     evidence: Evidence,
     history: KeyHistory,
-    read: Read,
+    read: KeyRead,
     missed: Effect | None = None,
     ending_s: float = math.inf,
 ) -> Finding | None:
@@ -60,7 +60,7 @@ def name_wrong_read(
 class _WrongRead:
     """A wrong read, and what preceded it on its key. An `as_` method returns None unless its anomaly fits."""
 
-    def __init__(self, check: str, history: KeyHistory, read: Read) -> None:
+    def __init__(self, check: str, history: KeyHistory, read: KeyRead) -> None:
         self._check = check
         self._history = history
         self._read = read
@@ -159,7 +159,7 @@ class _WrongRead:
 class _MissedWrite:
     """A read that missed a write, and the key's later reads. An `as_` method returns None unless its anomaly fits."""
 
-    def __init__(self, check: str, history: KeyHistory, read: Read, missed: Effect, ending_s: float) -> None:
+    def __init__(self, check: str, history: KeyHistory, read: KeyRead, missed: Effect, ending_s: float) -> None:
         self._check = check
         self._history = history
         self._read = read
@@ -274,7 +274,7 @@ class _MissedWrite:
         return f"{acknowledged}, but {listed(self._lacking)} read {shown_value(self._read.value)}"
 
 
-def _later_reads(history: KeyHistory, read: Read) -> list[Read]:
+def _later_reads(history: KeyHistory, read: KeyRead) -> list[KeyRead]:
     """Return the read itself and those invoked after it. For a fresh read, only other fresh reads count."""
     later = [other for other in history.reads if other.operation.invoked_s >= read.operation.invoked_s]
     if read.is_fresh:

@@ -21,7 +21,7 @@ from bench.core.operations import Access, Outcome, Request
 from bench.core.timeline import Commanded, Converged, EndingFinished, FaultBegan, RoundEnded
 from bench.core.verdict import Anomaly, Finding, Verdict, by_precedence
 from bench.workloads.key_value.anomalies import name_wrong_read
-from bench.workloads.key_value.histories import Effect, KeyHistory, Read, Replicas, key_histories
+from bench.workloads.key_value.histories import Effect, KeyHistory, KeyRead, Replicas, key_histories
 from bench.workloads.key_value.requests import Cas, Delete, Freshness, Get, GetAll, WriteRequest
 from faults.phrases import counted, listed
 
@@ -143,7 +143,7 @@ def _fresh_s(history: KeyHistory, replicas: Replicas) -> list[float]:
     return [op.invoked_s if fresh else replicas.converged_since(op) for op, _, fresh in history.reads]
 
 
-def _losses(history: KeyHistory, fresh_s: Sequence[float]) -> Iterator[tuple[Effect, Read]]:
+def _losses(history: KeyHistory, fresh_s: Sequence[float]) -> Iterator[tuple[Effect, KeyRead]]:
     """Yield each write that a read missed. `fresh_s` has the time as of which each read is fresh."""
     done = sorted(history.acknowledged, key=lambda effect: effect.write.completed_s)
     by_log = all(effect.log_index is not None for effect in done) and history.has_growing_indexes()

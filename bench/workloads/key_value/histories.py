@@ -25,7 +25,7 @@ class Effect(NamedTuple):
     log_index: int | None = None
 
 
-class Read(NamedTuple):
+class KeyRead(NamedTuple):
     """A successful read of one key."""
 
     operation: Operation
@@ -39,7 +39,7 @@ class KeyHistory:
 
     def __init__(self, key: str) -> None:
         self.key = key
-        self.reads: list[Read] = []
+        self.reads: list[KeyRead] = []
         self.writes: list[tuple[Operation, str | None]] = []
         """Every write with its value, even if it failed."""
         self.acknowledged: list[Effect] = []
@@ -83,7 +83,7 @@ def _split_history(evidence: Evidence) -> dict[str, KeyHistory]:
             if isinstance(part.request, WriteRequest):
                 histories[key].add_write(part, part.request.items[0].value, duplicated=duplicated(part))
             elif part.ok:
-                histories[key].reads.append(Read(part, part.value, is_fresh(part)))
+                histories[key].reads.append(KeyRead(part, part.value, is_fresh(part)))
     return histories
 
 

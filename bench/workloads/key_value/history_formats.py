@@ -23,7 +23,7 @@ from typing import Any, TypeGuard
 import msgspec
 
 from bench.checkers.edn import Boolean, Map, Symbol, from_json, parse_edn, text
-from bench.checkers.jepsen import REFUSED, Event, Numbered, client_events, pairs, parse
+from bench.checkers.jepsen import REFUSED, JepsenEvent, Numbered, client_events, pairs, parse
 from bench.checkers.models import Call
 from bench.core import history
 from bench.workloads.key_value.linearizability import MODELS, calls_of
@@ -36,8 +36,8 @@ MAX_CLOCK_LAG_NS = 10**9
 WRITES = frozenset().union(*(model.operations for model in MODELS.values())) - set(READS)
 """Operations whose `:ok` event repeats the argument in `:value`. For all others, `:value` is the result."""
 
-Pairs = list[tuple[Event[Any], Event[Any]]]
-_DECODER = msgspec.json.Decoder(list[Event[int | str | tuple[int | tuple[int | None, ...] | None, ...]]])
+Pairs = list[tuple[JepsenEvent[Any], JepsenEvent[Any]]]
+_DECODER = msgspec.json.Decoder(list[JepsenEvent[int | str | tuple[int | tuple[int | None, ...] | None, ...]]])
 """The usual events. A string inside a vector might have been a keyword, so that needs the exact parser."""
 _STORED_RUN = re.compile(r'\s*\{.*"event": ?"(invoked|completed)"')
 """The start of a run's history.jsonl."""
@@ -92,7 +92,7 @@ def _log_events(lines: Numbered) -> Numbered:
         yield number, {"type": kind, "process": int(process), "f": function, "value": value}
 
 
-def _with_times(events: Iterable[Event[Any]]) -> Iterator[Event[Any]]:
+def _with_times(events: Iterable[JepsenEvent[Any]]) -> Iterator[JepsenEvent[Any]]:
     """Set each event's `at` to its `:time` in seconds, as far as the order of the file allows."""
     now_s = -1.0
     latest_ns = -math.inf
@@ -171,7 +171,7 @@ def _parts(value: Any) -> Mapping[Any, Any]:
 # From events to calls
 
 
-def _call(start: Event[Any], end: Event[Any], is_own: bool) -> Call:
+def _call(start: JepsenEvent[Any], end: JepsenEvent[Any], is_own: bool) -> Call:
     if start.f is None:
         raise error_at_line(start.line, "the operation has no :f; for transactions, use the model list-append")
     is_read = start.f in ("read", "get")
@@ -195,7 +195,7 @@ def _call(start: Event[Any], end: Event[Any], is_own: bool) -> Call:
     return Call(start.process, start.f, argument, response, start.at, end.at, key, known, version)
 
 
-def _argument(start: Event[Any]) -> Any:
+def _argument(start: JepsenEvent[Any]) -> Any:
     if start.f not in BATCHES:
         return start.value
     try:

@@ -19,12 +19,12 @@ from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple, TypeVar
 
 from bench.checkers.models import ILLEGAL, Call
-from bench.checkers.order_search import Part
+from bench.checkers.order_search import ObjectHistory
 from bench.core.operations import Operation
 from bench.workloads.key_value.model import enabling_kinds, kinds_of, observed_indexes, write_index
 
 
-def linearizes_in_log_order(part: Part) -> bool:
+def linearizes_in_log_order(part: ObjectHistory) -> bool:
     """Return whether the heuristic finds a legal order that respects the log indexes. Raises ModelFailedError."""
     writes = _writes(part)
     in_log_order = tuple(writes.values())
@@ -33,7 +33,7 @@ def linearizes_in_log_order(part: Part) -> bool:
     return _OrderBuilder(part, writes).succeeds()
 
 
-class _Write(NamedTuple):
+class _IndexedWrite(NamedTuple):
     """A write with a known log index."""
 
     number: int
@@ -44,22 +44,22 @@ class _Write(NamedTuple):
     """When the write was first acknowledged or observed."""
 
 
-def _writes(part: Part) -> Mapping[int, _Write]:
+def _writes(part: ObjectHistory) -> Mapping[int, _IndexedWrite]:
     """Return the writes by log index, in ascending order."""
     known = part.calls[: part.end]
-    writes: dict[int, _Write] = {}
+    writes: dict[int, _IndexedWrite] = {}
     for number, call in enumerate(known):
         index = write_index(call)
         if index is not None:
-            writes[index] = _Write(number, True, call.invoked_s, call.completed_s)
+            writes[index] = _IndexedWrite(number, True, call.invoked_s, call.completed_s)
     for number, call in enumerate(known):
         for index in observed_indexes(call):
-            write = writes.setdefault(index, _Write(number, False, -math.inf, call.completed_s))
+            write = writes.setdefault(index, _IndexedWrite(number, False, -math.inf, call.completed_s))
             writes[index] = write._replace(completed_s=min(write.completed_s, call.completed_s))
     return {index: writes[index] for index in sorted(writes)}
 
 
-Timed = TypeVar("Timed", Call, _Write, Operation)
+Timed = TypeVar("Timed", Call, _IndexedWrite, Operation)
 
 
 def inversions(order: Sequence[Timed]) -> Iterator[tuple[Timed, Timed]]:
@@ -105,7 +105,7 @@ class _OrderBuilder:
     Early placement can make another call illegal, so at a dead end the builder backtracks and places such writes late.
     """
 
-    def __init__(self, part: Part, writes: Mapping[int, _Write]) -> None:
+    def __init__(self, part: ObjectHistory, writes: Mapping[int, _IndexedWrite]) -> None:
         self._part = part
         self._writes = tuple(writes.values())
         self._eager = True
@@ -213,7 +213,9 @@ class _OrderBuilder:
                 yield first.number
 
 
-def _read_windows(part: Part, indexes: Sequence[int], numbers: Iterable[int], place: _Positions) -> Sequence[_Window]:
+def _read_windows(
+    part: ObjectHistory, indexes: Sequence[int], numbers: Iterable[int], place: _Positions
+) -> Sequence[_Window]:
     """Return the windows of the read-only calls, earliest first.
 
     A call follows the writes that it observed, and those observed by calls that completed before its invocation.
@@ -237,7 +239,7 @@ def _read_windows(part: Part, indexes: Sequence[int], numbers: Iterable[int], pl
 class _Positions:
     """The positions among ordered writes that real time allows for a call."""
 
-    def __init__(self, writes: Sequence[_Write]) -> None:
+    def __init__(self, writes: Sequence[_IndexedWrite]) -> None:
         completed = sorted((write.completed_s, place) for place, write in enumerate(writes))
         invoked = sorted((write.invoked_s, place) for place, write in enumerate(writes))
         self._completed_s = [at_s for at_s, _ in completed]

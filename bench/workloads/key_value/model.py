@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 
 from bench.checkers import models
 from bench.checkers.edn import Symbol, text
-from bench.checkers.models import ILLEGAL, Call, Model, Rule
+from bench.checkers.models import ILLEGAL, Call, Model, StepFunction
 from bench.text.phrases import short
 from bench.workloads.key_value.requests import Item
 
@@ -376,7 +376,7 @@ def keys_of(call: Call) -> tuple[str, ...]:
     return (_key_of(call),)
 
 
-RULES: Mapping[str, Rule] = {
+RULES: Mapping[str, StepFunction] = {
     **dict.fromkeys(ITEMS, _write),
     **dict.fromkeys(models.READS, _get),
     "get_all": _get_all,

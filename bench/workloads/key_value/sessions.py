@@ -22,12 +22,12 @@ from bench.core.operations import Access, Operation
 from bench.core.verdict import Anomaly, Finding, Verdict, passed
 from bench.text.phrases import short
 from bench.workloads.key_value.anomalies import name_wrong_read
-from bench.workloads.key_value.histories import KeyHistory, Read, Replicas, key_histories
+from bench.workloads.key_value.histories import KeyHistory, KeyRead, Replicas, key_histories
 from bench.workloads.key_value.requests import Cas, Get, GetAll
 from faults.phrases import counted, listed
 
 
-class Span(NamedTuple):
+class Validity(NamedTuple):
     """The inclusive range of log indexes, or else of times, at which a key may have had a value."""
 
     first: float
@@ -36,7 +36,7 @@ class Span(NamedTuple):
     """When the write after `last` was invoked. It bounds no earlier read: after a data loss it may reuse an index."""
 
 
-UNBOUNDED = Span(0, math.inf)
+UNBOUNDED = Validity(0, math.inf)
 WITH_BOUND = "returned a value that was written only once"
 
 
@@ -44,7 +44,7 @@ class BoundedRead(NamedTuple):
     """A successful read, with the bounds that each key puts on the node's applied index."""
 
     operation: Operation
-    spans: Mapping[str, Span]
+    spans: Mapping[str, Validity]
     first: float
     last: float
     """`first` and `last` bound the indexes or times at which all keys had their values."""
@@ -63,7 +63,7 @@ def stale_reads_were_written(evidence: Evidence) -> Finding:
     for history, read in reads:
         sources = [effect.write for effect in history.effects.get(read.value, ())]
         if read.value is not None and not any(write.invoked_s <= read.completed_s for write in sources):
-            stale = Read(read, read.value, is_fresh=False)
+            stale = KeyRead(read, read.value, is_fresh=False)
             was_refused = not sources and any(value == read.value for _, value in history.writes)
             named = name_wrong_read(check, evidence, history, stale) if was_refused else None
             return named or _unwritten_value(check, history.key, read, sources)
@@ -182,7 +182,7 @@ def _bounded_reads(evidence: Evidence, *kinds: type[Get | GetAll]) -> Iterator[B
             yield BoundedRead(read, bounds, first, last)
 
 
-def _spans_in_log(history: KeyHistory) -> dict[str | None, Span]:
+def _spans_in_log(history: KeyHistory) -> dict[str | None, Validity]:
     """Return the span of each value that has bounds. None stands for the missing key."""
     if not history.has_growing_indexes():
         return {}
@@ -190,14 +190,14 @@ def _spans_in_log(history: KeyHistory) -> dict[str | None, Span]:
         (effect.log_index, effect.write.invoked_s) for effect in history.acknowledged if effect.log_index is not None
     )
 
-    def span_from(index: int) -> Span:
+    def span_from(index: int) -> Validity:
         place = bisect.bisect_right(written, (index, math.inf))
         if place == len(written):
-            return Span(index, math.inf)
+            return Validity(index, math.inf)
         next_index, overwritten_s = written[place]
-        return Span(index, next_index - 1, overwritten_s)
+        return Validity(index, next_index - 1, overwritten_s)
 
-    spans: dict[str | None, Span] = {}
+    spans: dict[str | None, Validity] = {}
     if None not in history.effects:  # The key was never deleted.
         spans[None] = span_from(0)
     for value, effects in history.effects.items():
@@ -207,7 +207,7 @@ def _spans_in_log(history: KeyHistory) -> dict[str | None, Span]:
     return spans
 
 
-def _spans_in_time(history: KeyHistory) -> dict[str | None, Span]:
+def _spans_in_time(history: KeyHistory) -> dict[str | None, Validity]:
     """Return spans from the invocation of a value's write until the first acknowledgement of one invoked after it."""
     writes = sorted((effect.write for effect in history.acknowledged), key=lambda write: write.invoked_s)
     completions_s = (write.completed_s for write in reversed(writes))
@@ -216,11 +216,11 @@ def _spans_in_time(history: KeyHistory) -> dict[str | None, Span]:
     def replaced_s(written_s: float) -> float:
         return first_completed_s[bisect.bisect_right(writes, written_s, key=lambda write: write.invoked_s)]
 
-    spans: dict[str | None, Span] = {}
+    spans: dict[str | None, Validity] = {}
     if None not in history.effects:  # The key was never deleted.
-        spans[None] = Span(0, replaced_s(-math.inf))
+        spans[None] = Validity(0, replaced_s(-math.inf))
     for value, (effect, *others) in history.effects.items():
         if value is not None and not others:
             last_s = replaced_s(effect.write.completed_s) if effect.acknowledged else math.inf
-            spans[value] = Span(effect.write.invoked_s, last_s)
+            spans[value] = Validity(effect.write.invoked_s, last_s)
     return spans

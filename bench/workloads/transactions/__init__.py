@@ -10,13 +10,13 @@ from typing import Any
 
 from bench.core.history import parse_lines
 from bench.workloads.transactions import formats
-from bench.workloads.transactions.checker import LEVELS, Result, TransactionAnomaly, check_transactions
+from bench.workloads.transactions.checker import LEVELS, IsolationResult, TransactionAnomaly, check_transactions
 from bench.workloads.transactions.workload import TRANSACTIONS, transactions_in
 
-__all__ = ["LEVELS", "TRANSACTIONS", "Result", "TransactionAnomaly", "check_history"]
+__all__ = ["LEVELS", "TRANSACTIONS", "IsolationResult", "TransactionAnomaly", "check_history"]
 
 
-def check_history(history: str | Iterable[Mapping[str, Any]], isolation: str) -> Result:
+def check_history(history: str | Iterable[Mapping[str, Any]], isolation: str) -> IsolationResult:
     """Check a list-append history at one of `LEVELS`. Raises UserError for a malformed history or another level.
 
     The history is the text of Jepsen's EDN or JSON, or its operations in order, which then count as one line each:

@@ -48,7 +48,7 @@ Reads = list[tuple[int, Version]]
 """The reads of one key: each transaction with the version that it read."""
 
 
-class Append(msgspec.Struct, frozen=True, array_like=True, tag="append", forbid_unknown_fields=True, gc=False):
+class MicroAppend(msgspec.Struct, frozen=True, array_like=True, tag="append", forbid_unknown_fields=True, gc=False):
     key: Atom
     element: Atom
 
@@ -56,7 +56,7 @@ class Append(msgspec.Struct, frozen=True, array_like=True, tag="append", forbid_
         return f"append {self.element} to {self.key}"
 
 
-class Read(msgspec.Struct, frozen=True, array_like=True, tag="r", forbid_unknown_fields=True, gc=False):
+class MicroRead(msgspec.Struct, frozen=True, array_like=True, tag="r", forbid_unknown_fields=True, gc=False):
     key: Atom
     elements: tuple[Atom, ...] | None = None
     """None before the transaction has committed, or for a key without a list."""
@@ -67,7 +67,7 @@ class Read(msgspec.Struct, frozen=True, array_like=True, tag="r", forbid_unknown
         return f"read {self.key} = {_listed(self.elements)}"
 
 
-Steps = tuple[Append | Read, ...]
+Steps = tuple[MicroAppend | MicroRead, ...]
 
 
 class Transaction(msgspec.Struct, frozen=True, gc=False):
@@ -99,30 +99,34 @@ class TransactionAnomaly(NamedTuple):
             yield f"  {edge.source} -{edge.kind}-> {edge.target}: {edge.sentence}"
 
 
-class Result(NamedTuple):
+class IsolationResult(NamedTuple):
     verdict: Verdict
     reason: str
     anomalies: tuple[TransactionAnomaly, ...] = ()
     """One example of each kind that was found, starting with those that the weakest level forbids."""
 
 
-def check_transactions(transactions: Iterable[Transaction], isolation: str) -> Result:
+def check_transactions(transactions: Iterable[Transaction], isolation: str) -> IsolationResult:
     """Check the transactions at one of `LEVELS`. Raises UserError for another level or a repeated append."""
     level, ordering = LEVELS[require_known("isolation level", isolation, LEVELS)]
     history = sorted(transactions, key=lambda transaction: transaction.invoked)
     if anomalies := _Analysis(history, level).anomalies(ordering):
         reason = f"{isolation} is violated by {anomalies[0].name}: {anomalies[0].summary}"
-        return Result(Verdict.INVALID, reason, anomalies)
+        return IsolationResult(Verdict.INVALID, reason, anomalies)
     committed = [transaction for transaction in history if transaction.outcome is Outcome.OK]
     if not committed:
-        return Result(Verdict.UNKNOWN, "no transaction committed, so nothing was checked")
-    if not any(isinstance(step, Read) for transaction in committed for step in transaction.steps):
-        return Result(Verdict.UNKNOWN, "no committed transaction has a read, so nothing was checked")
+        return IsolationResult(Verdict.UNKNOWN, "no transaction committed, so nothing was checked")
+    if not any(isinstance(step, MicroRead) for transaction in committed for step in transaction.steps):
+        return IsolationResult(Verdict.UNKNOWN, "no committed transaction has a read, so nothing was checked")
     if ordering == "realtime" and committed[0].invoked == -math.inf:
-        return Result(Verdict.UNKNOWN, f"the history has no invocations, so no real time; check {BASE_LEVELS[level]}")
+        return IsolationResult(
+            Verdict.UNKNOWN, f"the history has no invocations, so no real time; check {BASE_LEVELS[level]}"
+        )
     if ordering == "process" and any(transaction.process is None for transaction in committed):
-        return Result(Verdict.UNKNOWN, f"the history does not record every process; check {BASE_LEVELS[level]}")
-    return Result(Verdict.VALID, f"no anomaly that {isolation} forbids in {counted(len(committed), 'commit')}")
+        return IsolationResult(
+            Verdict.UNKNOWN, f"the history does not record every process; check {BASE_LEVELS[level]}"
+        )
+    return IsolationResult(Verdict.VALID, f"no anomaly that {isolation} forbids in {counted(len(committed), 'commit')}")
 
 
 class _Found(NamedTuple):
@@ -147,7 +151,7 @@ class _Analysis:
         self.intermediate: dict[Atom, dict[Atom, Atom]] = defaultdict(dict)
         """For each key, a map from an element to a later append of the same transaction. Reveals G1b."""
         self.reads: dict[Atom, Reads] = defaultdict(list)
-        self.updaters: dict[tuple[Atom, Version], tuple[int, Append]] = {}
+        self.updaters: dict[tuple[Atom, Version], tuple[int, MicroAppend]] = {}
         """The first transaction that read a version and then appended to it."""
         self.orders: dict[Atom, Version] = {}
         """The longest read of each key, unless the reads of the key have no order."""
@@ -186,7 +190,7 @@ class _Analysis:
     def _index_appends(self, t: int, steps: Steps) -> None:
         last: dict[Atom, Atom] = {}
         for step in steps:
-            if type(step) is Append:
+            if type(step) is MicroAppend:
                 key = step.key
                 writers = self.writers[key]
                 if step.element in writers:
@@ -203,10 +207,10 @@ class _Analysis:
         updated: set[Atom] = set()
         for step in steps:
             key = step.key
-            if isinstance(step, Append):
+            if isinstance(step, MicroAppend):
                 for version in earlier.get(key, ()):
                     if step.element in version:
-                        summary = f"{_name(t)} {Read(key, version)} before its own append of {step.element}"
+                        summary = f"{_name(t)} {MicroRead(key, version)} before its own append of {step.element}"
                         self._report(COMMITTED, "future read", summary, t)
                 if key in earlier and key not in updated:
                     self._note_update(t, step, earlier[key][0])
@@ -217,20 +221,20 @@ class _Analysis:
                 own = appended.pop(key, ())
                 seen = earlier.setdefault(key, [])
                 if seen and version != seen[-1] + own:
-                    self._report_internal(t, Read(key, version), seen[-1] + own)
+                    self._report_internal(t, MicroRead(key, version), seen[-1] + own)
                 elif not seen and version[len(version) - len(own) :] != own:
-                    self._report_internal(t, Read(key, version), ("...", *own))
+                    self._report_internal(t, MicroRead(key, version), ("...", *own))
                 seen.append(version)
                 self.reads[key].append((t, version))
 
-    def _report_internal(self, t: int, read: Read, implied: Version) -> None:
+    def _report_internal(self, t: int, read: MicroRead, implied: Version) -> None:
         self._report(SNAPSHOT, "internal", f"{_name(t)} {read}, but its earlier steps imply {_listed(implied)}", t)
 
-    def _note_update(self, t: int, append: Append, version: Version) -> None:
+    def _note_update(self, t: int, append: MicroAppend, version: Version) -> None:
         """Record that the transaction appended to a version that it had read. A second one is a lost update."""
         other, other_append = self.updaters.setdefault((append.key, version), (t, append))
         if other != t and "lost update" not in self.found:
-            read = Read(append.key, version)
+            read = MicroRead(append.key, version)
             cycle = (_missed(other, read, t, append.element), _missed(t, read, other, other_append.element))
             summary = f"{_name(other)} and {_name(t)} both {read} and then appended to it"
             self._report(SNAPSHOT, "lost update", summary, other, t, cycle=cycle)
@@ -250,7 +254,7 @@ class _Analysis:
         reader, order = max(reads, key=lambda read: len(read[1]))
         problems = list(self._order_problems(key, reads, reader, order))
         for level, name, why, t in problems:
-            self._report(level, name, f"{_name(reader)} {Read(key, order)}, {why}", t, reader)
+            self._report(level, name, f"{_name(reader)} {MicroRead(key, order)}, {why}", t, reader)
         if not problems:
             self.orders[key] = order
         return not problems
@@ -311,7 +315,7 @@ class _Analysis:
                 continue
             self.dependencies.append((WIDTH * writer, WIDTH * t))
             if version[-1] in self.intermediate[key]:
-                summary = f"{_name(t)} {Read(key, version)}, before {_name(writer)}'s last append to it"
+                summary = f"{_name(t)} {MicroRead(key, version)}, before {_name(writer)}'s last append to it"
                 self._report(COMMITTED, "G1b", summary, writer, t)
 
     def _add_rw_edges(self, reads: Reads, chain: Sequence[int], unread: set[int]) -> None:
@@ -401,7 +405,7 @@ class _Analysis:
     def _edges_between(self, a: int, b: int, ordering: str) -> Iterator[Edge]:
         """Yield the reasons why `a` precedes `b`, given that there is one, starting with those of the weakest level."""
         first, second = _name(a), _name(b)
-        appends = [step for step in self.history[b].steps if isinstance(step, Append) and step.key in self.orders]
+        appends = [step for step in self.history[b].steps if isinstance(step, MicroAppend) and step.key in self.orders]
         for append in appends:
             version = self._version_before(append)
             if version and self.writers[append.key][version[-1]] == a:
@@ -418,20 +422,20 @@ class _Analysis:
             if ordering == "process" and a < b and earlier.process is not None and earlier.process == later.process:
                 yield Edge(first, second, ordering, f"process {earlier.process} ran {first} before {second}")
         for read, append in itertools.product(self._ordered_reads(a), appends):
-            if read == Read(append.key, self._version_before(append)):
+            if read == MicroRead(append.key, self._version_before(append)):
                 yield _missed(a, read, b, append.element)
 
-    def _version_before(self, append: Append) -> Version:
+    def _version_before(self, append: MicroAppend) -> Version:
         """Return the version that the append follows. One that no read shows follows the whole order."""
         order = self.orders[append.key]
         return order[: order.index(append.element)] if append.element in order else order
 
-    def _ordered_reads(self, t: int) -> list[Read]:
+    def _ordered_reads(self, t: int) -> list[MicroRead]:
         """Return the reads of a committed transaction on the keys that have an order."""
         if self.history[t].outcome is not Outcome.OK:
             return []
-        reads = (step for step in self.history[t].steps if isinstance(step, Read))
-        return [Read(read.key, read.elements or ()) for read in reads if read.key in self.orders]
+        reads = (step for step in self.history[t].steps if isinstance(step, MicroRead))
+        return [MicroRead(read.key, read.elements or ()) for read in reads if read.key in self.orders]
 
 
 def _edges(pairs: Iterable[tuple[int, int]]) -> Edges:
@@ -463,7 +467,7 @@ def _cycle_name(kinds: Sequence[str]) -> str:
     return "G1c" if "wr" in kinds else "G0"
 
 
-def _missed(reader: int, read: Read, writer: int, element: Atom) -> Edge:
+def _missed(reader: int, read: MicroRead, writer: int, element: Atom) -> Edge:
     sentence = f"{_name(reader)} {read} and missed {_name(writer)}'s append of {element}"
     return Edge(_name(reader), _name(writer), "rw", sentence)
 

@@ -6,13 +6,13 @@ from typing import Any
 
 import msgspec
 
-from bench.checkers.jepsen import Event, client_events, pairs, parse, plain
+from bench.checkers.jepsen import JepsenEvent, client_events, pairs, parse, plain
 from bench.core.operations import Outcome
-from bench.workloads.transactions.checker import Append, Steps, Transaction
+from bench.workloads.transactions.checker import MicroAppend, Steps, Transaction
 from faults.errors import error_at_line
 
 OUTCOMES = {"ok": Outcome.OK, "fail": Outcome.FAILED, "info": Outcome.UNKNOWN}
-_DECODER = msgspec.json.Decoder(list[Event[Steps]])
+_DECODER = msgspec.json.Decoder(list[JepsenEvent[Steps]])
 
 
 def transactions_of(history: str | Iterable[Mapping[str, Any]]) -> Iterator[Transaction]:
@@ -42,6 +42,6 @@ def _same_steps(invoked: Steps, completed: Steps) -> bool:
     for before, after in zip(invoked, completed, strict=True):
         if before == after:
             continue
-        if isinstance(before, Append) or isinstance(after, Append) or before.key != after.key:
+        if isinstance(before, MicroAppend) or isinstance(after, MicroAppend) or before.key != after.key:
             return False
     return True

@@ -16,7 +16,15 @@ from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Outcome, Request, Response
 from bench.core.verdict import Anomaly, Check, Finding, Verdict
 from bench.core.workload import OpGenerator, Workload
-from bench.workloads.transactions.checker import LEVELS, Append, Atom, Read, Steps, Transaction, check_transactions
+from bench.workloads.transactions.checker import (
+    LEVELS,
+    Atom,
+    MicroAppend,
+    MicroRead,
+    Steps,
+    Transaction,
+    check_transactions,
+)
 from faults.phrases import counted
 
 ACTIVE_KEYS = 4
@@ -43,7 +51,7 @@ class Transact(Request, frozen=True, gc=False):
 
     @property
     def access(self) -> Access:
-        return Access.WRITE if any(isinstance(step, Append) for step in self.steps) else Access.FRESH_READ
+        return Access.WRITE if any(isinstance(step, MicroAppend) for step in self.steps) else Access.FRESH_READ
 
     @property
     def objects(self) -> tuple[str, ...]:
@@ -56,7 +64,7 @@ class Transact(Request, frozen=True, gc=False):
         return [msgspec.to_builtins(list(self.steps))]
 
     def response_to(self, result: Any, functions: Collection[str]) -> Response:
-        reads = sum(isinstance(step, Read) for step in self.steps)
+        reads = sum(isinstance(step, MicroRead) for step in self.steps)
         try:  # Not strict, because many databases return numbers as text.
             lists = msgspec.convert(result or [], list[list[int] | None], strict=False)
         except msgspec.ValidationError:
@@ -72,9 +80,9 @@ class Transact(Request, frozen=True, gc=False):
         lists = iter(operation.value or ())
         steps = list(self.steps)
         for number, step in enumerate(steps):
-            if isinstance(step, Read):
+            if isinstance(step, MicroRead):
                 elements = next(lists) or ()
-                steps[number] = Read(step.key, tuple(elements))
+                steps[number] = MicroRead(step.key, tuple(elements))
         return tuple(steps)
 
 
@@ -95,12 +103,12 @@ def generator(client: int, rng: random.Random) -> OpGenerator:
     keys = list(range(ACTIVE_KEYS))
     elements = itertools.count(client * 10**6 + 1)
     while True:
-        steps: list[Append | Read] = []
+        steps: list[MicroAppend | MicroRead] = []
         for key, appends in _plan_steps(keys, rng):
-            steps.append(Append(f"k{key}", next(elements)) if appends else Read(f"k{key}"))
+            steps.append(MicroAppend(f"k{key}", next(elements)) if appends else MicroRead(f"k{key}"))
         request = Transact(tuple(steps))
         operation = yield request
-        reads = [step for step in request.with_results(operation) if isinstance(step, Read)]
+        reads = [step for step in request.with_results(operation) if isinstance(step, MicroRead)]
         full = {read.key for read in reads if len(read.elements or ()) >= MAX_LENGTH}
         keys = [key + ACTIVE_KEYS if f"k{key}" in full else key for key in keys]
 
@@ -118,7 +126,7 @@ def _plan_steps(keys: Sequence[int], rng: random.Random) -> list[tuple[int, bool
 def _write(name: str, text: str) -> Transact:
     """Return an append that stands for the text. Elements are integers, so it appends a hash of 48 bits."""
     digest = hashlib.sha256(text.encode()).digest()
-    return Transact((Append(name, int.from_bytes(digest[:6])),))
+    return Transact((MicroAppend(name, int.from_bytes(digest[:6])),))
 
 
 def _unread(evidence: Evidence, nodes: Collection[str], since_s: float) -> list[FinalRead]:
@@ -134,13 +142,13 @@ def _unread(evidence: Evidence, nodes: Collection[str], since_s: float) -> list[
         is_final = isinstance(op.request, FinalRead) and op.ok and op.node in nodes and op.invoked_s >= since_s
         steps = op.request.with_results(op) if is_final else op.request.steps
         for step in steps:
-            if isinstance(step, Append):
+            if isinstance(step, MicroAppend):
                 committed = due.setdefault(step.key, set())  # An unknown outcome also makes a read of the key due.
                 if op.ok:
                     committed.add(step.element)
             elif is_final:
                 shown.setdefault(step.key, set()).update(step.elements or ())
-    reads = tuple(Read(key) for key, elements in due.items() if key not in shown or not elements <= shown[key])
+    reads = tuple(MicroRead(key) for key, elements in due.items() if key not in shown or not elements <= shown[key])
     return [FinalRead(reads[at : at + KEYS_PER_READ]) for at in range(0, len(reads), KEYS_PER_READ)]
 
 
@@ -151,7 +159,7 @@ def transactions_in(history: Iterable[Operation]) -> list[Transaction]:
     """
     sent = [(op, op.request.with_results(op)) for op in history if isinstance(op.request, Transact)]
     all_steps = itertools.chain.from_iterable(steps for _, steps in sent)
-    appends = Counter(step for step in all_steps if isinstance(step, Append))
+    appends = Counter(step for step in all_steps if isinstance(step, MicroAppend))
     repeated = {append.key for append, count in appends.items() if count > 1}
     transactions = []
     for op, steps in sent:
@@ -171,7 +179,7 @@ def transactions_are_isolated(evidence: Evidence) -> Finding:
     result = check_transactions(transactions, isolation)
     if not result.anomalies:
         steps = (step for transaction in transactions for step in transaction.steps)
-        if any(isinstance(step, Read) and step.elements for step in steps):
+        if any(isinstance(step, MicroRead) and step.elements for step in steps):
             return Finding(check, result.verdict, result.reason)
         return Finding(check, Verdict.UNKNOWN, "no transaction read an append, so nothing was checked; run for longer")
     first = result.anomalies[0]
@@ -185,20 +193,20 @@ def committed_appends_survive(evidence: Evidence) -> Finding:
     """Check that every committed append is in a final read. Only strict serializability implies that."""
     check = "committed_appends_survive"
     since_s = healed_s(evidence)  # An earlier ending says nothing about what has survived the restart after it.
-    appends: list[tuple[Operation, Append]] = []
+    appends: list[tuple[Operation, MicroAppend]] = []
     last_read: dict[Atom, Operation] = {}
-    survivors: set[Append] = set()
+    survivors: set[MicroAppend] = set()
     for op in evidence.history:
         if not op.ok or not isinstance(op.request, Transact):
             continue
         is_final = isinstance(op.request, FinalRead) and op.invoked_s >= since_s
         steps = op.request.with_results(op) if is_final else op.request.steps
         for step in steps:
-            if isinstance(step, Append):
+            if isinstance(step, MicroAppend):
                 appends.append((op, step))
             elif is_final:
                 last_read[step.key] = op
-                survivors.update(Append(step.key, element) for element in step.elements or ())
+                survivors.update(MicroAppend(step.key, element) for element in step.elements or ())
 
     missing = [(op, step) for op, step in appends if step not in survivors]
     lost = [

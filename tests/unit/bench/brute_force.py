@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Any, NamedTuple
 
 from bench.checkers.models import Call
-from bench.checkers.order_search import Part, Stuck, breadth_first, depth_first
+from bench.checkers.order_search import ObjectHistory, Stuck, breadth_first, depth_first
 from bench.workloads.key_value.linearizability import MODELS
 from bench.workloads.key_value.log_order import linearizes_in_log_order
 from bench.workloads.key_value.requests import Item
@@ -260,10 +260,10 @@ def cross_check(kind: str, calls: list[Call]) -> bool:
     """Return whether the history is linearizable, asserting that the searches and heuristic match brute force."""
     name = MODEL_OF[kind]
     expected = has_an_order(name, [call for call in calls if call.known], [call for call in calls if not call.known])
-    settled = Part(MODELS[name], MODELS[name].resolve_unknown(calls))
+    settled = ObjectHistory(MODELS[name], MODELS[name].resolve_unknown(calls))
     assert (run_search(breadth_first(settled)) is None) == expected, (name, calls)
     assert expected or name != "kv" or not linearizes_in_log_order(settled), (name, calls)
-    part = Part(MODELS[name], calls)
+    part = ObjectHistory(MODELS[name], calls)
     depth, breadth = (run_search(search(part)) for search in (depth_first, breadth_first))
     assert [depth is None, breadth is None] == [expected, expected], (name, calls)
     assert expected or name != "kv" or not linearizes_in_log_order(part), (name, calls)

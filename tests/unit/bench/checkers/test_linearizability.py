@@ -14,7 +14,7 @@ import pytest
 
 from bench.checkers.linearizability import Budget, LinearizabilityResult, check_linearizable
 from bench.checkers.models import ILLEGAL, Call, Model, append, counter, register, set_model
-from bench.checkers.order_search import Part
+from bench.checkers.order_search import ObjectHistory
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome, Request, Response
 from bench.core.timeline import (
@@ -612,7 +612,7 @@ def test_heuristic_never_places_a_write_before_its_invocation() -> None:
         call("cas_index", ("x", 2), 3, at=(0, 10), key="k"),
         call("put", "w", 4, at=(1, 2), key="k"),
     ]
-    assert not linearizes_in_log_order(Part(kv, history))
+    assert not linearizes_in_log_order(ObjectHistory(kv, history))
 
 
 def test_heuristic_never_places_a_write_before_an_earlier_read() -> None:
@@ -624,7 +624,7 @@ def test_heuristic_never_places_a_write_before_an_earlier_read() -> None:
         call("get", None, "h", at=(0, 10), key="k"),
         call("get", None, "w", at=(11, 12), key="k"),
     ]
-    assert not linearizes_in_log_order(Part(kv, history))
+    assert not linearizes_in_log_order(ObjectHistory(kv, history))
 
 
 # Resolving unknown writes from reads
@@ -659,7 +659,7 @@ def test_duplicated_write_resolves_to_each_observed_index() -> None:
 
 def test_heuristic_never_places_a_cas_before_the_write_it_expects() -> None:
     history = [call("cas_index", ("x", 1), None, at=(0, 4), key="k"), call("put", "w", 1, at=(14, 19), key="k")]
-    assert not linearizes_in_log_order(Part(kv, history))
+    assert not linearizes_in_log_order(ObjectHistory(kv, history))
 
 
 def test_heuristic_respects_the_time_a_write_was_first_observed() -> None:
@@ -669,4 +669,4 @@ def test_heuristic_respects_the_time_a_write_was_first_observed() -> None:
         call("cas_index", ("w", 0), 3, at=(0, 10), key="k"),
         call("get", None, "w", at=(2, 4), key="k")._replace(version=3),
     ]
-    assert not linearizes_in_log_order(Part(kv, history))
+    assert not linearizes_in_log_order(ObjectHistory(kv, history))

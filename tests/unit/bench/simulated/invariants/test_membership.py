@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from bench.checkers.traces.state import NodeState
+from bench.checkers.traces.state import TracedNode
 from bench.simulated.invariants import Ledger, membership
 from node.raft import Configuration, EntryKind
 from node.raft.transitions import Role
@@ -37,6 +37,6 @@ def test_detects_server_that_stops_campaigning_before_its_removal_commits() -> N
 def test_departing_voter_may_be_elected_but_a_non_voter_may_not() -> None:
     first = entry(1, 1, Configuration.first((name, f"{name}:1") for name in ABC).encode(), EntryKind.CONFIGURATION)
     ledger = Ledger(committed=[0, 1], configurations=[(1, ABC)], entries={(1, 1): (0, first)})
-    ledger.traces.states = {name: NodeState(name, commit_index=1) for name in "cd"}
+    ledger.traces.states = {name: TracedNode(name, commit_index=1) for name in "cd"}
     membership.only_voters_lead(ledger, step("c", role=Role.LEADER, voters=("a", "b")))
     assert_violated(membership.only_voters_lead, ledger, step("d", role=Role.LEADER), match="not a voter")

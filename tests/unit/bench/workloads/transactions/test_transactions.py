@@ -19,7 +19,7 @@ from bench.core.operations import Invoke, Operation, Outcome, Response
 from bench.core.verdict import Verdict
 from bench.workloads import parse_history
 from bench.workloads.transactions import LEVELS, TRANSACTIONS, check_history
-from bench.workloads.transactions.checker import Append, Read
+from bench.workloads.transactions.checker import MicroAppend, MicroRead
 from bench.workloads.transactions.workload import Transact, committed_appends_survive, transactions_are_isolated
 
 CHAIN = ("read-uncommitted", "read-committed", "snapshot-isolation", "serializable", "strict-serializable")
@@ -280,7 +280,7 @@ def run_of(*calls: tuple[Transact, Any], **guarantees: str) -> Evidence:
     return Evidence(tuple(operations), {}, (), guarantees=guarantees)
 
 
-WRITE, READ = Transact((Append("x", 1),)), Transact((Read("x"),))
+WRITE, READ = Transact((MicroAppend("x", 1),)), Transact((MicroRead("x"),))
 
 
 def test_a_run_is_checked_at_its_declared_level() -> None:
