@@ -16,7 +16,7 @@ from bench.checkers.calls import describe_call
 from bench.checkers.linearizability import Budget, LinearizabilityResult, check_linearizable
 from bench.checkers.models import ILLEGAL, READS, Call, Model, as_model
 from bench.checkers.sets_and_counters import check_in_one_pass
-from bench.commands.options import DEFAULT_NAME, Milliseconds, name_option, refuse, runs_path, system_option
+from bench.commands.options import DEFAULT_NAME, GoDuration, name_option, refuse, runs_path, system_option
 from bench.commands.output import VERDICT_COLOURS, console, describe_split_brain, print_lines
 from bench.control import registry
 from bench.control.client import find, send_command
@@ -59,7 +59,7 @@ def _default_run(name: str) -> str:
 @system_option
 @click.option("--model", help=f"The model for a FILE: {MODEL_NAMES} or FILE.py::NAME. The default is kv.")
 @click.option("--isolation", metavar="LEVEL", help=f"The level for {LIST_APPEND}: {', '.join(transactions.LEVELS)}.")
-@click.option("--for", "limit_ms", type=Milliseconds(), default="1m", show_default=True, help="Time limit for a FILE.")
+@click.option("--for", "limit_ms", type=GoDuration(), default="1m", show_default=True, help="Time limit for a FILE.")
 @click.option("--to", type=click.Choice(list(history_formats.WRITERS)), help="Only print the history in this format.")
 @name_option
 def check_command(

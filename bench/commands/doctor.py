@@ -25,7 +25,7 @@ from faults.processes import syscall_probe, wall_clock
 from faults.processes.linux import why_not_linux
 
 
-class Row(NamedTuple):
+class Prerequisite(NamedTuple):
     """The result of checking one prerequisite."""
 
     item: str
@@ -66,12 +66,12 @@ def doctor_command(system: SystemSpec | None, no_start: bool, patience: float | 
         sys.exit(0 if passed else 1)
 
 
-def _rows(system: SystemSpec | None) -> tuple[list[Row], list[Row]]:
+def _rows(system: SystemSpec | None) -> tuple[list[Prerequisite], list[Prerequisite]]:
     """Return the rows that must be ok for a cluster to start, and the others."""
     required = _environment()
     if reason := why_not_linux():
-        simulator = Row("simulator", True, "use --world simulated; `check`, `show` and `list` work too")
-        return [*required, Row("live clusters", False, reason)], [simulator]
+        simulator = Prerequisite("simulator", True, "use --world simulated; `check`, `show` and `list` work too")
+        return [*required, Prerequisite("live clusters", False, reason)], [simulator]
     required.append(_probe("toxiproxy-server", _toxiproxy))
     optional = []
     if system:
@@ -82,7 +82,7 @@ def _rows(system: SystemSpec | None) -> tuple[list[Row], list[Row]]:
     return required, optional
 
 
-def _cells(row: Row, missing_colour: str) -> tuple[str, str, str]:
+def _cells(row: Prerequisite, missing_colour: str) -> tuple[str, str, str]:
     if row.detail.startswith("not checked"):
         mark = "?"
     elif row.ok:
@@ -92,15 +92,15 @@ def _cells(row: Row, missing_colour: str) -> tuple[str, str, str]:
     return escape(row.item), mark, escape(row.detail)
 
 
-def _probe(item: str, find: Callable[[], object]) -> Row:
+def _probe(item: str, find: Callable[[], object]) -> Prerequisite:
     """Return the item's row, with the result of `find` or its error as the detail."""
     try:
-        return Row(item, True, str(find()))
+        return Prerequisite(item, True, str(find()))
     except UserError as error:
-        return Row(item, False, str(error))
+        return Prerequisite(item, False, str(error))
 
 
-def _system(system: SystemSpec) -> Row:
+def _system(system: SystemSpec) -> Prerequisite:
     with console(stderr=True).status(escape(f"looking for {system}")):
         return _probe(f"system {system}", lambda: system.definition.installation(lambda _: None))
 
@@ -112,24 +112,26 @@ def _toxiproxy() -> object:
         return f"the first `up` or `run` will fetch it\n{error}"
 
 
-def _interceptor() -> Row:
+def _interceptor() -> Prerequisite:
     """Probe the syscall interceptor. Disk faults need it, as do programs whose peer addresses are not configurable."""
     reason = syscall_probe.why_unavailable()
-    return Row("syscall interceptor (seccomp)", reason is None, reason or "disk and link faults work for any program")
+    return Prerequisite(
+        "syscall interceptor (seccomp)", reason is None, reason or "disk and link faults work for any program"
+    )
 
 
-def _partitions() -> Row:
+def _partitions() -> Prerequisite:
     reason = why_no_packet_drops()
     detail = NoPacketDrops(0, reason).effect if reason else "cuts and power losses drop packets"
-    return Row("real partitions", reason is None, detail)
+    return Prerequisite("real partitions", reason is None, detail)
 
 
-def _clock() -> Row:
+def _clock() -> Prerequisite:
     reason = wall_clock.why_unavailable()
-    return Row("clock jumps", reason is None, reason or "the wall clock of any program can be moved")
+    return Prerequisite("clock jumps", reason is None, reason or "the wall clock of any program can be moved")
 
 
-def _environment() -> list[Row]:
+def _environment() -> list[Prerequisite]:
     """Check the folders and variables that `up` and `run` need."""
     return [
         _probe("version", lambda: f"sources {code_digest()[:8]}, Python {platform.python_version()}"),

@@ -16,7 +16,7 @@ from bench import PROGRAM
 from bench.commands.ci_output import JunitCase, as_json, junit_option, writing_junit
 from bench.commands.merge import overview_as_json, print_overview, replay_command
 from bench.commands.options import (
-    Milliseconds,
+    GoDuration,
     case_options,
     disk_option,
     flaw_option,
@@ -66,7 +66,7 @@ from faults.processes.signals import preserving_interrupt
     metavar="NAMES",
     help="Live only: play only these rounds. A minus excludes one, and FILE.py adds your own.",
 )
-@click.option("--for", "limit_ms", type=Milliseconds(), help="Begin no case or round after this time, such as 10m.")
+@click.option("--for", "limit_ms", type=GoDuration(), help="Begin no case or round after this time, such as 10m.")
 @click.option("--keep-going", is_flag=True, help="Continue past INVALID. --shard and --dask imply this.")
 @click.option("--resume", is_flag=True, help="Continue where the same command stopped, instead of starting anew.")
 @click.option("--shard", metavar="K/N", help="Run the Kth of N parts of the seeds; see `runs merge`.")

@@ -7,7 +7,7 @@ from typing import Any
 import click
 import msgspec
 
-from bench.commands.options import Milliseconds, cluster_command, mode_option
+from bench.commands.options import GoDuration, cluster_command, mode_option
 from bench.control import handover
 from bench.control.client import find, send_command
 from bench.systems.spec import SystemSpec
@@ -211,7 +211,7 @@ def restart_command(
 @cluster_command("disk leader slow 100ms", *TRIGGERS)
 @click.argument("node")
 @click.argument("action", type=click.Choice(["slow", "fail", "full", "copy"]))
-@click.argument("latency", type=Milliseconds(), required=False)
+@click.argument("latency", type=GoDuration(), required=False)
 def disk_command(node: str, action: str, latency: int | None, name: str) -> None:
     """Make the disk of NODE slow, failing or full, or copy it.
 
@@ -266,7 +266,7 @@ class _WithNegativeArguments(click.Command):
 
 @cluster_command("clock n2 +1h", *TRIGGERS, cls=_WithNegativeArguments)
 @click.argument("node")
-@click.argument("offset", type=Milliseconds(signed=True))
+@click.argument("offset", type=GoDuration(signed=True))
 def clock_command(node: str, offset: int, name: str) -> None:
     """Move the wall clock of NODE by OFFSET, such as +1h or -30s.
 
@@ -352,8 +352,8 @@ def reset_command(sides: tuple[str, ...], name: str) -> None:
 # Unknown options are ignored, so that -5ms is refused as a negative duration and not as an unknown option.
 @cluster_command("delay leader 200ms --jitter 20ms", *TRIGGERS, context_settings={"ignore_unknown_options": True})
 @sides_argument
-@click.argument("latency", type=Milliseconds())
-@click.option("--jitter", type=Milliseconds(), default=0, help="Random variation; at most the latency.")
+@click.argument("latency", type=GoDuration())
+@click.option("--jitter", type=GoDuration(), default=0, help="Random variation; at most the latency.")
 def delay_command(sides: tuple[str, ...], latency: int, jitter: int, name: str) -> None:
     """Add LATENCY to each direction between A and B, or between A and all other nodes.
 

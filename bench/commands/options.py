@@ -167,7 +167,7 @@ def world_for(world: str | None, system: SystemSpec) -> str:
     return world
 
 
-class Milliseconds(click.ParamType[int]):
+class GoDuration(click.ParamType[int]):
     """A Go duration, as whole milliseconds."""
 
     name = "duration"

@@ -21,7 +21,7 @@ from bench.cluster.scenario import Scenario
 from bench.commands.ci_output import Report, junit_option, reasons, stdout_for_json, writing_report
 from bench.commands.keep import keeping_runner
 from bench.commands.options import (
-    Milliseconds,
+    GoDuration,
     disk_option,
     flaw_option,
     patience_option,
@@ -83,7 +83,7 @@ def list_command(names: tuple[str, ...], every: bool) -> None:
 @patience_option
 @disk_option
 @flaw_option
-@click.option("--limit", type=Milliseconds(), help="Time limit per scenario, such as 90s; by default its own, or 5m.")
+@click.option("--limit", type=GoDuration(), help="Time limit per scenario, such as 90s; by default its own, or 5m.")
 @click.option("--keep", is_flag=True, help="Leave the cluster of a failed scenario running for inspection.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document; progress goes to stderr.")
 @junit_option

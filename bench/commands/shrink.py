@@ -10,7 +10,7 @@ from rich.console import Console
 
 from bench import PROGRAM
 from bench.checkers.liveness import ESCALATIONS, RECOVERY
-from bench.commands.options import Milliseconds, case_options, disk_option, patience_option
+from bench.commands.options import GoDuration, case_options, disk_option, patience_option
 from bench.commands.output import console, print_lines, write_report
 from bench.commands.progress import showing
 from bench.commands.replay import find_case, follow, prepare_world, print_run, round_file_option
@@ -39,7 +39,7 @@ REPLAY_SHARE = 0.5
 @round_file_option
 @patience_option
 @disk_option
-@click.option("--for", "limit_ms", type=Milliseconds(), help="Time limit; by default 1m, or 5m live.")
+@click.option("--for", "limit_ms", type=GoDuration(), help="Time limit; by default 1m, or 5m live.")
 def shrink_command(
     source: str,
     world: str | None,

@@ -11,7 +11,7 @@ from bench.core.operations import Operation, Request
 from bench.core.workload import ClientState, OpGenerator, Rate
 from faults.unpatched import time
 
-Call = Callable[[int, str, Request], Operation]
+SendRequest = Callable[[int, str, Request], Operation]
 
 SHUTDOWN_S = 5.0
 """The longest wait for all clients when the cluster stops. Their threads are daemons, so a stuck one blocks nothing."""
@@ -36,7 +36,7 @@ class LiveWorkers:
         self,
         clients: Sequence[tuple[int, OpGenerator]],
         nodes: Sequence[str],
-        call: Call,
+        call: SendRequest,
         *,
         rate: Rate,
         rng: random.Random,

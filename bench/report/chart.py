@@ -17,7 +17,7 @@ from bench.core.evidence import Evidence
 from bench.core.timeline import RoundEnded
 from bench.core.verdict import Finding, distinct_violations, first_violation
 from bench.report import node_lanes
-from bench.report.client_lanes import Clients
+from bench.report.client_lanes import ClientLanes
 from bench.report.shapes import Chart, Group, Lane, Message, Pin, Span
 
 MAX_OPERATIONS = 1500
@@ -69,7 +69,7 @@ def chart_of(
 
     # The distinct violations come first, because only the first cited operations get their own lanes.
     all_violations = [finding for finding in findings if finding.verdict.is_violation]
-    clients = Clients(evidence, [*violations, *all_violations], from_s, to_s)
+    clients = ClientLanes(evidence, [*violations, *all_violations], from_s, to_s)
     drawn_operations = closest([op.invoked_s for op in clients.background], instants, MAX_OPERATIONS)
     sent = messages or tuple(node_lanes.votes(evidence.traces))
     drawn_messages = closest([message.sent_s for message in sent], instants, MAX_MESSAGES)

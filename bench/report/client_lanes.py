@@ -31,7 +31,7 @@ MIN_LATENCY_S = 1e-5
 """The lower end of the latency scale."""
 
 
-class Clients:
+class ClientLanes:
     """The operations of a period, divided by the way in which they are drawn."""
 
     def __init__(self, evidence: Evidence, violations: Iterable[Finding], from_s: float, to_s: float) -> None:

@@ -12,7 +12,7 @@ from html import escape
 from statistics import median
 from typing import NamedTuple
 
-from bench.report.shapes import Chart, Column, Group, Lane, Message, Span, Step
+from bench.report.shapes import Chart, Column, CommitStep, Group, Lane, Message, Span
 from bench.text.phrases import xml_safe
 
 WIDTH = 1000
@@ -281,7 +281,7 @@ class _Drawing:
             title = _title(f"{lane.name} {mark.text}, {mark.at_s:.4f}")
             yield f'<path class="mark {mark.kind}" d="M{self.x(mark.at_s)} {top + ROLE_BOTTOM}h0">{title}</path>'
 
-    def _commits(self, steps: Iterable[Step], bottom: int) -> str:
+    def _commits(self, steps: Iterable[CommitStep], bottom: int) -> str:
         self.kinds.add("commits")
         highest = max((step.commit_index for lane in self.chart.lanes for step in lane.steps), default=1)
         segments = []

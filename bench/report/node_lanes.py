@@ -12,7 +12,7 @@ from bench.checkers.traces import leaderships
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.status import UNKNOWN_ROLE
 from bench.core.timeline import ApplicationStarted, ApplicationStopped, Exited, ShutDown, Status, VersionSet
-from bench.report.shapes import Group, Lane, Mark, Message, Span, Step
+from bench.report.shapes import CommitStep, Group, Lane, Mark, Message, Span
 from bench.text.events import phrase
 from faults.kinds import Cut, Fault, Pause, Stop, Target
 
@@ -224,14 +224,14 @@ def _operator_marks(node: str, evidence: Evidence, to_s: float) -> Iterator[Mark
             yield Mark(record.at_s, "order", record.phrase)
 
 
-def _commit_steps(trace: Iterable[TraceRecord], from_s: float, to_s: float) -> Iterator[Step]:
+def _commit_steps(trace: Iterable[TraceRecord], from_s: float, to_s: float) -> Iterator[CommitStep]:
     """Yield the last commit in each time bucket. Commits before `from_s` fall into the first."""
-    last: dict[int, Step] = {}
+    last: dict[int, CommitStep] = {}
     for record in trace:
         if record["event"] == "commit":
             at_s = max(record["at_s"], from_s)
             bucket = int((at_s - from_s) / (to_s - from_s) * COMMIT_BUCKETS)
-            last[bucket] = Step(at_s, record["commit_index"])
+            last[bucket] = CommitStep(at_s, record["commit_index"])
     yield from last.values()
 
 

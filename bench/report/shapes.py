@@ -47,7 +47,7 @@ class Level(_Shape, frozen=True):
     label: str
 
 
-class Step(_Shape, frozen=True):
+class CommitStep(_Shape, frozen=True):
     """A change of a node's commit index."""
 
     at_s: float
@@ -73,7 +73,7 @@ class Lane(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     name: str = ""
     spans: tuple[Span, ...] = ()
     marks: tuple[Mark, ...] = ()
-    steps: tuple[Step, ...] = ()
+    steps: tuple[CommitStep, ...] = ()
     columns: tuple[Column, ...] = ()
     levels: tuple[Level, ...] = ()
 

@@ -56,7 +56,7 @@ class Sent(NamedTuple):
     """None if it is in flight or lost."""
 
 
-class _Step(NamedTuple):
+class _RecordedStep(NamedTuple):
     at_s: float
     effects: Effects = Effects()
     inbox: Sequence[PeerItem] = ()
@@ -88,7 +88,7 @@ class CausalRecorder(Observer):
         self._events: list[Event] = []
         self._added: set[Event] = set()
         self._crashes: list[tuple[float, str]] = []
-        self._unsaved: dict[str, _Step] = {}
+        self._unsaved: dict[str, _RecordedStep] = {}
         self._disks: dict[str, Disk] = defaultdict(Disk)
         self._ever_saved: set[tuple[str, int, int]] = set()
         """Node, index and term."""
@@ -180,14 +180,14 @@ class CausalRecorder(Observer):
                     self._received(message, raft, at_s)
         self.messages.update({id(message): Sent(message, at_s) for message in effects.messages_before_fsync})
         stepped_down = any(isinstance(change, RoleChanged) and change.cause for change in effects.transitions)
-        step = _Step(at_s, effects, inbox, never_led=raft.role is not Role.LEADER and not stepped_down)
+        step = _RecordedStep(at_s, effects, inbox, never_led=raft.role is not Role.LEADER and not stepped_down)
         if effects.must_save:
             self._unsaved[name] = step
         else:
             self._complete(name, step, at_s)
 
     def saved(self, name: str, write: Save, at_s: float) -> None:
-        step = self._unsaved.pop(name, _Step(at_s))
+        step = self._unsaved.pop(name, _RecordedStep(at_s))
         if write.snapshot is not None:
             self._events.append(self._installed(name, write.snapshot, step))
         for entry in write.entries:
@@ -246,12 +246,12 @@ class CausalRecorder(Observer):
 
     # Disk writes
 
-    def _complete(self, name: str, step: _Step, durable_s: float) -> None:
+    def _complete(self, name: str, step: _RecordedStep, durable_s: float) -> None:
         """Record the transitions and messages of a step that is now durable."""
         self.traces[name] += [{**msgspec.to_builtins(change), "at_s": step.at_s} for change in step.effects.transitions]
         self.messages.update({id(message): Sent(message, durable_s) for message in step.effects.messages_after_fsync})
 
-    def _appended(self, name: str, entry: Entry, step: _Step) -> Event:
+    def _appended(self, name: str, entry: Entry, step: _RecordedStep) -> Event:
         terms = self._disks[name].terms
         index = entry.index
         verb = "rewrote" if (name, index, entry.term) in self._ever_saved else "appended"
@@ -274,7 +274,7 @@ class CausalRecorder(Observer):
                 indexes.append(index - 1)
         return Event(step.at_s, (name,), text, kind, (entry.term,), indexes)
 
-    def _installed(self, name: str, snapshot: Snapshot, step: _Step) -> Event:
+    def _installed(self, name: str, snapshot: Snapshot, step: _RecordedStep) -> Event:
         index = snapshot.meta.index
         last_index = self._disks[name].last_index
         record = {"event": "snapshot_installed", "at_s": step.at_s, "node": name, "index": index}

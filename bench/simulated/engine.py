@@ -5,7 +5,7 @@ import random
 from collections.abc import Callable
 from typing import Any
 
-Event = tuple[float, int, Callable[[Any], None], Any]
+QueuedEvent = tuple[float, int, Callable[[Any], None], Any]
 
 
 class Engine:
@@ -17,7 +17,7 @@ class Engine:
         self.seed = seed
         self.now = 0.0
         """Virtual time in seconds."""
-        self._heap: list[Event] = []
+        self._heap: list[QueuedEvent] = []
         self._sequence = 0
 
     def at(self, when_s: float, callback: Callable[[Any], None], argument: Any = None) -> None:

@@ -80,29 +80,29 @@ class Event(NamedTuple):
         return f"{listed(sorted(self.who))} {predicate}"
 
 
-class Row(NamedTuple):
+class Wording(NamedTuple):
     """A format string over a record's fields, and the kind of its event."""
 
     phrase: str
     kind: Kind = Kind.OTHER
 
 
-EVENTS: Mapping[str, Row] = {
-    "start": Row("started in term {term} with entries up to {last_index} and a vote for {voted_for}", Kind.UP),
-    "stop": Row("stopped", Kind.DOWN),
-    "term": Row("entered term {term}"),
-    "vote": Row("voted for {candidate} in term {term}", Kind.VOTE),
-    "role": Row("became {role} in term {term}", Kind.ELECTED),
-    "lease": Row("held a lease in term {term}"),
-    "transfer": Row("transferred leadership to {to} in term {term}"),
-    "commit": Row("committed entries up to {commit_index} in term {term}", Kind.COMMIT),
-    "applied": Row("applied entries up to {index}"),
-    "membership": Row("adopted the configuration of entry {index} (voters: {voters})"),
-    "snapshot_taken": Row("took a snapshot of entries up to {index}"),
-    "snapshot_installed": Row("installed a snapshot of entries up to {index}", Kind.LOG_WRITE),
+EVENTS: Mapping[str, Wording] = {
+    "start": Wording("started in term {term} with entries up to {last_index} and a vote for {voted_for}", Kind.UP),
+    "stop": Wording("stopped", Kind.DOWN),
+    "term": Wording("entered term {term}"),
+    "vote": Wording("voted for {candidate} in term {term}", Kind.VOTE),
+    "role": Wording("became {role} in term {term}", Kind.ELECTED),
+    "lease": Wording("held a lease in term {term}"),
+    "transfer": Wording("transferred leadership to {to} in term {term}"),
+    "commit": Wording("committed entries up to {commit_index} in term {term}", Kind.COMMIT),
+    "applied": Wording("applied entries up to {index}"),
+    "membership": Wording("adopted the configuration of entry {index} (voters: {voters})"),
+    "snapshot_taken": Wording("took a snapshot of entries up to {index}"),
+    "snapshot_installed": Wording("installed a snapshot of entries up to {index}", Kind.LOG_WRITE),
     # Derived from several records
-    "stands": Row("stood for election in term {term}", Kind.CAMPAIGN),
-    "diverged": Row("had applied a different log up to entry {index} than {nodes}", Kind.DIVERGED),
+    "stands": Wording("stood for election in term {term}", Kind.CAMPAIGN),
+    "diverged": Wording("had applied a different log up to entry {index} than {nodes}", Kind.DIVERGED),
 }
 """The events of the nodes' traces."""
 CLAUSES: Mapping[str, str] = {

@@ -37,7 +37,7 @@ SECURITY_HEADERS = {
 }
 """The page may load and contact only its own origin, and may not be framed."""
 
-Status = dict[str, Any]
+StatusJson = dict[str, Any]
 EventsAfter = Callable[[int], Sequence[tuple[int, float, str, str]]]
 """A function that returns the events after a given number, as (number, time, source, message)."""
 
@@ -86,7 +86,7 @@ def _add_security_headers(response: Response) -> Response:
 
 
 def cluster_blueprint(
-    status: Callable[[], Status],
+    status: Callable[[], StatusJson],
     picture: Callable[[], str],
     events_after: EventsAfter,
     violation: Callable[[], Finding | None],

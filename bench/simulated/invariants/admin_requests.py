@@ -4,7 +4,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from bench.core.operations import Join, Leave, TakeSnapshot
-from bench.simulated.invariants.ledger import Disk, Ledger, Step
+from bench.simulated.invariants.ledger import Disk, Ledger, ServerStep
 from bench.simulated.invariants.violation import violated
 from bench.simulated.requests import ClientCall
 from node.raft import Suffrage, TimeoutNow
@@ -32,7 +32,7 @@ def leave_is_committed(ledger: Ledger, name: str, request: ClientCall, value: An
         violated(leave_is_committed, reason, [name])
 
 
-def transfer_target_is_up_to_date(ledger: Ledger, step: Step) -> None:
+def transfer_target_is_up_to_date(ledger: Ledger, step: ServerStep) -> None:
     """A leader sends TimeoutNow only to an up-to-date server (thesis 3.10). Removed leaders are exempt."""
     for message in step.effects.messages:
         if not isinstance(message, TimeoutNow) or step.name not in step.voters or message.recipient in ledger.wiped:

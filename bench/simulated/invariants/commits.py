@@ -2,13 +2,13 @@
 
 from collections.abc import Iterator
 
-from bench.simulated.invariants.ledger import Ledger, Step
+from bench.simulated.invariants.ledger import Ledger, ServerStep
 from bench.simulated.invariants.violation import listed, violated
 from node.raft.quorum import has_majority
 from node.raft.transitions import Committed, MembershipChanged, Role, RoleChanged
 
 
-def committed_is_on_a_majority(ledger: Ledger, step: Step) -> None:
+def committed_is_on_a_majority(ledger: Ledger, step: ServerStep) -> None:
     """An entry is durable on a majority of the voters when the leader commits it (QuorumLog)."""
     for commit, voters in _leader_commits(step):
         index = commit.commit_index
@@ -21,7 +21,7 @@ def committed_is_on_a_majority(ledger: Ledger, step: Step) -> None:
             violated(committed_is_on_a_majority, reason, [step.name, *voters], index)
 
 
-def _leader_commits(step: Step) -> Iterator[tuple[Committed, tuple[str, ...]]]:
+def _leader_commits(step: ServerStep) -> Iterator[tuple[Committed, tuple[str, ...]]]:
     """Yield each commit that the server made as leader, with the voters at that point of the step."""
     role = step.before.role
     voters = step.before.voters
@@ -34,7 +34,7 @@ def _leader_commits(step: Step) -> Iterator[tuple[Committed, tuple[str, ...]]]:
             yield change, voters
 
 
-def leader_completeness(ledger: Ledger, step: Step) -> None:
+def leader_completeness(ledger: Ledger, step: ServerStep) -> None:
     """A new leader has every entry committed in earlier terms (Figure 3).
 
     Log Matching makes it enough to check the last one. Later terms are excluded: with delayed votes, a candidate can

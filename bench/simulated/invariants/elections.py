@@ -1,6 +1,6 @@
 """Invariants for pre-votes and leader stickiness. Both depend on messages, which traces do not record."""
 
-from bench.simulated.invariants.ledger import Ledger, ServerState, Step, accepts
+from bench.simulated.invariants.ledger import Ledger, ServerState, ServerStep, accepts
 from bench.simulated.invariants.violation import listed, violated
 from node.raft import Message, PreVote, RequestVote, RequestVoteResponse, SteppedDown
 from node.raft.quorum import has_majority
@@ -11,7 +11,7 @@ EPSILON_S = 1e-6
 """The allowance for rounding. A deferred vote is granted exactly when the timeout expires."""
 
 
-def leader_stickiness(ledger: Ledger, step: Step) -> None:
+def leader_stickiness(ledger: Ledger, step: ServerStep) -> None:
     """A server grants no vote within a heartbeat timeout of leader contact or a vote (thesis 4.2.3).
 
     A leadership transfer, a lost peer or a SteppedDown message lifts the restriction.
@@ -37,7 +37,7 @@ def leader_stickiness(ledger: Ledger, step: Step) -> None:
             contact_s = step.now_s
 
 
-def pre_vote_precedes_election(ledger: Ledger, step: Step) -> None:
+def pre_vote_precedes_election(ledger: Ledger, step: ServerStep) -> None:
     """A server campaigns only after winning a pre-vote or receiving TimeoutNow (thesis 9.6).
 
     Otherwise an unelectable server could depose the leader by responding with a higher term.
@@ -59,7 +59,7 @@ def pre_vote_precedes_election(ledger: Ledger, step: Step) -> None:
                 )
 
 
-def no_disruptive_candidates(ledger: Ledger, step: Step) -> None:
+def no_disruptive_candidates(ledger: Ledger, step: ServerStep) -> None:
     """Neither an active leader nor its followers adopt a candidate's term (thesis 4.2.3).
 
     The higher term alone would depose the leader. Leadership transfers are exempt.
@@ -94,11 +94,11 @@ def _within_timeout(server: ServerState, elapsed_s: float) -> bool:
     return elapsed_s < server.raft.timing.heartbeat_timeout_s - EPSILON_S
 
 
-def _leader_may_be_gone(step: Step) -> bool:
+def _leader_may_be_gone(step: ServerStep) -> bool:
     return any(isinstance(item, PeerUnreachable | SteppedDown) for item in step.inbox)
 
 
-def _disruptive_candidate(ledger: Ledger, step: Step, term: int) -> str | None:
+def _disruptive_candidate(ledger: Ledger, step: ServerStep, term: int) -> str | None:
     """Return the candidate whose RequestVote alone caused this term change, ignoring leadership transfers."""
     in_term = [message for message in step.inbox if isinstance(message, Message) and message.term == term]
     causes = [message for message in in_term if not isinstance(message, PreVote)]

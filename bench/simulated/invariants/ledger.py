@@ -123,7 +123,7 @@ class ServerState:
             self.contact_s = -math.inf
 
 
-class Step(msgspec.Struct, gc=False):
+class ServerStep(msgspec.Struct, gc=False):
     """One step of a server. `before` holds the previous state until the step is recorded."""
 
     before: ServerState
@@ -218,7 +218,7 @@ class Ledger:
 
     # Steps
 
-    def note_votes(self, step: Step) -> None:
+    def note_votes(self, step: ServerStep) -> None:
         """Record granted votes, granted pre-votes and leadership transfers."""
         before = step.before
         for message in step.effects.messages:
@@ -230,7 +230,7 @@ class Ledger:
             elif isinstance(message, TimeoutNow):
                 self.transfer_targets.add((message.recipient, message.term + 1))
 
-    def note_contact(self, step: Step) -> None:
+    def note_contact(self, step: ServerStep) -> None:
         """Record leader contact, even if the entries were rejected. A vote in a later term takes precedence."""
         _, voted_in = step.before.last_vote
         for item in step.inbox:
@@ -241,14 +241,14 @@ class Ledger:
                 if is_from_leader:
                     step.before.note_heard(item.sender, step.now_s)
 
-    def note_entries(self, step: Step) -> None:
+    def note_entries(self, step: ServerStep) -> None:
         entries = step.effects.entries
         previous = step.log.term_at(entries[0].index - 1)
         for entry in entries:
             self.entries.setdefault((entry.index, entry.term), (previous, entry))
             previous = entry.term
 
-    def note_commits(self, step: Step) -> None:
+    def note_commits(self, step: ServerStep) -> None:
         """Record the entries that no server had committed before."""
         for index in range(self.commit_index + 1, step.commit_index + 1):
             entry = step.log[index]
@@ -257,10 +257,10 @@ class Ledger:
             if entry.kind is EntryKind.CONFIGURATION:
                 self.configurations.append((index, Configuration.from_entry(entry).voters))
 
-    def note_matches(self, step: Step) -> None:
+    def note_matches(self, step: ServerStep) -> None:
         step.before.matches = step.matches
 
-    def note_state(self, step: Step) -> None:
+    def note_state(self, step: ServerStep) -> None:
         before = step.before
         before.role = step.role
         before.term = step.term

@@ -2,12 +2,12 @@
 
 from collections.abc import Sequence
 
-from bench.simulated.invariants.ledger import Disk, Ledger, Step
+from bench.simulated.invariants.ledger import Disk, Ledger, ServerStep
 from bench.simulated.invariants.violation import violated
 from node.raft import Entry, Raft, Role, Snapshot
 
 
-def state_is_persisted(ledger: Ledger, step: Step) -> None:
+def state_is_persisted(ledger: Ledger, step: ServerStep) -> None:
     """Term, vote and log are durable before the server responds (Figure 2, persistent state)."""
     disk = ledger.disks[step.name]
     log = step.log
@@ -76,7 +76,7 @@ def snapshot_covers_compaction(ledger: Ledger, name: str, first_kept: int, trail
         violated(snapshot_covers_compaction, f"{reason} and {trailing_logs} entries to keep", [name], snapshot_index)
 
 
-def log_matching(ledger: Ledger, step: Step) -> None:
+def log_matching(ledger: Ledger, step: ServerStep) -> None:
     """Log Matching (Figure 3): logs that share an entry are identical up to it, and their terms never decrease.
 
     The check is inductive: an index and a term must determine the entry and the preceding term.
@@ -94,7 +94,7 @@ def log_matching(ledger: Ledger, step: Step) -> None:
         prev_term = entry.term
 
 
-def match_index_is_monotonic(ledger: Ledger, step: Step) -> None:
+def match_index_is_monotonic(ledger: Ledger, step: ServerStep) -> None:
     """Match indexes never decrease within a term (CCF's MonotonicMatchIndex).
 
     A match index may reset to 0 if its server was wiped, or was removed and re-added in one step.
@@ -110,7 +110,7 @@ def match_index_is_monotonic(ledger: Ledger, step: Step) -> None:
             violated(match_index_is_monotonic, reason, [step.name, name], match_index)
 
 
-def match_index_is_durable(ledger: Ledger, step: Step) -> None:
+def match_index_is_durable(ledger: Ledger, step: ServerStep) -> None:
     """Each follower has synced the entry at its match index.
 
     A follower that was wiped or is in a later term may have lost the entry since, and is exempt.

@@ -2,13 +2,13 @@
 
 import math
 
-from bench.simulated.invariants.ledger import Ledger, Step
+from bench.simulated.invariants.ledger import Ledger, ServerStep
 from bench.simulated.invariants.violation import violated
 from node.raft import EntryKind
 from node.raft.transitions import MembershipChanged, Role
 
 
-def configuration_is_in_log(ledger: Ledger, step: Step) -> None:
+def configuration_is_in_log(ledger: Ledger, step: ServerStep) -> None:
     """The active configuration is still in the log (thesis 4.1, CCF's LogConfigurationConsistent)."""
     index = step.configuration_index
     log = step.log
@@ -19,7 +19,7 @@ def configuration_is_in_log(ledger: Ledger, step: Step) -> None:
         violated(configuration_is_in_log, reason, [step.name], index)
 
 
-def new_voter_has_log(ledger: Ledger, step: Step) -> None:
+def new_voter_has_log(ledger: Ledger, step: ServerStep) -> None:
     """No server with an empty log becomes a voter, which could stall commits (thesis 4.2.1)."""
     for change in step.effects.transitions:
         if isinstance(change, MembershipChanged) and step.role is Role.LEADER and change.index > 1:
@@ -29,7 +29,7 @@ def new_voter_has_log(ledger: Ledger, step: Step) -> None:
                     violated(new_voter_has_log, reason, [step.name, name], change.index)
 
 
-def campaigns_until_removal_commits(ledger: Ledger, step: Step) -> None:
+def campaigns_until_removal_commits(ledger: Ledger, step: ServerStep) -> None:
     """A removed server keeps campaigning until its removal is committed (thesis 4.2.2).
 
     If only this server has the removal entry, it rejects all other candidates, which may still need its vote.
@@ -49,7 +49,7 @@ def campaigns_until_removal_commits(ledger: Ledger, step: Step) -> None:
         )
 
 
-def only_voters_lead(ledger: Ledger, step: Step) -> None:
+def only_voters_lead(ledger: Ledger, step: ServerStep) -> None:
     """A new leader is a voter in some configuration from its commit index on (thesis 4.2.2).
 
     This is stricter than the trace rule `leader_is_voter`, because a trace shows only the latest configuration.

@@ -10,7 +10,7 @@ from bench.core.evidence import TraceRecord
 from bench.simulated.clock import DriftingClock
 from bench.simulated.disk import Content, Save
 from bench.simulated.invariants import admin_requests, clients, commits, elections, liveness, logs, membership
-from bench.simulated.invariants.ledger import AppliedCommand, Ledger, Step
+from bench.simulated.invariants.ledger import AppliedCommand, Ledger, ServerStep
 from bench.simulated.invariants.status import status_matches_trace
 from bench.simulated.observer import Observer, PeerItem
 from bench.simulated.requests import ClientCall
@@ -27,7 +27,7 @@ from node.status import Status
 ELECTION_MESSAGES = frozenset((RequestVoteResponse, PreVoteResponse, TimeoutNow))
 
 
-def check_step(ledger: Ledger, step: Step) -> None:
+def check_step(ledger: Ledger, step: ServerStep) -> None:
     """Check a durable step and record it. Most steps change little, so each invariant runs only if it could fail."""
     before = step.before
     effects = step.effects
@@ -65,7 +65,7 @@ class Invariants(Observer):
 
     def __init__(self) -> None:
         self.ledger = Ledger()
-        self._pending: dict[str, Step] = {}
+        self._pending: dict[str, ServerStep] = {}
         """The steps that are not durable yet."""
 
     # Nodes
@@ -96,7 +96,7 @@ class Invariants(Observer):
         if effects.messages:
             liveness.no_message_storms(self.ledger, name)
             self.ledger.note_send(name, effects, at_s)
-        step = Step(
+        step = ServerStep(
             before=server,
             name=name,
             now_s=server.clock.at(at_s),

@@ -13,7 +13,7 @@ from bench.core.errors import ViolationError
 from bench.simulated.clock import DriftingClock
 from bench.simulated.disk import Save
 from bench.simulated.invariants import Ledger
-from bench.simulated.invariants.ledger import Disk, ServerState, Step
+from bench.simulated.invariants.ledger import Disk, ServerState, ServerStep
 from node.machine.state_machine import StateMachine
 from node.raft import Effects, Entry, EntryKind, FlowLimits, HardState, Log, Raft, Timing
 from node.raft.transitions import Committed, MembershipChanged, Role, RoleChanged, Transition
@@ -50,7 +50,9 @@ def entries(*terms: int) -> tuple[Entry, ...]:
     return tuple(entry(index, term) for index, term in enumerate(terms, 1))
 
 
-def step(name: str = "a", *, before: ServerState | None = None, log: Sequence[Entry] = (), **changed: Any) -> Step:
+def step(
+    name: str = "a", *, before: ServerState | None = None, log: Sequence[Entry] = (), **changed: Any
+) -> ServerStep:
     """Build a step with the given fields. `stored`, `messages` and `transitions` become its effects."""
     before = before or server(name)
     effects = msgspec.structs.replace(
@@ -73,7 +75,7 @@ def step(name: str = "a", *, before: ServerState | None = None, log: Sequence[En
         "configuration_index": 0,
         "effects": effects,
     }
-    return Step(**{**values, **changed})
+    return ServerStep(**{**values, **changed})
 
 
 def server(name: str = "a", **known: Any) -> ServerState:

@@ -8,7 +8,7 @@ import pytest
 
 from bench.core.operations import Join, Leave, Request, TakeSnapshot
 from bench.simulated.invariants import Ledger, admin_requests
-from bench.simulated.invariants.ledger import Disk, Step
+from bench.simulated.invariants.ledger import Disk, ServerStep
 from bench.simulated.requests import ClientCall
 from node.raft import Configuration, EntryKind, TimeoutNow
 from tests.unit.bench.simulated.invariants.steps import ABC, assert_violated, disks, entries, entry, step
@@ -30,7 +30,7 @@ def committed(*configurations: Configuration) -> Ledger:
     )
 
 
-def transfer_to(recipient: str, **changed: Any) -> Step:
+def transfer_to(recipient: str, **changed: Any) -> ServerStep:
     return step("a", messages=[TimeoutNow(sender="a", recipient=recipient, term=1)], **changed)
 
 
