@@ -20,7 +20,7 @@ from bench.core.timeline import FaultArmed, FaultBegan, FaultEnded, ScenarioEnde
 from faults.disk.file_calls import FileCall
 from faults.errors import UserError
 from faults.keep_on_failure import KeepOnFailure
-from faults.kinds import AnyFault, ClockJump, Cut, DamagedFile, Fault, LinkFault, Stop, Target, Trigger
+from faults.kinds import KINDS, AnyFault, ClockJump, Cut, DamagedFile, Fault, LinkFault, Stop, Target, Trigger
 from faults.kinds.base import ANY, ROLES, Handle, combined_hits
 from faults.kinds.mechanisms import Hits, Launch, Mechanisms
 from faults.links import CLIENT, Link
@@ -28,8 +28,6 @@ from faults.phrases import counted, listed
 
 MAX_CALLS_SHOWN = 12
 """The kinds of file calls that the message of a missed trigger lists. More would not fit a line."""
-FAULTS_OF_APPLICATIONS = ("crash", "shutdown", "pause", "clock_jump")
-"""The bench does not know the files of an application, so it has no faults of its disk."""
 
 Resolve = Callable[[str], str]
 OnError = Callable[[BaseException], bool]
@@ -225,7 +223,7 @@ class Injector:
         self._validate(targets)
         self._check_parties(fault, targets)
         if not targets and resolve == self.resolve:  # In a schedule, two roles may mean one node by chance.
-            raise UserError(f"cannot arrange that {fault.phrase}: there are no such links; name other nodes")
+            raise UserError(f"cannot inject {type(fault).__name__}: there are no such links; name other nodes")
         mechanisms = Mechanisms(backend.processes, backend.disks, backend.links)
         fault.check(mechanisms, targets)
         backend.timeline.record(FaultBegan(backend.now_s, number, cast("AnyFault", fault), targets, roles))
@@ -289,7 +287,7 @@ class Injector:
         targets = tuple(sorted(watched))
         backend.timeline.record(FaultArmed(backend.now_s, number, cast("AnyFault", fault)))
         watch = Watch(trigger, accepts, fire, holds=not isinstance(fault, LinkFault))
-        waiting.enter_context(backend.watching(watch, fault.needs))
+        waiting.enter_context(backend.watching(watch, fault.all_needs))
         return self._add(Injection(number, fault, targets, Handle(end, hits)))
 
     def _end(self, injection: Injection, targets: Collection[Target] | None) -> None:
@@ -327,11 +325,12 @@ class Injector:
         for target in targets:
             if target == CLIENT:
                 problem = "it has links, but no process of its own; start the program with cluster.spawn"
-            elif target in self._backend.processes.applications and fault.kind not in FAULTS_OF_APPLICATIONS:
-                problem = "an application can only be killed, shut down, paused or given a wrong clock"
+            elif target in self._backend.processes.applications and not KINDS[fault.kind].on_applications:
+                possible = [name for name, kind in KINDS.items() if kind.on_applications]
+                problem = f"the process of an application has only the faults {listed(possible)}"
             else:
                 continue
-            raise UserError(f"cannot arrange that {target} is {fault.state}: {problem}")
+            raise UserError(f"cannot inject {type(fault).__name__} on {target}: {problem}")
 
 
 def _has_hit(injection: Injection) -> bool:

@@ -20,8 +20,9 @@ from bench.checkers.logs import (
     last_error,
     message_of,
 )
+from bench.core.capabilities import NOT_LIVE
 from bench.core.evidence import Evidence
-from bench.core.expected import FAULT_KINDS, Expected
+from bench.core.expected import Expected
 from bench.core.timeline import Exit, Logged, PortTaken, ShutDown, Started, Stopped
 from bench.core.verdict import Finding, Verdict, passed
 from faults.kinds import DamagedFile, DiskLoss, FailedFsync, FullDisk, NoMemory
@@ -245,7 +246,7 @@ def _crash(events: list[Logged | Exit], evidence: Evidence) -> Finding:
         summary = _summarize_exit(exited)
     entries = [Expected(log=panic.panic) for panic in panics]
     if exited is not None and _status(exited) is not None:
-        fault = next((kind for kind in _fault_kinds(exited, evidence) if kind in FAULT_KINDS), "")
+        fault = next((kind for kind in _fault_kinds(exited, evidence) if kind not in NOT_LIVE), "")
         entries.append(Expected(exit=_status(exited), log=summary.pattern, fault=fault))
     reason = f"{last.node} {summary.phrase}"
     finding = Finding(CHECK, Verdict.CRASH, reason, last.at_s, summary.details, rule=summary.kind, nodes=(last.node,))

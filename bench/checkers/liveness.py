@@ -22,13 +22,14 @@ from bench.checkers.availability import MAX_RETRY_DELAY_S, gaps_of
 from bench.checkers.circumstances import RecentFault, causes_since_s, is_announced, recent_faults, with_suggestion
 from bench.checkers.majorities import ROUND_TRIPS, Majority, majorities, small_latencies
 from bench.checkers.traces.leaderships import Leadership, leaderships
+from bench.core.capabilities import NOT_LIVE
 from bench.core.case import Settings
 from bench.core.evidence import Evidence
-from bench.core.expected import FAULT_KINDS, Expected
+from bench.core.expected import Expected
 from bench.core.operations import Access, Operation
 from bench.core.timeline import EndingFinished, Escalation, FaultEnded, Stall, Started, Status
 from bench.core.verdict import Finding, Verdict, cite, passed
-from faults.kinds import Bandwidth, ClockDrift, ClockJump, Delay, MessageFaults, PacketLoss, SlowDisk
+from faults.kinds import KINDS, SlowDisk
 from faults.links import CLIENT
 from faults.phrases import counted, in_term, listed
 
@@ -44,10 +45,8 @@ LIMIT_MARGIN = 1.2
 """A suggested `outage` limit is this much longer than the outage, because the next one may last a little longer."""
 LIMIT_STEP_S = 10
 """A suggested limit is rounded up to a multiple of this."""
-KINDS = (Access.WRITE, Access.FRESH_READ)
+ACCESSES = (Access.WRITE, Access.FRESH_READ)
 """The kinds of request that must make progress."""
-SLOWING = Delay | Bandwidth | PacketLoss | MessageFaults | SlowDisk | ClockJump | ClockDrift
-"""The faults under which a correct leader may stay in office, and yet respond after its clients have given up."""
 ESCALATIONS: dict[Escalation | None, tuple[str, str]] = {
     "longer wait": ("late", "served only after {:.0f} s"),
     "restart": ("only after a restart", "served only after a restart of all nodes, {:.0f} s after the faults"),
@@ -129,7 +128,7 @@ def _examine(evidence: Evidence, *, is_traced: bool) -> tuple[list[Outage | None
             examined_s += majority.lasted_s
         else:
             examined_s += sum(part.lasted_s for part in loaded)
-        for part, kind in itertools.product(loaded, KINDS):
+        for part, kind in itertools.product(loaded, ACCESSES):
             suspected += _find_unserved(part, kind, evidence)
     return suspected, examined_s
 
@@ -219,7 +218,7 @@ def _likely_causes(outage: Outage, evidence: Evidence) -> list[RecentFault]:
         return is_minor, recent not in own, was_over, recent.fault.kind == "cut"
 
     of_all_nodes = recent_faults(evidence, (), since_s, due_s)
-    return sorted((recent for recent in of_all_nodes if recent.fault.kind in FAULT_KINDS), key=unlikeliness)
+    return sorted((recent for recent in of_all_nodes if recent.fault.kind not in NOT_LIVE), key=unlikeliness)
 
 
 def _matching_entry(outage: Outage, causes: Sequence[RecentFault], evidence: Evidence) -> Expected | None:
@@ -337,7 +336,7 @@ def _hindrances(evidence: Evidence) -> Iterator[Period]:
     for period in cluster_fault_periods(evidence):
         if period in small or _is_hung_disk(period, evidence.settings):
             continue
-        if isinstance(period.fault, SLOWING) or CLIENT in period.nodes:
+        if (period.fault and KINDS[period.fault.kind].slows) or CLIENT in period.nodes:
             yield period
     yield from (period for period in backoff_periods(evidence.timeline) if CLIENT in period.nodes)
 

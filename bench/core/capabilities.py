@@ -1,50 +1,36 @@
 """The optional capabilities of a cluster. Scenarios, faults and workloads name those that they need.
 
-Each client function of a workload (`bench.workloads.FUNCTIONS`) is a capability too.
+Each kind of fault (`faults.kinds.KINDS`) is a capability, and so is each client function of a workload
+(`bench.workloads.FUNCTIONS`).
 """
 
-CAPABILITIES = {
-    "crash": "a node is killed",
-    "shutdown": "a node stops gracefully",
-    "restart": "a node keeps its state on a disk, and can start again",
-    "pause": "a node is frozen",
-    "cut": "a link carries nothing",
-    "packet_drops": "a cut or a power loss drops packets, so that TCP's own timers fire",
-    "port_cuts": "one port of a node is cut",
-    "strand": "open connections go silent, while new ones pass",
-    "reset": "open connections are reset",
-    "delay": "a link has more latency",
-    "bandwidth": "a link has less bandwidth",
-    "slow_disk": "a node's fsyncs are delayed",
-    "full_disk": "a node runs out of disk space",
-    "failed_fsync": "a single fsync fails",
-    "disk_loss": "a node restarts with an empty disk",
-    "older_disk": "a node restarts with an older copy of its disk",
-    "lost_files": "a node restarts without some of its files",
-    "crash_during_fsync": "a node is killed during an fsync, leaving a partial write",
-    "power_loss": "a node loses power and its unsynced writes",
-    "file_calls": "a fault begins at a call that changes a node's files",
-    "after_file_calls": "a fault begins right after such a call",
-    "log_lines": "a fault begins at a line in a node's log",
-    "memory_limit": "a node runs out of memory",
-    "clock_drift": "a node's clock runs fast or slow",
-    "clock_jump": "a node's wall clock jumps",
-    "message_faults": "single messages are lost, duplicated or reordered",
-    "packet_loss": "datagrams are lost at random",
-    "bootstrap_faults": "faults begin while a new cluster is still forming",
-    "moves": "a node moves to another address",
-    "snapshot_files": "a node's snapshots are listed",
-    "damaged_files": "a stopped node's file is damaged",
-    "flaws": "a node has a seeded bug",
+from faults.kinds import KINDS, NO_FILES, NO_TCP
+
+OPERATOR_ACTIONS = {
     "upgrades": "a node restarts with another version",
     "join": "a node joins",
     "leave": "a node leaves",
-    "running_spares": "a node runs while it is not a member, so joining takes no restart",
     "transfer": "the leader transfers leadership",
     "snapshot": "a node takes a snapshot on request",
+    "perform": "a node performs an operator's action that its description names",
+}
+"""The capabilities that a search counts among its faults, although no `Fault` is behind them."""
+
+CAPABILITIES = {
+    **{name: kind.meaning for name, kind in KINDS.items()},
+    **OPERATOR_ACTIONS,
+    "restart": "a node keeps its state on a disk, and can start again",
+    "packet_drops": "a cut or a power loss drops packets, so that TCP's own timers fire",
+    "port_cuts": "one port of a node is cut",
+    "file_calls": "a fault begins at a call that changes a node's files",
+    "after_file_calls": "a fault begins right after such a call",
+    "log_lines": "a fault begins at a line in a node's log",
+    "bootstrap_faults": "faults begin while a new cluster is still forming",
+    "snapshot_files": "a node's snapshots are listed",
+    "flaws": "a node has a seeded bug",
+    "running_spares": "a node runs while it is not a member, so joining takes no restart",
     "strong_consistency": "reads can be linearizable, and only a majority acknowledges writes",
     "eventual_consistency": "the system promises only that its replicas come to agree",
-    "perform": "a node performs an operator's action that its description names",
     "deduplication": "a retried write takes effect once",
     "applications": "a program of yours runs beside the nodes, with links of its own",
     "prometheus": "Prometheus monitors the nodes",
@@ -64,33 +50,26 @@ CAPABILITIES = {
 }
 """`Cluster.supports` tests for one."""
 
-STOPS = ("crash", "shutdown")
-"""The capabilities of stopping a node."""
+STOPS = tuple(name for name, kind in KINDS.items() if kind.stops)
+"""The capabilities that stop a node."""
 NEEDS_INTERCEPTOR = (
-    "slow_disk",
-    "full_disk",
-    "failed_fsync",
-    "crash_during_fsync",
-    "power_loss",
+    *(name for name, kind in KINDS.items() if kind.needs_interceptor),
     "file_calls",
     "after_file_calls",
     "applications",
 )
 """Capabilities for which a live node needs the syscall interceptor (`faults.syscalls.interceptor`)."""
 
+NOT_LIVE = {name: kind.why_not_live for name, kind in KINDS.items() if kind.why_not_live}
+"""Capabilities that real processes lack, with the reason for each."""
 NOT_SIMULATED = {
-    "packet_drops": "simulated links carry messages, and have no TCP",
-    "strand": "simulated links carry messages, and have no TCP",
+    **{name: kind.why_not_simulated for name, kind in KINDS.items() if kind.why_not_simulated},
+    "packet_drops": NO_TCP,
     "port_cuts": "simulated nodes have no ports",
-    "memory_limit": "simulated nodes share the memory of one process",
-    "lost_files": "a simulated disk has no files",
-    "snapshot_files": "a simulated disk has no files",
-    "damaged_files": "a simulated disk has no files",
-    "file_calls": "a simulated disk has no files",
-    "after_file_calls": "a simulated disk has no files",
+    "snapshot_files": NO_FILES,
+    "file_calls": NO_FILES,
+    "after_file_calls": NO_FILES,
     "log_lines": "simulated nodes write no log",
-    "clock_jump": "simulated nodes have no wall clock",
-    "packet_loss": "simulated nodes send no datagrams; use MessageFaults",
     "applications": "a real program cannot run in virtual time",
     "upgrades": "the simulator has one version of the node",
     "prometheus": "Prometheus needs wall-clock time",

@@ -9,31 +9,9 @@ from typing import Annotated, Literal
 
 import msgspec
 
+from bench.core.capabilities import NOT_LIVE
 from faults.errors import UserError, require_known
-
-FAULT_KINDS = (
-    "crash",
-    "crash_during_fsync",
-    "shutdown",
-    "pause",
-    "cut",
-    "delay",
-    "bandwidth",
-    "packet_loss",
-    "power_loss",
-    "failed_fsync",
-    "full_disk",
-    "slow_disk",
-    "damaged_files",
-    "disk_loss",
-    "older_disk",
-    "lost_files",
-    "memory_limit",
-    "clock_jump",
-    "strand",
-    "reset",
-)
-"""The values of `Fault.kind` on real processes."""
+from faults.kinds import KINDS
 
 
 class Expected(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -57,7 +35,7 @@ class Expected(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
         if self.exit is None and self.outage is None and not self.log:
             raise UserError('an entry needs exit, outage or log, as in { exit = 1, fault = "shutdown" }')
         if self.fault:
-            require_known("fault", self.fault, FAULT_KINDS)
+            require_known("fault", self.fault, [kind for kind in KINDS if kind not in NOT_LIVE])
         require_pattern(self.log)
 
     def __str__(self) -> str:

@@ -1,6 +1,6 @@
 """The capabilities that live clusters lack: always, on this machine, or for a given system."""
 
-from bench.core.capabilities import CAPABILITIES, NEEDS_INTERCEPTOR
+from bench.core.capabilities import CAPABILITIES, NEEDS_INTERCEPTOR, NOT_LIVE
 from bench.live.monitoring.prometheus import find_prometheus
 from bench.systems.spec import SystemSpec
 from bench.workloads import FUNCTIONS
@@ -8,13 +8,6 @@ from faults.errors import UserError
 from faults.network.borrowed import why_no_packet_drops
 from faults.processes import syscall_probe, wall_clock
 from faults.syscalls import seccomp
-
-UNSUPPORTED = {
-    "clock_drift": "all processes of a machine have one monotonic clock",
-    "message_faults": "Toxiproxy forwards bytes and cannot see message boundaries",
-    "moves": "all ports are assigned before the first node starts",
-}
-"""Capabilities that real processes lack, with the reason for each."""
 
 
 def why_unsupported_here(need: str, system: SystemSpec) -> str | None:
@@ -27,14 +20,14 @@ def why_unsupported_here(need: str, system: SystemSpec) -> str | None:
         return wall_clock.why_unavailable()
     if need == "prometheus":
         return why_no_prometheus()
-    return UNSUPPORTED.get(need) or why_no_interceptor(need)
+    return NOT_LIVE.get(need) or why_no_interceptor(need)
 
 
 def unsupported_live(system: SystemSpec) -> frozenset[str]:
     """Return the capabilities that live clusters of `system` lack on every machine. Raises UserError."""
     definition = system.definition
     lacking = {need for need in (*CAPABILITIES, *FUNCTIONS) if definition.why_unsupported(need)}
-    return frozenset(UNSUPPORTED) | lacking
+    return frozenset(NOT_LIVE) | lacking
 
 
 def unsupported_here(system: SystemSpec) -> frozenset[str]:

@@ -7,7 +7,8 @@ from collections.abc import Collection, Iterable, Iterator
 from typing import NamedTuple
 
 from bench import PROGRAM
-from bench.live.capabilities import UNSUPPORTED, why_unsupported_here
+from bench.core.capabilities import NOT_LIVE
+from bench.live.capabilities import why_unsupported_here
 from bench.rounds import ROUNDS, Round
 from bench.search.selection import FAULTS
 from bench.systems.described.capabilities import CHANGES
@@ -133,7 +134,7 @@ def impossible(system: SystemSpec, name: str, needs: Collection[str], left_out: 
 
 
 def _change_outside_description(need: str) -> str:
-    if need in UNSUPPORTED:
+    if need in NOT_LIVE:
         return ""
     if need == "upgrades":
         return "name two versions, as in --system NAME@OLD,NAME@NEW"

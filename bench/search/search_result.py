@@ -28,10 +28,11 @@ from bench.search.reductions import size
 from bench.search.seeds import Ranges, count, difference, ranges_of, union
 from bench.systems.spec import DEFAULT_SYSTEM
 from faults.errors import UserError
+from faults.kinds import KINDS
 from faults.phrases import listed
 
 FILE = "search.json"
-BASIC_FAULTS = ("crash", "pause", "cut", "power_loss")
+BASIC_FAULTS = tuple(name for name, kind in KINDS.items() if kind.is_basic)
 """The faults that must have hit for a live VALID, if the chosen rounds have them."""
 MIN_ROUNDS = 10
 """The different rounds that must have reached their state for a live VALID. Half of the chosen ones also suffice."""

@@ -5,11 +5,12 @@ from typing import NamedTuple
 
 from bench import PROGRAM
 from bench.cluster.scenario import find
-from bench.core.expected import FAULT_KINDS
+from bench.core.capabilities import NOT_LIVE, OPERATOR_ACTIONS
 from bench.rounds import Round
 from faults.errors import UserError, require_known
+from faults.kinds import KINDS
 
-FAULTS = (*FAULT_KINDS, "upgrades", "join", "leave", "transfer", "snapshot", "perform")
+FAULTS = tuple(name for name in (*KINDS, *OPERATOR_ACTIONS) if name not in NOT_LIVE)
 """The names for --faults: the kinds of faults, and the operators' requests."""
 CHECKSUM_ROUNDS = ["damaged_file[flip]", "damaged_file[zero]"]
 """The damage that checksums promise to detect. A truncated log looks like a shorter one."""

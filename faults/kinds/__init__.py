@@ -1,42 +1,40 @@
 """The kinds of faults, one class each.
 
-A fault is data: schedules, the timeline and the control API store and send it as JSON. Its class also says which
-capability it needs, how it begins and ends, and how reports describe it. `Fault` states what all faults have in common.
+A fault is data: schedules, the timeline and the control API store and send it as JSON. Its class says how it begins and
+ends, and how reports describe it. Its row in the table `KINDS` says where it works and how the bench treats it.
 
-* `base`: `Fault`, and the `Trigger` at which one can begin.
+* `base`: `Fault`, which states what all faults have in common, and the `Trigger` at which one can begin.
 * `nodes`: faults of processes, disks, clocks and addresses.
 * `links`: faults of the network.
 * `mechanisms`: the interfaces on which a fault acts. `bench.live` and `bench.simulated` implement them.
 
 Adding a fault
 --------------
-1. Write its class in `nodes` (a `NodeFault`) or in `links` (an `OnLinks`, which also needs `BEGAN`). For example::
+1. Write its class in `nodes` (a `NodeFault`) or in `links` (an `OnLinks`, which also needs `BEGAN`)::
 
        class NoMemory(NodeFault, frozen=True):
            node: Name
 
-           NEEDS: ClassVar[tuple[str, ...]] = ("memory_limit",)
-
+           kind = "memory_limit"
            state = "out of memory"  # as in "n1 is out of memory"
            effect = NodeState(memory_full=True)
 
    A fault that does more than change the state overrides `inject`, as `DamagedFile` does, or `begin`, as `Reset` does.
-   It needs an `effect` only if it calls the inherited `inject`.
-2. Add the class to `AnyFault` and `__all__` below. Cases, `Cluster.inject`, the control API, reports and shrinking
-   then accept it. Export it from `bench.api`, and run `python -m tools.references` to add it to the reference.
-3. Name its capability (`Fault.kind`) in `bench.core.capabilities`, and in `NOT_SIMULATED` there if the simulator lacks
-   it. Add that name to `FAULT_KINDS` in `bench.core.expected` if it works on real processes, and otherwise to
-   `UNSUPPORTED` in `bench.live.capabilities`.
-4. If no mechanism has its effect yet, add a field to `faults.nodes.NodeState` or `faults.links.LinkState`, including
-   its `__add__`, or add a method in `mechanisms`. Implement that in `bench.live`, `bench.simulated` or both.
-5. If a correct leader can stay in office under it and respond late, add it to `SLOWING` in `bench.checkers.liveness`.
-6. Add an instance to `EXAMPLES` in tests/unit/faults/kinds/test_kinds.py. Unless random schedules generate it, add it
-   to `only_in_rounds` or `only_by_hand` in tests/unit/bench/core/test_schedule.py.
-7. Give it a control: a bug that it finds, and the corrected twin. See tests/unit/bench/simulated/test_controls.py, or
-   tests/live/disks/test_controls.py for real processes.
+2. In this file, add a row for its `kind` to `KINDS`, and the class to `AnyFault` and `__all__`. `Cluster.inject`,
+   cases, ``--faults``, descriptions, the control API, reports and shrinking then accept it.
+3. Export the class from `bench.api`.
+4. Inject it in a round in `bench.rounds`, whose `needs` name the kind. A search then plays it, and reports if it
+   never hits.
+
+If no mechanism has the effect yet, add a field to `faults.nodes.NodeState` or `faults.links.LinkState`, or a method in
+`mechanisms`. Implement that in `bench.live`, `bench.simulated` or both.
+
+Then add an instance to `EXAMPLES` in tests/unit/faults/kinds/test_kinds.py and the kind to docs/reference/glossary.md,
+and run `python -m tools.references`. Give the fault a control: a bug that it finds, and the corrected twin. See
+tests/unit/bench/simulated/test_controls.py, or tests/live/disks/test_controls.py for real processes.
 """
 
-from typing import get_args
+from typing import NamedTuple, get_args
 
 from faults.kinds.base import Fault, Target, Trigger
 from faults.kinds.links import Bandwidth, Cut, Delay, LinkFault, MessageFaults, PacketLoss, Reset, Strand
@@ -87,7 +85,83 @@ AnyFault = (
 FAULTS: dict[str, type[Fault]] = {kind.__name__: kind for kind in get_args(AnyFault)}
 """The classes by name."""
 
+
+class Kind(NamedTuple):
+    """The facts about a kind of fault. One class can have several kinds, as `DiskLoss` does."""
+
+    meaning: str
+    why_not_live: str = ""
+    """Why real processes never have it, or "" if they do."""
+    why_not_simulated: str = ""
+    needs_interceptor: bool = False
+    """Whether a real node needs the syscall interceptor (`faults.syscalls.interceptor`) for it."""
+    stops: bool = False
+    """Whether it stops a node, which must then be able to start again."""
+    slows: bool = False
+    """Whether a correct leader may stay in office under it, and yet respond after its clients have given up."""
+    on_applications: bool = False
+    """Whether the process of an application can have it. The bench does not know an application's files."""
+    is_basic: bool = False
+    """Whether a live search is VALID only after it has hit, provided that the chosen rounds have it."""
+
+
+NO_FILES = "a simulated disk has no files"
+NO_TCP = "simulated links carry messages, and have no TCP"
+
+KINDS = {
+    "crash": Kind("a node is killed", stops=True, on_applications=True, is_basic=True),
+    "crash_during_fsync": Kind(
+        "a node is killed during an fsync, leaving a partial write", needs_interceptor=True, stops=True
+    ),
+    "shutdown": Kind("a node stops gracefully", stops=True, on_applications=True),
+    "pause": Kind("a node is frozen", on_applications=True, is_basic=True),
+    "cut": Kind("a link carries nothing", is_basic=True),
+    "delay": Kind("a link has more latency", slows=True),
+    "bandwidth": Kind("a link has less bandwidth", slows=True),
+    "packet_loss": Kind(
+        "datagrams are lost at random",
+        why_not_simulated="simulated nodes send no datagrams; use MessageFaults",
+        slows=True,
+    ),
+    "message_faults": Kind(
+        "single messages are lost, duplicated or reordered",
+        why_not_live="Toxiproxy forwards bytes and cannot see message boundaries",
+        slows=True,
+    ),
+    "power_loss": Kind("a node loses power and its unsynced writes", needs_interceptor=True, stops=True, is_basic=True),
+    "failed_fsync": Kind("a single fsync fails", needs_interceptor=True),
+    "full_disk": Kind("a node runs out of disk space", needs_interceptor=True),
+    "slow_disk": Kind("a node's fsyncs are delayed", needs_interceptor=True, slows=True),
+    "damaged_files": Kind("a stopped node's file is damaged", why_not_simulated=NO_FILES, stops=True),
+    "disk_loss": Kind("a node restarts with an empty disk", stops=True),
+    "older_disk": Kind("a node restarts with an older copy of its disk", stops=True),
+    "lost_files": Kind("a node restarts without some of its files", why_not_simulated=NO_FILES, stops=True),
+    "memory_limit": Kind(
+        "a node runs out of memory", why_not_simulated="simulated nodes share the memory of one process"
+    ),
+    "clock_jump": Kind(
+        "a node's wall clock jumps",
+        why_not_simulated="simulated nodes have no wall clock",
+        slows=True,
+        on_applications=True,
+    ),
+    "clock_drift": Kind(
+        "a node's clock runs fast or slow",
+        why_not_live="all processes of a machine have one monotonic clock",
+        slows=True,
+    ),
+    "strand": Kind("open connections go silent, while new ones pass", why_not_simulated=NO_TCP),
+    "reset": Kind("open connections are reset"),
+    "moves": Kind(
+        "a node moves to another address", why_not_live="all ports are assigned before the first node starts"
+    ),
+}
+"""The facts for each value of `Fault.kind`. Every other list of kinds follows from this table."""
+
 __all__ = [
+    "KINDS",
+    "NO_FILES",
+    "NO_TCP",
     "AnyFault",
     "Bandwidth",
     "ClockDrift",

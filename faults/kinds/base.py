@@ -1,7 +1,6 @@
 """The base classes of faults and of the other actions of a schedule."""
 
 import posixpath
-import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from fnmatch import fnmatchcase
 from typing import Annotated, Any, ClassVar, NamedTuple, Self
@@ -135,8 +134,6 @@ class Action(
 
     NAMES: ClassVar[tuple[str, ...]] = ()
     """The fields that hold node names or roles."""
-    NEEDS: ClassVar[tuple[str, ...]] = ()
-    """The required capabilities (`bench.core.capabilities`)."""
     BLOCKS: ClassVar[bool] = False
     """Whether its start takes seconds, so that the rest of the schedule waits for it."""
 
@@ -145,7 +142,8 @@ class Action(
 
     @property
     def needs(self) -> tuple[str, ...]:
-        return self.NEEDS
+        """The required capabilities (`bench.core.capabilities`), apart from a fault's `kind`."""
+        return ()
 
     @property
     def phrase(self) -> str:
@@ -158,7 +156,7 @@ class Action(
 
     @property
     def all_needs(self) -> tuple[str, ...]:
-        """The capabilities of the action and of its trigger."""
+        """The `needs`, with the kind of a fault and the needs of its trigger."""
         return self.needs
 
     def named(self) -> Iterator[str]:
@@ -205,13 +203,8 @@ class Fault(Action, frozen=True, kw_only=True):
 
     @property
     def kind(self) -> str:
-        """The fault's main capability, under which a search counts it.
-
-        This is the first of its `needs`, or else the name of its class in snake case, as in ``disk_loss``.
-        """
-        if self.needs:
-            return self.needs[0]
-        return re.sub("(?<!^)(?=[A-Z])", "_", type(self).__name__).lower()
+        """The fault's row in `faults.kinds.KINDS`. It is a capability, and a search counts the fault under it."""
+        raise NotImplementedError
 
     @property
     def state(self) -> str:

@@ -147,9 +147,9 @@ class Strand(OnLinks, frozen=True, kw_only=True):
     forever: bool = False
     """Whether they stay silent afterwards, so that the nodes must give them up and connect again."""
 
-    NEEDS: ClassVar[tuple[str, ...]] = ("strand",)
     BEGAN: ClassVar[str] = "had silent connections"
 
+    kind = "strand"
     effect = LinkState(stranded=True)
 
     @property
@@ -177,10 +177,10 @@ class Reset(OnLinks, frozen=True, kw_only=True):
     Example: ``cluster.begin(Reset(sources=["leader"]))``
     """
 
-    NEEDS: ClassVar[tuple[str, ...]] = ("reset",)
     BEGAN: ClassVar[str] = "lost the connections"
     IS_INSTANT: ClassVar[bool] = True
 
+    kind = "reset"
     state = "reset"
 
     def begin(self, cluster: Mechanisms, targets: Sequence[Link]) -> Handle:
@@ -201,6 +201,8 @@ class Delay(OnLinks, frozen=True, kw_only=True):
     jitter_ms: Milliseconds = 0
 
     BEGAN: ClassVar[str] = "had slow links"
+
+    kind = "delay"
 
     @property
     def state(self) -> str:
@@ -229,6 +231,8 @@ class Bandwidth(OnLinks, frozen=True, kw_only=True):
 
     BEGAN: ClassVar[str] = "had limited links"
 
+    kind = "bandwidth"
+
     @property
     def state(self) -> str:
         return f"limited to {self.rate_kib_s} KiB/s"
@@ -249,8 +253,9 @@ class PacketLoss(OnLinks, frozen=True, kw_only=True):
 
     loss: Annotated[float, msgspec.Meta(gt=0, le=1)]
 
-    NEEDS: ClassVar[tuple[str, ...]] = ("packet_loss",)
     BEGAN: ClassVar[str] = "had lossy links"
+
+    kind = "packet_loss"
 
     def __post_init__(self) -> None:
         super().__post_init__()
@@ -279,8 +284,9 @@ class MessageFaults(LinkFault, frozen=True, kw_only=True):
     duplication: Probability = 0.0
     reordering: Probability = 0.0
 
-    NEEDS: ClassVar[tuple[str, ...]] = ("message_faults",)
     BEGAN: ClassVar[str] = "had noisy links"
+
+    kind = "message_faults"
 
     @property
     def state(self) -> str:

@@ -93,8 +93,8 @@ class Crash(Stop, frozen=True):
     """
 
     @property
-    def needs(self) -> tuple[str, ...]:
-        return ("crash_during_fsync",) if self.during_fsync else ()
+    def kind(self) -> str:
+        return "crash_during_fsync" if self.during_fsync else "crash"
 
     @property
     def state(self) -> str:
@@ -171,8 +171,8 @@ class PowerLoss(Stop, frozen=True):
     nodes: Annotated[tuple[Name, ...], msgspec.Meta(min_length=1)]
 
     NAMES: ClassVar[tuple[str, ...]] = ("nodes",)
-    NEEDS: ClassVar[tuple[str, ...]] = ("power_loss",)
 
+    kind = "power_loss"
     state = "without power"
 
     def begin(self, cluster: Mechanisms, targets: Sequence[str]) -> Handle:
@@ -211,12 +211,10 @@ class DiskLoss(Stop, frozen=True):
             raise UserError("older and without are mutually exclusive; choose one")
 
     @property
-    def needs(self) -> tuple[str, ...]:
+    def kind(self) -> str:
         if self.older:
-            return ("older_disk",)
-        if self.without:
-            return ("lost_files",)
-        return ()
+            return "older_disk"
+        return "lost_files" if self.without else "disk_loss"
 
     @property
     def state(self) -> str:
@@ -270,7 +268,7 @@ class DamagedFile(Stop, frozen=True):
     file: str = "*"
     """A wildcard for the file's name or its path within the data folder. The seed chooses the file and the place."""
 
-    NEEDS: ClassVar[tuple[str, ...]] = ("damaged_files",)
+    kind = "damaged_files"
 
     @property
     def state(self) -> str:
@@ -297,6 +295,7 @@ class Pause(NodeFault, frozen=True):
     node: Names
     """One node, or several that freeze at one instant."""
 
+    kind = "pause"
     state = "paused"
     effect = NodeState(paused=True)
 
@@ -343,8 +342,9 @@ class SlowDisk(DiskFault, frozen=True):
     latency_ms: Milliseconds
 
     COUNTER: ClassVar[str] = "slow"
-    NEEDS: ClassVar[tuple[str, ...]] = ("slow_disk",)
     OUTLASTS_RESTART: ClassVar[bool] = True
+
+    kind = "slow_disk"
 
     @property
     def state(self) -> str:
@@ -370,8 +370,8 @@ class FullDisk(DiskFault, frozen=True):
 
     COUNTER: ClassVar[str] = "full"
     ADVICE: ClassVar[str] = "needed no more space in {data} meanwhile; keep its files there, or let it preallocate less"
-    NEEDS: ClassVar[tuple[str, ...]] = ("full_disk",)
 
+    kind = "full_disk"
     state = "out of disk space"
     effect = NodeState(disk_full=True)
 
@@ -390,8 +390,8 @@ class FailedFsync(DiskFault, frozen=True):
     """
 
     COUNTER: ClassVar[str] = "failed"
-    NEEDS: ClassVar[tuple[str, ...]] = ("failed_fsync",)
 
+    kind = "failed_fsync"
     state = "set to fail the next fsync"
     effect = NodeState(fsync_fails=True)
 
@@ -404,8 +404,7 @@ class NoMemory(NodeFault, frozen=True):
 
     node: Name
 
-    NEEDS: ClassVar[tuple[str, ...]] = ("memory_limit",)
-
+    kind = "memory_limit"
     state = "out of memory"
     effect = NodeState(memory_full=True)
 
@@ -422,8 +421,9 @@ class ClockDrift(NodeFault, frozen=True):
     node: Name
     rate: Annotated[float, msgspec.Meta(ge=0, le=100)]
 
-    NEEDS: ClassVar[tuple[str, ...]] = ("clock_drift",)
     OUTLASTS_RESTART: ClassVar[bool] = True
+
+    kind = "clock_drift"
 
     @property
     def state(self) -> str:
@@ -447,8 +447,9 @@ class ClockJump(NodeFault, frozen=True):
     node: Name
     offset_s: Annotated[int, msgspec.Meta(ge=-(10**9), le=10**9)]
 
-    NEEDS: ClassVar[tuple[str, ...]] = ("clock_jump",)
     OUTLASTS_RESTART: ClassVar[bool] = True
+
+    kind = "clock_jump"
 
     @property
     def state(self) -> str:
@@ -479,9 +480,10 @@ class Move(NodeFault, frozen=True):
 
     node: Name
 
-    NEEDS: ClassVar[tuple[str, ...]] = ("join", "moves")
     OUTLASTS_RESTART: ClassVar[bool] = True
 
+    kind = "moves"
+    needs = ("join",)
     state = "moved to another address"
 
     @contextmanager
@@ -498,9 +500,10 @@ class JoinAtWrongAddress(NodeFault, frozen=True):
 
     node: Name
 
-    NEEDS: ClassVar[tuple[str, ...]] = ("join", "moves")
     OUTLASTS_RESTART: ClassVar[bool] = True
 
+    kind = "moves"
+    needs = ("join",)
     state = "joined at a wrong address"
 
     @contextmanager

@@ -4,7 +4,7 @@ import itertools
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import NamedTuple, Protocol
 
-from bench.core.capabilities import NEEDS_INTERCEPTOR
+from bench.core.capabilities import NEEDS_INTERCEPTOR, STOPS
 from bench.systems.described.http import templates_of
 from bench.systems.described.schema import Description
 from bench.workloads import FUNCTIONS
@@ -140,7 +140,7 @@ REQUIREMENTS = (
     ),
     Requirement(
         'no `unsupported = ["restart"]`',
-        (*NEEDS_INTERCEPTOR, "damaged_files", "older_disk", "lost_files", "upgrades", "shutdown"),
+        tuple(sorted({*NEEDS_INTERCEPTOR, *STOPS, "upgrades"} - {"crash"})),  # A killed node can stay down.
         "the description lists restart as unsupported",
         lambda definition: "restart" not in definition.description.unsupported,
     ),

@@ -18,8 +18,7 @@ from bench.commands.main import cli
 from bench.core.case import Case, NodeSettings, Settings
 from bench.core.operations import Leave, Outcome
 from bench.core.schedule import Admin, AnyAction, Clients, Schedule
-from bench.core.verdict import Fingerprint, Verdict, Visibility
-from bench.live.capabilities import UNSUPPORTED
+from bench.core.verdict import Verdict, Visibility
 from bench.runs import case_file
 from bench.search.case_result import CaseResult, simulate
 from bench.search.cases import SearchSpace, case_of
@@ -474,21 +473,6 @@ def test_search_covers_all_workloads_rates_and_retry_modes() -> None:
     assert {case.workload for case in cases} == {it.name for it in KEY_VALUE} - THIRD_PARTY_WORKLOADS
     assert {case.schedule.rate_per_s for case in cases} >= {None, 10.0}
     assert {case.schedule.retries for case in cases} == {True, False}
-
-
-# Simulation restricted to live faults and checks
-
-
-def test_live_faults_omits_simulation_only_faults() -> None:
-    search = SearchSpace(visibility=Visibility.TRACES, without=frozenset(UNSUPPORTED))
-    needed = {need for seed in range(100) for need in search.case_of(seed).body.needs}
-    assert needed.isdisjoint(UNSUPPORTED)
-    assert needed, "some faults are left"
-
-
-def test_live_faults_detects_lost_vote_at_restart() -> None:
-    (violation,) = explore(range(40), SearchSpace(flaw="forget_vote", visibility=Visibility.TRACES))
-    assert violation.finding.fingerprint == Fingerprint("traces_follow_raft", "vote_is_persistent")
 
 
 def test_patience_stretches_the_schedule() -> None:

@@ -12,8 +12,6 @@ import pytest
 from bench.analysis.periods import fault_periods
 from bench.core.case import plan
 from bench.core.errors import UnsupportedError
-from bench.core.expected import FAULT_KINDS
-from bench.live.capabilities import UNSUPPORTED
 from bench.simulated.backend import SimulatedCluster
 from faults import kinds
 from faults.kinds import AnyFault, Fault
@@ -65,9 +63,10 @@ def test_every_class_is_in_the_union_and_has_an_example() -> None:
     assert set(concrete_classes(Fault)) == set(get_args(AnyFault)) == set(map(type, EXAMPLES))
 
 
-@each_example
-def test_real_processes_have_the_fault_or_say_why_not(fault: AnyFault) -> None:
-    assert fault.kind in FAULT_KINDS or UNSUPPORTED.keys() & set(fault.all_needs)
+def test_the_table_has_the_kinds_of_the_classes_and_agrees_with_them() -> None:
+    examples = [*EXAMPLES, kinds.DiskLoss("n2", older=True)]  # Injecting this one takes a copy of the disk.
+    stops = {fault.kind: isinstance(fault, kinds.Stop) for fault in examples}
+    assert stops == {name: kind.stops for name, kind in kinds.KINDS.items()}
 
 
 @each_example
@@ -86,7 +85,7 @@ def test_fault_begins_and_ends_in_the_simulator_or_is_refused(fault: AnyFault) -
     with SimulatedCluster(plan(3, seed=1)) as cluster:
         backend = cluster.backend
         cluster.wait_until_converged()
-        if not all(map(backend.supports, fault.needs)):
+        if not all(map(backend.supports, fault.all_needs)):
             with pytest.raises(UnsupportedError):
                 cluster.begin(fault)
             assert not fault_periods(cluster.timeline)
