@@ -31,7 +31,6 @@ from bench.commands.replay import follow, keep_report, prepare_world, print_case
 from bench.commands.shrink import shrink_and_save
 from bench.commands.summary import result_text, summary_as_json, times_real_time, write_summary_page
 from bench.core.verdict import Verdict, Visibility
-from bench.live.capabilities import unsupported_live
 from bench.report import terminal
 from bench.runs.scenario_files import known_rounds
 from bench.runs.store import CASE, SMALLEST
@@ -121,7 +120,6 @@ def explore_command(
         nodes=nodes or SIMULATED_NODES,
         flaw=flaw,
         visibility=visibility,
-        without=unsupported_live(system) if visibility is Visibility.TRACES else frozenset(),
         system=system,
         patience=patience or system.definition.patience or 1.0,
         disk=disk,

@@ -134,12 +134,10 @@ json_option = click.option("--json", "wants_json", is_flag=True, help="Print the
 def case_options(command: F) -> F:
     """Add the options of all commands that run cases: `world`, `system`, `visibility` and `jobs`."""
     black_box = "Check only what clients and status requests can see, as for a third-party system."
-    live_faults = "In the simulator, use only the faults and checks that real processes have."
     jobs = "The number of cases at a time. By default, as many as keep the cores busy."
     for option in (
         click.option("--jobs", type=click.IntRange(1, 256), help=jobs),
         click.option("--black-box", "visibility", type=Visibility, flag_value=Visibility.BLACK_BOX, help=black_box),
-        click.option("--live-faults", "visibility", type=Visibility, flag_value=Visibility.TRACES, help=live_faults),
         system_option,
         world_option(None),
     ):

@@ -140,7 +140,7 @@ def _try_case(out: Console, world: World, case: Case, tries: int) -> Iterator[Ru
 
 
 def _try_scenario(file: Path, world: str | None, system: SystemSpec, tries: int, **options: Any) -> Iterator[Run]:
-    refuse("is not for a scenario; leave it out", "--repeat", "--jobs", "--rounds", "--black-box", "--live-faults")
+    refuse("is not for a scenario; leave it out", "--repeat", "--jobs", "--rounds", "--black-box")
     prepared = prepare_world(world, system, file.parent.name, Visibility.WHITE_BOX, None)
     for scenario in select_scenarios([str(file)]) * tries:
         with console(stderr=True).status(f"running on {system}"):

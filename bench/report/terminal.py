@@ -37,11 +37,6 @@ from faults.phrases import listed, times
 
 DEFAULT_PROFILE = "low-latency"
 """The default profile of `run`; suggested commands omit it."""
-VISIBILITY_OPTIONS = {
-    Visibility.WHITE_BOX: (),
-    Visibility.TRACES: ("--live-faults",),
-    Visibility.BLACK_BOX: ("--black-box",),
-}
 MAX_TIMELINE_LINES = 60
 """A longer timeline is cut to its first HEAD_LINES lines and its end."""
 HEAD_LINES = 10
@@ -300,8 +295,8 @@ def world_options(world: str, system: SystemSpec) -> list[str]:
 
 def replay_command(file: Path, visibility: Visibility, *options: str) -> str:
     """Return the command that replays the case. A third-party system has only one visibility, and needs no option."""
-    if "--system" not in options:
-        options += VISIBILITY_OPTIONS[visibility]
+    if visibility is Visibility.BLACK_BOX and "--system" not in options:
+        options += ("--black-box",)
     return command("replay", file, *options)
 
 

@@ -6,16 +6,11 @@ import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 
-import msgspec
-
 from bench.core.case import Case
 from bench.core.verdict import Anomaly, Finding, Fingerprint, Verdict, Visibility, by_precedence, distinct_violations
 from bench.runs.checking import CRASHED
 from bench.runs.runner import Run, open_run
 from bench.runs.specs import prepare_case
-
-OTHER_SEEDS = range(101, 106)
-"""Seeds for testing whether a violation reproduces reliably. Their number is odd, so one outcome has a majority."""
 
 
 @dataclass(frozen=True)
@@ -101,34 +96,3 @@ def simulate(case: Case, visibility: Visibility = Visibility.WHITE_BOX) -> CaseR
         virtual_s=cluster.now_s,
         cpu_s=time.process_time() - began_s,
     )
-
-
-def detect(case: Case) -> tuple[Visibility, CaseResult] | None:
-    """Return the visibility that detects the case's violation and its result, trying traces before white-box checks.
-
-    Raises LookupError for an unknown flaw.
-    """
-    for visibility in (Visibility.TRACES, Visibility.WHITE_BOX):
-        result = simulate(case, visibility)
-        if result.violation:
-            return visibility, result
-    return None
-
-
-def fails_with_most_seeds(failure: CaseResult, run: RunCase) -> bool:
-    """Return whether most other seeds reproduce the violation.
-
-    A case that depends on its seed rarely fails on a live cluster.
-    """
-    majority = len(OTHER_SEEDS) // 2 + 1
-    reproduced = 0
-    missed = 0
-    for seed in OTHER_SEEDS:
-        result = run(msgspec.structs.replace(failure.case, seed=seed))
-        if result.fingerprint == failure.fingerprint:
-            reproduced += 1
-        else:
-            missed += 1
-        if majority in (reproduced, missed):
-            break
-    return reproduced > missed

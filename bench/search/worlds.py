@@ -21,7 +21,7 @@ from bench.core.verdict import Verdict, Visibility
 from bench.round_engine.runner import Budget
 from bench.runs import store
 from bench.runs.runner import Run, run_case
-from bench.search.case_result import CaseResult, fails_with_most_seeds, simulate
+from bench.search.case_result import CaseResult, simulate
 from bench.search.load import ClusterCount, most_clusters
 from bench.search.pool import THIS_PROCESS, Workers, processes
 from bench.search.reductions import LIVE_PASSES
@@ -132,15 +132,8 @@ class Simulated(World):
     def shrink(self, failed: CaseResult) -> Generator[ShrinkProgress, None, None]:
         if isinstance(failed.case.body, Rounds):
             raise UserError("the simulator shrinks only schedules; add --world live")
-        # A case found with --live-faults is meant for live replay, so it should keep failing with most seeds.
-        is_reliable = self.visibility is Visibility.TRACES and fails_with_most_seeds(failed, self.run)
-        run = self._if_reliable if is_reliable else self.run
         with self.workers() as workers:
-            yield from shrink(failed, partial(workers.map, run, in_order=True))
-
-    def _if_reliable(self, case: Case) -> CaseResult | None:
-        result = self.run(case)
-        return result if result.violation and fails_with_most_seeds(result, self.run) else None
+            yield from shrink(failed, partial(workers.map, self.run, in_order=True))
 
 
 class Live(World):

@@ -15,9 +15,10 @@ import pytest
 from bench.core.case import Case
 from bench.report.explain import explain_case
 from bench.scenarios import known_bugs
-from bench.search.case_result import detect, simulate
+from bench.search.case_result import simulate
 from bench.search.cases import SearchSpace
 from tests.marks import long_except
+from tests.unit.bench.cases import detect
 
 DATA = Path(__file__).parent / "testdata" / "regression"
 CASES = sorted((Path(known_bugs.__file__).parent / "cases").glob("*.json"))

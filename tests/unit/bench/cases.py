@@ -12,9 +12,10 @@ from bench.cluster import Cluster
 from bench.cluster.nemesis import Nemesis
 from bench.core.case import Case, Rounds
 from bench.core.evidence import Evidence
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import Finding, Verdict, Visibility
 from bench.ending.ending import Ending
 from bench.scenarios.random_schedules import generate
+from bench.search.case_result import CaseResult, simulate
 from bench.search.cases import LENGTHS_S
 from bench.simulated.backend import SimulatedCluster
 from bench.workloads import WORKLOADS
@@ -52,3 +53,15 @@ def under_random_faults(workload: str, *, seed: int) -> Evidence:
     with cluster.backend.opened():
         play_with_ending(cluster, case)
     return cluster.backend.evidence()
+
+
+def detect(case: Case) -> tuple[Visibility, CaseResult] | None:
+    """Return the visibility that detects the case's violation and its result, trying traces before white-box checks.
+
+    Raises LookupError for an unknown flaw.
+    """
+    for visibility in (Visibility.TRACES, Visibility.WHITE_BOX):
+        result = simulate(case, visibility)
+        if result.violation:
+            return visibility, result
+    return None

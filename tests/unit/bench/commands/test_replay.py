@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from pathlib import Path
 
 import msgspec
@@ -57,11 +56,11 @@ def test_a_failure_is_explained_and_recurs_with_the_same_digest(tmp_path: Path, 
 
 
 def test_replay_keeps_the_original_visibility(tmp_path: Path, runs: Path) -> None:
-    bench("replay", write_case(CASE, tmp_path), "--live-faults")
-    assert json.loads(bench("replay", "last", "--json").stdout)["verdict"] == "INVALID"
-    assert {(run.manifest.name, run.manifest.visibility) for run in store.runs_in(runs).runs} == {
-        ("mine", Visibility.TRACES)
-    }
+    bench("replay", write_case(CASE, tmp_path), "--black-box")
+    bench("replay", "last")
+    assert [(run.manifest.name, run.manifest.visibility) for run in store.runs_in(runs).runs] == [
+        ("mine", Visibility.BLACK_BOX)
+    ] * 2
 
 
 def test_repeat_plays_the_schedule_again(tmp_path: Path) -> None:

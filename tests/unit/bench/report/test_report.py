@@ -104,11 +104,11 @@ def test_a_cycle_is_drawn_with_a_sentence_per_edge(runs: Path) -> None:
 
 
 def test_seeded_bug_shows_consequence_and_raft_rule(runs: Path) -> None:
-    assert bench("replay", BUGS["forget_vote"].case_file, "--live-faults").exit_code == 1
+    assert bench("replay", BUGS["commit_old_term"].case_file).exit_code == 1
     page = page_of(store.find(runs, "last").folder)
-    assert "python -m bench replay forget_vote.json --live-faults" in page
-    assert "Possible consequence: One term may have two leaders" in page
-    assert "Raft requires: Figure 2: votedFor is updated on stable storage" in page
+    assert "python -m bench replay commit_old_term.json" in page
+    assert "Possible consequence: A write that was acknowledged may be" in page
+    assert "Raft requires: §5.4.2: entries of previous terms are never" in page
 
 
 def test_run_from_other_code_version_is_not_replayed(runs: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -201,7 +201,7 @@ def test_shards_in_one_runs_folder_merge(tmp_path: Path) -> None:
 def test_other_options_or_sources_start_another_search(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     command = f"{EXPLORE} --seeds 1 --resume"
     bench(tmp_path, command)
-    assert output(tmp_path, f"{command} --live-faults")["schedules"] == 1
+    assert output(tmp_path, f"{command} --black-box")["schedules"] == 1
     for module in ("explore", "dask_cluster"):
         monkeypatch.setattr(f"bench.search.{module}.code_digest", lambda: "changed")
     assert output(tmp_path, command)["schedules"] == 1

@@ -11,13 +11,14 @@ from bench.core.verdict import Visibility
 from bench.report.explain import explain_case
 from bench.runs import case_file
 from bench.scenarios.known_bugs import BUGS
-from bench.search.case_result import detect, simulate
+from bench.search.case_result import simulate
 from bench.simulated.causal_recorder import CausalRecorder
 from bench.simulated.disk import Save
 from bench.simulated.requests import ClientCall
 from bench.text.events import EVENTS
 from bench.workloads.key_value.requests import Put
 from node.raft import Entry, EntryKind
+from tests.unit.bench.cases import detect
 
 
 def log(*terms: int) -> Iterator[Entry]:
