@@ -123,7 +123,7 @@ def explore_command(
         system=system,
         patience=patience or system.definition.patience or 1.0,
         disk=disk,
-        left_out=faults_left_out(_names(faults)),
+        left_out=faults_left_out(_names(faults), world),
     )
     round_file, names = _file_and_names(rounds)
     prepared = prepare_world(world, system, "explore", visibility, jobs, round_file)

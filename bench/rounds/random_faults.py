@@ -16,7 +16,7 @@ from bench.api import (
     Shutdown,
     fault_round,
 )
-from bench.core.schedule import AnyAction, Clients
+from bench.core.schedule import AnyAction, Clients, Schedule
 from bench.scenarios.random_schedules import generate
 from faults.kinds import AnyFault, Stop
 
@@ -35,19 +35,24 @@ def random_schedule(cluster: Cluster, context: RoundContext) -> None:
     The faults come from one of the simulator's schedules, stretched to this system's speed. Three faults of real
     processes are added, such as a power loss or a jump of the clock.
     """
-    schedule = generate(context.rng, len(cluster.nodes), length_s=LENGTH_S)
-    drawn = [*schedule.faults, *(draw_live_fault(context.rng) for _ in range(LIVE_FAULTS))]
-    actions = tuple(without_hold(action) for action in drawn if is_playable(cluster, action))
+    schedule = draw_schedule(context.rng, len(cluster.nodes))
+    actions = tuple(without_hold(action) for action in schedule.faults if is_playable(cluster, action))
     schedule = replace(schedule, faults=actions).stretched(context.election_s / ELECTION_S)
     has_written = cluster.writes_condition(1)
     context.play_schedule(schedule.faults, schedule.length_s)
     context.observe("writes are acknowledged during a schedule with faults", bool(actions) and has_written())
 
 
+def draw_schedule(rng: random.Random, nodes: int) -> Schedule:
+    """Return a schedule without clients, after which the next round still has all members."""
+    schedule = generate(rng, nodes, length_s=LENGTH_S)
+    drawn = [*schedule.faults, *(draw_live_fault(rng) for _ in range(LIVE_FAULTS))]
+    faults = (action for action in drawn if not isinstance(action, Clients))
+    kept = tuple(action for action in faults if {"join", "leave", "moves"}.isdisjoint(action.all_needs))
+    return replace(schedule, faults=kept)
+
+
 def is_playable(cluster: Cluster, action: AnyAction) -> bool:
-    """Return whether the cluster supports the action, and has all its members for the next round afterwards."""
-    if isinstance(action, Clients) or {"join", "leave"}.intersection(action.all_needs):
-        return False
     if isinstance(action, Stop) and not cluster.supports("restart"):
         return False
     return cluster.supports(*action.all_needs)

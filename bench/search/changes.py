@@ -10,13 +10,11 @@ from bench import PROGRAM
 from bench.core.capabilities import NOT_LIVE
 from bench.live.capabilities import why_unsupported_here
 from bench.rounds import ROUNDS, Round
-from bench.search.selection import FAULTS
+from bench.search.selection import faults_of
 from bench.systems.described.capabilities import CHANGES
 from bench.systems.spec import SystemSpec
 from faults.phrases import counted, listed
 
-NEVER_PLAYED = ("disk_loss", "older_disk", "lost_files", "memory_limit")
-"""The faults that only scenarios inject."""
 FEATURES = {
     "cas": "compare-and-set",
     "delete": "deletions",
@@ -87,7 +85,7 @@ def description_changes(system: SystemSpec) -> list[Change]:
     It starts no cluster. Raises UserError if the description is invalid.
     """
     gaps = [impossible_round(system, round_) for round_ in ROUNDS.values() if round_.weight]
-    gaps += [impossible_fault(system, fault) for fault in FAULTS if fault not in NEVER_PLAYED]
+    gaps += [impossible_fault(system, fault) for fault in faults_of(ROUNDS.values())]
     gaps += impossible_features(system)
     return rank(gap for gap in gaps if gap and gap.change in CHANGES.values())
 

@@ -5,12 +5,14 @@ from typing import NamedTuple
 
 from bench import PROGRAM
 from bench.cluster.scenario import find
-from bench.core.capabilities import NOT_LIVE, OPERATOR_ACTIONS
+from bench.core.capabilities import NOT_LIVE, NOT_SIMULATED, OPERATOR_ACTIONS
 from bench.rounds import Round
+from bench.rounds.random_faults import draw_schedule, random_schedule
+from bench.scenarios.random_schedules import generate, needs_drawn_by
 from faults.errors import UserError, require_known
 from faults.kinds import KINDS
 
-FAULTS = tuple(name for name in (*KINDS, *OPERATOR_ACTIONS) if name not in NOT_LIVE)
+FAULTS = (*KINDS, *OPERATOR_ACTIONS)
 """The names for --faults: the kinds of faults, and the operators' requests."""
 CHECKSUM_ROUNDS = ["damaged_file[flip]", "damaged_file[zero]"]
 """The damage that checksums promise to detect. A truncated log looks like a shorter one."""
@@ -30,18 +32,36 @@ class RoundSpec(NamedTuple):
         return self.name.partition("[")[0]
 
 
-def faults_left_out(names: Sequence[str]) -> frozenset[str]:
-    """Return the faults that --faults excludes: those with a minus, and any that it omits. Raises UserError."""
+def faults_left_out(names: Sequence[str], world: str) -> frozenset[str]:
+    """Return the faults of a world that --faults excludes: those with a minus, and any that it omits.
+
+    Raises UserError for a fault that is unknown or that the world lacks, and if none is left.
+    """
+    lacking = NOT_LIVE
+    if world != "live":
+        undrawn = [name for name in FAULTS if name not in needs_drawn_by(generate)]
+        lacking = dict.fromkeys(undrawn, "the simulator's random schedules lack it") | NOT_SIMULATED
     for name in names:
         require_known("fault", name.removeprefix("-"), FAULTS)
-    wanted = [name for name in names if name in FAULTS] or FAULTS
+        if name in lacking:
+            raise UserError(f"cannot inject {name}: {lacking[name]}; leave it out, or choose the other --world")
+    possible = [name for name in FAULTS if name not in lacking]
+    wanted = [name for name in names if name in FAULTS] or possible
     excluded = {name[1:] for name in names if name not in FAULTS}
     if "crash" in excluded:
         excluded.add("crash_during_fsync")
     left = set(wanted) - excluded
     if not left:
-        raise UserError(f"--faults {','.join(names)} leaves no fault; choose from {', '.join(FAULTS)}")
-    return frozenset(FAULTS) - left
+        raise UserError(f"--faults {','.join(names)} leaves no fault; choose from {', '.join(possible)}")
+    return frozenset(possible) - left
+
+
+def faults_of(rounds: Iterable[Round | RoundSpec]) -> list[str]:
+    """Return those of `FAULTS` that these rounds can inject on real processes."""
+    needs: set[str] = set()
+    for round_ in rounds:
+        needs.update(needs_drawn_by(draw_schedule) if round_.name == random_schedule.__name__ else round_.needs)
+    return [name for name in FAULTS if name in needs and name not in NOT_LIVE]
 
 
 def select_rounds(names: Sequence[str], known: Mapping[str, Round], promised: Collection[str] = ()) -> list[Round]:

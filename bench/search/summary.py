@@ -7,12 +7,12 @@ from bench.analysis.periods import round_of, shows_in_ending
 from bench.checkers.fault_coverage import NOT_REACHED
 from bench.core.coverage import Coverage, never_reached
 from bench.core.verdict import Finding, Verdict
+from bench.rounds.random_faults import random_schedule
 from bench.runs.scenario_files import known_rounds
 from bench.search.case_result import CaseResult
 from bench.search.cases import SIZES, SearchSpace
 from bench.search.changes import (
     FEATURE_WEIGHT,
-    NEVER_PLAYED,
     Change,
     Gap,
     impossible_fault,
@@ -22,7 +22,7 @@ from bench.search.changes import (
 )
 from bench.search.explore import Search
 from bench.search.seeds import count
-from bench.search.selection import CHECKSUM_ROUNDS, FAULTS
+from bench.search.selection import CHECKSUM_ROUNDS, faults_of
 from bench.systems.described.capabilities import COMPACTIONS, FOLDER_SYNCS
 from bench.workloads import supported_workloads
 from faults.phrases import counted
@@ -167,12 +167,12 @@ def _not_reached(search: Search, name: str, kind: str, weight: int = 1) -> Gap:
 
 def _untested_faults(search: Search) -> Iterator[Gap]:
     space = search.space
-    chosen = {need for spec in space.rounds for need in spec.needs}
-    if any(spec.name == "random_schedule" for spec in space.rounds):
-        chosen |= set(FAULTS) - {"damaged_files"}
+    # A round that has reached its state without one of its faults does not need that fault on this system.
+    settled = search.result.rounds_reached - {random_schedule.__name__}
+    chosen = faults_of(spec for spec in space.rounds if spec.name not in settled)
     misses = _decided_coverage(search).misses
-    for fault in FAULTS:
-        if fault in NEVER_PLAYED or fault in search.result.faults_hit:
+    for fault in faults_of(known_rounds(search.world.round_file).values()):
+        if fault in search.result.faults_hit:
             continue
         if gap := impossible_fault(space.system, fault, space.left_out):
             yield gap

@@ -475,7 +475,7 @@ class Move(NodeFault, frozen=True):
     """A restart at a new address, followed by join requests for that address, which are retried for `for_s` seconds.
 
     The old address is unreachable until the fault ends. Afterwards both addresses work, because some configurations
-    may still list the old one. Needs ``join`` and ``moves``, which only the simulator has.
+    may still list the old one. Needs ``moves``, which only the simulator has.
     """
 
     node: Name
@@ -483,7 +483,6 @@ class Move(NodeFault, frozen=True):
     OUTLASTS_RESTART: ClassVar[bool] = True
 
     kind = "moves"
-    needs = ("join",)
     state = "moved to another address"
 
     @contextmanager
@@ -495,7 +494,7 @@ class Move(NodeFault, frozen=True):
 class JoinAtWrongAddress(NodeFault, frozen=True):
     """Join requests for the node with an unreachable address, which are retried for `for_s` seconds.
 
-    When the fault ends, that address leads to the node. Needs ``join`` and ``moves``, which only the simulator has.
+    When the fault ends, that address leads to the node. Needs ``moves``, which only the simulator has.
     """
 
     node: Name
@@ -503,7 +502,6 @@ class JoinAtWrongAddress(NodeFault, frozen=True):
     OUTLASTS_RESTART: ClassVar[bool] = True
 
     kind = "moves"
-    needs = ("join",)
     state = "joined at a wrong address"
 
     @contextmanager

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from bench.core.capabilities import NOT_LIVE
 from bench.core.case import Case
 from bench.core.verdict import Verdict
 from bench.rounds import ROUNDS
@@ -18,7 +19,7 @@ from bench.search.load import WINDOW_S, ClusterCount
 from bench.search.order import Order
 from bench.search.search_result import BASIC_FAULTS, SearchResult
 from bench.search.seeds import ranges_of
-from bench.search.selection import FAULTS, faults_left_out, select_rounds
+from bench.search.selection import FAULTS, faults_left_out, faults_of, select_rounds
 from bench.systems.spec import SystemSpec
 from faults.errors import UserError
 from tests.unit.bench.cases import rounds_of
@@ -33,7 +34,7 @@ DEFAULT = {name for name, it in ROUNDS.items() if it.family not in ("empty_voter
 
 
 def space_of(system: str = "etcd", faults: str = "", nodes: int | None = None) -> SearchSpace:
-    space = SearchSpace(system=SystemSpec.parse(system), left_out=faults_left_out(faults.split()))
+    space = SearchSpace(system=SystemSpec.parse(system), left_out=faults_left_out(faults.split(), "live"))
     return space.with_rounds(select_rounds([], ROUNDS), nodes)
 
 
@@ -144,12 +145,43 @@ def test_rounds_are_chosen_by_name_family_or_pattern(names: str, expected: set[s
 
 
 @pytest.mark.parametrize(
-    ("names", "left_out"), [("cut pause", {*FAULTS} - {"cut", "pause"}), ("-crash", {"crash", "crash_during_fsync"})]
+    ("names", "left_out"),
+    [("cut pause", {*FAULTS} - {"cut", "pause", *NOT_LIVE}), ("-crash", {"crash", "crash_during_fsync"})],
 )
 def test_a_fault_that_is_left_out_takes_its_rounds_with_it(names: str, left_out: set[str]) -> None:
     space = space_of(faults=names)
     assert {*rounds_of(space.case_of(0)).left_out} == left_out
     assert needs_in(space) & {"cut", "pause", *left_out} == {"cut", "pause"}
+
+
+@pytest.mark.parametrize(
+    ("names", "expected"),
+    [
+        ("cut", {"cut"}),
+        ("join", {"join"}),
+        ("moves", {"moves"}),
+        ("message_faults clock_drift -clock_drift", {"message_faults"}),
+    ],
+)
+def test_simulated_schedules_have_only_the_chosen_faults(names: str, expected: set[str]) -> None:
+    space = SearchSpace(left_out=faults_left_out(names.split(), "simulated"))
+    assert {need for seed in range(20) for need in space.case_of(seed).body.needs} == expected
+
+
+@pytest.mark.parametrize(("name", "world"), [("clock_drift", "live"), ("strand", "simulated"), ("reset", "simulated")])
+def test_a_fault_that_the_search_cannot_inject_is_refused(name: str, world: str) -> None:
+    with pytest.raises(UserError, match=f"cannot inject {name}: .*--world"):
+        faults_left_out(["cut", name], world)
+
+
+def test_a_simulated_search_can_leave_out_each_fault_of_its_schedules() -> None:
+    drawn = {need for seed in range(100) for need in SearchSpace().case_of(seed).body.needs}
+    assert faults_left_out(["cut"], "simulated") == drawn - {"cut"}
+
+
+def test_the_rounds_inject_all_live_faults_but_those_of_scenarios() -> None:
+    never_played = {*FAULTS} - {*NOT_LIVE, *faults_of(ROUNDS.values())}
+    assert never_played == {"older_disk", "lost_files", "memory_limit"}
 
 
 def test_a_description_leaves_out_faults_rounds_and_families(tmp_path: Path) -> None:
