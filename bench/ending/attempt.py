@@ -16,7 +16,7 @@ from bench.core.operations import Join, Request
 from bench.core.status import NodeStatus, divergence, have_converged, lagging, leader_among
 from bench.core.timeline import BareMajority, Converged, EndingBegan, Stall
 from bench.core.workload import NextRead, OpGenerator, Rate, Workload, until_done
-from bench.ending.obligations import CLUSTER, Duty, Obligations, Row, State, summarize
+from bench.ending.obligations import CLUSTER, RESTART_OF_ALL, Duty, Obligations, Row, State, summarize
 from faults.nodes import NodeState
 from faults.phrases import listed
 
@@ -26,7 +26,7 @@ REJOIN_INTERVAL_S = 1.0
 """Interval between requests to correct a member's address."""
 MAX_READERS = 8
 """Maximum number of concurrent clients per node that send the final reads."""
-OPTIONAL = ("leader", "one_leader", "identical_nodes", "crash", "restart", "full_restart")
+OPTIONAL = ("leader", "one_leader", "identical_nodes", "pause", *RESTART_OF_ALL)
 """The capabilities on which the obligations depend."""
 
 

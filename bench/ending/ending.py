@@ -24,6 +24,7 @@ from bench.core.timeline import (
 from bench.core.verdict import Verdict
 from bench.core.workload import OpGenerator, Rate, Workload
 from bench.ending.attempt import POLL_S, Attempt, StallError, new_ending, stall_timeout_s
+from bench.ending.obligations import RESTART_OF_ALL
 from bench.user_code.timeouts import TimeLimitError
 from bench.workloads import default_workload
 from faults.kinds import Crash, DamagedFile
@@ -148,7 +149,7 @@ class Ending:
         returned = {op.node for op in served} - {op.node for op in served if op.invoked_s < stall.at_s}
         if returned and not self._attempt():
             return "longer wait"  # A node has returned during the last reads.
-        if not backend.supports("restart"):
+        if not all(map(backend.supports, RESTART_OF_ALL)):
             return "no restart"
         backend.timeline.record(Remark(backend.now_s, "restarted all nodes, because waiting had not helped"))
         members = backend.roster().members

@@ -31,6 +31,8 @@ from faults.phrases import counted, listed
 
 CHECK = "obligations_are_met"
 CLUSTER = "the cluster"
+RESTART_OF_ALL = ("crash", "restart", "full_restart")
+"""The capabilities without which the bench never kills and restarts all nodes by itself."""
 OWN_ERRORS_OF_A_BROKEN_FUNCTION = 3
 """Errors that no other function gets, on nodes that were in service. One or two may be chance."""
 FAILURES_OF_A_BROKEN_FUNCTION = 20
@@ -230,6 +232,8 @@ class Obligations:
         return not serves or (was_restarted and self._workload.read is not None)
 
     def _write_on_bare_majority(self, node: str) -> Result:
+        if "pause" in self._began.lacks:
+            return State.NOT_TESTED, "only a pause of other nodes shows it; the description or --faults leaves that out"
         majorities = [record for record in self._evidence.records(timeline.BareMajority) if node in record.nodes]
         tried = [op for op in self._writes for bare in majorities if bare.since_s <= op.invoked_s <= bare.at_s]
         for op in tried:
@@ -267,7 +271,7 @@ class Obligations:
     def _restart(self, node: str) -> Result:
         if not any(self._evidence.records(timeline.RoundsPlanned)):
             return State.NOT_TESTED, "only a run of rounds ends with that restart"
-        if {"crash", "restart", "full_restart"}.intersection(self._began.lacks):
+        if set(RESTART_OF_ALL).intersection(self._began.lacks):
             return State.NOT_TESTED, "the description or --faults leaves that restart out"
         if _has_round_failed(self._evidence):
             return State.NOT_TESTED, "the error of a round has ended the run before that restart"

@@ -26,6 +26,7 @@ from bench.core.timeline import RoundEnded, RoundsPlanned, RoundsStopped
 from bench.core.verdict import Finding, Verdict
 from bench.core.workload import Workload
 from bench.ending.ending import Ending
+from bench.ending.obligations import RESTART_OF_ALL
 from bench.round_engine.context import Experience, RoundContext, usual_election_s
 from bench.round_engine.load import BackgroundClients, Load
 from bench.workloads import default_workload
@@ -219,7 +220,7 @@ class RoundRunner:
     def end(self) -> None:
         """Play the ending. Repeat it after a restart of all nodes, because damage on a disk shows only then."""
         ending = Ending(self._backend, self._cluster.injector, self._workload)
-        can_restart = all(map(self._backend.supports, ("crash", "restart", "full_restart")))
+        can_restart = all(map(self._backend.supports, RESTART_OF_ALL))
         is_in_service = ending.run(precedes_restart=can_restart)
         if is_in_service and can_restart:
             self._cluster.annotate("restarting all nodes, to read again what is on their disks")

@@ -135,7 +135,7 @@ def kill_loop(cluster: Cluster, context: RoundContext) -> None:
 
 
 @fault_round(
-    needs=["damaged_files", "cut"],
+    needs=["damaged_files", "crash", "cut"],
     each={"damage": list(Damage)},
     sources="Consul's flipped bit",
     weight=0,

@@ -257,8 +257,8 @@ class DamagedFile(Stop, frozen=True):
     """A kill, and silent damage to one of the node's files. The node starts on the damaged file when the fault ends.
 
     From then on the node may refuse to start, exit or lag, but it must not serve or spread wrong data. The hits are the
-    damaged bytes. Needs ``damaged_files``, which the simulator lacks. Injecting it raises UserError unless the nodes
-    that were damaged in the whole run remain a minority of the members.
+    damaged bytes. Needs ``crash`` and ``damaged_files``, which the simulator lacks. Injecting it raises UserError
+    unless the nodes that were damaged in the whole run remain a minority of the members.
 
     Example: ``with cluster.inject(DamagedFile("follower", Damage.TRUNCATE, "*.wal")):``
     """
@@ -269,6 +269,7 @@ class DamagedFile(Stop, frozen=True):
     """A wildcard for the file's name or its path within the data folder. The seed chooses the file and the place."""
 
     kind = "damaged_files"
+    needs = ("crash",)  # The ending kills a damaged node that blocks the others.
 
     @property
     def state(self) -> str:

@@ -10,10 +10,11 @@ import pytest
 from bench.core.case import plan
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Outcome, Request, Response
-from bench.core.timeline import BareMajority, Converged, DigestFailed, Record, RoundsPlanned
+from bench.core.timeline import BareMajority, Converged, DigestFailed, Record, RoundsPlanned, Stopped, select
 from bench.core.verdict import Verdict
 from bench.ending.attempt import Attempt, StallError, new_ending
-from bench.ending.obligations import obligations_are_met
+from bench.ending.ending import Ending
+from bench.ending.obligations import Duty, State, obligations, obligations_are_met
 from bench.simulated.backend import SimulatedCluster
 from bench.workloads import WORKLOADS
 from bench.workloads.key_value.requests import Cas, Get
@@ -113,3 +114,22 @@ def test_a_bare_majority_that_cannot_write_names_the_paused_node() -> None:
 
     running = " and ".join(sorted([leader, follower]))
     assert f"with {paused} paused by the bench, {running} acknowledged no write" in finding.reason
+
+
+def test_a_write_that_would_take_a_pause_is_not_tested_if_pauses_are_left_out() -> None:
+    with SimulatedCluster(plan(3, seed=1), left_out={"pause", "applied_index"}) as cluster:
+        follower = cluster.restart(cluster.others(cluster.wait_for_leader())[0])
+        cluster.play_ending()
+        evidence = cluster.backend.evidence()
+
+    assert not list(evidence.records(BareMajority))
+    states = {row.subject: row.state for row in obligations(evidence) if row.duty is Duty.WRITE}
+    assert states[follower] is State.NOT_TESTED
+
+
+@pytest.mark.parametrize("left_out", ["crash", "full_restart"])
+def test_a_stalled_cluster_is_not_killed_if_that_is_left_out(left_out: str) -> None:
+    workload = replace(WORKLOADS["keys"], unread=lambda *_: [Get("never enough")])
+    with SimulatedCluster(plan(1, seed=1), left_out={left_out}) as cluster:
+        assert not Ending(cluster.backend, cluster.injector, workload).run()
+        assert not list(select(cluster.timeline, Stopped))
