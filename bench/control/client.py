@@ -12,10 +12,11 @@ from bench.control import registry
 from bench.control.registry import RegistryEntry
 from faults.errors import UserError
 from faults.links import Address
-from faults.network.http_client import HttpClient
+from faults.network.http_client import HttpClient, HttpResponse
 from faults.processes.linux import require_linux
 
 TIMEOUT_S = 30
+"""The wait for a sign of life. A command may take longer, and the bench enforces its deadline."""
 
 
 def find(cluster: str) -> RegistryEntry:
@@ -32,16 +33,21 @@ def find(cluster: str) -> RegistryEntry:
 def send_command(cluster: str, command: str, /, **arguments: object) -> dict[str, Any]:
     """Send a command to a running cluster and return its result. Prints warnings to stderr. Raises UserError."""
     entry = find(cluster)
-    headers = {"Authorization": f"Bearer {entry.token}", "Content-Type": "application/json"}
-    url = urlsplit(f"{entry.url}/{command}")
-    with closing(HttpClient(Address.parse(url.netloc), TIMEOUT_S)) as client:
-        try:
-            response = client.request("POST", url.path, json.dumps(arguments).encode(), headers)
-            body = json.loads(response.content)
-        except (OSError, ValueError) as error:
-            raise UserError(f"the bench of {cluster} (pid {entry.pid}) does not respond: {error}") from error
+    try:
+        _post(entry, "nodes", {}, TIMEOUT_S)  # The kernel accepts connections even for a frozen process.
+        response = _post(entry, command, arguments, timeout_s=None)
+        body = response.json()
+    except OSError as error:
+        raise UserError(f"the bench of {cluster} (pid {entry.pid}) does not respond: {error}") from error
     if response.status_code != HTTPStatus.OK:
         raise UserError(str(body.get("error")))
     for warning in body.pop("warnings", ()):
         print(f"bench: {warning}", file=sys.stderr)
     return dict(body)
+
+
+def _post(entry: RegistryEntry, command: str, arguments: object, timeout_s: float | None) -> HttpResponse:
+    headers = {"Authorization": f"Bearer {entry.token}", "Content-Type": "application/json"}
+    url = urlsplit(f"{entry.url}/{command}")
+    with closing(HttpClient(Address.parse(url.netloc), timeout_s)) as client:
+        return client.request("POST", url.path, json.dumps(arguments).encode(), headers)

@@ -42,7 +42,7 @@ class HttpClient:
     For HTTPS, `tls` returns the context of each new connection.
     """
 
-    def __init__(self, address: Address, timeout_s: float, tls: Callable[[], SSLContext] | None = None) -> None:
+    def __init__(self, address: Address, timeout_s: float | None, tls: Callable[[], SSLContext] | None = None) -> None:
         self._tls = tls
         self._address = address
         self._timeout_s = timeout_s

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
+import socket
 import threading
 from pathlib import Path
 from typing import Any
@@ -221,6 +222,29 @@ def test_warnings_are_printed_to_stderr(monkeypatch: pytest.MonkeyPatch, capsys:
     monkeypatch.setattr(HttpClient, "request", lambda *_, **__: response)
     assert send_command("default", "kill", node="n1") == {"node": "n1"}
     assert capsys.readouterr().err == "bench: it had to be started again\n"
+
+
+def test_a_command_may_take_longer_than_the_wait_for_a_sign_of_life(monkeypatch: pytest.MonkeyPatch) -> None:
+    def stop_slowly(_: NoArguments) -> dict[str, Any]:
+        return {"timed_out": not threading.Event().wait(1.2)}
+
+    server = ControlServer(control_app("token", {"stop": (NoArguments, stop_slowly)}))
+    server.start()
+    monkeypatch.setattr(registry, "look_up", lambda _: registry.RegistryEntry(server.url, "token", 1, "folder"))
+    monkeypatch.setattr("bench.control.client.TIMEOUT_S", 1)
+    try:
+        assert send_command("default", "stop") == {"timed_out": True}
+    finally:
+        server.stop()
+
+
+def test_a_frozen_bench_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as frozen:
+        url = f"http://127.0.0.1:{frozen.getsockname()[1]}"
+        monkeypatch.setattr(registry, "look_up", lambda _: registry.RegistryEntry(url, "token", 1, "folder"))
+        monkeypatch.setattr("bench.control.client.TIMEOUT_S", 0.01)
+        with pytest.raises(UserError, match="does not respond"):
+            send_command("default", "status")
 
 
 def test_the_server_stops_cleanly_if_its_loop_is_already_awake(monkeypatch: pytest.MonkeyPatch) -> None:
