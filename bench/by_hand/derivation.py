@@ -240,8 +240,8 @@ class _Derivation:
                 for node in self._plan.nodes:
                     if set(links) == faults.of(node):
                         return steps.Heal(node, only=only)
-            case steps.Restart(node=node):
-                self._singled_out.add(node)
+            case steps.Restart(node=nodes):
+                self._singled_out.update([nodes] if isinstance(nodes, str) else nodes)
             case steps.Send(node=node, request=request, how="once", was_served=True) if node == record.leader:
                 if faults.is_unaffected(node) and (
                     request.function == "put" or "linearizable" in request.arguments[1:]

@@ -69,6 +69,8 @@ def renamed(step: Step, rename: Callable[[str], str]) -> Step:
         case steps.Heal():
             links = tuple(link.renamed(rename) for link in step.links)
             return replace(step, node=step.node and rename(step.node), links=links)
+        case steps.Restart(node=nodes):
+            return replace(step, node=rename(nodes) if isinstance(nodes, str) else tuple(map(rename, nodes)))
         case steps.Administer():
             return replace(step, node=rename(step.node), request=step.request.renamed(rename))
         case steps.Spawn():

@@ -116,20 +116,18 @@ def _heal_node(cluster: str, node: str, kind: type[Fault]) -> str:
 @click.argument("nodes", nargs=-1, required=True)
 @click.option("--during-fsync", is_flag=True, help="Kill the node during its next fsync.")
 def kill_command(nodes: tuple[str, ...], during_fsync: bool, name: str) -> None:
-    """Kill NODES (names, leader, follower, all, or applications) with SIGKILL."""
-    for node in _nodes_that_are_up(name, nodes):
-        _inject(name, Crash(node, during_fsync))
+    """Kill NODES (names, leader, follower, all, or applications) with SIGKILL, at one instant."""
+    _inject(name, Crash(_victims(name, nodes), during_fsync))
 
 
 @cluster_command("stop leader", *TRIGGERS)
 @click.argument("nodes", nargs=-1, required=True)
 def stop_command(nodes: tuple[str, ...], name: str) -> None:
-    """Shut NODES down gracefully.
+    """Shut NODES down gracefully, all at the same time.
 
     Each gets SIGTERM or its description's `stop`, and is killed if it has not exited after 20 s, times --patience.
     """
-    for node in _nodes_that_are_up(name, nodes):
-        _inject(name, Shutdown(node))
+    _inject(name, Shutdown(_victims(name, nodes)))
 
 
 @cluster_command("power-off n1 n2 n3", *TRIGGERS)
@@ -140,8 +138,7 @@ def power_off_command(nodes: tuple[str, ...], name: str) -> None:
     The nodes are killed, and each of their files returns to its content at its last sync. Their peers and clients get
     no packet from them, not even a close. `restart` starts a node again.
     """
-    targets = _nodes_that_are_up(name, nodes)
-    response = _inject(name, PowerLoss(tuple(targets)))
+    response = _inject(name, PowerLoss(_victims(name, nodes)))
     for loss in response["losses"]:
         click.echo(loss)
 
@@ -149,27 +146,17 @@ def power_off_command(nodes: tuple[str, ...], name: str) -> None:
 @cluster_command("pause leader", *TRIGGERS)
 @click.argument("nodes", nargs=-1, required=True)
 def pause_command(nodes: tuple[str, ...], name: str) -> None:
-    """Freeze NODES with SIGSTOP."""
-    for node in _nodes_that_are_up(name, nodes):
-        _inject(name, Pause(node))
+    """Freeze NODES with SIGSTOP, at one instant."""
+    _inject(name, Pause(_victims(name, nodes)))
 
 
 @cluster_command("resume")
 @click.argument("nodes", nargs=-1)
 def resume_command(nodes: tuple[str, ...], name: str) -> None:
     """Resume NODES, or all paused nodes and applications, with SIGCONT."""
-    if nodes in ((), (ALL,)):
-        _resume(name, None)
-    else:
-        for node in _resolved(name, nodes):
-            _resume(name, node)
-
-
-def _resume(cluster: str, node: str | None) -> None:
-    """Resume a node or, for None, all paused nodes."""
-    response = send_command(cluster, "resume", node=node)
-    for resumed in response["nodes"]:
-        click.echo(f"{resumed} is resumed")
+    response = send_command(name, "resume", nodes=() if nodes == (ALL,) else _resolved(name, nodes))
+    lines = [f"{node} is resumed" for node in response["resumed"]]
+    click.echo("\n".join(lines) or "nothing to resume there")
 
 
 @cluster_command("restart n1 --wipe")
@@ -181,9 +168,9 @@ def _resume(cluster: str, node: str | None) -> None:
 def restart_command(
     nodes: tuple[str, ...], wipe: bool, older: bool, without: str, system: str | None, name: str
 ) -> None:
-    """Start NODES again, one after the other, with their existing data.
+    """Start NODES again with their existing data.
 
-    A running node is killed first.
+    Those that are running are killed first, at one instant.
 
     A voter that loses data loses its vote and the entries it acknowledged. It may then help to elect a second leader in
     its term, or a leader that lacks an acknowledged write. After a disk loss, the safe procedure is to remove the node
@@ -195,17 +182,18 @@ def restart_command(
         version = SystemSpec.parse(system).absolute()
         fetch_programs(version)
         system = str(version)
-    for node in _resolved(name, nodes):
-        with handover.offered(find(name).pid, "version", system) if system else nullcontext():
-            response = send_command(name, "restart", system=system, node=node, wipe=wipe, older=older, without=without)
-        for event in response["triggered"]:
-            click.echo(f"a fault began when {event}")
-        if response["is_running"]:
-            click.echo(f"{response['node']} is restarted")
+    names = _resolved(name, nodes)
+    with handover.offered(find(name).pid, "version", system) if system else nullcontext():
+        response = send_command(name, "restart", system=system, nodes=names, wipe=wipe, older=older, without=without)
+    for event in response["triggered"]:
+        click.echo(f"a fault began when {event}")
+    for node in names:
+        if node not in response["down"]:
+            click.echo(f"{node} is restarted")
         elif response["triggered"]:
-            click.echo(f"{response['node']} is down again")
+            click.echo(f"{node} is down again")
         else:
-            click.echo(f"{response['node']} did not start; see its log")
+            click.echo(f"{node} did not start; see its log")
 
 
 @cluster_command("disk leader slow 100ms", *TRIGGERS)
@@ -441,18 +429,16 @@ def _resolved(cluster: str, groups: Sequence[str]) -> list[str]:
     return list(dict.fromkeys(nodes))
 
 
-def _nodes_that_are_up(cluster: str, groups: Sequence[str]) -> list[str]:
-    """Return the nodes for a fault that stops them. Raises UserError if one is down, before any has the fault."""
+def _victims(cluster: str, groups: Sequence[str]) -> tuple[str, ...]:
+    """Return the names for a fault of processes. `ALL` means the nodes that are up, and the bench resolves roles."""
     names = [name for group in groups for name in _names(group)]
-    if len(names) == 1 and ALL not in names:
-        return names  # The bench resolves a role itself, and notes it in the timeline.
+    if ALL not in names:
+        return tuple(names)
+    known = send_command(cluster, "nodes")
+    up = [node for node in known["all"] if node not in known["down"]]
     has_trigger = "trigger" in click.get_current_context().meta  # Such a fault can wait for its node to start.
-    down = [] if has_trigger else send_command(cluster, "nodes")["down"]
-    nodes = [node for node in _resolved(cluster, names) if node not in down]
-    for node in down:
-        if node in names or not nodes:
-            raise UserError(f"{node} is down; start it with: restart {node}")
-    return nodes
+    nodes = up if up and not has_trigger else known["all"]
+    return (*nodes, *(name for name in names if name != ALL))
 
 
 def _sides(cluster: str, sides: Sequence[str], *, both_ways: bool = True) -> dict[str, Any]:

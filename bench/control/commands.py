@@ -221,42 +221,50 @@ class Commands:
             affected = {end.hits.unit: end.hits.amount for end in select(records, FaultEnded) if end.hits}
         return {"targets": list(map(str, targets)), "losses": losses, "damaged": damaged, "affected": affected}
 
-    def resume(self, node: str | None = None) -> dict[str, Any]:
-        """End the pause of a node or an application, or of all."""
+    def resume(self, nodes: tuple[str, ...] = ()) -> dict[str, Any]:
+        """End the pause of these nodes and applications, or of all. Return those that were paused."""
         paused = [name for name in self._programs() if self._backend.processes.faults.states[name].paused]
-        nodes = paused if node is None else [self._resolve_program(node)]
-        if not nodes:
-            raise ValueError("cannot resume: no node is paused")
-        if nodes[0] not in paused:
-            raise ValueError(f"cannot resume: {nodes[0]} is not paused")
-        with recording_commands(self._cluster) as commands:
-            commands += [steps.Heal(self._cluster.resume(name), only=Pause.__name__) for name in nodes]
-        return {"nodes": nodes}
+        nodes = nodes or tuple(filter(self._backend.processes.exists, paused))
+        resumed: list[str] = []
+        if nodes:
+            with recording_commands(self._cluster) as commands:
+                resumed = [name for name in self._cluster.resume(nodes) if name in paused]
+                commands += [steps.Heal(name, only=Pause.__name__) for name in resumed]
+        return {"resumed": resumed}
 
     def restart(
-        self, node: str, wipe: bool = False, older: bool = False, without: str = "", system: str | None = None
+        self,
+        nodes: Annotated[tuple[str, ...], msgspec.Meta(min_length=1)],
+        wipe: bool = False,
+        older: bool = False,
+        without: str = "",
+        system: str | None = None,
     ) -> dict[str, Any]:
+        """Restart nodes, and return those that are `down` afterwards, and the events that have `triggered` faults."""
         cluster = self._cluster
+        processes = self._backend.processes
         if system is not None and (wipe or older or without):
             raise ValueError("cannot change the version and the disk at once; restart twice")
         if system is not None and not SystemSpec.parse(system).is_trusted(SystemSpec.parse(cluster.plan.system)):
             system = str(handover.take("version"))
-        node = self._resolve_program(node)
+        nodes = tuple(map(self._resolve_program, nodes))
         with recording_commands(cluster) as commands:
             if system is not None:
-                cluster.set_version(node, system)
-                commands.append(steps.SetVersion(node, system))
-                if cluster.is_running(node):
-                    commands.append(steps.Inject(Shutdown(cluster.shut_down(node))))
+                for node in nodes:
+                    cluster.set_version(node, system)
+                    commands.append(steps.SetVersion(node, system))
+                if running := tuple(filter(cluster.is_running, nodes)):
+                    cluster.shut_down(running)
+                    commands.append(steps.Inject(Shutdown(_one_or_several(running))))
             first_record = len(cluster.timeline)
-            starts = self._backend.processes.starts[node]
+            starts = processes.starts.copy()
             try:
-                cluster.restart(node, wipe=wipe, older=older, without=without)
+                cluster.restart(nodes, wipe=wipe, older=older, without=without)
             finally:
-                if self._backend.processes.starts[node] > starts:  # A start that fails may be the bug.
-                    commands.append(steps.Restart(node, wipe, older, without))
+                if any(processes.starts[node] > starts[node] for node in nodes):  # A start that fails may be the bug.
+                    commands.append(steps.Restart(_one_or_several(nodes), wipe, older, without))
         events = [f"{event.node} {event.phrase}" for event in select(cluster.timeline[first_record:], Triggered)]
-        return {"node": node, "is_running": self._backend.processes.exists(node), "triggered": events}
+        return {"down": [node for node in nodes if not processes.exists(node)], "triggered": events}
 
     def copy_disk(self, node: str) -> dict[str, Any]:
         node = self._cluster.resolve(node)
@@ -378,7 +386,11 @@ def _on_targets(fault: AnyFault, targets: Sequence[Target]) -> AnyFault:
     if isinstance(fault, OnLinks):
         return msgspec.structs.replace(fault, sources=(), targets=(), both_ways=True, links=targets)
     (field,) = fault.NAMES
-    return msgspec.structs.replace(fault, **{field: targets[0] if len(targets) == 1 else targets})
+    return msgspec.structs.replace(fault, **{field: _one_or_several(tuple(map(str, targets)))})
+
+
+def _one_or_several(nodes: tuple[str, ...]) -> str | tuple[str, ...]:
+    return nodes[0] if len(nodes) == 1 else nodes
 
 
 def _seen(operation: Operation) -> str:

@@ -13,7 +13,7 @@ from bench.core.body import MAX_NODES, Body, ClusterSize, NodeNames
 from bench.core.operations import AdminRequest, Invoke
 from faults.errors import UserError, require_known
 from faults.kinds import FAULTS, AnyFault
-from faults.kinds.base import Name, Seconds
+from faults.kinds.base import Name, Names, Seconds
 from faults.links import Link
 
 PART = "(?:old_|new_)?(?:leader|follower)(?:_[0-9]+)?"
@@ -49,7 +49,7 @@ class Heal(_Step, frozen=True):
 
 
 class Restart(_Step, frozen=True):
-    node: Name
+    node: Names
     wipe: bool = False
     older: bool = False
     without: str = ""

@@ -201,7 +201,7 @@ def test_commands_take_one_node_groups_and_all(terminal: Terminal) -> None:
     assert terminal.status()["links"] == {"n2->n3": "10ms", "n3->n2": "10ms"}
 
     assert "there is no node n9" in bench(terminal, "kill n1 n9", 2)
-    assert bench(terminal, "kill n1 n2") == "n1 is killed\nn2 is killed"
+    assert bench(terminal, "kill n1 n2") == "n1 and n2 are killed"
     assert "`restart NODE` starts a node" in bench(terminal, "start n1", 2)
     assert bench(terminal, "restart n1,n2") == "n1 is restarted\nn2 is restarted"
 

@@ -498,8 +498,6 @@ def test_only_one_concurrent_up_gets_a_name(terminal: Terminal) -> None:
         (["heal", "n1", "n1"], "there is no link from n1 to itself"),
         (["heal", "n1", "n2", "--only", "cuts"], "'cuts'"),
         (["delay", "n1", "n2", "fast"], "not a duration"),
-        (["resume", "n1"], "cannot resume: n1 is not paused"),
-        (["resume"], "no node is paused"),
         (["logs", "n9"], "there is no node n9"),
         (["get", "k", "--node", "n9"], "there is no node n9"),
         (["put", "..", "v"], "'..'"),

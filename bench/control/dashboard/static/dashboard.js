@@ -289,7 +289,7 @@ function clickProgram({ target }) {
   if (!target.matches("button")) return;
   const action = target.textContent, node = target.closest("tr").dataset.node;
   if (action in NODE_FAULTS) inject({ fault: NODE_FAULTS[action], node });
-  else command(action, { node });
+  else command(action, { nodes: [node] });
 }
 
 /** Partition the cluster into these groups, and heal the cuts within each group. */

@@ -7,6 +7,7 @@ import errno
 import os
 import socket
 import threading
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 from unittest.mock import MagicMock
@@ -23,6 +24,7 @@ from bench.control.api import ControlServer, control_app
 from bench.control.client import send_command
 from bench.control.commands import Command, Commands
 from bench.core.case import plan
+from bench.core.timeline import FaultBegan, select
 from bench.simulated.backend import SimulatedCluster
 from faults.errors import UserError
 from faults.kinds import Cut, Delay
@@ -30,6 +32,7 @@ from faults.links import Link, Mode
 from faults.network.http_client import HttpClient, HttpResponse
 from faults.processes.managed import allow_open_files
 
+ByHand = tuple[Callable[[str], str], SimulatedCluster]
 TOKEN = {"Authorization": "Bearer secret"}
 
 
@@ -188,13 +191,33 @@ def send(commands: Commands, name: str, /, **arguments: object) -> dict[str, Any
         (["n1,n2,client", "--one-way"], {Link("n1", "n3"), Link("n2", "n3"), Link("client", "n3")}),
     ],
 )
-def test_one_way_cut_affects_only_source_to_target(
-    arguments: list[str], cut: set[Link], monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_one_way_cut_affects_only_source_to_target(arguments: list[str], cut: set[Link], by_hand: ByHand) -> None:
+    run, cluster = by_hand
+    run(f"cut {' '.join(arguments)} --mode hold")
+    assert {link for link, state in cluster.network.state().items() if state.cut is Mode.HOLD} == cut
+
+
+@pytest.fixture
+def by_hand(monkeypatch: pytest.MonkeyPatch) -> ByHand:
+    """A function that runs a command line and returns its output, and the cluster on which it acts."""
     commands, cluster = simulated_commands()
     monkeypatch.setattr("bench.commands.faults.send_command", lambda _, name, **body: send(commands, name, **body))
-    assert CliRunner().invoke(cli, ["cut", *arguments, "--mode", "hold"]).exit_code == 0
-    assert {link for link, state in cluster.network.state().items() if state.cut is Mode.HOLD} == cut
+    return lambda line: CliRunner().invoke(cli, line.split(), catch_exceptions=False).output.strip(), cluster
+
+
+@pytest.mark.parametrize("command", ["kill", "stop", "pause", "restart"])
+def test_a_command_on_all_nodes_is_one_fault(command: str, by_hand: ByHand) -> None:
+    run, cluster = by_hand
+    run(f"{command} all")
+    assert [began.targets for began in select(cluster.timeline, FaultBegan)] == [cluster.nodes]
+
+
+def test_all_leaves_out_the_nodes_that_are_down(by_hand: ByHand) -> None:
+    run, _ = by_hand
+    run("kill n2")
+    assert run("pause all") == "n1 and n3 are paused"
+    assert run("resume n1") == "n1 is resumed"
+    assert run("resume n1") == "nothing to resume there"
 
 
 @pytest.mark.parametrize(("only", "left"), [(None, {}), ("Cut", {"n1->n2": "20ms", "n2->n1": "20ms"})])
@@ -277,7 +300,7 @@ def test_the_token_alone_runs_no_code() -> None:
     with pytest.raises(UserError, match="the token is not enough"):
         send(commands, "spawn", name="alice")
     with pytest.raises(UserError, match="the token is not enough"):
-        send(commands, "restart", node="n1", system="./notes.py")
+        send(commands, "restart", nodes=["n1"], system="./notes.py")
     with pytest.raises(UserError, match="invalid name"):
         send(commands, "spawn", name="../../uploaded")
     with pytest.raises(msgspec.ValidationError, match="unknown field `command`"):
