@@ -159,6 +159,8 @@ class _Writer:
                 return _call("cluster.resume", node)
             case steps.Heal(node, _, only) if node:
                 return _call("cluster.heal", node, only=only and _Code(only))
+            case steps.Heal(_, (), only):
+                return _call("cluster.heal", only=only and _Code(only))
             case steps.Heal(_, links, only):
                 return _call("cluster.network.heal", links=self._links(links), only=only and _Code(only))
             case steps.Restart(node, wipe, older, without):

@@ -47,8 +47,8 @@ def _play(cluster: Cluster, step: Step) -> None:
     match step:
         case steps.Inject(fault):
             cluster.begin(fault)
-        case steps.Heal(None, links, only):
-            cluster.network.heal(links or None, FAULTS[only] if only else Fault)
+        case steps.Heal(None, links, only) if links:
+            cluster.network.heal(links, FAULTS[only] if only else Fault)
         case steps.Heal(node, _, only):
             cluster.heal(node, FAULTS[only] if only else Fault)
         case steps.Restart(node, wipe, older, without):

@@ -108,8 +108,9 @@ def _print_hits(amounts: Mapping[str, int]) -> None:
 
 def _heal_node(cluster: str, node: str, kind: type[Fault]) -> str:
     """End a node's faults of one kind, and return the node's name."""
-    response = send_command(cluster, "heal", node=node, only=kind.__name__)
-    return str(response["node"])
+    name: str = send_command(cluster, "resolve", node=node)["node"]
+    send_command(cluster, "heal", nodes=[name], only=kind.__name__)
+    return name
 
 
 @cluster_command("kill leader --during-fsync", *TRIGGERS)
@@ -374,31 +375,26 @@ def drop_command(sides: tuple[str, ...], percent: int, name: str) -> None:
     _inject(name, PacketLoss(**_sides(name, sides), loss=percent / 100))
 
 
-NOTHING_TO_HEAL = "nothing to heal there; to heal a node, use restart, resume or disk NODE slow 0s"
-
-
 @cluster_command("heal n1 --only delay")
 @click.argument("sides", nargs=-1, metavar="[A [B]]")
 @click.option("--only", type=click.Choice(list(HEALABLE)), help="Heal only this kind of fault.")
 def heal_command(sides: tuple[str, ...], only: str | None, name: str) -> None:
-    """Heal all links, or all links of A, or those between A and B.
+    """End all faults, or those of A and its links, or those of the links between A and B.
 
-    Both directions are healed. The sides are as for `cut`. Without them, this also cancels the faults that wait for an
-    event.
+    Nodes that a fault has stopped start again, and faults that wait for an event are cancelled. The sides are as for
+    `cut`, and both directions are healed.
     """
-    links: tuple[Link, ...] = ()
-    if len(sides) > 1:
-        links = _links_between(name, sides)
-    elif sides and sides[0] != ALL:
-        links = _links_between(name, [sides[0], ",".join(_all_parties(name))])
     kind = HEALABLE[only].__name__ if only else None
-    response = send_command(name, "heal", links=links, only=kind)
+    if len(sides) > 1:
+        response = send_command(name, "heal", links=_links_between(name, sides), only=kind)
+    else:
+        response = send_command(name, "heal", nodes=() if sides == (ALL,) else _resolved(name, sides), only=kind)
     lines = []
-    if response["links"]:
-        healed = [f"{link} (bypassed)" if link in response["bypassed"] else link for link in response["links"]]
+    links = [f"{link} (bypassed)" if link in response["bypassed"] else link for link in response["links"]]
+    if healed := response["nodes"] + links:
         lines.append(f"healed: {', '.join(healed)}")
     lines += [f"cancelled: {fault}" for fault in response["cancelled"]]
-    click.echo("\n".join(lines) or NOTHING_TO_HEAL)
+    click.echo("\n".join(lines) or "nothing to heal there")
     _print_hits(response["affected"])
     if silent := response["still_silent"]:
         click.echo(f"the stranded connections stay silent until a node gives them up, or a reset: {', '.join(silent)}")

@@ -45,7 +45,7 @@ GROUPS = {
         "delay": ("faults", "Add latency to links."),
         "limit": ("faults", "Limit a link's bandwidth."),
         "drop": ("faults", "Drop a share of a link's datagrams."),
-        "heal": ("faults", "Remove faults from links."),
+        "heal": ("faults", "End faults of nodes and links."),
     },
     "Clients": {
         "get": ("clients", "Read a key."),

@@ -25,7 +25,6 @@ from faults.errors import require_known
 from faults.kinds import (
     FAULTS,
     AnyFault,
-    ClockJump,
     DamagedFile,
     FailedFsync,
     Fault,
@@ -334,36 +333,50 @@ class Commands:
             )
         return node
 
-    def heal(self, node: str | None = None, links: tuple[Link, ...] = (), only: str | None = None) -> dict[str, Any]:
-        """End the faults of `node`, or on `links`, or else on all links. `only` names a fault class."""
+    def heal(
+        self, nodes: tuple[str, ...] = (), links: tuple[Link, ...] = (), only: str | None = None
+    ) -> dict[str, Any]:
+        """End the faults on `links`, or those of `nodes` and their links, or else all. `only` names a fault class."""
         cluster = self._cluster
+        injector = cluster.injector
         kind = FAULTS[require_known("fault", only, FAULTS)] if only else Fault
-        if node is not None:
-            node = self._resolve_program(node) if kind is ClockJump else cluster.resolve(node)
-            with recording_commands(cluster) as commands:
-                cluster.heal(node, kind)
-                commands.append(steps.Heal(node, only=only))
-            return {"node": node}
+        nodes = tuple(map(injector.resolve, nodes))
         before = cluster.network.state()
-        affected = cluster.injector.hits(links or before.keys(), kind)
+        affected = injector.hits(links or [link for link in before if not nodes or set(link) & set(nodes)], kind)
         lasting = self._links_stranded_forever()
-        waiting = [] if links else [fault for fault in cluster.injector.waiting() if isinstance(fault, kind)]
+        waiting = injector.waiting()
+        faults_before = {name: len(injector.active(name)) for name in self._programs()}
         with recording_commands(cluster) as commands:
-            cluster.injector.heal(cluster.nodes, lambda fault: fault in waiting)
-            cluster.network.heal(links or None, kind)
-            after = cluster.network.state()
-            healed = sorted(link for link in after if after[link] != before[link])
-            if healed:
-                is_all = set(after.values()) == {UP}
-                commands.append(steps.Heal() if is_all else steps.Heal(links=tuple(healed), only=only))
+            try:
+                if links:
+                    cluster.network.heal(links, kind)
+                else:
+                    for node in nodes or [None]:
+                        cluster.heal(node, kind)
+            finally:  # A node that does not start may be the bug.
+                after = cluster.network.state()
+                healed = sorted(link for link in after if after[link] != before[link])
+                healed_nodes = [name for name, count in faults_before.items() if len(injector.active(name)) < count]
+                commands += self._heal_steps(healed_nodes, healed, only)
         return {
+            "nodes": healed_nodes,
             "links": list(map(str, healed)),
             "still_faulty": {str(link): str(after[link]) for link in healed if after[link] != UP},
             "still_silent": [str(link) for link in healed if link in lasting and not after[link].stranded],
             "bypassed": sorted(map(str, self._backend.links.scan_bypasses().intersection(healed))),
             "affected": affected,
-            "cancelled": [f"{fault.phrase} {fault.on}" for fault in waiting],
+            "cancelled": [f"{fault.phrase} {fault.on}" for fault in waiting if fault not in injector.waiting()],
         }
+
+    def _heal_steps(self, nodes: Sequence[str], links: Sequence[Link], only: str | None) -> list[steps.Heal]:
+        """Return the fewest steps that heal these nodes and links."""
+        injector = self._cluster.injector
+        if (nodes or links) and not (injector.active() or injector.waiting()):
+            return [steps.Heal()]
+        heals = [steps.Heal(node, only=only) for node in nodes]
+        if other_links := tuple(link for link in links if set(link).isdisjoint(nodes)):
+            heals.append(steps.Heal(links=other_links, only=only))
+        return heals
 
     def _links_stranded_forever(self) -> set[Target]:
         links: set[Target] = set()

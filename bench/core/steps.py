@@ -37,7 +37,7 @@ class Inject(_Step, frozen=True):
 
 
 class Heal(_Step, frozen=True):
-    """The end of the faults of `node`, or on `links`, or else on all links. `only` names a class of faults."""
+    """The end of the faults on `links`, or of `node` and its links, or else of all. `only` names a class of faults."""
 
     node: Name | None = None
     links: tuple[Link, ...] = ()

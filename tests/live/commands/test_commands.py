@@ -293,7 +293,7 @@ def test_faults_are_injected_and_healed_from_another_terminal(up: Terminal) -> N
     assert (lines[0], lines[-1]) == ("healed: n1->n2, n2->n1", "still on n1->n2: cut (hold)")
     assert up.status()["links"] == {"n1->n2": "cut (hold)", "client->n3": "cut (refuse)", "n3->client": "cut (refuse)"}
     assert up.run("heal", "client", "n3").stdout.splitlines()[0] == "healed: client->n3, n3->client"
-    assert up.run("heal", "n2", "n3").stdout.startswith("nothing to heal there;")
+    assert up.run("heal", "n2", "n3").stdout.startswith("nothing to heal there")
     assert up.run("heal").stdout.splitlines()[0] == "healed: n1->n2"
     assert "Leader in term" in up.run("logs").stdout
 

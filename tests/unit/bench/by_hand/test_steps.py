@@ -64,7 +64,7 @@ def failover(person: Person) -> None:
     read = cluster.client(old_leader).get("x", consistent=True)  # by hand: failed
     if read.ok:
         assert read.value == "2"
-    cluster.network.heal()
+    cluster.heal()
     cluster.wait_until_converged()
     follower = cluster.others(old_leader, new_leader)[0]
     cluster.kill(follower)

@@ -229,6 +229,15 @@ def test_heal_affects_only_the_named_faults(only: str | None, left: dict[str, st
     assert str(cluster.network.state()[Link("n1", "n3")]) == "cut (blackhole), 20ms"
 
 
+@pytest.mark.parametrize(("command", "running"), [("heal n1", ["n1", "n3"]), ("heal", ["n1", "n2", "n3"])])
+def test_heal_also_starts_nodes_as_the_method_does(command: str, running: list[str], by_hand: ByHand) -> None:
+    run, cluster = by_hand
+    run("kill n1 n2")
+    run("cut n1 n3 --one-way")
+    assert run(command) == f"healed: {', '.join(running[:-1])}, n1->n3"
+    assert list(filter(cluster.is_running, cluster.nodes)) == running
+
+
 def test_response_includes_only_new_warnings() -> None:
     """Any command may force a Toxiproxy restart, which breaks every connection."""
     commands, cluster = simulated_commands()

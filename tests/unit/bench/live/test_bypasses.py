@@ -142,6 +142,7 @@ def test_heal_reports_bypassed_links_and_affected_traffic(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     response = {
+        "nodes": [],
         "links": ["ada->bo", "cy->bo"],
         "still_faulty": {},
         "still_silent": [],
