@@ -1,4 +1,4 @@
-"""The active faults of a cluster. Every fault begins and ends here, whether a schedule, scenario or command asks."""
+"""The active faults of a cluster. The faults of schedules, scenarios and commands all begin and end here."""
 
 import contextlib
 import itertools

@@ -1,4 +1,4 @@
-"""The parts of nodes, such as "the old leader", which replace their names because another node will win next time."""
+"""The parts of nodes, such as "the old leader", which replace their names because a replay may elect another node."""
 
 import re
 from collections.abc import Callable, Collection
@@ -11,10 +11,10 @@ from bench.core.steps import NODE_FIELD, AwaitLeader, PickFollower, Step
 
 
 class Parts:
-    """The part of each node at one point of a run. The `fixed` nodes have no equal, and keep their names.
+    """The part of each node at one point of a run. The `fixed` nodes are not interchangeable, and keep their names.
 
-    A follower gets its part when a step first mentions it. Until then it is as good as any other. `add_step` receives
-    the steps that assign parts, which are numbered until `with_plain_parts`. Only `nodes` get parts, no applications.
+    A follower gets its part when a step first mentions it. `add_step` receives the steps that assign parts. Each part
+    has a number, which `with_plain_parts` removes if it is not needed. Applications get no parts.
     """
 
     def __init__(self, nodes: Collection[str], fixed: Collection[str], add_step: Callable[[Step], None]) -> None:
@@ -48,7 +48,7 @@ class Parts:
             self._parts.pop(node, None)
 
     def with_plain_parts(self, step: Step) -> Step:
-        """Return the step without the numbers that the whole run has not needed."""
+        """Return the step with simpler parts, such as ``leader`` for ``leader_1`` if the run had only one leader."""
         plain = {}
         if self._leaders == 1:
             plain["leader_1"] = "leader"

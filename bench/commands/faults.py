@@ -1,5 +1,6 @@
 """Commands that inject and heal faults of processes, links and disks."""
 
+import re
 from collections.abc import Mapping, Sequence
 from contextlib import nullcontext
 from typing import Any
@@ -91,7 +92,8 @@ def _inject(cluster: str, fault: AnyFault) -> dict[str, Any]:
     response = send_command(cluster, "inject", fault=msgspec.to_builtins(fault))
     targets = response["targets"]
     if fault.on:
-        click.echo(f"from now on, once: {fault.phrase} {fault.on}")
+        in_future = re.sub(" (is|are) ", " will be ", fault.phrase, count=1)
+        click.echo(f"armed: {in_future} {fault.on}")
     elif isinstance(fault, LinkFault):
         click.echo(f"{fault.state}: {', '.join(targets)}")
     else:

@@ -97,7 +97,9 @@ class Trigger(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defa
             return f"when {subject} logs {self.log!r}"
         when = "after" if self.after else "before"
         of_node = f" of {describe_target(self.node)}" if self.node else ""
-        return f"{when} the call `{self.call} {self.path}`{of_node}"
+        call = self.call if self.path == "*" else f"{self.call} {self.path}"
+        event = "file call" if call == "*" else f"`{call}`"
+        return f"{when} the next {event}{of_node}"
 
     @property
     def needs(self) -> tuple[str, ...]:
