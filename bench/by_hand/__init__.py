@@ -1,8 +1,9 @@
 """From the commands and clicks on a cluster of `up` to steps that can be repeated (docs/tutorials/by-hand.md).
 
-    timeline ──> derivation ──> steps ──┬──> player     `replay`
-                                        └──> as_test    `show --as-test`
+    timeline ──> derivation ──> steps ──> calls ──┬──> player     `replay`
+                                                  └──> as_test    `show --as-test`
 
 The control API records each command with the state that preceded it. `derivation` turns the pauses between commands
 into waits for those states, and `parts` replaces the nodes' names. The steps are data: `bench.core.steps`.
+`calls` is their only interpreter.
 """

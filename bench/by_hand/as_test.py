@@ -9,27 +9,26 @@ import textwrap
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from typing import cast
 
 import msgspec
 
 from bench import api
-from bench.by_hand.parts import renamed
-from bench.by_hand.player import RETRIED
+from bench.by_hand.calls import Call, call_of
 from bench.core import steps
 from bench.core.history import as_declared
 from bench.core.operations import Request
 from bench.core.steps import NODE_FIELD, Step
+from bench.core.workload import Rate
 from bench.workloads import request_types
 from bench.workloads.key_value.requests import Delete, Freshness, Get, Put
 from faults import cuts
 from faults.errors import printable
-from faults.kinds import AnyFault, Crash, Cut, NodeFault, Pause, PowerLoss, Shutdown
-from faults.kinds.links import OnLinks
+from faults.kinds import Fault, NodeFault
 from faults.links import CLIENT, Link
 
 WIDTH = 120
 INDENT = "    "
-VERBS = {Crash: "kill", Shutdown: "shut_down", Pause: "pause", PowerLoss: "power_off"}
 
 
 def write_test(
@@ -99,25 +98,23 @@ class _Writer:
         self._named_writes = 0
 
     def add(self, step: Step) -> None:
-        if not isinstance(step, steps.Inject | steps.Administer):  # A fault or a request keeps only plain strings.
-            step = renamed(step, self._party)
+        comment = ""
         match step:
-            case steps.Send():
-                self._add_request(step)
             case steps.AwaitLeader() | steps.PickFollower():
                 self._parts.add(step.part)
-                self._add(self._code_of(step), step.part)
             case steps.StartClients():
                 self._asserts = False  # They may write any key.
-                self._add(self._code_of(step), "load")
-            case steps.Spawn(name):
+            case steps.Spawn(name, command):
                 self._asserts = False
                 self._outside.add(name)
-                self._add(self._code_of(step))
+                step = msgspec.structs.replace(step, command=tuple(map(self._word, command)))
             case steps.Wait(shortened_from_s=pause_s) if pause_s:
-                self._add(self._code_of(step), comment=f"by hand: {pause_s:g} s")
-            case _:
-                self._add(self._code_of(step))
+                comment = f"by hand: {pause_s:g} s"
+        call = call_of(step, self._party)
+        if isinstance(step, steps.Send):
+            self._add_request(step, self._code_of(call))
+        else:
+            self._add(self._code_of(call), call.variable, comment)
 
     def lines(self) -> list[str]:
         used = _names_in("\n".join(statement.code for statement in self._statements), ast.Load)
@@ -151,83 +148,40 @@ class _Writer:
                 position = field.end("node")
         return _Code("f" + _literal(template + _doubled_braces(word[position:]))) if template else word
 
-    def _code_of(self, step: Step) -> str:
-        match step:
-            case steps.Inject(fault):
-                return self._injection(fault)
-            case steps.Heal(node, _, "Pause") if node:
-                return _call("cluster.resume", node)
-            case steps.Heal(node, _, only) if node:
-                return _call("cluster.heal", node, only=only and _Code(only))
-            case steps.Heal(_, (), only):
-                return _call("cluster.heal", only=only and _Code(only))
-            case steps.Heal(_, links, only):
-                return _call("cluster.network.heal", links=self._links(links), only=only and _Code(only))
-            case steps.Restart(node, wipe, older, without):
-                return _call("cluster.restart", node, wipe=wipe or None, older=older or None, without=without or None)
-            case steps.SetVersion(node, system):
-                return _call("cluster.set_version", node, system)
-            case steps.CopyDisk(node):
-                return _call("cluster.copy_disk", node)
-            case steps.Administer(_, request, True) if request.function in RETRIED:
-                return _call(f"cluster.{RETRIED[request.function].__name__}", self._party(request.arguments[0]))
-            case steps.Administer(node, request):
-                client = _call("cluster.client", self._party(node))
-                return _call(f"{client}.{request.function}", *map(self._party, filter(None, request.arguments)))
-            case steps.Spawn(name, command, folder):
-                words = list(map(self._word, command))
-                return _call("cluster.spawn", name, words, folder=None if folder == "." else folder)
-            case steps.StartClients(workload, clients, rate_per_s):
-                rate = _call("Rate", rate_per_s=rate_per_s)
-                return _call("cluster.start_clients", workload, clients=clients, rate=rate)
-            case steps.StopClients():
-                return "load.stop()"
-            case steps.AwaitLeader(_, other_than, None):
-                return _call("cluster.wait_for_leader", other_than=other_than)
-            case steps.AwaitLeader(_, other_than, for_s):
-                return _call("cluster.wait_for_leader", other_than=other_than, may_stay=True, timeout_s=for_s)
-            case steps.PickFollower(_, taken):
-                return f"{_call('cluster.others', *taken)}[0]"
-            case steps.AwaitStepDown(node):
-                return _call("cluster.wait_until_deposed", node)
-            case steps.AwaitCatchUp(node):
-                condition = _Code(f"lambda: {_call('cluster.caught_up', node)}")
-                return _call("cluster.wait_until", condition, f"{node} has caught up")
-            case steps.AwaitConvergence():
-                return "cluster.wait_until_converged()"
-            case steps.Wait(seconds):
-                return _call("cluster.wait", seconds)
-        raise AssertionError(f"no code for {step}")
+    def _code_of(self, call: Call) -> str:
+        owner = self._code_of(call.on) if isinstance(call.on, Call) else call.on
+        if call.method == "__getitem__":
+            return f"{owner}[{_literal(*call.arguments)}]"
+        keywords = {name: self._argument(value) for name, value in call.keywords.items()}
+        return _call(f"{owner}.{call.method}", *map(self._argument, call.arguments), **keywords)
 
-    # Faults
+    def _argument(self, value: object) -> object:
+        """Return the code for an argument that is no plain literal. Faults and links get variables for their parts."""
+        match value:
+            case Call():
+                return _Code(f"lambda: {self._code_of(value)}")
+            case Fault():
+                return self._fault(value)
+            case Rate(rate_per_s=rate_per_s):
+                return _call("Rate", rate_per_s=rate_per_s)
+            case type():
+                return _Code(value.__name__)
+            case (Link(), *_):
+                return self._links(cast("Sequence[Link]", value))
+        return value
 
-    def _injection(self, fault: AnyFault) -> str:
-        fields = self._fields_of(fault)
-        if isinstance(fault, Cut) and fields.keys() <= {"links", "mode", "port"}:
-            return _call("cluster.network.cut", fields.pop("links"), **fields)
-        if isinstance(fault, Cut) and fields.keys() <= {"sources", "mode", "port"}:
-            side = fields["sources"] if len(fault.sources) > 1 else self._party(fault.sources[0])
-            return _call("cluster.network.isolate", side, mode=fields.get("mode"), port=fields.get("port"))
-        if type(fault) in VERBS and len(fields) == 1:
-            return _call(f"cluster.{VERBS[type(fault)]}", *fields.values())
-        nodes = [fields.pop(name) for name in fault.NAMES] if isinstance(fault, NodeFault) else []
-        return _call("cluster.begin", _call(type(fault).__name__, *nodes, **fields))
-
-    def _fields_of(self, fault: AnyFault) -> dict[str, object]:
-        """Return the fields that differ from their defaults, with variables for parts."""
-        fields = _changed_fields(fault)
+    def _fault(self, fault: Fault) -> _Code:
+        fields = {name: self._argument(value) for name, value in _changed_fields(fault).items()}
         for name in fields.keys() & fault.NAMES:
             named = getattr(fault, name)
             fields[name] = self._party(named) if isinstance(named, str) else list(map(self._party, named))
         if fault.on and fault.on.node:
             fields["on"] = _call("Trigger", **(_changed_fields(fault.on) | {"node": self._party(fault.on.node)}))
-        if isinstance(fault, OnLinks) and fault.links:
-            fields["links"] = self._links([link.renamed(self._party) for link in fault.links])
-        return fields
+        nodes = [fields.pop(name) for name in fault.NAMES] if isinstance(fault, NodeFault) else []
+        return _call(type(fault).__name__, *nodes, **fields)
 
-    def _links(self, links: Sequence[Link]) -> _Code | None:
-        if not links:
-            return None
+    def _links(self, links: Sequence[Link]) -> _Code:
+        links = [link.renamed(self._party) for link in links]
         if set(links) != {Link(link.target, link.source) for link in links}:
             return _Code(_literal([_call("Link", *link) for link in links]))
         parties = list(dict.fromkeys(link.source for link in links))
@@ -242,9 +196,8 @@ class _Writer:
 
     # Requests
 
-    def _add_request(self, step: steps.Send) -> None:
+    def _add_request(self, step: steps.Send, code: str) -> None:
         request = as_declared(step.request, request_types())
-        code = _request(step, request)
         comment = f"by hand: {step.seen}"
         if isinstance(request, Put | Delete):
             write = _Write(request.items[0].value, step, self._add(code))
@@ -286,31 +239,11 @@ class _Writer:
         self._add(f"if {' and '.join(conditions)}:\n{INDENT}{assertion}" if conditions else assertion)
 
 
-def _request(step: steps.Send, request: Request) -> str:
-    client = _call("cluster.client", step.node)
-    match request, step.how:
-        case Put(key, value), "until a leader serves it":
-            return _call("cluster.put", key, value)
-        case Get(key), "until a leader serves it":
-            return _call("cluster.read_newest", key)
-        case _, "in the background":
-            return _call("cluster.send", step.node, request)
-        case Put(key, value), _:
-            return _call(f"{client}.put", key, value)
-        case Delete(key, None), _:
-            return _call(f"{client}.delete", key)
-        case Get(key, Freshness.STALE), _:
-            return _call(f"{client}.get", key)
-        case Get(key, Freshness.LINEARIZABLE), _:
-            return _call(f"{client}.get", key, consistent=True)
-    return _call(f"{client}.call", request)
-
-
 # Python's syntax
 
 
 def _call(function: str, /, *arguments: object, **keywords: object) -> _Code:
-    """Return a call, without the keywords that are None."""
+    """Return the code of a call, without the keywords that are None."""
     named = (f"{name}={_literal(value)}" for name, value in keywords.items() if value is not None)
     return _Code(f"{function}({', '.join([*map(_literal, arguments), *named])})")
 

@@ -1,0 +1,143 @@
+"""The meaning of each step, as a call of the public API. `player` makes these calls, and `as_test` prints them."""
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, replace
+from typing import assert_never
+
+from bench.core import steps
+from bench.core.history import as_declared
+from bench.core.steps import Step
+from bench.core.workload import Rate
+from bench.workloads import request_types
+from bench.workloads.key_value.requests import Delete, Freshness, Get, Put
+from faults.kinds import FAULTS, AnyFault, Crash, Cut, Pause, PowerLoss, Shutdown
+from faults.links import Mode
+
+RETRIED = {"join": "add_member", "leave": "remove_member", "transfer": "transfer_leadership"}
+"""The methods that repeat an operator's request until it has taken effect."""
+
+Resolve = Callable[[str], str]
+
+
+@dataclass(frozen=True)
+class Call:
+    """A call of a method, such as ``network.cut``. A `Call` among its arguments stands for a function that makes it."""
+
+    method: str
+    arguments: tuple[object, ...]
+    keywords: Mapping[str, object]
+    on: "str | Call" = "cluster"
+    """The object that has the method: a variable, or the result of another call."""
+    variable: str = ""
+    """The variable that gets the result."""
+
+    def then(self, method: str, /, *arguments: object, **keywords: object) -> "Call":
+        """Return a call on the result of this one."""
+        return replace(_call(method, *arguments, **keywords), on=self)
+
+
+def _call(method: str, /, *arguments: object, **keywords: object) -> Call:
+    """Return a call on the cluster, without the keywords that are None."""
+    return Call(method, arguments, {name: value for name, value in keywords.items() if value is not None})
+
+
+def call_of(step: Step, resolve: Resolve) -> Call:
+    """Return the call that performs a step. `resolve` gives the argument for a node's part or name."""
+    match step:
+        case steps.Inject(fault):
+            return _injection(fault, resolve)
+        case steps.Heal():
+            return _healing(step, resolve)
+        case steps.Restart(nodes, wipe, older, without):
+            names = _resolved(nodes, resolve)
+            return _call("restart", names, wipe=wipe or None, older=older or None, without=without or None)
+        case steps.SetVersion(node, system):
+            return _call("set_version", resolve(node), system)
+        case steps.CopyDisk(node):
+            return _call("copy_disk", resolve(node))
+        case steps.Send():
+            return _request(step, resolve(step.node))
+        case steps.Administer(_, request, True) if request.function in RETRIED:
+            return _call(RETRIED[request.function], resolve(request.arguments[0]))
+        case steps.Administer(node, request):
+            arguments = map(resolve, filter(None, request.arguments))
+            return _call("client", resolve(node)).then(request.function, *arguments)
+        case steps.Spawn(name, command, folder):
+            return _call("spawn", name, command, folder=None if folder == "." else folder)
+        case steps.StartClients(workload, clients, rate_per_s):
+            start = _call("start_clients", workload, clients=clients, rate=Rate(rate_per_s=rate_per_s))
+            return replace(start, variable="load")
+        case steps.StopClients():
+            return replace(_call("stop"), on="load")
+        case steps.AwaitLeader(part, other_than, for_s):
+            limit = {} if for_s is None else {"may_stay": True, "timeout_s": for_s}
+            wait = _call("wait_for_leader", other_than=other_than and resolve(other_than), **limit)
+            return replace(wait, variable=part)
+        case steps.PickFollower(part, taken):
+            return replace(_call("others", *map(resolve, taken)).then("__getitem__", 0), variable=part)
+        case steps.AwaitStepDown(node):
+            return _call("wait_until_deposed", resolve(node))
+        case steps.AwaitCatchUp(node):
+            return _call("wait_until", _call("caught_up", resolve(node)), f"{node} has caught up")
+        case steps.AwaitConvergence():
+            return _call("wait_until_converged")
+        case steps.Wait(seconds):
+            return _call("wait", seconds)
+    assert_never(step)
+
+
+def _resolved(nodes: str | tuple[str, ...], resolve: Resolve) -> str | list[str]:
+    if isinstance(nodes, str):
+        return resolve(nodes)
+    return resolve(nodes[0]) if len(nodes) == 1 else list(map(resolve, nodes))
+
+
+def _injection(fault: AnyFault, resolve: Resolve) -> Call:
+    """Return the shortest call that begins the fault."""
+    match fault:
+        case Crash(nodes, during_fsync=False, on=None):
+            return _call("kill", _resolved(nodes, resolve))
+        case Shutdown(nodes, upgrade=False, on=None):
+            return _call("shut_down", _resolved(nodes, resolve))
+        case PowerLoss(nodes, on=None):
+            return _call("power_off", _resolved(nodes, resolve))
+        case Pause(nodes, on=None):
+            return _call("pause", _resolved(nodes, resolve))
+        case Cut(targets=(), both_ways=True, on=None):
+            options = {"mode": None if fault.mode is Mode.BLACKHOLE else fault.mode, "port": fault.port or None}
+            if fault.links:
+                return _call("network.cut", fault.renamed(resolve).links, **options)
+            return _call("network.isolate", _resolved(fault.sources, resolve), **options)
+    return _call("begin", fault.renamed(resolve))
+
+
+def _healing(step: steps.Heal, resolve: Resolve) -> Call:
+    only = FAULTS[step.only] if step.only else None
+    if step.links:
+        return _call("network.heal", links=tuple(link.renamed(resolve) for link in step.links), only=only)
+    if step.node is None:
+        return _call("heal", only=only)
+    if only is Pause:
+        return _call("resume", resolve(step.node))
+    return _call("heal", resolve(step.node), only=only)
+
+
+def _request(step: steps.Send, node: str) -> Call:
+    request = as_declared(step.request, request_types())
+    client = _call("client", node)
+    match request, step.how:
+        case Put(key, value), "until a leader serves it":
+            return _call("put", key, value)
+        case Get(key), "until a leader serves it":
+            return _call("read_newest", key)
+        case _, "in the background":
+            return _call("send", node, request)
+        case Put(key, value), _:
+            return client.then("put", key, value)
+        case Delete(key, None), _:
+            return client.then("delete", key)
+        case Get(key, Freshness.STALE), _:
+            return client.then("get", key)
+        case Get(key, Freshness.LINEARIZABLE), _:
+            return client.then("get", key, consistent=True)
+    return client.then("call", request)
