@@ -121,7 +121,8 @@ def scenario(
         @scenario(nodes=3)
         def write_survives_failover(cluster: Cluster) -> None:
             '''An acknowledged write survives the loss of the leader.'''
-            cluster.kill(cluster.put("x", "1"))
+            cluster.put("x", "1")
+            cluster.kill("leader")
             assert cluster.read_newest("x") == "1"
 
     The first line of the docstring states the property under test. A failed assertion or a wait that times out makes

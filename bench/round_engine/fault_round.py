@@ -66,7 +66,8 @@ def fault_round(
 
         @fault_round
         def test_a_write_survives_a_partition(cluster):
-            old = cluster.put("price", "10")
+            cluster.put("price", "10")
+            old = cluster.wait_for_leader()
             with cluster.network.isolated(old):
                 cluster.put("price", "12", among=cluster.others(old))
 

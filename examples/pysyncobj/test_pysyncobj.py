@@ -30,10 +30,7 @@ def wait_for_copies(cluster: Cluster, items: Mapping[str, str], among: Sequence[
 
 def crash_and_restart(cluster: Cluster) -> None:
     """Kill all nodes before any restarts, so that only their files remain."""
-    for node in cluster.nodes:
-        cluster.kill(node)
-    for node in cluster.nodes:
-        cluster.restart(node)
+    cluster.restart(cluster.nodes)
 
 
 @pytest.mark.cluster(nodes=2)
@@ -48,14 +45,16 @@ def test_both_nodes_of_a_pair_accept_writes(cluster: Cluster) -> None:
 @pytest.mark.cluster(nodes=2)
 def test_half_of_a_pair_acknowledges_no_write(cluster: Cluster) -> None:
     """After test_hasQuorum."""
-    leader = cluster.put("x", "1")
+    cluster.put("x", "1")
+    leader = cluster.wait_for_leader()
     with cluster.network.isolated(leader):
         assert not cluster.client(leader).put("x", "2").ok
 
 
 def test_a_deposed_leader_learns_what_it_missed(cluster: Cluster) -> None:
     """After test_syncThreeObjectsLeaderFail."""
-    old = cluster.put("x", "1")
+    cluster.put("x", "1")
+    old = cluster.wait_for_leader()
     with cluster.network.isolated(old):
         cluster.put("y", "2", among=cluster.followers(old))
     wait_for_copies(cluster, {"x": "1", "y": "2"})
@@ -72,7 +71,8 @@ def test_an_isolated_follower_catches_up_after_compaction(cluster: Cluster) -> N
 
 def test_only_a_connected_follower_acknowledges_a_write(cluster: Cluster) -> None:
     """After test_checkCallbacksSimple."""
-    alone, connected = cluster.followers(cluster.put("x", "1"))
+    cluster.put("x", "1")
+    alone, connected = cluster.followers(cluster.wait_for_leader())
     with cluster.network.isolated(alone):
         assert cluster.client(connected).put("x", "2").ok
         assert not cluster.client(alone).put("y", "3").ok
@@ -115,7 +115,8 @@ def test_a_node_with_an_old_snapshot_catches_up_without_the_old_leader(cluster: 
 @pytest.mark.cluster(system="pysyncobj@compact=1000000")
 def test_a_majority_recovers_from_its_journals(cluster: Cluster) -> None:
     """After test_applyJournalAfterRestart, which restarts a single node."""
-    old = cluster.put("x", "1")
+    cluster.put("x", "1")
+    old = cluster.wait_for_leader()
     others = cluster.followers(old)
     with cluster.network.isolated(old):
         crash_and_restart(cluster)
@@ -124,7 +125,8 @@ def test_a_majority_recovers_from_its_journals(cluster: Cluster) -> None:
 
 def test_an_isolated_leader_steps_down(cluster: Cluster) -> None:
     """After test_leaderFallback; the library's default timeout is 30 seconds."""
-    old = cluster.put("x", "1")
+    cluster.put("x", "1")
+    old = cluster.wait_for_leader()
     with cluster.network.isolated(old):
         assert cluster.role(old) == "Leader"
         cluster.wait_until(lambda: cluster.role(old) != "Leader", f"{old} to step down", timeout_s=45)

@@ -9,7 +9,8 @@ pytestmark = pytest.mark.cluster(nodes=3, profile="default")
 
 
 def test_a_follower_takes_over_and_the_old_leader_returns_as_a_follower(cluster: Cluster) -> None:
-    old_leader = cluster.put("price", "10")
+    cluster.put("price", "10")
+    old_leader = cluster.wait_for_leader()
     survivors = cluster.others(old_leader)
     changes_before = {node: metric(cluster, node, LEADER_CHANGES) for node in survivors}
 
@@ -30,7 +31,8 @@ def test_a_follower_takes_over_and_the_old_leader_returns_as_a_follower(cluster:
 
 
 def test_no_leader_is_elected_until_a_majority_runs_again(cluster: Cluster) -> None:
-    leader = cluster.put("price", "10")
+    cluster.put("price", "10")
+    leader = cluster.wait_for_leader()
     follower, survivor = cluster.others(leader)
 
     cluster.kill(follower)

@@ -9,7 +9,8 @@ pytestmark = pytest.mark.cluster(nodes=3, profile="default", settings=Settings(c
 
 
 def test_an_isolated_leader_steps_down_and_the_majority_carries_on(cluster: Cluster) -> None:
-    old_leader = cluster.put("price", "10")
+    cluster.put("price", "10")
+    old_leader = cluster.wait_for_leader()
 
     with cluster.network.isolated(old_leader):
         assert not cluster.client(old_leader).put("price", "11").ok
