@@ -181,7 +181,7 @@ def test_a_node_name_cannot_leave_the_folder() -> None:
     result = bench("show", forged_run({"nodes": ["../../elsewhere"]}))
     assert (result.exit_code, "plan.nodes" in result.output) == (2, True)
     Path("up.json").write_bytes(CASE.to_json().replace(b'"n1"', b'"../n1"'))
-    assert "at schedule.nodes[0]" in bench("replay", "up.json").output
+    assert "at body.nodes[0]" in bench("replay", "up.json").output
 
 
 def test_links_in_a_run_neither_read_nor_overwrite_other_files() -> None:

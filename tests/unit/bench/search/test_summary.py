@@ -196,7 +196,7 @@ def test_a_resumed_search_goes_on_with_other_rounds(tmp_path: Path) -> None:
 
     def submit(_: object, code: str, seeds: range, __: object, run: Any, *rest: object) -> Future[list[CaseResult]]:
         """Play the first rounds of one and the same case, in the order of the search."""
-        rounds = list(islice(run.__self__.budget.order(space.case_of(0), lambda: True), 4))
+        rounds = list(islice(run.__self__.budget.order(space.case_of(0).body, 0, lambda: True), 4))
         played.extend(planned.name for planned in rounds if ROUNDS[planned.name].place == "any")
         coverage = Coverage(rounds=tuple(RoundEnded(3, 0, planned) for planned in rounds))
         future = Future[list[CaseResult]]()
