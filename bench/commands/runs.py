@@ -57,8 +57,10 @@ def runs_command(as_json: bool, keep: int | None) -> None:
         out.print(output)
     else:
         click.echo(f"no runs in {folder.absolute()}")
-    for error in listing.unreadable:
-        click.echo(printable(f"bench: not listed: {error}"), err=True)
+    if listing.unreadable:
+        first, *others = listing.unreadable
+        more = f" (and {len(others)} more)" if others else ""
+        click.echo(printable(f"bench: not listed{more}: {first}"), err=True)
 
 
 @click.command("show", epilog=f"Example: {PROGRAM} show last --open")

@@ -446,6 +446,8 @@ def find(folder: Path, name: str) -> StoredRun:
             return run
         case [] if os.path.isdir(name):  # noqa: PTH112  Path.is_dir raises for a name that is too long.
             return read(Path(name))
+        case [] if unlisted := [file.parent for file in folder.glob(f"*/*/{MANIFEST}") if file.parent.name == name]:
+            return read(unlisted[0])  # This raises the reason why it is not listed.
         case []:
             hint = f"pytest keeps passing runs only with --cluster-runs; see: {PROGRAM} runs"
             raise UserError(f"there is no run {name!r} in {folder.absolute()}; {hint}")

@@ -95,13 +95,18 @@ def test_empty_listing_creates_no_folder(runs: Path) -> None:
     assert not runs.exists()
 
 
-def test_unreadable_run_is_reported_on_stderr(runs: Path) -> None:
-    good, bad = stored_run(runs), stored_run(runs)
-    (bad / "manifest.json").write_text('{"format": 99}')
-    result = bench("runs")
-    assert result.exit_code == 0
-    assert good.name in result.stdout
-    assert f"{bad / 'manifest.json'}: cannot read a run of format 99" in result.stderr
+def test_runs_of_an_older_format_are_refused_in_one_line_and_hide_no_others(runs: Path) -> None:
+    good, *old = (stored_run(runs) for _ in range(3))
+    for folder in old:
+        (folder / "manifest.json").write_text('{"format": 4}')
+    listed = bench("runs")
+    shown = bench("show", old[0].name)
+    assert (listed.exit_code, shown.exit_code) == (0, 2)
+    assert good.name in listed.stdout
+    assert "not listed (and 1 more)" in listed.stderr
+    for result in (listed, shown):
+        (line,) = result.stderr.splitlines()
+        assert "manifest.json: cannot read a run of format 4" in line
 
 
 def test_prune_reports_removed_runs_and_freed_space(runs: Path) -> None:
