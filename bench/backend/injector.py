@@ -147,9 +147,9 @@ class Injector:
                 self._end(injection, targets)
 
     def nodes_to_heal(self) -> list[str]:
-        """Return all nodes, except removed ones of a third-party system, which need not be able to start again."""
+        """Return all nodes, except removed ones, unless the system claims that those can start again."""
         backend = self._backend
-        if backend.supports("traces"):
+        if backend.evidence().guarantees.get("removed_nodes") == "keep-running":
             return list(backend.nodes)
         roster = backend.roster()
         return [node for node in backend.nodes if roster.get(node) is not Standing.REMOVED]

@@ -103,7 +103,7 @@ def is_announced(entry: Expected, evidence: Evidence, nodes: Collection[str], si
 
 def with_suggestion(finding: Finding, evidence: Evidence, *entries: Expected) -> Finding:
     """Add the line of a description that would declare a crash or an outage expected."""
-    if evidence.expected is None:  # The bundled node has no description.
+    if evidence.guarantees.get("by_design") == "nothing-else":
         return finding
     line = f"if this is by design, add to the description: expected = [{', '.join(map(str, entries))}]"
     return replace(finding, advice=(*finding.advice, line))

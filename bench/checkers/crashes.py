@@ -130,7 +130,7 @@ def _by_default(event: Logged | Exit, end: Stopped, panics: list[Logged], eviden
     refused_to_start = exited.at_first_start and not panics and exited.exit_code not in SIGNALS
     if refused_to_start or _lost_its_port(exited, evidence):
         return "a start that failed"  # That makes the run UNKNOWN: the description or the machine needs a change.
-    if isinstance(end, Exit) and not panics and not evidence.traces:  # The bundled node keeps running.
+    if isinstance(end, Exit) and not panics and evidence.guarantees.get("removed_nodes") != "keep-running":
         roster = Roster.of(evidence)
         if roster.was_removed(exited.node, exited.at_s):
             return "an exit of a node that was removed"
@@ -204,7 +204,7 @@ def _lost_its_port(exited: Exit, evidence: Evidence) -> bool:
 
 def _declared(event: Exit | Logged, evidence: Evidence) -> str:
     """Return the first entry of the description that matches, or ""."""
-    for entry in evidence.expected or ():
+    for entry in evidence.expected:
         if isinstance(event, Logged):
             matches = entry.exit is None and entry.outage is None and entry.log in event.matches
         else:

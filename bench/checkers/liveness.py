@@ -224,7 +224,7 @@ def _likely_causes(outage: Outage, evidence: Evidence) -> list[RecentFault]:
 def _matching_entry(outage: Outage, causes: Sequence[RecentFault], evidence: Evidence) -> Expected | None:
     """Return the first entry of the description's `expected` that covers the outage."""
     kinds = [cause.fault.kind for cause in causes]
-    for entry in evidence.expected or ():
+    for entry in evidence.expected:
         if entry.outage != "any" and outage.lasted_s > (entry.outage or 0):
             continue
         if entry.fault and entry.fault not in kinds:

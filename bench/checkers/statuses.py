@@ -28,11 +28,9 @@ STALE_ROLE = "which is no proof: one of them had just led an earlier term, and m
 def statuses_are_consistent(evidence: Evidence) -> Finding:
     """Check that digests match at each index, terms never decrease, and no term or instant has two leaders."""
     reported_twice = next(_one_leader_per_term(list(evidence.records(Status))), None)
-    if not evidence.leases:  # Only the bundled node is known to report its role and its term atomically.
+    if evidence.guarantees.get("role_and_term") != "atomic":
         evidence = replace(evidence, timeline=tuple(_without_stale_roles(evidence.timeline)))
     statuses = list(evidence.records(Status))
-    until_s = drift_bounded_until_s(evidence)
-    with_safe_leases = [record for record in statuses if evidence.leases and record.at_s < until_s]
     digests: list[tuple[int, Status | StateDigest]] = [
         (record.applied_index, record) for record in statuses if record.digest
     ]
@@ -41,7 +39,7 @@ def statuses_are_consistent(evidence: Evidence) -> Finding:
         _digests_agree(digests),
         _one_leader_per_term(statuses),
         _terms_never_decrease(evidence),
-        _one_leader_at_a_time(with_safe_leases),
+        _one_leader_at_a_time(evidence),
     )
     if violation := next(violations, None):
         return violation
@@ -106,13 +104,14 @@ def _one_leader_per_term(statuses: Sequence[Status]) -> Iterator[Finding]:
 def _terms_never_decrease(evidence: Evidence) -> Iterator[Finding]:
     """Check that terms never decrease (Raft, Figure 2).
 
-    Only the bundled node is known to persist a term before it reports it. Any other node must keep through a restart
-    the terms in which it has led. A node that has lost its data starts anew.
+    A restart must keep the terms in which the node has led, or all that it has reported if the system claims that. A
+    node that has lost its data starts anew.
     """
+    persists_all = evidence.guarantees.get("persisted_terms") == "all"
     highest: dict[str, Status] = {}
     persisted: dict[str, Status] = {}
     joins: list[tuple[str, float]] = []  # The node and the time of each request to join that no start has followed yet.
-    if not evidence.leases:  # Some third-party systems add a member only with an empty disk.
+    if evidence.guarantees.get("removed_nodes") != "keep-running":  # A node may join only with an empty disk.
         joins = [(op.request.node, op.invoked_s) for op in evidence.history if isinstance(op.request, Join)]
     has_lost_data = set[object]()
     for record in evidence.timeline:
@@ -130,7 +129,7 @@ def _terms_never_decrease(evidence: Evidence) -> Iterator[Finding]:
             previous = highest.get(record.node) or persisted.get(record.node, record)
             if record.term >= (previous.term or 0):
                 highest[record.node] = record
-                if evidence.leases or record.role == "Leader":
+                if persists_all or record.role == "Leader":
                     persisted[record.node] = record
             elif previous.at_s <= record.since_s:  # Concurrent polls can overtake each other.
                 earlier = f"reported at {previous.at_s:.4f} that it was in term {previous.term}"
@@ -142,8 +141,12 @@ def _with_a_term(statuses: Iterable[Status]) -> Iterator[Status]:
     return (record for record in statuses if record.term is not None)
 
 
-def _one_leader_at_a_time(statuses: Sequence[Status]) -> Iterator[Finding]:
-    """Check `sum(konsul_raft_is_leader) <= 1`, which the leader's lease guarantees (thesis 6.4.1)."""
+def _one_leader_at_a_time(evidence: Evidence) -> Iterator[Finding]:
+    """Check that no two leaderships overlap, if the system claims that. A lease guarantees it (thesis 6.4.1)."""
+    if evidence.guarantees.get("leaders") != "one-at-a-time":
+        return
+    until_s = drift_bounded_until_s(evidence)
+    statuses = [record for record in evidence.records(Status) if record.at_s < until_s]
     # Without a term, a node that led twice looks as if it had led all the time in between.
     leaderships = list(reported_leaderships(_with_a_term(statuses)))
     for record in statuses:

@@ -16,8 +16,6 @@ from bench.core.timeline import ApplicationStarted, R, Ready, Record, ScenarioEn
 
 TraceRecord = Mapping[str, Any]
 """One line of the trace that a node writes itself: `at_s`, `event` and the event's own fields."""
-BUNDLED_GUARANTEES: Mapping[str, str] = {"deletes": "strict", "monotonic_reads": "all"}
-"""The claims of the bundled node. docs/reference/contract.md explains them."""
 
 
 @dataclass(frozen=True)
@@ -38,16 +36,14 @@ class Evidence:
     history: tuple[Operation, ...]
     """Client operations in order of completion, then those still in flight. The retries of each write are merged."""
     traces: Mapping[str, tuple[TraceRecord, ...]]
-    """Each node's own trace, over all its incarnations, in the order written. Third-party nodes have none."""
+    """Each node's own trace, over all its incarnations, in the order written. Most systems write none."""
     timeline: tuple[Record, ...]
     """The bench's actions and observations, such as faults, kills and status reports."""
     settings: Settings = field(default_factory=Settings)
-    leases: bool = True
-    """Whether a leader steps down before another can be elected."""
-    guarantees: Mapping[str, str] = field(default_factory=lambda: BUNDLED_GUARANTEES)
-    """What the system claims, such as ``{"isolation": "serializable"}``."""
-    expected: tuple[Expected, ...] | None = None
-    """The events that are by design. None for the bundled node, which has no description."""
+    guarantees: Mapping[str, str] = field(default_factory=dict)
+    """What the system claims, such as ``{"isolation": "serializable"}``. docs/reference/contract.md has all claims."""
+    expected: tuple[Expected, ...] = ()
+    """The exits, log lines and outages that are by design."""
     spares: tuple[str, ...] = ()
     """The nodes that were not members at the start."""
 

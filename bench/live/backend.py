@@ -119,7 +119,7 @@ class LiveBackend(Backend):
         timeline.listeners.append(self._on_record)
         self._log = merged_log_handler(recording.log, recording.zero_s)
         self._log.addFilter(self._on_log_line)
-        self._errors = ErrorScanner(system.definition.log_patterns, system.definition.expected or (), timeline)
+        self._errors = ErrorScanner(system.definition.log_patterns, system.definition.expected, timeline)
         self._connections = Connections(self._connect)
         self._statuses = StatusLog(self, lambda node, index: system.digest(self._nodes[node].plan, index))
         self._membership = Membership(plan, self, joins_before_start=system.definition.joins_before_start)
@@ -241,7 +241,6 @@ class LiveBackend(Backend):
             {},
             tuple(self.timeline),
             self.plan.settings,
-            self.supports("lease"),
             self.system.definition.guarantees,
             self.system.definition.expected,
             spares=self.plan.spares,
@@ -257,8 +256,8 @@ class LiveBackend(Backend):
         status = self.system.status(self._nodes[node].plan) if self.processes.is_running(node) else None
         if status is not None and incarnation is self._nodes[node].incarnation:
             self.links.proxies.open_links_to(node)
-            # A node that traces its steps always reports its term, so its term 0 shows a lost term.
-            record = to_record(node, status, since_s, self.now_s, always_has_term=self.supports("traces"))
+            always_has_term = self.system.definition.guarantees.get("role_and_term") == "atomic"
+            record = to_record(node, status, since_s, self.now_s, always_has_term=always_has_term)
             if not self.supports("terms"):
                 record = msgspec.structs.replace(record, term=None, key="" if self.supports("one_leader") else key)
             self._statuses.note(record, incarnation)

@@ -14,7 +14,6 @@ from bench.core.operations import Join, Leave, Outcome, Request, Response
 from bench.core.status import NodeStatus
 from bench.core.timeline import Evicted, HeldBack, Remark
 from bench.live.waiting import wait_until
-from bench.systems.spec import SystemSpec
 from faults.nodes import DOWN
 
 
@@ -37,9 +36,9 @@ class Membership:
         return node in self._unconfirmed or self._backend.roster().was_asked_to_leave(node, self._backend.now_s)
 
     def note(self, status: NodeStatus) -> None:
-        """Record the members that a third-party leader has removed without a request, and their return."""
+        """Record the members that a leader has removed without a request, and their return."""
         backend = self._backend
-        if status.role == "Leader" and backend.has_been_ready and SystemSpec.parse(backend.plan.system).is_third_party:
+        if status.role == "Leader" and backend.has_been_ready:
             missing = (node for node in backend.with_clients(backend.plan.members) if node not in status.members)
             previous = self._evicted
             self._evicted = {node for node in missing if node in previous or not self._may_have_to_join(node)}

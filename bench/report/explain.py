@@ -78,7 +78,7 @@ def explain_stored_run(evidence: Evidence, manifest: Manifest, finding: Finding)
     if diverged:
         finding = replace(finding, indexes=tuple(diverged[0].entries))
     at_s = (manifest.seconds or 0.0) if finding.at_s is None else finding.at_s
-    if manifest.system.is_third_party:
+    if not evidence.traces:
         return black_box_causes(finding, evidence, at_s)
     events = [*of_traces(evidence.traces), *_failed_starts(evidence), *diverged]
     return select_causes(finding, evidence, events, at_s)

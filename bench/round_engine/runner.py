@@ -113,7 +113,7 @@ class RoundRunner:
 
         settings = cluster.plan.settings
         cluster.default_timeout_s = outage_proof_s(settings) / settings.wait_factor  # Each wait multiplies it again.
-        expected = self._backend.evidence().expected or ()
+        expected = self._backend.evidence().expected
         cluster.outage_logs = {entry.log for entry in expected if entry.outage == "any" and not entry.fault}
         cluster.after_ending = self._clients.restart
         self._backend.links.scans_rarely = True

@@ -81,10 +81,8 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     checks: tuple[str, ...] = ()
     """The names of the offline checks (`bench.runs.checking`)."""
     visibility: Visibility = Visibility.WHITE_BOX
-    leases: bool | None = None
-    """Whether the system claims to have one leader at a time. With None, only the bundled node does."""
     guarantees: dict[str, str] = {}
-    expected: tuple[Expected, ...] | None = None
+    expected: tuple[Expected, ...] = ()
     machine: Machine = msgspec.field(default_factory=this_machine)
     pid: int = msgspec.field(default_factory=os.getpid)
     began: Instant = msgspec.field(default_factory=now)

@@ -146,7 +146,6 @@ def _system_fields(definition: SystemDefinition) -> dict[str, Any]:
     """Return the fields of a manifest that describe the system."""
     return {
         "version": definition.find_version(),
-        "leases": definition.why_unsupported("lease") is None,
         "guarantees": dict(definition.guarantees),
         "expected": definition.expected,
     }

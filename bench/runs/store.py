@@ -39,7 +39,7 @@ import msgspec
 
 from bench import PROGRAM
 from bench.core.case import Case
-from bench.core.evidence import BUNDLED_GUARANTEES, Evidence, TraceRecord
+from bench.core.evidence import Evidence, TraceRecord
 from bench.core.history import HistoryRecord
 from bench.core.timeline import AnyRecord, Record
 from bench.core.verdict import Finding, combined
@@ -325,19 +325,17 @@ class StoredRun:
 
     def read_evidence(self) -> Evidence:
         """Return the whole content of the files, which are read one after another."""
-        plan = self.manifest.plan
+        manifest = self.manifest
+        plan = manifest.plan
         traces = {}
         for node in plan.nodes:
             name = TRACE.format(node)
-            if name in self.manifest.checksums or (self.folder / name).exists():
+            if name in manifest.checksums or (self.folder / name).exists():
                 traces[node] = self._parse_lines(name, _trace)
         operations = self._parse_lines(HISTORY, parse_history)
         timeline = self._parse_lines(TIMELINE, _timeline)
-        is_bundled = not self.manifest.system.is_third_party
-        leases = is_bundled if self.manifest.leases is None else self.manifest.leases
-        guarantees = BUNDLED_GUARANTEES if is_bundled else self.manifest.guarantees
         return Evidence(
-            operations, traces, timeline, plan.settings, leases, guarantees, self.manifest.expected, spares=plan.spares
+            operations, traces, timeline, plan.settings, manifest.guarantees, manifest.expected, plan.spares
         )
 
     def log_lines(self) -> Iterator[str]:

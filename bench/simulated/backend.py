@@ -2,6 +2,7 @@
 
 import math
 from collections.abc import Callable, Collection, Sequence
+from dataclasses import replace
 from typing import Any, TypeVar
 
 import msgspec
@@ -24,6 +25,7 @@ from bench.simulated.invariants import Invariants
 from bench.simulated.mechanisms import SimulatedDisks, SimulatedLinks, SimulatedProcesses
 from bench.simulated.observer import Observer
 from bench.simulated.world import VirtualWorld
+from bench.systems.konsul import KonsulDefinition
 from bench.systems.konsul_http import why_no_function
 from bench.systems.spec import SystemSpec
 from faults.errors import UserError
@@ -146,16 +148,22 @@ class SimulatedBackend(Backend):
 
     def evidence(self) -> Evidence:
         traces = {name: tuple(node.records) for name, node in self.world.nodes.items()}
-        return Evidence(tuple(self.history), traces, tuple(self.timeline), self.plan.settings, spares=self.plan.spares)
+        return Evidence(
+            tuple(self.history),
+            traces,
+            tuple(self.timeline),
+            self.plan.settings,
+            KonsulDefinition.guarantees,
+            spares=self.plan.spares,
+        )
 
     def black_box_evidence(self) -> Evidence:
         """Return the evidence with only the start and stop records of the traces."""
+        evidence = self.evidence()
         lifecycles = {}
-        for name, node in self.world.nodes.items():
-            lifecycles[name] = tuple(record for record in node.records if record["event"] in ("start", "stop"))
-        return Evidence(
-            tuple(self.history), lifecycles, tuple(self.timeline), self.plan.settings, spares=self.plan.spares
-        )
+        for name, trace in evidence.traces.items():
+            lifecycles[name] = tuple(record for record in trace if record["event"] in ("start", "stop"))
+        return replace(evidence, traces=lifecycles)
 
     def check_final_state(self) -> None:
         settled_s = self.world.network.settled_s()

@@ -5,7 +5,6 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from bench.core.case import Plan
-from bench.core.evidence import BUNDLED_GUARANTEES
 from bench.core.operations import Request, Response
 from bench.core.status import NodeStatus
 from bench.systems import forkserver, konsul_http
@@ -37,7 +36,15 @@ class KonsulDefinition(SystemDefinition):
     both_ways = False
     speaks_http = True
     get_only_reads = True
-    guarantees = BUNDLED_GUARANTEES
+    guarantees: Mapping[str, str] = {
+        "deletes": "strict",
+        "monotonic_reads": "all",
+        "leaders": "one-at-a-time",
+        "role_and_term": "atomic",
+        "persisted_terms": "all",
+        "removed_nodes": "keep-running",
+        "by_design": "nothing-else",
+    }
 
     def why_unsupported(self, need: str) -> str | None:
         return konsul_http.why_no_function(need)

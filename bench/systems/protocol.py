@@ -141,11 +141,11 @@ class SystemDefinition(abc.ABC):
     nodes = 1
     """The size of the smallest cluster."""
     guarantees: Mapping[str, str] = {}
-    """What the system claims, for the checks of some workloads, such as ``{"isolation": "serializable"}``."""
+    """What the system claims, such as ``{"isolation": "serializable"}``. docs/reference/contract.md has all claims."""
     checksummed_files = "*"
     log_patterns = LogPatterns()
-    expected: tuple[Expected, ...] | None = None
-    """The exits, log lines and outages that are by design. None if the system has no description."""
+    expected: tuple[Expected, ...] = ()
+    """The exits, log lines and outages that are by design."""
     speaks_http = False
     """Whether clients use HTTP, so that their address is shown as a URL."""
     scheme = "http"

@@ -12,7 +12,7 @@ from bench.core.evidence import Evidence
 from faults.kinds import ClockDrift
 
 MAX_RATIO = 1.1
-"""The largest ratio of two clock rates that the bundled node tolerates (`node.raft.settings`)."""
+"""The largest ratio of two clock rates that a lease must tolerate (docs/reference/contract.md)."""
 
 
 def drift_is_bounded(rates: Collection[float]) -> bool:

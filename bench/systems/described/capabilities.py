@@ -109,6 +109,12 @@ REQUIREMENTS = (
         lambda definition: definition.guarantees.get("consistency") == "eventual",
     ),
     Requirement(
+        '`leaders = "one-at-a-time"`',
+        ("lease",),
+        'the description lacks leaders = "one-at-a-time"',
+        lambda definition: definition.guarantees.get("leaders") == "one-at-a-time",
+    ),
+    Requirement(
         'a port for `"peers over udp"`',
         ("packet_loss",),
         'no port is for datagrams; if nodes send any, mark it "peers over udp" in [ports]',
@@ -172,7 +178,6 @@ REQUIREMENTS = (
     COMPACTIONS,
     FOLDER_SYNCS,
     Requirement("", ("traces",), "it writes no trace, so only black-box checks apply"),
-    Requirement("", ("lease",), "the description does not cover leader leases"),
     Requirement("", ("flaws",), "it has no seeded bugs"),
     Requirement("", ("deduplication",), "the description does not cover idempotent retries"),
     Requirement("", ("redirects",), "the description does not cover redirects to the leader"),

@@ -47,6 +47,11 @@ GUARANTEES = {
     "consistency": ("linearizable", "eventual"),
     "deletes": ("idempotent", "strict"),
     "monotonic_reads": ("none", "stale", "all"),
+    "leaders": ("one-per-term", "one-at-a-time"),
+    "role_and_term": ("separate", "atomic"),
+    "persisted_terms": ("led", "all"),
+    "removed_nodes": ("may-exit", "keep-running"),
+    "by_design": ("undecided", "nothing-else"),
 }
 """The keys by which a description states its claims, with their values. A key may also name an option: "{level}"."""
 PLACEHOLDER = "TODO: "
@@ -328,8 +333,23 @@ class Description(_Table, frozen=True, kw_only=True):
     served_by: str = ""
     """Set this to `"all"` if every member must serve clients, or to `"leader"` if followers may refuse. Without this
     key, the bench infers it from the run."""
+    leaders: str = ""
+    """Set this to `"one-at-a-time"` if a leader steps down before another can be elected, as with a lease. Without this
+    key, the leaders of different terms may overlap."""
+    role_and_term: str = ""
+    """Set this to `"atomic"` if every status has the role and the term of one instant. Without this key, a deposed
+    leader may report its successor's term, and term 0 counts as unknown."""
+    persisted_terms: str = ""
+    """Set this to `"all"` if a node persists each term before it reports it. Without this key, a restart must keep only
+    the terms in which the node has led."""
+    removed_nodes: str = ""
+    """Set this to `"keep-running"` if a removed node runs on, and can restart and join again with its data. Without
+    this key, it may exit."""
     expected: tuple[Expected, ...] = ()
     """The exits, log lines and outages that are by design, and so are no findings."""
+    by_design: str = ""
+    """Set this to `"nothing-else"` if `expected` is complete. Without this key, a CRASH or an OUTAGE suggests the entry
+    that would declare it expected."""
     unsupported: tuple[str, ...] = ()
     """The faults, capabilities and rounds to leave out, as in `["clock_jump", "figure_8"]`. A system without a disk
     lists `"restart"`."""
@@ -582,6 +602,8 @@ class Description(_Table, frozen=True, kw_only=True):
             yield f"operations.{name}", f"the bench has its own {name}; choose another name"
         if self.join_arguments is not None and not (self.client or (self.join and self.leave)):
             yield "join_arguments", "such a node needs [join] and [leave]; add them, or the functions join and leave"
+        if self.join_arguments is not None and self.removed_nodes not in ("", "may-exit"):
+            yield "removed_nodes", "a node with join_arguments cannot run while it is no member; remove one of the keys"
 
 
 class InlineDescription(Description, frozen=True, kw_only=True):

@@ -39,7 +39,8 @@ def read_all(at_s: float, values: dict[str, str | None], node: str = "n1") -> Op
 
 
 def as_evidence(history: Iterable[Operation], timeline: Iterable[Record] = ()) -> Evidence:
-    return Evidence(tuple(history), {}, tuple(timeline))
+    """Return the evidence of a store that makes the strongest claims about keys."""
+    return Evidence(tuple(history), {}, tuple(timeline), guarantees={"deletes": "strict", "monotonic_reads": "all"})
 
 
 def violation_in(evidence: Evidence) -> Finding | None:

@@ -158,9 +158,9 @@ def test_a_run_is_shown_and_checked_from_its_folder_alone(system: str) -> None:
     assert len(re.findall(f"(replay|shrink) .* --system {system}", (run / store.REPORT).read_text())) == 2
 
 
-@pytest.mark.parametrize("leases", [True, False])
-def test_the_manifest_says_whether_leases_are_checked(leases: bool) -> None:
-    assert store.read(forged_run(leases=leases)).evidence().leases is leases
+@pytest.mark.parametrize("claims", [{}, {"leaders": "one-at-a-time"}])
+def test_a_stored_run_is_held_to_the_claims_in_its_manifest(claims: dict[str, str]) -> None:
+    assert store.read(forged_run(guarantees=claims)).evidence().guarantees == claims
 
 
 def test_a_manifest_cannot_add_a_command_to_the_printed_one() -> None:

@@ -6,13 +6,17 @@ from random import Random
 
 import pytest
 
+from bench.checkers.crashes import no_node_crashes
 from bench.checkers.linearizability import check_linearizable
-from bench.core.evidence import BUNDLED_GUARANTEES, Evidence
-from bench.core.operations import Operation, Outcome, Request, Response
-from bench.core.verdict import Verdict
+from bench.checkers.statuses import statuses_are_consistent
+from bench.core.evidence import Evidence
+from bench.core.operations import Join, Leave, Operation, Outcome, Request, Response
+from bench.core.timeline import Exited, Record, Started, Status
+from bench.core.verdict import Verdict, combined
 from bench.runs.check_table import BUILT_IN_CHECKS
-from bench.runs.checking import needs_traces
+from bench.runs.checking import check_all, needs_traces
 from bench.systems.described.schema import GUARANTEES
+from bench.systems.konsul import KonsulDefinition
 from bench.systems.spec import SystemSpec
 from bench.workloads import WORKLOADS
 from bench.workloads.key_value import CLIENTS, KEY_VALUE
@@ -32,7 +36,7 @@ NOT_FOUND = operation(3, Delete("k"), Response(Outcome.FAILED, NO_KEY))
 
 
 def claiming(history: Iterable[Operation], **claims: str) -> Evidence:
-    return Evidence(tuple(history), {}, (), leases=False, guarantees=claims)
+    return Evidence(tuple(history), {}, (), guarantees=claims)
 
 
 def serve(store: object, request: Request) -> Response:
@@ -133,6 +137,35 @@ def test_reads_are_monotonic_only_as_claimed(claim: str, after_fresh: str, after
         assert reads_never_go_back(claiming(history, monotonic_reads=claim)).verdict == verdict
 
 
+def reports(at_s: float, node: str, role: str, term: int) -> Status:
+    return Status(at_s, node, at_s, role, term, 0, "", ("n1", "n2", "n3"))
+
+
+LEAVE = done(1, Leave("n3"), 5)
+JOIN = done(1, Join("n1"), 5)
+LED = reports(0.5, "n1", "Leader", 2)
+BROKEN_CLAIMS: list[tuple[str, list[Operation], list[Record]]] = [
+    ("leaders", [], [LED, reports(2, "n2", "Leader", 3), reports(3, "n1", "Leader", 2)]),
+    ("role_and_term", [], [LED, reports(2, "n2", "Leader", 3), reports(3, "n1", "Leader", 3)]),
+    ("persisted_terms", [], [reports(1, "n1", "Follower", 2), Started(2, "n1"), reports(3, "n1", "Follower", 1)]),
+    ("removed_nodes", [JOIN], [LED, Started(2, "n1"), reports(3, "n1", "Follower", 1)]),
+    ("removed_nodes", [LEAVE], [Started(0, "n3"), Exited(3, "n3", 0)]),
+]
+
+
+@pytest.mark.parametrize(("broken", "history", "timeline"), BROKEN_CLAIMS)
+def test_a_node_is_held_to_each_claim_only_if_the_system_makes_that_one(
+    broken: str, history: list[Operation], timeline: list[Record]
+) -> None:
+    def is_violated(claims: dict[str, str]) -> bool:
+        evidence = Evidence(tuple(history), {}, tuple(timeline), guarantees=claims)
+        return combined(check_all([no_node_crashes, statuses_are_consistent], evidence)).is_violation
+
+    others = dict(KonsulDefinition.guarantees)
+    assert is_violated({broken: others.pop(broken)})
+    assert not is_violated(others)
+
+
 def test_a_description_claims_only_what_it_states(tmp_path: Path) -> None:
     def claims_of(name: str, keys: str) -> object:
         file = tmp_path / f"{name}.toml"
@@ -140,8 +173,11 @@ def test_a_description_claims_only_what_it_states(tmp_path: Path) -> None:
         return SystemSpec.parse(str(file)).definition.guarantees
 
     assert claims_of("silent", "") == {}
-    assert claims_of("strict", 'deletes = "strict"\nmonotonic_reads = "all"') == BUNDLED_GUARANTEES
-    assert SystemSpec.parse("konsul").definition.guarantees == BUNDLED_GUARANTEES
+    bundled = "".join(f'{key} = "{value}"\n' for key, value in KonsulDefinition.guarantees.items())
+    assert claims_of("bundled", bundled) == KonsulDefinition.guarantees
+    assert bundled in PAGES["docs/reference/contract.md"]
+    with pytest.raises(UserError, match="cannot run while it is no member"):
+        claims_of("both", 'client = "client.py"\njoin_arguments = ""\nremoved_nodes = "keep-running"')
     with pytest.raises(UserError, match="there are none, stale, all"):
         claims_of("wrong", 'monotonic_reads = "yes"')
 

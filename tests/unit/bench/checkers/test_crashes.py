@@ -30,13 +30,13 @@ from tests.unit.bench.checkers.expectations import entries, suggested
 from tests.unit.bench.records import NODES, active, in_order
 
 
-def check(records: Iterable[Record], expected: tuple[Expected, ...] | None = ()) -> list[Finding]:
+def check(records: Iterable[Record], expected: tuple[Expected, ...] = ()) -> list[Finding]:
     """Return the findings, after searching each logged line as a live run does."""
     timeline: list[Record] = [*(Started(0, node) for node in NODES), ScenarioEnded(100)]
     for record in records:
         if not isinstance(record, Logged):
             timeline.append(record)
-        elif found := LogPatterns().search(record.line, [entry.log for entry in expected or () if entry.log]):
+        elif found := LogPatterns().search(record.line, [entry.log for entry in expected if entry.log]):
             panic = found.pattern if found.is_panic else ""
             timeline.append(Logged(record.at_s, record.node, record.line, panic, found.expected))
     return no_node_crashes(Evidence((), {}, in_order(*timeline), expected=expected))
@@ -125,8 +125,13 @@ def test_a_line_announces_only_a_later_exit_of_its_node(node: str, at_s: float, 
     assert check([Logged(at_s, node, "restart me"), EXIT], expected)[0].verdict == verdict
 
 
+def test_a_crash_suggests_no_entry_if_the_system_claims_that_nothing_else_is_by_design() -> None:
+    (finding,) = no_node_crashes(Evidence((), {}, (EXIT,), guarantees={"by_design": "nothing-else"}))
+    assert (finding.verdict, finding.advice) == (Verdict.CRASH, ())
+
+
 def test_each_kind_of_crash_has_one_finding() -> None:
-    exits, segfault = check([EXIT, Exited(30, "n2", 1), Exited(40, "n3", -11)], expected=None)
+    exits, segfault = check([EXIT, Exited(30, "n2", 1), Exited(40, "n3", -11)])
     assert (exits.reason, exits.notes) == ("n1 exited with status 1", ("1 more time, last on n2 at 30.0000",))
     assert (segfault.reason, segfault.notes) == ("n3 died of SIGSEGV", ())
 

@@ -357,7 +357,7 @@ def got(
 
 
 def check_run(*operations: Operation, timeline: Iterable[Record] = ()) -> Finding:
-    return linearizable(Evidence(operations, {}, tuple(timeline)))
+    return linearizable(Evidence(operations, {}, tuple(timeline), guarantees={"deletes": "strict"}))
 
 
 def batch(*items: tuple[str, int | None]) -> SetAll:

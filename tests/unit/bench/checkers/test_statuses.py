@@ -22,6 +22,7 @@ from bench.core.timeline import (
 from bench.core.verdict import Verdict
 from bench.search.cases import case_of
 from bench.simulated.backend import SimulatedCluster
+from bench.systems.konsul import KonsulDefinition
 from faults.kinds import (
     ClockDrift,
     DiskLoss,
@@ -40,7 +41,8 @@ def status(
 
 
 def verdict(*timeline: Record) -> Verdict:
-    return statuses_are_consistent(Evidence((), {}, timeline)).verdict
+    """Return the verdict for a system that makes every claim."""
+    return statuses_are_consistent(Evidence((), {}, timeline, guarantees=KonsulDefinition.guarantees)).verdict
 
 
 def test_equal_applied_index_needs_equal_digest() -> None:
@@ -64,7 +66,7 @@ def test_two_leaders_in_one_term_are_detected() -> None:
 )
 def test_a_deposed_leader_may_report_the_new_term_before_its_new_role(between: tuple[Record], expected: str) -> None:
     timeline = (status(1, "n1", "Leader"), *between, status(3, "n2", "Leader", 3), status(4, "n1", "Leader", 3))
-    finding = statuses_are_consistent(Evidence((), {}, timeline, leases=False))
+    finding = statuses_are_consistent(Evidence((), {}, timeline))
     assert finding.verdict == expected
     assert "in term 3 n2 and n1 both reported being leader" in finding.reason
 
@@ -100,7 +102,7 @@ def test_leaders_with_unknown_terms_may_be_successive() -> None:
 def test_leader_with_unknown_term_during_another_leadership_is_detected() -> None:
     statuses = status(1, "n1", "Leader"), status(2, "n2", "Leader", term=None), status(3, "n1", "Leader")
     assert (
-        statuses_are_consistent(Evidence((), {}, statuses)).reason
+        statuses_are_consistent(Evidence((), {}, statuses, guarantees={"leaders": "one-at-a-time"})).reason
         == "two leaders: n2 reported being leader, while n1 led in term 2"
     )
 
@@ -120,9 +122,9 @@ def test_two_leaders_in_one_term_are_detected_after_a_wipe() -> None:
 @pytest.mark.parametrize(
     ("role", "restarts", "result"), [("Leader", 1, "INVALID"), ("Candidate", 0, "INVALID"), ("Candidate", 1, "VALID")]
 )
-def test_a_third_party_restart_may_lose_only_a_term_without_leadership(role: str, restarts: int, result: str) -> None:
+def test_a_restart_may_by_default_lose_only_a_term_without_leadership(role: str, restarts: int, result: str) -> None:
     timeline = status(1, "n1", role, term=4), *[Started(1.5, "n1")] * restarts, status(2, "n1", term=3)
-    assert statuses_are_consistent(Evidence((), {}, timeline, leases=False)).verdict == result
+    assert statuses_are_consistent(Evidence((), {}, timeline)).verdict == result
 
 
 @pytest.mark.parametrize(("since_s", "result"), [(0.9, "VALID"), (1.1, "INVALID")])
@@ -142,7 +144,7 @@ def test_leader_between_two_reports_of_another_is_an_overlap() -> None:
 
 def test_leaders_may_overlap_without_leases() -> None:
     statuses = status(1, "n1", "Leader"), status(2, "n2", "Leader", term=3), status(3, "n1", "Leader")
-    assert statuses_are_consistent(Evidence((), {}, statuses, leases=False)).verdict is Verdict.VALID
+    assert statuses_are_consistent(Evidence((), {}, statuses)).verdict is Verdict.VALID
 
 
 @pytest.mark.parametrize(("since_s", "at_s"), [(0.5, 2), (2, 3.5)])

@@ -16,6 +16,7 @@ from bench.workloads.key_value import CLIENTS
 from bench.workloads.key_value.requests import Cas, Delete, Freshness, Get, GetAll, Put
 from bench.workloads.log import LOG
 from bench.workloads.log.requests import Append, Read
+from tests.unit.bench.operations import as_evidence
 from tests.unit.bench.workloads.key_value.test_durability import MISMATCH, at, done, fresh_read, stale_read
 
 OLD = done(10, Put("k", "old"), 4)
@@ -32,7 +33,7 @@ def read_with_index(at_s: float, value: str, index: int) -> Operation:
 
 
 def worst_finding(history: list[Operation], timeline: list[Record]) -> Finding:
-    findings = check_all(CLIENTS[::-1], Evidence(tuple(history), {}, tuple(timeline)))
+    findings = check_all(CLIENTS[::-1], as_evidence(history, timeline))
     return by_precedence(findings)[0]
 
 
