@@ -219,7 +219,7 @@ def socket_inodes(pid: int) -> set[int]:
     return {int(name.removeprefix("socket:[").removesuffix("]")) for name in names}
 
 
-class TcpSocket(NamedTuple):
+class ConnectionEnd(NamedTuple):
     """One end of a TCP connection over IPv4. A busy machine has thousands, so most of `message` is parsed on demand."""
 
     inode: int
@@ -234,11 +234,11 @@ class TcpSocket(NamedTuple):
         return _bytes_received(self.message)
 
 
-def open_connections() -> Iterator[TcpSocket]:
+def open_connections() -> Iterator[ConnectionEnd]:
     """Yield both ends of all open connections of this machine."""
     for message in _tcp_sockets(OPEN_STATES, WITH_TCP_INFO, [socket.AF_INET]):
         local_port = int.from_bytes(message[4:6])
-        yield TcpSocket(_inode(message), local_port, message)
+        yield ConnectionEnd(_inode(message), local_port, message)
 
 
 def keepalives_due_s() -> dict[tuple[int, int], float]:

@@ -14,7 +14,7 @@ LEADER = "Leader"
 
 
 @dataclass(frozen=True, slots=True)
-class Membership:
+class TracedMembers:
     """The members as of one entry of the log."""
 
     index: int
@@ -45,7 +45,7 @@ class TracedNode:
     commit_term: int = 0
     applied: int = 0
     snapshot: int = 0
-    configuration: Membership | None = None
+    configuration: TracedMembers | None = None
     """None until this incarnation traces a configuration."""
 
     @property
@@ -69,7 +69,7 @@ class ClusterState:
     """The leader's highest commit index, by term."""
     spans: dict[int, tuple[int, int]] = field(default_factory=dict)
     """The lowest and highest commit index traced for entries of each term."""
-    configurations: dict[int, Membership] = field(default_factory=dict)
+    configurations: dict[int, TracedMembers] = field(default_factory=dict)
     """Committed configurations by index."""
 
     def traced_after(self, node: str, after_s: float) -> bool:
@@ -77,11 +77,11 @@ class ClusterState:
         return self.last_s is None or after_s < self.last_s.get(node, -math.inf)
 
 
-def configuration_after(state: TracedNode, record: TraceRecord) -> Membership | None:
+def configuration_after(state: TracedNode, record: TraceRecord) -> TracedMembers | None:
     """Return the node's configuration after this record."""
     if record["event"] != "membership":
         return state.configuration
-    return Membership(record["index"], frozenset(record["voters"]), frozenset(record["others"]))
+    return TracedMembers(record["index"], frozenset(record["voters"]), frozenset(record["others"]))
 
 
 def advance(state: TracedNode, record: TraceRecord, cluster: ClusterState) -> None:

@@ -67,11 +67,11 @@ class MicroRead(msgspec.Struct, frozen=True, array_like=True, tag="r", forbid_un
         return f"read {self.key} = {_listed(self.elements)}"
 
 
-Steps = tuple[MicroAppend | MicroRead, ...]
+MicroOperations = tuple[MicroAppend | MicroRead, ...]
 
 
 class Transaction(msgspec.Struct, frozen=True, gc=False):
-    steps: Steps
+    steps: MicroOperations
     outcome: Outcome
     invoked: float
     """The time on any clock; minus infinity if it was not recorded."""
@@ -187,7 +187,7 @@ class _Analysis:
 
     # Single transactions
 
-    def _index_appends(self, t: int, steps: Steps) -> None:
+    def _index_appends(self, t: int, steps: MicroOperations) -> None:
         last: dict[Atom, Atom] = {}
         for step in steps:
             if type(step) is MicroAppend:
@@ -200,7 +200,7 @@ class _Analysis:
                 writers[step.element] = t
                 last[key] = step.element
 
-    def _index_reads(self, t: int, steps: Steps) -> None:
+    def _index_reads(self, t: int, steps: MicroOperations) -> None:
         """Record the reads of a committed transaction, and compare each with the transaction's other steps."""
         earlier: dict[Atom, list[Version]] = {}  # The reads so far.
         appended: dict[Atom, tuple[Atom, ...]] = {}  # Since the last read of the key.

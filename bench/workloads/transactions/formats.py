@@ -8,11 +8,11 @@ import msgspec
 
 from bench.checkers.jepsen import JepsenEvent, client_events, pairs, parse, plain
 from bench.core.operations import Outcome
-from bench.workloads.transactions.checker import MicroAppend, Steps, Transaction
+from bench.workloads.transactions.checker import MicroAppend, MicroOperations, Transaction
 from faults.errors import error_at_line
 
 OUTCOMES = {"ok": Outcome.OK, "fail": Outcome.FAILED, "info": Outcome.UNKNOWN}
-_DECODER = msgspec.json.Decoder(list[JepsenEvent[Steps]])
+_DECODER = msgspec.json.Decoder(list[JepsenEvent[MicroOperations]])
 
 
 def transactions_of(history: str | Iterable[Mapping[str, Any]]) -> Iterator[Transaction]:
@@ -31,11 +31,11 @@ def transactions_of(history: str | Iterable[Mapping[str, Any]]) -> Iterator[Tran
         yield Transaction(steps, OUTCOMES[end.type], invoked, end.at, end.line, end.process)
 
 
-def _as_steps(value: Any) -> Steps | None:
-    return None if value is None else msgspec.convert(plain(value), Steps)
+def _as_steps(value: Any) -> MicroOperations | None:
+    return None if value is None else msgspec.convert(plain(value), MicroOperations)
 
 
-def _same_steps(invoked: Steps, completed: Steps) -> bool:
+def _same_steps(invoked: MicroOperations, completed: MicroOperations) -> bool:
     """Return whether the steps are equal, apart from the results of reads."""
     if len(invoked) != len(completed):
         return False

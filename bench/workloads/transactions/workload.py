@@ -20,8 +20,8 @@ from bench.workloads.transactions.checker import (
     LEVELS,
     Atom,
     MicroAppend,
+    MicroOperations,
     MicroRead,
-    Steps,
     Transaction,
     check_transactions,
 )
@@ -45,7 +45,7 @@ RUN_LEVELS = tuple(name for name, (_, ordering) in LEVELS.items() if ordering !=
 class Transact(Request, frozen=True, gc=False):
     """A transaction. Its result has a list for each read."""
 
-    steps: Steps
+    steps: MicroOperations
 
     function: ClassVar[str] = "transact"
 
@@ -73,7 +73,7 @@ class Transact(Request, frozen=True, gc=False):
             raise ValueError(f"a list with one list of integers for each read, here {reads}")
         return Response(Outcome.OK, result=[elements or [] for elements in lists])
 
-    def with_results(self, operation: Operation) -> Steps:
+    def with_results(self, operation: Operation) -> MicroOperations:
         """Return the steps, with the lists that the operation read if it committed."""
         if not operation.ok:
             return self.steps
