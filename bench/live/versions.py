@@ -15,7 +15,7 @@ from pathlib import Path
 
 import psutil
 
-from bench.systems.protocol import Launch, SystemDefinition
+from bench.systems.protocol import NodeLaunch, SystemDefinition
 from bench.systems.spec import SystemSpec
 from faults.errors import UserError
 
@@ -49,7 +49,7 @@ def fetch_version(system: SystemSpec, name: str | None) -> SystemDefinition:
 class Footprint:
     """The texts and files with which one node has run one version. Files in its own `folder` do not count."""
 
-    def __init__(self, launch: Launch, folder: Path) -> None:
+    def __init__(self, launch: NodeLaunch, folder: Path) -> None:
         self.version = launch.version
         self._folder = folder.resolve()
         self._release = launch.release

@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 from urllib.parse import urlsplit
 
 from bench.runs.manifest import code_digest
-from bench.search.pool import Workers
+from bench.search.pool import WorkerPool
 from bench.search.worlds import World
 from faults.errors import UserError
 from faults.phrases import counted
@@ -38,7 +38,7 @@ Dask's defaults wait five minutes for a frozen worker, and spend 2 to 3% of a co
 
 
 @contextmanager
-def dask_workers(address: str, world: World, report: Callable[[str], None]) -> Iterator[Workers]:
+def dask_workers(address: str, world: World, report: Callable[[str], None]) -> Iterator[WorkerPool]:
     """Connect to a scheduler, or start one with the world's `jobs` on loopback if `address` is `LOCAL`.
 
     `report` receives the dashboard's address and changes among the workers. Raises UserError.
@@ -61,7 +61,7 @@ def dask_workers(address: str, world: World, report: Callable[[str], None]) -> I
         _check_scheduler(client)
         executor = _CompatibleWorkers(client, report)
         try:
-            yield Workers(executor, lambda _: executor.poll() * world.TASKS_PER_WORKER, _scratch)
+            yield WorkerPool(executor, lambda _: executor.poll() * world.TASKS_PER_WORKER, _scratch)
         except KilledWorker as error:
             raise UserError("several workers died on the same seeds; see their logs, then add --resume") from error
 

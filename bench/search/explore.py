@@ -18,7 +18,7 @@ from bench.search.case_result import CaseResult, RunCase
 from bench.search.cases import SearchSpace
 from bench.search.dask_cluster import dask_workers, why_incompatible
 from bench.search.order import Order
-from bench.search.pool import POLL_S, Workers
+from bench.search.pool import POLL_S, WorkerPool
 from bench.search.reductions import size
 from bench.search.remote import RemoteRunner, receive
 from bench.search.search_result import SearchResult, read
@@ -114,13 +114,13 @@ class Search:
         """Return the runs of the live cases that have a verdict, or of those that have none."""
         return [played.run for played in self.played if played.run and played.is_decided == decided]
 
-    def workers(self, dask: str | None, report: Callable[[str], None]) -> AbstractContextManager[Workers]:
+    def workers(self, dask: str | None, report: Callable[[str], None]) -> AbstractContextManager[WorkerPool]:
         """Start workers on this machine, or use the Dask cluster at this address (`dask_workers`)."""
         if dask is None or not self.to_run:
             return self.world.workers(self.world.TASKS_PER_WORKER)
         return dask_workers(dask, self.world, report)
 
-    def run(self, workers: Workers, limit_s: float = math.inf) -> Generator[list[CaseResult], None, None]:
+    def run(self, workers: WorkerPool, limit_s: float = math.inf) -> Generator[list[CaseResult], None, None]:
         """Run the seeds, and yield the results of the new cases at least every `POLL_S`.
 
         After `limit_s` no case begins, and those in flight finish their round and their ending.
@@ -161,7 +161,7 @@ class Search:
                 self.failed.append(failure)
                 self.found_s.setdefault(str(failure.fingerprint), time.monotonic() - self._began_s)
 
-    def _dispatch(self, workers: Workers, budget: Budget, deadline_s: float) -> Iterator[list[CaseResult]]:
+    def _dispatch(self, workers: WorkerPool, budget: Budget, deadline_s: float) -> Iterator[list[CaseResult]]:
         """Keep the workers busy with chunks of seeds. A chunk that the executor cancels is submitted again."""
         waiting = self.to_run
         running: dict[Future[list[CaseResult]], range] = {}
@@ -220,13 +220,13 @@ class Search:
         length = max(1, min(fitting, 2 * done, count(waiting) // capacity))
         return range(first, last + 1)[:length]
 
-    def _submit(self, chunk: range, workers: Workers, budget: Budget) -> Future[list[CaseResult]]:
+    def _submit(self, chunk: range, workers: WorkerPool, budget: Budget) -> Future[list[CaseResult]]:
         run_case = self._runner(workers, budget)
         future = workers.executor.submit(run_chunk, code_digest(), chunk, self.space, run_case, self.keep_going)
         self._submitted = union(self._submitted, ranges_of(chunk))
         return future
 
-    def _runner(self, workers: Workers, budget: Budget) -> RunCase:
+    def _runner(self, workers: WorkerPool, budget: Budget) -> RunCase:
         if self.world.IS_DETERMINISTIC:  # A simulated case needs no files, and leaves none.
             return self.world.run
         rounds = [ended.round for run in self.runs(decided=True) for ended in run.coverage.rounds]

@@ -43,7 +43,7 @@ def busy_share() -> float:
 
 
 class ClusterCount:
-    """A `Workers.capacity` that follows the load: at most one more or one fewer cluster every `WINDOW_S`."""
+    """A `WorkerPool.capacity` that follows the load: at most one more or one fewer cluster every `WINDOW_S`."""
 
     def __init__(
         self, most: int, measure: Callable[[], float] = busy_share, clock: Callable[[], float] = time.monotonic

@@ -17,7 +17,7 @@ POLL_S = 1.0
 """The longest wait for a result, after which the progress, the time limit and the capacity are looked at again."""
 
 
-class Workers(NamedTuple):
+class WorkerPool(NamedTuple):
     """An executor for cases, on this machine or on a Dask cluster."""
 
     executor: Executor
@@ -48,16 +48,16 @@ class _InProcess(Executor):
         return future
 
 
-THIS_PROCESS = Workers(_InProcess(), lambda _: 1)
+THIS_PROCESS = WorkerPool(_InProcess(), lambda _: 1)
 
 
 @contextmanager
-def processes(jobs: int, initializer: Callable[[], None], capacity: Callable[[int], int]) -> Iterator[Workers]:
+def processes(jobs: int, initializer: Callable[[], None], capacity: Callable[[int], int]) -> Iterator[WorkerPool]:
     """Start a process pool. Leaving the block terminates its workers. Raises UserError if one dies earlier."""
     earlier_children = set(multiprocessing.active_children())
     with ProcessPoolExecutor(jobs, multiprocessing.get_context("spawn"), initializer) as pool:
         try:
-            yield Workers(pool, capacity)
+            yield WorkerPool(pool, capacity)
         except BrokenExecutor as error:
             advice = "if memory ran out, use fewer --jobs; if a client's C library aborted, give the client a `close`"
             raise UserError(f"a worker process died; {advice}") from error

@@ -23,7 +23,7 @@ from bench.runs import store
 from bench.runs.runner import Run, run_case
 from bench.search.case_result import CaseResult, simulate
 from bench.search.load import ClusterCount, most_clusters
-from bench.search.pool import THIS_PROCESS, Workers, processes
+from bench.search.pool import THIS_PROCESS, WorkerPool, processes
 from bench.search.reductions import LIVE_PASSES
 from bench.search.shrink import ShrinkProgress, shrink
 from bench.systems.forkserver import preload
@@ -76,7 +76,7 @@ class World(ABC):
         """Run the case on one of the `workers`, and store its run only if that is needed as evidence."""
 
     @abstractmethod
-    def workers(self, tasks_per_worker: int = 1) -> AbstractContextManager[Workers]:
+    def workers(self, tasks_per_worker: int = 1) -> AbstractContextManager[WorkerPool]:
         """Start workers on this machine. Leaving the block interrupts them. Raises UserError if one dies."""
 
     @abstractmethod
@@ -120,7 +120,7 @@ class Simulated(World):
             gc.set_threshold(GC_THRESHOLD)
         return simulate(case, self.visibility)
 
-    def workers(self, tasks_per_worker: int = 1) -> AbstractContextManager[Workers]:
+    def workers(self, tasks_per_worker: int = 1) -> AbstractContextManager[WorkerPool]:
         jobs = self.worker_count
         if jobs == 1:
             return nullcontext(THIS_PROCESS)
@@ -154,7 +154,7 @@ class Live(World):
             store.remove(run.folder)
         return CaseResult.of(run.as_played(case) if self.budget else case, run)
 
-    def workers(self, tasks_per_worker: int = 1) -> AbstractContextManager[Workers]:
+    def workers(self, tasks_per_worker: int = 1) -> AbstractContextManager[WorkerPool]:
         # Each cluster needs a process of its own, because a time limit can only interrupt a main thread.
         jobs = self.jobs or most_clusters()
         capacity = (lambda _: jobs) if self.jobs else ClusterCount(jobs)

@@ -25,7 +25,7 @@ MAX_COMMAND_CHARS = 60
 """Enough of a command line to recognise its program and script."""
 
 
-class Connection(NamedTuple):
+class TcpConnection(NamedTuple):
     address: Address
     """The port of a node to which it leads."""
     inode: int
@@ -44,12 +44,12 @@ class DirectTraffic:
         """The node of each watched address."""
         self._actions = Counter[str]()
         """The number of actions in progress on each node."""
-        self._opened_by_actions: set[Connection] = set()
-        self._carried: dict[Connection, int] = {}
+        self._opened_by_actions: set[TcpConnection] = set()
+        self._carried: dict[TcpConnection, int] = {}
         """The bytes that each connection had carried at the last sample."""
-        self._excess = Counter[Connection]()
+        self._excess = Counter[TcpConnection]()
         """The bytes that each connection has carried between actions; in this process, minus those during actions."""
-        self._clients: dict[Connection, str] = {}
+        self._clients: dict[TcpConnection, str] = {}
         """The process of each connection that has carried between actions, or "" if that is no client."""
 
     def watch(self, nodes: Mapping[Address, str], is_relay: Callable[[int], bool]) -> dict[Address, str]:
@@ -61,7 +61,7 @@ class DirectTraffic:
             self._sample()
             used = {connection: self._clients[connection] for connection in self._excess if self._is_used(connection)}
             self._nodes = nodes
-            self._carried = {Connection(*ends): count for ends, count in connections(nodes)} if nodes else {}
+            self._carried = {TcpConnection(*ends): count for ends, count in connections(nodes)} if nodes else {}
             self._excess.clear()
         return {connection.address: client for connection, client in used.items() if not is_relay(connection.inode)}
 
@@ -84,7 +84,7 @@ class DirectTraffic:
             self._sample()
             self._actions[node] += change
 
-    def _is_used(self, connection: Connection) -> bool:
+    def _is_used(self, connection: TcpConnection) -> bool:
         client = self._clients.get(connection)
         if not client or self._excess[connection] <= 0:
             return False
@@ -96,7 +96,7 @@ class DirectTraffic:
             return
         unidentified = []
         for ends, carried in connections(self._nodes):
-            connection = Connection(*ends)
+            connection = TcpConnection(*ends)
             new_bytes = carried - self._carried.get(connection, 0)
             if not self._actions[self._nodes[connection.address]]:
                 self._excess[connection] += new_bytes
@@ -110,7 +110,7 @@ class DirectTraffic:
         if unidentified:
             self._identify(unidentified)
 
-    def _identify(self, unidentified: list[Connection]) -> None:
+    def _identify(self, unidentified: list[TcpConnection]) -> None:
         owners = socket_owners([connection.inode for connection in unidentified])
         for connection in unidentified:
             client = _describe_client(owners[connection.inode])

@@ -85,7 +85,7 @@ class NodePlan:
         return SyscallInterceptor(dial, self.synced, space, self.watcher, self.datagram_filters)
 
 
-class Launch(NamedTuple):
+class NodeLaunch(NamedTuple):
     """Everything about the start of a node that can depend on its version."""
 
     version: str
@@ -240,7 +240,7 @@ class System(abc.ABC):
         members. If false, the node has lost its data or has yet to join.
         """
 
-    def launch(self, node: NodePlan) -> Launch | None:
+    def launch(self, node: NodePlan) -> NodeLaunch | None:
         """Describe the start of a node that has just started, or return None if the system has no versions."""
         return None
 

@@ -57,7 +57,7 @@ TABLES = {
     "PutRequest": "Write request",
     "GetRequest": "Read request",
     "CasRequest": "Compare-and-set request",
-    "Action": "Action",
+    "NodeAction": "Action",
     "LeaderAction": "Leader query",
     "StatusAction": "Status query",
     "Role": "Role",

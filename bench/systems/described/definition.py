@@ -17,7 +17,7 @@ from bench.systems.described.functions import ClientFile
 from bench.systems.described.http import templates_of
 from bench.systems.described.node import search_path
 from bench.systems.described.releases import Release
-from bench.systems.described.schema import ACTIONS, GUARANTEES, Action, Description, decode_inline, locate, read
+from bench.systems.described.schema import ACTIONS, GUARANTEES, Description, NodeAction, decode_inline, locate, read
 from bench.systems.described.status import NUMBERS
 from bench.systems.described.templates import fields_in, fill, settings_fields
 from bench.systems.files import with_mentioned
@@ -110,9 +110,9 @@ class Definition(SystemDefinition):
         return required
 
     @cached_property
-    def actions(self) -> Mapping[str, Action]:
+    def actions(self) -> Mapping[str, NodeAction]:
         """The actions that the client file or the description defines. A table overrides a function of its name."""
-        actions = {name: Action(client=name) for name in ACTIONS if name in self.functions and name != "status"}
+        actions = {name: NodeAction(client=name) for name in ACTIONS if name in self.functions and name != "status"}
         for name, table in self.description.actions.items():
             actions[name] = table if table.sources else replace(table, client=name)
         return actions

@@ -20,7 +20,7 @@ from bench.core.operations import Outcome
 from bench.systems.described.functions import CallError, ClientFile, FunctionConnection
 from bench.systems.described.http import REDIRECTIONS, SUCCESSFUL, error_in, templates_of
 from bench.systems.described.queries import Queries
-from bench.systems.described.schema import Action, Description, LeaderAction, as_list
+from bench.systems.described.schema import Description, LeaderAction, NodeAction, as_list
 from bench.systems.described.templates import fields_in, fill, fill_command, fill_table
 from bench.systems.described.tls import HandshakeErrors, Tls, address_of, request_url
 from bench.systems.direct_traffic import DirectTraffic
@@ -195,7 +195,7 @@ class DescribedNode(ProgramProcess):
     def _prepare(self, timeout_s: float) -> None:
         for command in as_list(self.description.prepare):
             try:
-                self._run(Action(command=command), self._fields, timeout_s)
+                self._run(NodeAction(command=command), self._fields, timeout_s)
             except (CallError, UserError) as error:
                 wipe(self.plan.data, self.plan.folder)  # The next start must not take it for prepared.
                 raise PrepareError(f"`prepare` failed on {self.plan.name}: {error}") from error
@@ -203,7 +203,7 @@ class DescribedNode(ProgramProcess):
     # Actions
 
     def perform(
-        self, action: Action, timeout_s: float | None = None, target: Fields | None = None, key: str | None = None
+        self, action: NodeAction, timeout_s: float | None = None, target: Fields | None = None, key: str | None = None
     ) -> Any:
         """Return the function's result, or the output as bytes. Bypasses the links. Raises CallError and UserError.
 
@@ -247,7 +247,7 @@ class DescribedNode(ProgramProcess):
         finally:
             self._idle.put(connection)
 
-    def _run(self, action: Action, fields: Fields, timeout_s: float) -> bytes:
+    def _run(self, action: NodeAction, fields: Fields, timeout_s: float) -> bytes:
         argv = self._argv(action.command, fields)
         try:
             done = run_program(argv, env=self._env, folder=self._folder, timeout_s=timeout_s)
@@ -259,7 +259,7 @@ class DescribedNode(ProgramProcess):
             raise CallError(f"{Path(argv[0]).name} exited with status {done.returncode}: {last_line or 'no output'}")
         return done.stdout
 
-    def _request(self, action: Action, fields: Fields, timeout_s: float) -> bytes:
+    def _request(self, action: NodeAction, fields: Fields, timeout_s: float) -> bytes:
         path = fill(action.path, fields)
         body = fill_table(action.body, fields)
         url = self._url(path)
@@ -322,13 +322,13 @@ class DescribedNode(ProgramProcess):
         if not self._has_started and self._is_polled:
             with contextlib.suppress(OSError, CallError):
                 if URL.match(self.started_sign):
-                    self.perform(Action(path=self.started_sign))
+                    self.perform(NodeAction(path=self.started_sign))
                 else:
                     socket.create_connection(Address.parse(self.started_sign), timeout=QUERY_TIMEOUT_S).close()
                 self._has_started = True
         return self._has_started
 
-    def begin_after_start(self, action: Action, timeout_s: float) -> None:
+    def begin_after_start(self, action: NodeAction, timeout_s: float) -> None:
         """Repeat the action in the background until it succeeds or the node exits. See `why_unfinished`."""
 
         def repeat() -> None:

@@ -128,7 +128,7 @@ class GetRequest(RequestSpec, frozen=True, kw_only=True):
     too."""
 
 
-class Action(_Table, frozen=True, kw_only=True):
+class NodeAction(_Table, frozen=True, kw_only=True):
     """Something that the bench does to one node: an HTTP request, a command, or a function of the client file.
 
     Set one of `path`, `command` and `client`. An empty table calls the function that has the table's name.
@@ -153,7 +153,7 @@ class Action(_Table, frozen=True, kw_only=True):
         return len([source for source in (self.path, self.command, self.client) if source])
 
 
-class LeaderAction(Action, frozen=True, kw_only=True):
+class LeaderAction(NodeAction, frozen=True, kw_only=True):
     """The query by which a node reports its leader. In a sharded system, it reports the leader of `{key}`."""
 
     leader: JsonPath = msgspec.field(default="", name="name")
@@ -287,32 +287,32 @@ class Description(_Table, frozen=True, kw_only=True):
 
     # Actions
 
-    init: Action | None = None
+    init: NodeAction | None = None
     """Forms the cluster, or creates a table. It runs on the first node once all nodes listen, and is repeated until it
     succeeds."""
-    started: Action | None = None
+    started: NodeAction | None = None
     """Runs after every start of a node until it succeeds, for example to unseal the node. At the first start it runs
     after `init`."""
-    ready: Action | str = ""
+    ready: NodeAction | str = ""
     """The sign that a node has started. A string is an address, a URL or a text in its log. A table is an action that
     must succeed on every member before the first fault. By default, the sign is an open port for clients."""
     leader: LeaderAction | None = None
     """Returns the leader according to one node, within one second. Most scenarios and many rounds need it."""
-    members: Action | None = None
+    members: NodeAction | None = None
     """Returns any text or list that has the members' names or addresses. `join` and `leave` need it."""
     status: StatusAction | None = None
     """Returns everything that a node reports in one query, in place of `leader` and `members`."""
-    join: Action | None = None
+    join: NodeAction | None = None
     """Adds a node to the cluster. Fields such as `{peer:target}` belong to that node."""
-    leave: Action | None = None
+    leave: NodeAction | None = None
     """Removes a node from the cluster. Fields such as `{peer:target}` belong to that node."""
-    transfer: Action | None = None
+    transfer: NodeAction | None = None
     """Makes another node the leader. Fields such as `{peer:target}` belong to that node."""
-    snapshot: Action | None = None
+    snapshot: NodeAction | None = None
     """Makes a node take a snapshot."""
-    stop: Action | None = None
+    stop: NodeAction | None = None
     """Shuts a node down gracefully. Without it, the bench sends SIGTERM."""
-    operations: dict[Word, Action] = {}
+    operations: dict[Word, NodeAction] = {}
     """Further actions of an operator, such as a compaction, by name. They must not change what clients can read."""
 
     # Claims
@@ -436,9 +436,9 @@ class Description(_Table, frozen=True, kw_only=True):
         return shlex.split(self.commands[0])[0]
 
     @property
-    def actions(self) -> dict[str, Action]:
+    def actions(self) -> dict[str, NodeAction]:
         values = {name: getattr(self, name) for name in ACTIONS}
-        tables = {name: value for name, value in values.items() if isinstance(value, Action)}
+        tables = {name: value for name, value in values.items() if isinstance(value, NodeAction)}
         return tables | self.operations
 
     @property

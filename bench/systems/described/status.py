@@ -11,7 +11,7 @@ from bench.core.status import UNKNOWN_ROLE, NodeStatus
 from bench.systems.described.functions import CallError
 from bench.systems.described.http import extract, wrong_path
 from bench.systems.described.node import DescribedNode
-from bench.systems.described.schema import Action, to_jmespath
+from bench.systems.described.schema import NodeAction, to_jmespath
 from bench.systems.protocol import NodePlan
 from faults.errors import UserError
 from faults.links import LOCALHOST
@@ -30,7 +30,7 @@ class StatusReader:
 
     def __init__(
         self,
-        actions: Mapping[str, Action],
+        actions: Mapping[str, NodeAction],
         peers: Mapping[str, NodePlan],
         running: Mapping[str, DescribedNode],
         unqueried: Mapping[str, str],

@@ -42,7 +42,7 @@ from bench.systems.described.releases import Release
 from bench.systems.described.status import StatusReader
 from bench.systems.described.templates import fill, fill_command, settings_fields
 from bench.systems.described.tls import Tls
-from bench.systems.protocol import Connection, Launch, NodePlan, System
+from bench.systems.protocol import Connection, NodeLaunch, NodePlan, System
 from bench.workloads import supported_workloads
 from bench.workloads.key_value.requests import Get, Put
 from bench.workloads.own import OWN
@@ -173,7 +173,7 @@ class DescribedSystem(System):
         where = self.definition.at("helpers", "a helper")
         return helpers.running(self._description.helpers, self.definition.folder, node, fields, where)
 
-    def launch(self, node: NodePlan) -> Launch:
+    def launch(self, node: NodePlan) -> NodeLaunch:
         version = self._version_of(node)
         fields = self._fields(node)
         description = self._description.for_node(node.name)
@@ -182,7 +182,7 @@ class DescribedSystem(System):
         texts = {name: fill(text, fields) for name, text in (variables | description.files).items()}
         texts["arguments"] = " ".join(word for _, *arguments in commands for word in arguments)
         programs = [Path(find_program(command[0], self.definition.folder, fields)) for command in commands]
-        return Launch(version.name, self.definition.folder / fields["release"], programs, texts)
+        return NodeLaunch(version.name, self.definition.folder / fields["release"], programs, texts)
 
     def _members_with(self, node: NodePlan) -> tuple[str, ...]:
         """Return the current members for a node that has just joined. A node that has data does not need them."""

@@ -24,7 +24,7 @@ from bench.runs.runner import Run
 from bench.search.case_result import CaseResult
 from bench.search.cases import SearchSpace
 from bench.search.explore import Search
-from bench.search.pool import Workers
+from bench.search.pool import WorkerPool
 from bench.search.summary import best_changes, not_tested, round_rows, total_coverage, where_it_showed
 from bench.search.worlds import Live
 from bench.systems.spec import SystemSpec
@@ -63,7 +63,7 @@ def play(search: Search, cases: list[list[Finding] | None], coverage: Coverage =
         return future
 
     executor = cast("Executor", SimpleNamespace(submit=submit))
-    list(search.run(Workers(executor, lambda _: len(cases)), limit_s=0))
+    list(search.run(WorkerPool(executor, lambda _: len(cases)), limit_s=0))
     return summary_text(search, seconds=1)
 
 
@@ -160,7 +160,7 @@ def test_a_search_that_is_interrupted_after_a_violation_says_so_and_is_not_valid
         return Future()
 
     executor = cast("Executor", SimpleNamespace(submit=submit))
-    with closing(search.run(Workers(executor, lambda _: 1))) as batches:
+    with closing(search.run(WorkerPool(executor, lambda _: 1))) as batches:
         next(batches)
     assert search.playing == ["the ending after OUTAGE"]
     assert search.result.verdict is Verdict.UNKNOWN
@@ -205,7 +205,7 @@ def test_a_resumed_search_goes_on_with_other_rounds(tmp_path: Path) -> None:
 
     for _ in range(3):
         search = Search(space, Live(tmp_path), ((0, 9),), resume=True)
-        list(search.run(Workers(cast("Executor", SimpleNamespace(submit=submit)), lambda _: 1), limit_s=0))
+        list(search.run(WorkerPool(cast("Executor", SimpleNamespace(submit=submit)), lambda _: 1), limit_s=0))
         assert search.rounds_begun == 4
     assert len(set(played)) == len(played) >= 9
 
