@@ -11,7 +11,7 @@ from bench.core.capabilities import NOT_LIVE
 from bench.live.capabilities import why_unsupported_here
 from bench.rounds import ROUNDS, Round
 from bench.search.selection import faults_of
-from bench.systems.described.capabilities import CHANGES
+from bench.systems.protocol import Obstacle
 from bench.systems.spec import SystemSpec
 from faults.phrases import counted, listed
 
@@ -38,6 +38,8 @@ class Gap(NamedTuple):
     kind: str = ""
     """The word for counting such gaps: "round", "fault", or "" for those that are always named."""
     weight: int = 1
+    is_in_description: bool = False
+    """Whether the description alone is the cause."""
 
 
 class Change(NamedTuple):
@@ -87,7 +89,7 @@ def description_changes(system: SystemSpec) -> list[Change]:
     gaps = [impossible_round(system, round_) for round_ in ROUNDS.values() if round_.weight]
     gaps += [impossible_fault(system, fault) for fault in faults_of(ROUNDS.values())]
     gaps += impossible_features(system)
-    return rank(gap for gap in gaps if gap and gap.change in CHANGES.values())
+    return rank(gap for gap in gaps if gap and gap.is_in_description)
 
 
 def impossible_round(system: SystemSpec, round_: Round, left_out: Collection[str] = ()) -> Gap | None:
@@ -117,18 +119,22 @@ def impossible_features(system: SystemSpec) -> Iterator[Gap]:
 def impossible(system: SystemSpec, name: str, needs: Collection[str], left_out: Collection[str] = ()) -> Gap | None:
     """Return the gap `name` with its first obstacle, or None if all `needs` are met."""
     definition = system.definition
-    changes_by_reason = {}
+    obstacles = []
+    is_in_description = True
     for need in needs:
         if reason := why_unsupported_here(need, system):
-            changes_by_reason[reason] = _change_outside_description(need)
-        elif reason := definition.why_unsupported(need):
-            changes_by_reason[reason] = CHANGES.get(reason, "")
+            obstacles.append(Obstacle(reason, _change_outside_description(need)))
+            is_in_description = False
+        elif obstacle := definition.obstacle(need):
+            obstacles.append(obstacle)
     if any(need in left_out for need in needs):
-        changes_by_reason["left out by --faults"] = "search without --faults"
-    if not changes_by_reason:
+        obstacles.append(Obstacle("left out by --faults", "search without --faults"))
+        is_in_description = False
+    if not obstacles:
         return None
-    changes = set(changes_by_reason.values())
-    return Gap(name, next(iter(changes_by_reason)), changes.pop() if len(changes) == 1 else "")
+    reason, change = obstacles[0]
+    is_enough = all(obstacle.change == change for obstacle in obstacles)
+    return Gap(name, reason, change if is_enough else "", is_in_description=is_in_description)
 
 
 def _change_outside_description(need: str) -> str:

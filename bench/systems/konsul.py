@@ -10,7 +10,7 @@ from bench.core.status import NodeStatus
 from bench.systems import forkserver, konsul_http
 from bench.systems.konsul_http import STATUS, UNREADABLE, StatusBody, build_request, parse_response, redirect_target
 from bench.systems.module import NodeProcess
-from bench.systems.protocol import NodePlan, System, SystemDefinition
+from bench.systems.protocol import NodePlan, Obstacle, System, SystemDefinition
 from bench.systems.sessions import HttpConnection, ThreadLocalSession
 from faults.network.http_client import HttpResponse
 
@@ -46,8 +46,9 @@ class KonsulDefinition(SystemDefinition):
         "by_design": "nothing-else",
     }
 
-    def why_unsupported(self, need: str) -> str | None:
-        return konsul_http.why_no_function(need)
+    def obstacle(self, need: str) -> Obstacle | None:
+        reason = konsul_http.why_no_function(need)
+        return Obstacle(reason) if reason else None
 
 
 class KonsulSystem(System):

@@ -96,6 +96,14 @@ class NodeLaunch(NamedTuple):
     """The arguments, variables and files, by a name to display."""
 
 
+class Obstacle(NamedTuple):
+    """The reason why a capability is missing."""
+
+    reason: str
+    change: str = ""
+    """The instruction that removes the obstacle, or "" if it concerns the system's design."""
+
+
 class RunningNode(Protocol):
     """One incarnation of a node, with its log."""
 
@@ -177,8 +185,12 @@ class SystemDefinition(abc.ABC):
         """Raise UserError if the description lists a name as unsupported that is not `known`."""
 
     @abc.abstractmethod
-    def why_unsupported(self, need: str) -> str | None:
+    def obstacle(self, need: str) -> Obstacle | None:
         """Return why live nodes lack `need` (see `bench.core.capabilities`), or None if they support it."""
+
+    def why_unsupported(self, need: str) -> str | None:
+        obstacle = self.obstacle(need)
+        return obstacle.reason if obstacle else None
 
     @property
     def chosen_workload(self) -> Workload | None:

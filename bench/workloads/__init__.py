@@ -46,7 +46,7 @@ class Provider(Protocol):
     def why_unsupported(self, need: str) -> str | None: ...
 
 
-def served_workloads(why_unsupported: Callable[[str], str | None]) -> dict[str, Workload]:
+def served_workloads(why_unsupported: Callable[[str], object]) -> dict[str, Workload]:
     """Return the built-in workloads whose needs are met, by name."""
     served = {}
     for workload in (*WORKLOADS.values(), *VARIANTS):

@@ -7,6 +7,7 @@ from typing import NamedTuple, Protocol
 from bench.core.capabilities import NEEDS_INTERCEPTOR, STOPS
 from bench.systems.described.http import templates_of
 from bench.systems.described.schema import Description
+from bench.systems.protocol import Obstacle
 from bench.workloads import FUNCTIONS
 from faults.phrases import listed
 
@@ -183,16 +184,14 @@ REQUIREMENTS = (
     Requirement("", ("redirects",), "the description does not cover redirects to the leader"),
 )
 """A capability needs every row that names it. The first unmet row gives the advice."""
-CHANGES = {row.advice: row.change for row in REQUIREMENTS if row.change}
-"""The instruction in each advice that has one."""
 
 
-def why_lacking(definition: Defined, *needs: str) -> str | None:
-    """Return the advice for the first of these capabilities that the description lacks, or None if it has all."""
+def find_obstacle(definition: Defined, *needs: str) -> Obstacle | None:
+    """Return the obstacle to the first of these capabilities that the description lacks, or None if it has all."""
     for need in needs:
         if need in definition.description.unsupported:
-            return f"the description lists {need} as unsupported"
+            return Obstacle(f"the description lists {need} as unsupported")
         for row in REQUIREMENTS:
             if need in row.enables and not row.is_met(definition):
-                return row.advice
+                return Obstacle(row.advice, row.change)
     return None

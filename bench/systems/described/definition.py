@@ -12,7 +12,7 @@ from msgspec.structs import asdict, replace
 
 from bench.core.case import Plan
 from bench.core.workload import Workload
-from bench.systems.described.capabilities import why_lacking
+from bench.systems.described.capabilities import find_obstacle
 from bench.systems.described.functions import ClientFile
 from bench.systems.described.http import templates_of
 from bench.systems.described.node import search_path
@@ -21,7 +21,7 @@ from bench.systems.described.schema import ACTIONS, GUARANTEES, Description, Nod
 from bench.systems.described.status import NUMBERS
 from bench.systems.described.templates import fields_in, fill, settings_fields
 from bench.systems.files import with_mentioned
-from bench.systems.protocol import SystemDefinition
+from bench.systems.protocol import Obstacle, SystemDefinition
 from bench.systems.spec import PICKS_WORKLOAD
 from bench.workloads import FUNCTIONS, VARIANTS, WORKLOADS, default_workload, served_workloads, supported_workloads
 from faults.errors import UserError
@@ -143,7 +143,7 @@ class Definition(SystemDefinition):
         own = self.client.workload if self.client else None
         if self._picked is None:
             return own
-        served = served_workloads(partial(why_lacking, self)).values()
+        served = served_workloads(partial(find_obstacle, self)).values()
         known = {own.name: own} if own else {}
         known |= {workload.name: workload for workload in served}
         if self._picked not in known:
@@ -153,19 +153,19 @@ class Definition(SystemDefinition):
             )
         return known[self._picked]
 
-    def why_unsupported(self, need: str) -> str | None:
+    def obstacle(self, need: str) -> Obstacle | None:
         if need == "workload":
-            return None if supported_workloads(self) else why_lacking(self, "put", "get")
+            return None if supported_workloads(self) else find_obstacle(self, "put", "get")
         if need == "single_writes":
             workload = default_workload(self)
             if workload.write is None:
-                return f"the workload {workload.name} has no single writes"
-            return self.why_unsupported("workload")
+                return Obstacle(f"the workload {workload.name} has no single writes")
+            return self.obstacle("workload")
         if self._picked and need in FUNCTIONS:
             chosen = self.chosen_workload
             if chosen and need not in chosen.needs:
-                return f"the workload {chosen.name} does not use {need}"
-        return why_lacking(self, need)
+                return Obstacle(f"the workload {chosen.name} does not use {need}")
+        return find_obstacle(self, need)
 
     def follows(self, setting: str) -> bool:
         client = self.client

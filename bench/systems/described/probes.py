@@ -12,7 +12,6 @@ from bench.core.evidence import Evidence
 from bench.core.operations import Outcome, Response
 from bench.core.status import NodeStatus, leader_among
 from bench.core.workload import Workload
-from bench.systems.described.capabilities import why_lacking
 from bench.systems.described.definition import Definition
 from bench.systems.described.functions import CallError, ClientFile, FunctionConnection
 from bench.systems.described.http import DescribedConnection, templates_of, wrong_path
@@ -104,7 +103,7 @@ def why_no_leader(
     action = "status" if "status" in definition.actions else "leader"
     without_clients = definition.description.without_clients
     leaders = [node for node, status in statuses.items() if status and status.role == "Leader"]
-    if len(leaders) > 1 and why_lacking(definition, "terms"):
+    if len(leaders) > 1 and definition.why_unsupported("terms"):
         problem = f"{', '.join(leaders)} all lead before any fault; if the system is sharded, let `leader` take a key"
         return definition.at_action(action, problem)
     if all(statuses.values()) and leader_among(statuses.values()):
