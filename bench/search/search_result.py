@@ -29,7 +29,7 @@ from bench.search.seeds import Ranges, count, difference, ranges_of, union
 from bench.systems.spec import DEFAULT_SYSTEM
 from faults.errors import UserError
 from faults.kinds import KINDS
-from faults.phrases import listed
+from faults.phrases import counted, listed
 
 FILE = "search.json"
 BASIC_FAULTS = tuple(name for name, kind in KINDS.items() if kind.is_basic)
@@ -113,7 +113,7 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         enough = min(MIN_ROUNDS, (len(rounds) + 1) // 2)
         reached = sum(spec.name in self.rounds_reached for spec in rounds)
         if reached < enough:
-            problem = f"it takes {enough} rounds that reach their state, and {reached} did"
+            problem = f"only {counted(reached, 'different round')} reached the intended state, and {enough} are needed"
             return f"too little was tested: {problem}; {self.how_to_go_on}"
         return ""
 

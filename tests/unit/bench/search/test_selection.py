@@ -230,7 +230,7 @@ def result_of(space: SearchSpace, hit: Iterable[str], reached: Iterable[str], un
     ("hit", "reached", "unknown", "words"),
     [
         (("crash", "power_loss", "cut"), REACHED, 0, "no pause has hit"),
-        (BASIC_FAULTS, REACHED[:9], 0, "takes 10 rounds that reach their state, and 9 did; search again"),
+        (BASIC_FAULTS, REACHED[:9], 0, "only 9 different rounds"),
         (BASIC_FAULTS, REACHED, 5, "have no verdict"),
     ],
 )
