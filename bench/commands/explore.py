@@ -158,7 +158,7 @@ def _print_progress(text: str) -> None:
 
 def _describe_resumption(search: Search) -> str:
     if not search.done_earlier:
-        return "nothing to resume: no seed is done with these options, seeds, sources and description; starting anew"
+        return "nothing to resume: no seed is done with this system, program, rounds, options and bench; starting anew"
     done = f"{count(search.done_earlier)} of {counted(count(search.result.seeds), 'seed')} done earlier"
     rest = "it ended at an INVALID; --keep-going continues" if search.has_stopped else f"{count(search.to_run)} to run"
     return f"resuming search {search.result.id} with {done}: {rest}"

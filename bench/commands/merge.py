@@ -26,7 +26,7 @@ def merge_command(folders: tuple[Path, ...], wants_json: bool) -> None:
     """Merge the results of `explore --shard`.
 
     The smallest case of each violation and the seeds that are done are stored in this machine's runs folder, where
-    `explore --resume` finds them. Shards with other options, sources or descriptions form separate searches.
+    `explore --resume` finds them. Shards that differ in anything but their seeds form separate searches.
 
     Exit status: 1 for INVALID; 3 for CRASH or OUTAGE; 2 if a whole shard is missing; otherwise 0.
     """
@@ -34,7 +34,10 @@ def merge_command(folders: tuple[Path, ...], wants_json: bool) -> None:
     runs = runs_folder()
     results = merge_shards(folders, runs)
     if len(results) > 1:
-        print_lines(out, f"the shards have different options or sources, and form {len(results)} searches")
+        print_lines(
+            out,
+            f"the shards differ in their system, program, rounds, options or bench, and form {len(results)} searches",
+        )
     for result in results:
         result.save(runs)
         print_overview(out, result)

@@ -88,12 +88,20 @@ def _simulated_totals(search: Search) -> str:
     lines = [f"{result.verdict:8}{counted(count(result.done), 'schedule')} of {search.space.nodes} nodes"]
     if result.unknown:
         lines[0] += f"; no verdict for seeds {format_ranges(result.unknown)}"
+    if search.has_only_earlier_cases:
+        lines.append(INDENT + _earned_earlier(search))
     if result.why_too_little:
         lines.append(INDENT + result.why_too_little)
     if search.cpu_s:
         speed = f"{times_real_time(search)} times real time on each core"
         lines.append(f"{INDENT}{search.virtual_s:.0f} s of virtual time, {speed}")
     return "\n".join(lines)
+
+
+def _earned_earlier(search: Search) -> str:
+    cases = counted(count(search.done_earlier), "case")
+    folder = terminal.relative_path(search.result.file(search.world.runs).parent)
+    return f"no case ran now: this is the result of {cases} of an identical search; to run it again, delete {folder}"
 
 
 def times_real_time(search: Search) -> int:
@@ -226,6 +234,10 @@ def _time_shares(coverage: Coverage) -> dict[str, float]:
 def _totals(search: Search, seconds: float, *, is_whole: bool) -> Iterator[str]:
     if search.result.why_too_little:
         yield search.result.why_too_little
+    if search.has_only_earlier_cases:
+        yield _earned_earlier(search)
+        yield _covered(search)
+        return
     yield _cases_and_rounds(search, seconds)
     if search.done_earlier:
         yield f"not counted here: {counted(count(search.done_earlier), 'case')} from before --resume"

@@ -25,6 +25,7 @@ from bench.search.search_result import SearchResult, read
 from bench.search.seeds import Ranges, count, difference, ranges_of, union
 from bench.search.worlds import World
 from bench.systems.bundle import Bundle
+from bench.systems.files import digest_of, with_mentioned
 from faults.errors import UserError
 
 CHUNK_CPU_S = 2.0
@@ -62,6 +63,7 @@ class Search:
         self.result = SearchResult(
             code=code_digest(),
             system=space.system.digest(),
+            own_rounds=digest_of(with_mentioned(world.round_file)) if world.round_file else "",
             space=space,
             all_seeds=seeds,
             seeds=shard or seeds,
@@ -96,6 +98,11 @@ class Search:
     def has_stopped(self) -> bool:
         """Whether an INVALID has ended the search."""
         return self.result.verdict is Verdict.INVALID and not self.keep_going
+
+    @property
+    def has_only_earlier_cases(self) -> bool:
+        """Whether an earlier command has run all cases of the result, and this one has begun none."""
+        return bool(self.done_earlier) and not self._submitted
 
     @property
     def done(self) -> Ranges:

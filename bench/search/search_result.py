@@ -1,6 +1,6 @@
 """The result of a search, with its verdict. It is stored, so that a search can be resumed and its shards merged.
 
-    runs/searches/<digest of the sources, the system, the options and the seeds>/
+    runs/searches/<digest of the sources, the system, the rounds, the options and the seeds>/
         search.json              the seeds that are done, and each violation's seeds and smallest case
         <violation>.case.json    that case alone, for `replay` and pytest
 
@@ -47,6 +47,8 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     """The digest of the bench's sources."""
     system: str
     """The system's `SystemSpec.digest`, which is the same wherever its description is."""
+    own_rounds: str = ""
+    """The digest of the user's file of rounds, and of the files that it mentions."""
     space: SearchSpace
     all_seeds: Ranges
     """The seeds of all shards."""
@@ -172,7 +174,7 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         self._add_seeds(done=seed, unknown=())  # Last, so that Ctrl-C cannot leave a seed done without its violation.
 
     def merge(self, other: SearchResult) -> None:
-        """Add what another shard, or an earlier command, has shown with the same sources, system and options."""
+        """Add what another shard, or an earlier command, has shown with the same `options_id`."""
         for kind, failure in other.failures.items():
             case = failure.case.on(str(self.space.system))  # The other search may have had the description elsewhere.
             self._add_failure(kind, replace(failure, case=case), other.failing_seeds[kind])
@@ -198,8 +200,8 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
 
     @property
     def options_id(self) -> str:
-        """A digest of the sources, the system and the options. Only results that share it can be merged."""
-        return _digest(self.code, self.system, self.space._replace(system=DEFAULT_SYSTEM))
+        """A digest of the sources, the system, the rounds and the options. Only results that share it can be merged."""
+        return _digest(self.code, self.system, self.own_rounds, self.space._replace(system=DEFAULT_SYSTEM))
 
     @property
     def id(self) -> str:
@@ -262,7 +264,9 @@ def merge_shards(folders: Iterable[Path], runs: Path) -> list[SearchResult]:
 def _merged(shards: list[SearchResult]) -> SearchResult:
     last = shards[-1]
     seeds = union(*(shard.all_seeds for shard in shards))
-    total = SearchResult(code=last.code, system=last.system, space=last.space, all_seeds=seeds, seeds=seeds)
+    total = SearchResult(
+        code=last.code, system=last.system, own_rounds=last.own_rounds, space=last.space, all_seeds=seeds, seeds=seeds
+    )
     total.is_sharded = any(shard.is_sharded for shard in shards)
     for shard in shards:
         total.merge(shard)

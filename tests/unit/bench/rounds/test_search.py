@@ -58,6 +58,17 @@ def test_rounds_that_only_complete_earn_no_valid_and_their_bugs_are_not_tested(t
         assert f"{summary['rounds'][0]['longest_gap_s']:.1f} s" in shown
 
 
+def test_a_shard_keeps_its_verdict_only_while_its_rounds_are_the_same(tmp_path: Path) -> None:
+    command = f"{EXPLORE} --seeds 1 --shard 1/1 --rounds rounds.py,harmless --for 1ms"
+    assert bench(tmp_path, command).exit_code == 0
+    repeated = bench(tmp_path, command)
+    assert (repeated.exit_code, "VALID   no case ran now" in repeated.stderr) == (0, True)
+    with (tmp_path / "rounds.py").open("a") as rounds:
+        rounds.write("# changed")
+    changed = json.loads(bench(tmp_path, command).stdout)
+    assert (changed["schedules"], changed["done_earlier"]) == (1, 0)
+
+
 def test_a_round_is_credited_once_it_has_failed_alone(tmp_path: Path) -> None:
     result = bench(tmp_path, f"{EXPLORE} --seeds 4 --flaw ack_on_append --rounds {FAILING}")
     output = json.loads(result.stdout)

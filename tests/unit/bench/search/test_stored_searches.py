@@ -22,11 +22,13 @@ from bench.live.waiting import wait_until
 from bench.runs import case_file
 from bench.search.case_result import CaseResult, simulate
 from bench.search.cases import SearchSpace
-from bench.search.explore import run_chunk
+from bench.search.explore import Search, run_chunk
 from bench.search.pool import THIS_PROCESS
 from bench.search.reductions import size
 from bench.search.search_result import read
 from bench.search.seeds import count, difference, ranges_of, union
+from bench.search.worlds import Live
+from bench.systems.spec import SystemSpec
 from faults.errors import UserError
 from tests.unit.bench.cases import shorten_schedules
 
@@ -173,6 +175,7 @@ def test_resumed_search_continues_past_its_invalid_only_with_keep_going(tmp_path
     stopped = bench(tmp_path, command)
     assert (stopped.exit_code, json.loads(stopped.stdout)["schedules"]) == (1, 0)
     assert "it ended at an INVALID" in stopped.stderr
+    assert "no case ran now" in stopped.stderr
     assert output(tmp_path, f"{command} --keep-going")["schedules"] == 2
 
 
@@ -206,6 +209,17 @@ def test_other_options_or_sources_start_another_search(tmp_path: Path, monkeypat
         monkeypatch.setattr(f"bench.search.{module}.code_digest", lambda: "changed")
     assert output(tmp_path, command)["schedules"] == 1
     assert "form 3 searches" in bench(tmp_path, f"runs merge {tmp_path}").output
+
+
+def test_another_build_of_the_program_is_another_search(tmp_path: Path) -> None:
+    (tmp_path / "db").mkdir()
+    (tmp_path / "db" / "system.toml").write_text('command = "../mydb"')
+    space = SearchSpace(system=SystemSpec(str(tmp_path / "db")))
+    ids = []
+    for build in ("first", "first", "second"):
+        (tmp_path / "mydb").write_text(build)
+        ids.append(Search(space, Live(tmp_path), ((0, 0),)).result.id)
+    assert ids[0] == ids[1] != ids[2]
 
 
 def test_shard_that_ran_nothing_does_not_pass_on_other_seeds(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
