@@ -210,14 +210,16 @@ def _explore(out: Console, search: Search, dask: str | None, limit_s: float, *, 
                 announced.add(kind)
                 _announce(out, search, kind, time.monotonic() - progress.began_s)
             progress.done = _describe_progress(search)
-            progress.detail = f"playing {', '.join(search.playing)}" if search.playing else ""
+            playing = ", ".join(search.activities.describe())
+            progress.detail = f"playing {playing}" if playing else ""
             progress.share = (count(search.done) + count(search.unknown)) / count(search.to_run)
 
 
 def _describe_progress(search: Search) -> str:
     findings = counted(len(search.result.failures), "finding")
     if search.space.rounds:
-        return f"exploring: {counted(search.rounds_begun, 'round')}, {findings}"
+        begun = search.activities.count_begun([spec.name for spec in search.space.rounds])
+        return f"exploring: {counted(begun, 'round')}, {findings}"
     return f"exploring: {counted(count(search.done), 'schedule')}, {findings}"
 
 
@@ -226,7 +228,7 @@ def _print_case(out: Console, search: Search, result: CaseResult, *, verbose: bo
     if result.run is None:
         if not result.is_decided:  # No stored run can say why.
             print_lines(out, f"{result.finding.verdict:7} seed {result.case.seed}: {result.finding.reason}")
-    elif verbose or (not result.is_decided and result.run is search.runs(decided=False)[0]):
+    elif verbose or (not result.is_decided and result.run is search.totals.runs(decided=False)[0]):
         print_case_result(out, result)
 
 
@@ -280,7 +282,7 @@ def _print_result(out: Console, search: Search, seconds: float, *, verbose: bool
 
 
 def _as_json(search: Search) -> dict[str, object]:
-    failed = sorted(search.failed, key=lambda failure: failure.finding.verdict.rank)
+    failed = sorted(search.totals.failed, key=lambda failure: failure.finding.verdict.rank)
     runs = list({failure.run.folder: failure.run for failure in failed if failure.run}.values())
     document: dict[str, object] = {
         "schedules": count(search.done),
@@ -288,8 +290,8 @@ def _as_json(search: Search) -> dict[str, object]:
         "done_earlier": count(search.done_earlier),
         "failed": [as_json(run) for run in runs],
     }
-    if search.cpu_s:
-        document |= {"virtual_s": round(search.virtual_s, 3), "times_real_time": times_real_time(search)}
+    if search.totals.cpu_s:
+        document |= {"virtual_s": round(search.totals.virtual_s, 3), "times_real_time": times_real_time(search)}
     violation = None
     if runs:
         folder = runs[0].folder

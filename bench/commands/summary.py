@@ -92,9 +92,9 @@ def _simulated_totals(search: Search) -> str:
         lines.append(INDENT + _earned_earlier(search))
     if result.why_too_little:
         lines.append(INDENT + result.why_too_little)
-    if search.cpu_s:
+    if search.totals.cpu_s:
         speed = f"{times_real_time(search)} times real time on each core"
-        lines.append(f"{INDENT}{search.virtual_s:.0f} s of virtual time, {speed}")
+        lines.append(f"{INDENT}{search.totals.virtual_s:.0f} s of virtual time, {speed}")
     return "\n".join(lines)
 
 
@@ -105,7 +105,7 @@ def _earned_earlier(search: Search) -> str:
 
 
 def times_real_time(search: Search) -> int:
-    return round(search.virtual_s / search.cpu_s)
+    return round(search.totals.virtual_s / search.totals.cpu_s)
 
 
 def write_summary_page(search: Search, seconds: float) -> Path:
@@ -146,8 +146,8 @@ def summary_as_json(search: Search, seconds: float) -> dict[str, object]:
         "seconds": round(seconds, 1),
         "cases": _cases_by_verdict(search),
         "undecided": count(search.unknown),
-        "why_undecided": {run.folder.name: run.decisive.reason for run in search.runs(decided=False)},
-        "interrupted": count(search.interrupted),
+        "why_undecided": {run.folder.name: run.decisive.reason for run in search.totals.runs(decided=False)},
+        "interrupted": count(search.totals.interrupted),
         "acknowledged": coverage.acknowledged,
         "writes": coverage.writes,
         "verified_writes": coverage.verified_writes,
@@ -180,7 +180,7 @@ def _violation_as_json(search: Search, kind: str) -> dict[str, object]:
         "report": _report_of(failure),
         "replay": _replay_command(search, kind),
         "round": where_it_showed(failure),
-        "seconds": round(search.found_s.get(kind, 0), 1),
+        "seconds": round(search.totals.found_s.get(kind, 0), 1),
     }
 
 
@@ -223,7 +223,7 @@ def _report_of(failure: CaseResult) -> str:
 
 
 def _cases_by_verdict(search: Search) -> dict[str, int]:
-    return Counter(played.finding.verdict for played in search.played if played.is_decided)
+    return Counter(played.finding.verdict for played in search.totals.played if played.is_decided)
 
 
 def _time_shares(coverage: Coverage) -> dict[str, float]:
@@ -242,7 +242,9 @@ def _totals(search: Search, seconds: float, *, is_whole: bool) -> Iterator[str]:
     if search.done_earlier:
         yield f"not counted here: {counted(count(search.done_earlier), 'case')} from before --resume"
     coverage = total_coverage(search)
-    undecided = [f"no verdict for {run.folder.name}: {run.decisive.reason}" for run in search.runs(decided=False)]
+    undecided = [
+        f"no verdict for {run.folder.name}: {run.decisive.reason}" for run in search.totals.runs(decided=False)
+    ]
     yield from undecided if is_whole else undecided[:MAX_UNDECIDED_SHOWN]
     yield _covered(search)
     if stand_ins := sum(row.has_stand_in for row in round_rows(search)):
@@ -253,7 +255,7 @@ def _totals(search: Search, seconds: float, *, is_whole: bool) -> Iterator[str]:
         writes = counted(coverage.writes, "write")
         operations += f"; {share:.0%} of {writes} verified, by a later read or by a condition"
     yield operations
-    findings = (finding for played in search.played if played.run for finding in played.run.findings)
+    findings = (finding for played in search.totals.played if played.run for finding in played.run.findings)
     fallbacks = {finding.reason for finding in findings if finding.check == REAL_PARTITIONS}
     notes = [f"note: {note}" for note in (*fallbacks, *coverage.notes)]
     yield from notes if is_whole else notes[:MAX_NOTES_SHOWN]
@@ -278,13 +280,13 @@ def _covered(search: Search) -> str:
 
 def _cases_and_rounds(search: Search, seconds: float) -> str:
     """Count the cases without the words for verdicts, since the search's own verdict may precede this line."""
-    verdicts = [played.finding.verdict for played in search.played if played.is_decided]
+    verdicts = [played.finding.verdict for played in search.totals.played if played.is_decided]
     passed = verdicts.count(Verdict.VALID)
     by_result = {
         "passed": passed,
         "failed": len(verdicts) - passed,
         "without a verdict": count(search.unknown),
-        "interrupted": count(search.interrupted),
+        "interrupted": count(search.totals.interrupted),
     }
     cases = counted(sum(by_result.values()), "case")
     results = [f"{number} {result}" for result, number in by_result.items() if number]
@@ -294,7 +296,7 @@ def _cases_and_rounds(search: Search, seconds: float) -> str:
     played = sum(row.played for row in rows)
     reached = sum(row.reached for row in rows)
     line = f"{cases} in {seconds:.0f} s; rounds that reached their state: {reached} of {played}"
-    if search.interrupted:
+    if search.totals.interrupted:
         line += "; the rounds and operations of interrupted cases are not counted"
     return line
 

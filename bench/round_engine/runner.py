@@ -6,13 +6,9 @@ The checks also run between rounds, but only to end the case early. The run's ve
 """
 
 import contextlib
-import itertools
-import math
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
 from functools import partial
-from pathlib import Path
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -29,6 +25,7 @@ from bench.ending.ending import Ending
 from bench.ending.obligations import RESTART_OF_ALL
 from bench.round_engine.context import Experience, RoundContext, usual_election_s
 from bench.round_engine.load import BackgroundClients, Load
+from bench.round_engine.search_context import CaseEvent, SearchContext
 from bench.workloads import default_workload
 from faults.disk.file_calls import FileCall
 from faults.errors import UserError
@@ -66,27 +63,6 @@ class RoundFunction(NamedTuple):
 
 class NeverServedError(UserError):
     """A new cluster that acknowledged no write, so that no round can begin and nothing needs an ending."""
-
-
-RoundOrder = Callable[[Rounds, int, Callable[[], bool]], Iterator[PlannedRound]]
-"""Yields a case's rounds, each once the last has ended, given its seed and a function that says if time is left."""
-
-
-def _as_listed(body: Rounds, _seed: int, has_time: Callable[[], bool]) -> Iterator[PlannedRound]:
-    return itertools.takewhile(lambda planned: planned is body.rounds[0] or has_time(), body.rounds)
-
-
-@dataclass(frozen=True)
-class Budget:
-    """The limits and the memory of a search. Its cases play only as many of their rounds as are worth a start."""
-
-    ends_at: float = math.inf
-    """The time after which only a case's first round begins, in seconds since the epoch."""
-    points: tuple[tuple[str, str], ...] = ()
-    """The round and the crash point of each fault that earlier cases have placed at one."""
-    progress: Path | None = None
-    """A folder with a file for each running case, which names its present round and its violation so far."""
-    order: RoundOrder = _as_listed
 
 
 def outage_proof_s(settings: Settings) -> float:
@@ -154,43 +130,51 @@ class RoundRunner:
     # A case
 
     def play_case(
-        self, body: Rounds, rounds: Mapping[str, RoundFunction], check: CheckSoFar, budget: Budget | None
+        self, body: Rounds, rounds: Mapping[str, RoundFunction], check: CheckSoFar, search: SearchContext | None
     ) -> None:
         """Play the case's rounds and its ending."""
         timeline = self._backend.timeline
-        timeline.record(RoundsPlanned(self._cluster.now_s, 1 if budget else len(body.rounds)))
-        to_play = self._within(budget, body) if budget else body.rounds * body.repeat
+        timeline.record(RoundsPlanned(self._cluster.now_s, 1 if search else len(body.rounds)))
+        to_play = self._within(search, body) if search else body.rounds * body.repeat
         why_stop = ""
         worst = None
         for planned in to_play:
             if why_stop:
                 timeline.record(RoundsStopped(self._cluster.now_s, why_stop))
                 break
-            _show_progress(budget, self._cluster.plan.seed, planned.name, worst)
+            self._report(search, planned.name, worst)
+            since_s = self._cluster.now_s
             missed = self.play(planned, rounds[planned.name])
+            self._report(search, planned.name, worst, self._cluster.now_s - since_s)
             found = check() if missed else self._check_if_due(check)
             worst = found or worst
             why_stop = self.why_not_serving
             # An outage that made this round time out would do the same to the next ones, and delay its own report.
-            is_blocked = bool(budget and missed and found and found.verdict is Verdict.OUTAGE)
+            is_blocked = bool(search and missed and found and found.verdict is Verdict.OUTAGE)
             if found and (found.verdict is Verdict.INVALID or is_blocked or body.repeat > 1):
                 why_stop = f"the run was already {found.verdict}"
         if not why_stop:  # The ending reads a node's own copy only if statuses show that the node has caught up.
             self._clients.compare_replicas(0.0, LAST_COMPARISON)
         found = check()
-        _show_progress(budget, self._cluster.plan.seed, "the ending", found)
+        self._report(search, "the ending", found)
         if found and found.verdict is Verdict.INVALID:
             # The reads tell a stale read from a lost write. A diverged cluster would stall every further step.
             Ending(self._backend, self._cluster.injector, self._workload).run(escalates=False)
         else:
             self.end()
 
-    def _within(self, budget: Budget, body: Rounds) -> Iterator[PlannedRound]:
+    def _report(
+        self, search: SearchContext | None, activity: str, found: Finding | None, seconds: float | None = None
+    ) -> None:
+        if search:
+            search.report(CaseEvent(self._cluster.plan.seed, activity, found.verdict.value if found else "", seconds))
+
+    def _within(self, search: SearchContext, body: Rounds) -> Iterator[PlannedRound]:
         """Yield rounds until the start and the ending have become a small share of the time, and then the last one.
 
         A case goes on if the search has too little time left for another. Its end stops all rounds but the first.
         """
-        for name, point in budget.points:
+        for name, point in search.points:
             self._experience.crash_points[name][point] += 1
         # The ending kills all nodes, and waits for their start, their election and the final reads.
         ending_s = 1 + self._start_s + 2 * self._election_s + self._clients.final_reads_s
@@ -198,15 +182,15 @@ class RoundRunner:
         played = 0
 
         def has_time() -> bool:
-            left_s = budget.ends_at - time.time()
+            left_s = search.ends_at - time.time()
             is_short = played < MIN_ROUNDS or self._cluster.now_s < worthwhile_s - ending_s
             has_room = len(self._cluster.history.writes) < MAX_WRITES
             return (is_short or left_s < worthwhile_s) and has_room and left_s > LAST_ROUND_S
 
-        for planned in budget.order(body, self._cluster.plan.seed, has_time):
+        for planned in search.order(body, self._cluster.plan.seed, has_time, search.plays):
             yield planned
             played += 1
-            if time.time() >= budget.ends_at:
+            if time.time() >= search.ends_at:
                 return
 
     def _check_if_due(self, check: CheckSoFar) -> Finding | None:
@@ -336,13 +320,6 @@ class RoundRunner:
             cluster.wait_until(partial(is_back, node), f"{node} is back")
         if not self._clients.all_serve:  # A follower names its leader before it has caught up.
             cluster.wait(self._election_s / 2, until=cluster.writes_condition(10))
-
-
-def _show_progress(budget: Budget | None, seed: int, playing: str, found: Finding | None) -> None:
-    """Note what the case is playing, and after a tab the verdict of its violation so far."""
-    if budget and budget.progress:
-        with contextlib.suppress(FileNotFoundError):  # The search may just have ended.
-            (budget.progress / str(seed)).write_text(f"{playing}\t{found.verdict if found else ''}")
 
 
 def _assertion_before(error: BaseException) -> AssertionError | None:

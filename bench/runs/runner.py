@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import ExitStack, closing, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
@@ -35,7 +35,7 @@ from bench.core.verdict import (
 from bench.ending.ending import Ending
 from bench.ending.obligations import finished_ending
 from bench.live.backend import LiveCluster
-from bench.round_engine.runner import Budget
+from bench.round_engine.search_context import CaseEvent, SearchContext
 from bench.runs import checking, store
 from bench.runs.check_table import AnyCheck
 from bench.runs.checking import OUTCOME
@@ -100,26 +100,25 @@ def run_scenario(
     return session.run
 
 
-def run_case(case: Case, *, runs: Path, world: str, budget: Budget | None = None, **options: Any) -> Run:
+def run_case(case: Case, *, runs: Path, world: str, search: SearchContext | None = None, **options: Any) -> Run:
     """Run the case in the "live" or the "simulated" world. `options` are those of `prepare_case`.
 
-    Under the `budget` of a search, the run stores only the rounds that it has played.
+    In a `search`, the run stores only the rounds that it has played.
     """
-    spec, test = prepare_case(case, world=world, budget=budget, **options)
-    if budget and budget.progress:
-        spec = replace(spec, on_slow_start=partial(_show_slow_start, budget.progress / str(case.seed)))
+    spec, test = prepare_case(case, world=world, search=search, **options)
+    if search:
+        spec = replace(spec, on_slow_start=partial(_show_slow_start, search, case.seed))
     with open_run(spec, runs) as session:
         session.play(test)
     run = session.run
-    if budget and spec.case and run.coverage.rounds:
+    if search and spec.case and run.coverage.rounds:
         store.write_atomically(run.folder / store.CASE, run.as_played(spec.case).to_json())
     return run
 
 
-def _show_slow_start(progress: Path, reason: str) -> None:
+def _show_slow_start(search: SearchContext, seed: int, reason: str) -> None:
     """Put the reason for a slow start into the progress of a search, in place of a round's name."""
-    with suppress(FileNotFoundError):  # The search may just have ended.
-        progress.write_text(f"no round ({reason})")
+    search.report(CaseEvent(seed, f"no round ({reason})"))
 
 
 @dataclass(frozen=True)

@@ -18,7 +18,8 @@ from bench.core.steps import Steps, Wait
 from bench.core.verdict import Finding, Verdict, Visibility, first_violation
 from bench.core.workload import Workload
 from bench.live.capabilities import why_unsupported_here
-from bench.round_engine.runner import Budget, RoundRunner
+from bench.round_engine.runner import RoundRunner
+from bench.round_engine.search_context import SearchContext
 from bench.rounds import Round
 from bench.runs import checking
 from bench.runs.check_table import AnyCheck
@@ -161,13 +162,13 @@ def prepare_case(
     name: str = "case",
     visibility: Visibility = Visibility.WHITE_BOX,
     round_file: Path | None = None,
-    budget: Budget | None = None,
+    search: SearchContext | None = None,
 ) -> tuple[RunSpec, Test]:
     """Return the specification of the case's run, and the function that plays the case.
 
     Faults that the cluster cannot inject are left out, and SKIPPED findings list them. If that leaves none, the run is
-    UNKNOWN. Clients retry only if the system deduplicates writes. `round_file` has the user's own rounds. Under the
-    `budget` of a search, the case plays only as many rounds as that allows. Raises UserError for an unknown round.
+    UNKNOWN. Clients retry only if the system deduplicates writes. `round_file` has the user's own rounds. In a
+    `search`, the case plays only as many rounds as that allows. Raises UserError for an unknown round.
     """
     known = known_rounds(round_file)
     system = SystemSpec.parse(case.system)
@@ -195,7 +196,7 @@ def prepare_case(
     )
     match case.body:
         case Rounds() as body:
-            test = partial(_play_rounds, body=body, workload=workload, checks=checks, known=known, budget=budget)
+            test = partial(_play_rounds, body=body, workload=workload, checks=checks, known=known, search=search)
             return _for_rounds(spec, body, workload, known), test
         case Steps() as body:
             limit_s += sum(step.seconds for step in body.steps if isinstance(step, Wait))
@@ -261,7 +262,7 @@ def _play_rounds(
     workload: Workload,
     checks: Sequence[AnyCheck],
     known: Mapping[str, Round],
-    budget: Budget | None,
+    search: SearchContext | None,
 ) -> None:
     between_rounds = [check for check in checks if not checking.needs_traces(check)]
 
@@ -271,4 +272,4 @@ def _play_rounds(
 
     runner = RoundRunner(cluster, workload, body.load)
     bodies = {name: known_round.function for name, known_round in known.items()}
-    runner.play_case(body, bodies, find_violation, budget)
+    runner.play_case(body, bodies, find_violation, search)

@@ -5,9 +5,11 @@ import signal
 from collections.abc import Callable, Iterator
 from concurrent.futures import Executor, Future, ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
 from typing import Any, TypeVar
 from urllib.parse import urlsplit
 
+from bench.round_engine.search_context import CaseEvent
 from bench.runs.manifest import code_digest
 from bench.search.pool import WorkerPool
 from bench.search.worlds import World
@@ -60,17 +62,31 @@ def dask_workers(address: str, world: World, report: Callable[[str], None]) -> I
         report(f"dashboard: {client.dashboard_link}")
         _check_scheduler(client)
         executor = _CompatibleWorkers(client, report)
+        events: list[CaseEvent] = []
+        remote = _DaskWorker(topic=client.id)
+        client.subscribe_topic(remote.topic, lambda stamped: events.append(CaseEvent(*stamped[1])))
         try:
-            yield WorkerPool(executor, lambda _: executor.poll() * world.TASKS_PER_WORKER, _scratch)
+            yield WorkerPool(executor, lambda _: executor.poll() * world.TASKS_PER_WORKER, events, remote)
         except KilledWorker as error:
             raise UserError("several workers died on the same seeds; see their logs, then add --resume") from error
 
 
-def _scratch() -> str:
-    """Return the worker's own folder, which Dask removes even if the worker is killed during a case."""
-    from distributed import get_worker
+@dataclass(frozen=True)
+class _DaskWorker:
+    """A `RemoteWorker` whose events reach the client under `topic`. Other searches may share the cluster."""
 
-    return str(get_worker().local_directory)
+    topic: str
+
+    def scratch(self) -> str:
+        """Return the worker's own folder, which Dask removes even if the worker is killed during a case."""
+        from distributed import get_worker
+
+        return str(get_worker().local_directory)
+
+    def send(self, event: CaseEvent) -> None:
+        from distributed import get_worker
+
+        get_worker().log_event(self.topic, list(event))
 
 
 @contextmanager

@@ -5,10 +5,14 @@ import multiprocessing
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import FIRST_COMPLETED, BrokenExecutor, Executor, Future, ProcessPoolExecutor, wait
 from contextlib import contextmanager
-from typing import Any, NamedTuple, TypeVar
+from dataclasses import dataclass, field
+from multiprocessing.managers import SyncManager
+from typing import Any, Protocol, TypeVar, cast
 
 from bench.core.case import Case
+from bench.round_engine.search_context import CaseEvent
 from faults.errors import UserError
+from faults.processes.lifeline import die_with_parent
 from faults.processes.signals import postponed
 
 T = TypeVar("T")
@@ -17,14 +21,26 @@ POLL_S = 1.0
 """The longest wait for a result, after which the progress, the time limit and the capacity are looked at again."""
 
 
-class WorkerPool(NamedTuple):
+class RemoteWorker(Protocol):
+    """The services of a worker on another machine, which has neither this one's files nor its queue of events."""
+
+    def scratch(self) -> str:
+        """Return the worker's folder for temporary files."""
+
+    def send(self, event: CaseEvent) -> None:
+        """Append the event to the queue of the pool."""
+
+
+@dataclass(frozen=True)
+class WorkerPool:
     """An executor for cases, on this machine or on a Dask cluster."""
 
     executor: Executor
     capacity: Callable[[int], int]
     """Returns the number of tasks to keep in flight, given the number that are. It changes as workers come and go."""
-    scratch: Callable[[], str] | None = None
-    """For workers that may lack this machine's files: a function that returns their folder for temporary ones."""
+    events: list[CaseEvent] = field(default_factory=list)
+    """The queue of the live cases' events. It only grows, because the search and the cases all read it."""
+    remote: RemoteWorker | None = None
 
     def map(self, run: Callable[[Case], T], cases: Iterable[Case], *, in_order: bool = False) -> Iterator[T]:
         """Run the cases, at most `capacity` ahead of the consumer. Yield each result when it is ready, or in order."""
@@ -48,7 +64,18 @@ class _InProcess(Executor):
         return future
 
 
-THIS_PROCESS = WorkerPool(_InProcess(), lambda _: 1)
+def this_process() -> WorkerPool:
+    return WorkerPool(_InProcess(), lambda _: 1)
+
+
+@contextmanager
+def shared_events() -> Iterator[list[CaseEvent]]:
+    """Yield a queue of events that this process and its workers share."""
+    manager = SyncManager(ctx=multiprocessing.get_context("spawn"))
+    with postponed():  # A manager that is interrupted at its start would never be shut down.
+        manager.start(die_with_parent)
+    with manager:
+        yield cast("list[CaseEvent]", manager.list())
 
 
 @contextmanager

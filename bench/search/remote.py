@@ -3,7 +3,7 @@
 import multiprocessing
 import platform
 import tempfile
-from collections.abc import Callable
+from concurrent.futures import wait
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -11,6 +11,7 @@ from bench.core.case import Case
 from bench.live.capabilities import unsupported_here
 from bench.runs import store
 from bench.search.case_result import CaseResult
+from bench.search.pool import POLL_S, RemoteWorker
 from bench.search.worlds import World
 from bench.systems.bundle import Bundle
 from bench.systems.spec import SystemSpec
@@ -25,26 +26,40 @@ class RemoteRunner:
     bundle: Bundle
     without: frozenset[str]
     """The capabilities that the search does not use. The worker must have all others."""
-    scratch: Callable[[], str]
+    worker: RemoteWorker
     rounds: bytes = b""
     """The content of the user's file of rounds."""
 
     def __call__(self, case: Case) -> CaseResult:
         multiprocessing.current_process().daemon = False  # A daemon, such as Dask's worker, may not have children.
-        with tempfile.TemporaryDirectory(dir=self.scratch()) as scratch:
+        with tempfile.TemporaryDirectory(dir=self.worker.scratch()) as scratch:
             world = replace(self.world, runs=Path(scratch, "runs"), jobs=1)
             if self.rounds:
                 file = Path(scratch, "rounds.py")
                 file.write_bytes(self.rounds)
                 world = replace(world, round_file=file)
             system = self.bundle.unpack(Path(scratch, "system"))
-            with world.workers() as workers:
-                result = workers.executor.submit(_run, world, case, system, self.without).result()
+            result = self._play(world, case, system)
             assert result.run is not None
             folder = result.run.folder
             run = replace(result.run, folder=self.world.runs / folder.relative_to(world.runs))
             files = store.pack(folder, case.system, self.world.round_file) if folder.exists() else {}
             return replace(result, case=result.case.on(case.system), run=run, files=files)
+
+    def _play(self, world: World, case: Case, system: SystemSpec) -> CaseResult:
+        """Run the case in a child process, and pass its events on to the search."""
+        assert world.search is not None
+        with world.workers() as workers:
+            world = replace(world, search=replace(world.search, events=workers.events, position=0))
+            future = workers.executor.submit(_run, world, case, system, self.without)
+            sent = 0
+            while True:
+                has_ended = bool(wait([future], POLL_S).done)
+                for event in workers.events[sent:]:
+                    self.worker.send(event)
+                    sent += 1
+                if has_ended:
+                    return future.result()
 
 
 def _run(world: World, case: Case, system: SystemSpec, without: frozenset[str]) -> CaseResult:

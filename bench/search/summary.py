@@ -63,7 +63,7 @@ class RoundRow(NamedTuple):
 
 def total_coverage(search: Search) -> Coverage:
     """Return the coverage of all cases of this command. Those without a verdict count here, but close no gap."""
-    runs = [*search.runs(decided=True), *search.runs(decided=False)]
+    runs = [*search.totals.runs(decided=True), *search.totals.runs(decided=False)]
     return sum((run.coverage for run in runs), Coverage())
 
 
@@ -78,7 +78,7 @@ def round_rows(search: Search) -> list[RoundRow]:
     """Return a row for each round that this command has played."""
     coverage = total_coverage(search)
     reached = [planned.name for planned in coverage.reached]
-    failures = (*search.failed, *search.result.failures.values())
+    failures = (*search.totals.failed, *search.result.failures.values())
     found = {(_only_round(failure), failure.finding.verdict) for failure in failures}
     rows = []
     for name, known in known_rounds(search.world.round_file).items():
@@ -149,7 +149,7 @@ def _gaps(search: Search) -> Iterator[Gap]:
 
 
 def _decided_coverage(search: Search) -> Coverage:
-    return sum((run.coverage for run in search.runs(decided=True)), Coverage())
+    return sum((run.coverage for run in search.totals.runs(decided=True)), Coverage())
 
 
 def _only_round(failure: CaseResult) -> str:
@@ -233,7 +233,7 @@ def _setup_gap(name: str, change: str) -> Gap:
 
 def _skipped_checks(search: Search) -> Iterator[Gap]:
     """Yield each check that a case with a verdict has skipped, with one reason and the number of such cases."""
-    runs = search.runs(decided=True)
+    runs = search.totals.runs(decided=True)
     by_check: dict[str, list[Finding]] = {}
     for run in runs:
         skipped = {finding.check: finding for finding in run.findings if finding.verdict is Verdict.SKIPPED}

@@ -7,7 +7,7 @@ import threading
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Generator, Iterable, Iterator
-from contextlib import AbstractContextManager, closing, nullcontext
+from contextlib import AbstractContextManager, closing, contextmanager, nullcontext
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -18,12 +18,12 @@ import msgspec
 from bench.analysis.periods import likely_round
 from bench.core.case import Case, Rounds
 from bench.core.verdict import Verdict, Visibility
-from bench.round_engine.runner import Budget
+from bench.round_engine.search_context import SearchContext
 from bench.runs import store
 from bench.runs.runner import Run, run_case
 from bench.search.case_result import CaseResult, simulate
 from bench.search.load import ClusterCount, most_clusters
-from bench.search.pool import THIS_PROCESS, WorkerPool, processes
+from bench.search.pool import WorkerPool, processes, shared_events, this_process
 from bench.search.reductions import LIVE_PASSES
 from bench.search.shrink import ShrinkProgress, shrink
 from bench.systems.forkserver import preload
@@ -62,8 +62,8 @@ class World(ABC):
     """Whether to keep the runs of live cases that pass."""
     round_file: Path | None = None
     """The user's own rounds."""
-    budget: Budget | None = None
-    """The limits of the search that the cases belong to. Without it, a case plays all its rounds."""
+    search: SearchContext | None = None
+    """The search that the cases belong to. Without it, a case plays all its rounds."""
     escalates: bool = True
     """False overrides `Settings.escalates`."""
 
@@ -99,7 +99,7 @@ class World(ABC):
             name=self.name,
             visibility=self.visibility,
             round_file=self.round_file,
-            budget=self.budget,
+            search=self.search,
         )
 
 
@@ -123,7 +123,7 @@ class Simulated(World):
     def workers(self, tasks_per_worker: int = 1) -> AbstractContextManager[WorkerPool]:
         jobs = self.worker_count
         if jobs == 1:
-            return nullcontext(THIS_PROCESS)
+            return nullcontext(this_process())
         return processes(jobs, die_with_parent, lambda _: jobs * tasks_per_worker)
 
     def reproduce(self, case: Case) -> Iterator[CaseResult]:
@@ -152,13 +152,15 @@ class Live(World):
             run = self.record(case)
         if run.verdict in (Verdict.VALID, Verdict.SKIPPED) and not self.keep_all:
             store.remove(run.folder)
-        return CaseResult.of(run.as_played(case) if self.budget else case, run)
+        return CaseResult.of(run.as_played(case) if self.search else case, run)
 
-    def workers(self, tasks_per_worker: int = 1) -> AbstractContextManager[WorkerPool]:
+    @contextmanager
+    def workers(self, tasks_per_worker: int = 1) -> Iterator[WorkerPool]:
         # Each cluster needs a process of its own, because a time limit can only interrupt a main thread.
         jobs = self.jobs or most_clusters()
         capacity = (lambda _: jobs) if self.jobs else ClusterCount(jobs)
-        return processes(jobs, _start_live_worker, capacity)
+        with shared_events() as events, processes(jobs, _start_live_worker, capacity) as pool:
+            yield replace(pool, events=events)
 
     def reproduce(self, case: Case) -> Iterator[CaseResult]:
         with closing(self.replays(case)) as results:

@@ -21,7 +21,7 @@ from bench.runs.scenario_files import known_rounds
 from bench.search.cases import SearchSpace
 from bench.search.dask_cluster import dask_workers
 from bench.search.explore import Search
-from bench.search.pool import THIS_PROCESS
+from bench.search.pool import this_process
 from bench.search.summary import round_rows
 from bench.search.worlds import Live, Simulated
 from bench.systems.spec import SystemSpec
@@ -76,7 +76,7 @@ def test_search_survives_a_lost_worker_and_skips_one_with_other_sources(
         first.kill()
         python(worker, ROOT)
         list(results)
-    list(expected.run(THIS_PROCESS))
+    list(expected.run(this_process()))
     assert search.result == expected.result
 
 
@@ -99,6 +99,7 @@ def test_description_reaches_a_worker_by_content_and_the_failing_run_comes_back(
     assert ("panic: at every start" in worst.finding.reason, run.manifest.verdict) == (True, "CRASH")
     assert (run.manifest.plan.system, bool(run.evidence().timeline)) == (str(description), True)
     assert {row.round for row in round_rows(search)} == {"once"}
+    assert search.activities.count_begun(["once"]), "the case's events have reached the search"
     assert run.manifest.file == str(own), "the replay command names this file"
 
 

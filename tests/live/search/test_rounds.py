@@ -10,7 +10,7 @@ from bench.core.case import Case, NodeSettings, PlannedRound, Rounds, Settings
 from bench.core.timeline import RoundEnded
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
-from bench.round_engine.runner import Budget
+from bench.round_engine.search_context import SearchContext
 from bench.rounds import ROUNDS
 from bench.runs.runner import Run, run_case
 from tests.live.clusters import TOYS
@@ -128,7 +128,7 @@ def test_a_search_ends_a_case_at_the_outage_that_makes_a_round_time_out(tmp_path
     case = Case(
         system=f"{TOY}@bug=quorum_too_large", settings=SETTINGS, workload="keys", body=Rounds(nodes=5, rounds=rounds)
     )
-    run = run_case(case, runs=tmp_path, world="live", budget=Budget())
+    run = run_case(case, runs=tmp_path, world="live", search=SearchContext())
     assert run.verdict is Verdict.OUTAGE
     assert len(list(run.stored.evidence().records(RoundEnded))) == 1
 

@@ -16,7 +16,8 @@ from bench.core.verdict import Verdict, Visibility
 from bench.core.workload import Workload
 from bench.report.terminal import explain
 from bench.round_engine.fault_round import SETTINGS
-from bench.round_engine.runner import Budget, RoundRunner
+from bench.round_engine.runner import RoundRunner
+from bench.round_engine.search_context import SearchContext
 from bench.rounds import ROUNDS
 from bench.runs.checking import recheck
 from bench.runs.runner import Run, run_case
@@ -198,7 +199,9 @@ def test_a_round_injects_no_fault_that_is_left_out(name: str, tmp_path: Path) ->
 @pytest.mark.parametrize(("ends_at", "rounds"), [(0, 1), (math.inf, 3)])
 def test_the_end_of_a_search_stops_further_rounds_but_no_ending(ends_at: float, rounds: int, tmp_path: Path) -> None:
     case = case_of("harmless", "harmless", "harmless")
-    run = run_case(case, runs=tmp_path, world="simulated", round_file=write_rounds(tmp_path), budget=Budget(ends_at))
+    run = run_case(
+        case, runs=tmp_path, world="simulated", round_file=write_rounds(tmp_path), search=SearchContext(ends_at)
+    )
     assert run.verdict is Verdict.VALID, explain(run.stored)
     assert [ended.missed for ended in run.coverage.rounds] == [""] * rounds
     assert len(list(run.stored.evidence().records(EndingFinished))) == 2

@@ -14,7 +14,7 @@ import pytest
 from bench.report.brief import height
 from bench.runs import case_file
 from bench.scenarios.known_bugs import THIRD_PARTY_BUGS
-from bench.search.pool import THIS_PROCESS
+from bench.search.pool import this_process
 from bench.search.worlds import Live
 from tests.docs import PROGRESS
 from tests.unit.bench.cases import rounds_of
@@ -27,7 +27,7 @@ EXPLORE = "explore --world live --black-box --nodes 3 --no-shrink --json"
 @pytest.fixture(autouse=True)
 def simulated(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Live, "NAME", "simulated")
-    monkeypatch.setattr(Live, "workers", lambda *_, **__: nullcontext(THIS_PROCESS))
+    monkeypatch.setattr(Live, "workers", lambda *_, **__: nullcontext(this_process()))
     monkeypatch.setattr("bench.commands.replay.fetch_programs", lambda _: None)
     monkeypatch.setattr("bench.search.worlds.REPRODUCTION_TRIES", 1)
     monkeypatch.chdir(write_rounds(tmp_path).parent)

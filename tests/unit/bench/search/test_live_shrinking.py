@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from contextlib import nullcontext
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -15,7 +15,7 @@ from bench.core.timeline import RoundEnded
 from bench.core.verdict import Anomaly, Finding, Verdict
 from bench.runs.runner import Run
 from bench.search.case_result import CaseResult
-from bench.search.pool import THIS_PROCESS, WorkerPool
+from bench.search.pool import WorkerPool, this_process
 from bench.search.shrink import ShrinkProgress
 from bench.search.worlds import Live
 from faults.kinds import Crash, Pause
@@ -32,8 +32,9 @@ def shrink(case: Case, fails: Callable[[Case], bool]) -> ShrinkProgress:
     """Shrink a lost write that shows only in the ending, in a system that also crashes in every run."""
 
     class Scripted(Live):
-        def workers(self, tasks_per_worker: int = 1) -> nullcontext[WorkerPool]:
-            return nullcontext(THIS_PROCESS)
+        @contextmanager
+        def workers(self, tasks_per_worker: int = 1) -> Iterator[WorkerPool]:
+            yield this_process()
 
         def record(self, case: Case) -> Run:
             played = tuple(

@@ -11,8 +11,9 @@ from pathlib import Path
 import pytest
 
 from bench.core.capabilities import NOT_LIVE
-from bench.core.case import Case
+from bench.core.case import Case, Rounds
 from bench.core.verdict import Verdict
+from bench.round_engine.search_context import CaseEvent, SearchContext
 from bench.rounds import ROUNDS
 from bench.search.cases import SearchSpace
 from bench.search.load import WINDOW_S, ClusterCount
@@ -65,13 +66,16 @@ def test_the_seed_decides_the_rounds_and_their_order() -> None:
     )
 
 
-def searched(space: SearchSpace, first_seed: int, log: Path, cases: int = 7) -> list[list[str]]:
+def searched(space: SearchSpace, first_seed: int, cases: int = 7) -> list[list[str]]:
     """Return the rounds that each case of a search plays, if it has time for fourteen and its last one."""
-    order = Order(space.rounds, log)
+    search = SearchContext(order=Order(space.rounds))
     played = []
     for seed in range(first_seed, first_seed + cases):
+        body = space.case_of(seed).body
+        assert isinstance(body, Rounds)
         names: list[str] = []
-        for planned in order(rounds_of(space.case_of(seed)), seed, partial(has_time, names)):
+        for planned in search.order(body, seed, partial(has_time, names), search.plays):
+            search.report(CaseEvent(seed, planned.name))
             names.append(planned.name)
         played.append(names)
     return played
@@ -82,17 +86,17 @@ def has_time(played: list[str]) -> bool:
 
 
 @pytest.mark.parametrize("first_seed", [0, 100, 1234])
-def test_a_short_search_plays_every_family_that_applies(first_seed: int, tmp_path: Path) -> None:
+def test_a_short_search_plays_every_family_that_applies(first_seed: int) -> None:
     space = space_of()
-    played = {ROUNDS[name].family for case in searched(space, first_seed, tmp_path / "log") for name in case}
+    played = {ROUNDS[name].family for case in searched(space, first_seed) for name in case}
     applicable = {known.family for known in ROUNDS.values() if known.weight and space.without.isdisjoint(known.needs)}
     assert played == applicable - {"forgotten_connections"}  # etcd's description lists it as unsupported.
 
 
 @pytest.mark.parametrize("first_seed", [0, 100, 1234])
-def test_every_fault_comes_early_and_every_family_before_a_third_play(first_seed: int, tmp_path: Path) -> None:
+def test_every_fault_comes_early_and_every_family_before_a_third_play(first_seed: int) -> None:
     space = space_of(nodes=5, faults="-full_disk")
-    cases = searched(space, first_seed, tmp_path / "log", cases=12)
+    cases = searched(space, first_seed, cases=12)
     early_needs = {need for case in cases[:3] for name in case for need in ROUNDS[name].needs}
     assert early_needs >= {need for spec in space.rounds for need in spec.needs if need in FAULTS}
     names = [name for case in cases for name in case if ROUNDS[name].place == "any"]
@@ -100,15 +104,20 @@ def test_every_fault_comes_early_and_every_family_before_a_third_play(first_seed
     assert {ROUNDS[name].family for name in names[:third_play]} == {ROUNDS[name].family for name in names}
 
 
-def test_a_slow_round_is_played_less_often_on_another_machine_too() -> None:
+def test_a_slow_round_is_played_less_often() -> None:
     space = space_of()._replace(rounds=tuple(spec for spec in space_of().rounds if spec.family == "failed_fsync"))
-    order = Order(space.rounds, earlier=(("failed_fsync[leader]", 1, 100.0),))
-    names = [planned.name for planned in islice(order(rounds_of(space.case_of(0)), 0, lambda: True), 10)]
+    search = SearchContext(order=Order(space.rounds), earlier={"failed_fsync[leader]": (1, 100.0)})
+    body = space.case_of(0).body
+    assert isinstance(body, Rounds)
+    names = []
+    for planned in islice(search.order(body, 0, lambda: True, search.plays), 10):
+        search.report(CaseEvent(0, planned.name))
+        names.append(planned.name)
     assert names == ["failed_fsync[follower]"] * 10
 
 
-def test_rounds_for_a_new_cluster_come_first_and_those_that_harm_it_for_good_last(tmp_path: Path) -> None:
-    for case in searched(space_of(), 0, tmp_path / "log"):
+def test_rounds_for_a_new_cluster_come_first_and_those_that_harm_it_for_good_last() -> None:
+    for case in searched(space_of(), 0):
         assert [ROUNDS[name].place for name in case[1:]] == ["any"] * (len(case) - 2) + ["last"]
 
 

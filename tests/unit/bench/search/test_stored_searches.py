@@ -7,6 +7,7 @@ import os
 import signal
 import subprocess
 import sys
+from concurrent.futures import Executor
 from pathlib import Path
 from typing import Any
 
@@ -23,7 +24,7 @@ from bench.runs import case_file
 from bench.search.case_result import CaseResult, simulate
 from bench.search.cases import SearchSpace
 from bench.search.explore import Search, run_chunk
-from bench.search.pool import THIS_PROCESS
+from bench.search.pool import WorkerPool
 from bench.search.reductions import size
 from bench.search.search_result import read
 from bench.search.seeds import count, difference, ranges_of, union
@@ -224,7 +225,7 @@ def test_another_build_of_the_program_is_another_search(tmp_path: Path) -> None:
 
 def test_shard_that_ran_nothing_does_not_pass_on_other_seeds(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     assert bench(tmp_path, f"{EXPLORE} --seeds 2 --shard 1/2").exit_code == 0
-    monkeypatch.setattr("bench.search.worlds.THIS_PROCESS", THIS_PROCESS._replace(capacity=lambda _: 0))
+    monkeypatch.setattr("bench.search.worlds.this_process", lambda: WorkerPool(Executor(), lambda _: 0))
     monkeypatch.setattr("bench.search.explore.POLL_S", 0)
     result = bench(tmp_path, f"{EXPLORE} --seeds 2 --shard 2/2 --for 1ms")
     assert (result.exit_code, "none of the seeds was run" in result.output) == (2, True)

@@ -9,22 +9,23 @@ from dataclasses import replace
 from itertools import islice
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Any, cast
+from typing import cast
 
 import pytest
 
 from bench.checkers.fault_coverage import REAL_PARTITIONS
 from bench.commands.summary import summary_text, write_summary_page
-from bench.core.case import PlannedRound
+from bench.core.case import Case, PlannedRound, Rounds
 from bench.core.coverage import Coverage, RoundResult
 from bench.core.timeline import RoundEnded
 from bench.core.verdict import Finding, Verdict
+from bench.round_engine.search_context import CaseEvent
 from bench.rounds import ROUNDS
 from bench.runs.runner import Run
 from bench.search.case_result import CaseResult
 from bench.search.cases import SearchSpace
 from bench.search.explore import Search
-from bench.search.pool import WorkerPool
+from bench.search.pool import WorkerPool, this_process
 from bench.search.summary import best_changes, not_tested, round_rows, total_coverage, where_it_showed
 from bench.search.worlds import Live
 from bench.systems.spec import SystemSpec
@@ -155,16 +156,13 @@ def test_a_short_search_is_advised_to_go_on_before_anything_else(search: Search)
 
 
 def test_a_search_that_is_interrupted_after_a_violation_says_so_and_is_not_valid(search: Search) -> None:
-    def submit(_: object, code: str, seeds: range, space: object, run: Any, keep_going: bool) -> Future[object]:
-        (run.__self__.budget.progress / str(seeds[0])).write_text("the ending\tOUTAGE")
-        return Future()
-
-    executor = cast("Executor", SimpleNamespace(submit=submit))
-    with closing(search.run(WorkerPool(executor, lambda _: 1))) as batches:
+    never_ending = cast("Executor", SimpleNamespace(submit=lambda *_: Future()))
+    workers = WorkerPool(never_ending, lambda _: 1, events=[CaseEvent(0, "the ending", Verdict.OUTAGE)])
+    with closing(search.run(workers)) as batches:
         next(batches)
-    assert search.playing == ["the ending after OUTAGE"]
-    assert search.result.verdict is Verdict.UNKNOWN
-    assert search.result.why_too_little.startswith("the case of seed 0 had a violation when it was interrupted")
+    assert list(search.activities.describe()) == ["the ending after OUTAGE"]
+    assert (search.result.verdict, search.result.violated) == (Verdict.UNKNOWN, ((0, 0),))
+    assert "seed 0" in search.result.why_too_little
 
 
 def test_a_slow_search_is_advised_to_go_on_for_longer(search: Search) -> None:
@@ -190,23 +188,28 @@ def test_the_cause_of_many_missing_verdicts_is_the_first_advice(search: Search, 
     assert f"1. {first}" in play(search, [bypassed, *[[PASSED]] * passing])
 
 
+class FourRounds(Live):
+    """A world in which each case plays the first four rounds of its order, and needs no cluster."""
+
+    def run(self, case: Case) -> CaseResult:
+        assert self.search is not None
+        assert isinstance(case.body, Rounds)
+        played = []
+        for planned in islice(self.search.order(case.body, 0, lambda: True, self.search.plays), 4):
+            self.search.report(CaseEvent(case.seed, planned.name))
+            played.append(RoundEnded(3, 0, planned))
+        return CaseResult.of(case, Run("case", self.runs, (PASSED,), 1, None, Coverage(rounds=tuple(played))))
+
+
 def test_a_resumed_search_goes_on_with_other_rounds(tmp_path: Path) -> None:
-    space = SearchSpace(system=SystemSpec.parse("etcd")).with_rounds(ROUNDS.values())
+    space = SearchSpace(system=SystemSpec.parse("etcd")).with_rounds(ROUNDS.values(), nodes=3)
     played: list[str] = []
-
-    def submit(_: object, code: str, seeds: range, __: object, run: Any, *rest: object) -> Future[list[CaseResult]]:
-        """Play the first rounds of one and the same case, in the order of the search."""
-        rounds = list(islice(run.__self__.budget.order(space.case_of(0).body, 0, lambda: True), 4))
-        played.extend(planned.name for planned in rounds if ROUNDS[planned.name].place == "any")
-        coverage = Coverage(rounds=tuple(RoundEnded(3, 0, planned) for planned in rounds))
-        future = Future[list[CaseResult]]()
-        future.set_result([CaseResult.of(space.case_of(seeds[0]), Run("case", tmp_path, (PASSED,), 1, None, coverage))])
-        return future
-
     for _ in range(3):
-        search = Search(space, Live(tmp_path), ((0, 9),), resume=True)
-        list(search.run(WorkerPool(cast("Executor", SimpleNamespace(submit=submit)), lambda _: 1), limit_s=0))
-        assert search.rounds_begun == 4
+        search = Search(space, FourRounds(tmp_path), ((0, 9),), resume=True)
+        workers = this_process()
+        list(search.run(workers, limit_s=0))
+        assert search.activities.count_begun(ROUNDS) == 4
+        played += [event.activity for event in workers.events if ROUNDS[event.activity].place == "any"]
     assert len(set(played)) == len(played) >= 9
 
 

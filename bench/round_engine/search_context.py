@@ -1,0 +1,67 @@
+"""The link between a search and one of its running cases."""
+
+import itertools
+import math
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from bench.core.case import PlannedRound, Rounds
+
+
+class CaseEvent(NamedTuple):
+    """A report from the running case of `seed`."""
+
+    seed: int
+    activity: str
+    """The name of a round, "the ending", or the reason for a slow start."""
+    verdict: str = ""
+    """The verdict of the case's violation so far, if it has one."""
+    seconds: float | None = None
+    """The length of a round that has ended. With None, the activity begins."""
+
+
+Plays = Mapping[str, tuple[int, float]]
+"""The number of plays of each activity, and their seconds."""
+
+
+def with_events(earlier: Plays, events: Iterable[CaseEvent]) -> Plays:
+    """Return the plays after these events. A play counts when it begins, and its seconds when it ends."""
+    plays = dict(earlier)
+    for event in events:
+        number, seconds = plays.get(event.activity, (0, 0.0))
+        plays[event.activity] = (number + 1, seconds) if event.seconds is None else (number, seconds + event.seconds)
+    return plays
+
+
+RoundOrder = Callable[[Rounds, int, Callable[[], bool], Callable[[], Plays]], Iterator[PlannedRound]]
+"""Yields a case's rounds, each once the last has ended. It gets the seed, `has_time` and the search's `plays`."""
+
+
+def _as_listed(body: Rounds, _seed: int, has_time: Callable[[], bool], _plays: object) -> Iterator[PlannedRound]:
+    return itertools.takewhile(lambda planned: planned is body.rounds[0] or has_time(), body.rounds)
+
+
+@dataclass(frozen=True)
+class SearchContext:
+    """A search's deadline, its order of rounds, and what its other cases have played.
+
+    A case plays rounds until its start and ending take only a fifth of its time.
+    """
+
+    ends_at: float = math.inf
+    """The time after which only a case's first round begins, in seconds since the epoch."""
+    points: tuple[tuple[str, str], ...] = ()
+    """The round and the crash point of each fault that earlier cases have placed at one."""
+    order: RoundOrder = _as_listed
+    events: list[CaseEvent] = field(default_factory=list)
+    """The queue that all cases on this machine append to. They also read it, so that they play different rounds."""
+    position: int = 0
+    earlier: Plays = field(default_factory=dict)
+    """The plays before `position` in the queue, and those before --resume."""
+
+    def report(self, event: CaseEvent) -> None:
+        self.events.append(event)
+
+    def plays(self) -> Plays:
+        return with_events(self.earlier, self.events[self.position :])

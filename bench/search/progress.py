@@ -1,0 +1,90 @@
+"""The progress of one command's search: of its running cases, and of those that have ended."""
+
+import time
+from collections import Counter
+from collections.abc import Collection, Iterator
+
+from bench.round_engine.search_context import CaseEvent, Plays, with_events
+from bench.runs.runner import Run
+from bench.search.case_result import CaseResult
+from bench.search.seeds import Ranges, difference, ranges_of, union
+
+LONG_PLAY_S = 20.0
+"""Progress shows the time of a round that takes longer than this, because its cluster may have stalled."""
+
+
+class Activities:
+    """The rounds of the live cases, as far as their events have been read. `earlier` are those before --resume."""
+
+    def __init__(self, earlier: Plays) -> None:
+        self.plays = earlier
+        self.position = 0
+        """The number of events that have been read."""
+        self._begun = Counter[str]()
+        self._present: dict[int, tuple[CaseEvent, float]] = {}
+        """The activity of each running case by its seed, with the time since which it is known."""
+
+    def read(self, queue: list[CaseEvent], running: Collection[int]) -> list[CaseEvent]:
+        """Read the new events of the queue, and return them. `running` are the seeds whose cases have not ended."""
+        events = queue[self.position :]
+        self.position += len(events)
+        self.plays = with_events(self.plays, events)
+        for event in events:
+            if event.seconds is None:
+                self._begun[event.activity] += 1
+                self._present[event.seed] = (event, time.monotonic())
+        self._present = {seed: self._present[seed] for seed in running if seed in self._present}
+        return events
+
+    def count_begun(self, rounds: Collection[str]) -> int:
+        """Return the number of times that this command's cases have begun one of the rounds."""
+        return sum(self._begun[name] for name in rounds)
+
+    def describe(self) -> Iterator[str]:
+        """Yield what each running case plays, such as "the ending after OUTAGE (for 58 s)"."""
+        for event, since_s in self._present.values():
+            playing = f"{event.activity} after {event.verdict}" if event.verdict else event.activity
+            spent_s = time.monotonic() - since_s
+            yield f"{playing} (for {spent_s:.0f} s)" if spent_s > LONG_PLAY_S else playing
+
+
+class Totals:
+    """The cases of one command."""
+
+    def __init__(self) -> None:
+        self.submitted: Ranges = ()
+        self.returned: Ranges = ()
+        self.played: list[CaseResult] = []
+        """The live cases. Simulated ones are too many to keep."""
+        self.failed: list[CaseResult] = []
+        """The stored runs with a violation, once for each kind."""
+        self.found_s: dict[str, float] = {}
+        """The seconds until each kind of violation was first reported."""
+        self.virtual_s = 0.0
+        self.cpu_s = 0.0
+        self._began_s = time.monotonic()
+
+    def add(self, result: CaseResult) -> None:
+        self.returned = union(self.returned, ranges_of([result.case.seed]))
+        if result.is_decided:
+            self.virtual_s += result.virtual_s
+            self.cpu_s += result.cpu_s
+        if result.run:
+            self.played.append(result)
+            for failure in result.by_kind():
+                self.failed.append(failure)
+                self.found_s.setdefault(str(failure.fingerprint), time.monotonic() - self._began_s)
+
+    @property
+    def interrupted(self) -> Ranges:
+        """The seeds that were in flight when the search stopped, as at an INVALID or Ctrl-C."""
+        return difference(self.submitted, self.returned)
+
+    def runs(self, *, decided: bool) -> list[Run]:
+        """Return the runs of the live cases that have a verdict, or of those that have none."""
+        return [played.run for played in self.played if played.run and played.is_decided == decided]
+
+    def overhead_s(self) -> float:
+        """Return the mean time of a live case's start and ending so far, or 0."""
+        times_ms = [played.run.coverage.milliseconds for played in self.played if played.run]
+        return sum(parts["starts"] + parts["endings"] for parts in times_ms) / 1000 / max(1, len(times_ms))
