@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from bench.core.case import PlannedRound, Rounds
 from bench.round_engine.search_context import Plays
-from bench.search.selection import FAULTS, RoundSpec
+from bench.search.selection import FAULT_NAMES, RoundSpec
 
 USUAL_S = 3.0
 """About the mean length of a round. Each play counts as this much besides its time, or short rounds would dominate."""
@@ -69,7 +69,7 @@ class Order:
 
         def cost(spec: RoundSpec) -> float:
             weight = spec.weight
-            if any(need in FAULTS and need not in faults for need in spec.needs):
+            if any(need in FAULT_NAMES and need not in faults for need in spec.needs):
                 weight = max(weight, NEW_FAULT_WEIGHT)
             elif spec.family not in families:
                 weight = max(weight, NEW_FAMILY_WEIGHT)

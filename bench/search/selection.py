@@ -12,7 +12,7 @@ from bench.scenarios.random_schedules import generate, needs_drawn_by
 from faults.errors import UserError, require_known
 from faults.kinds import KINDS
 
-FAULTS = (*KINDS, *OPERATOR_ACTIONS)
+FAULT_NAMES = (*KINDS, *OPERATOR_ACTIONS)
 """The names for --faults: the kinds of faults, and the operators' requests."""
 CHECKSUM_ROUNDS = ["damaged_file[flip]", "damaged_file[zero]"]
 """The damage that checksums promise to detect. A truncated log looks like a shorter one."""
@@ -39,15 +39,15 @@ def faults_left_out(names: Sequence[str], world: str) -> frozenset[str]:
     """
     lacking = NOT_LIVE
     if world != "live":
-        undrawn = [name for name in FAULTS if name not in needs_drawn_by(generate)]
+        undrawn = [name for name in FAULT_NAMES if name not in needs_drawn_by(generate)]
         lacking = dict.fromkeys(undrawn, "the simulator's random schedules lack it") | NOT_SIMULATED
     for name in names:
-        require_known("fault", name.removeprefix("-"), FAULTS)
+        require_known("fault", name.removeprefix("-"), FAULT_NAMES)
         if name in lacking:
             raise UserError(f"cannot inject {name}: {lacking[name]}; leave it out, or choose the other --world")
-    possible = [name for name in FAULTS if name not in lacking]
-    wanted = [name for name in names if name in FAULTS] or possible
-    excluded = {name[1:] for name in names if name not in FAULTS}
+    possible = [name for name in FAULT_NAMES if name not in lacking]
+    wanted = [name for name in names if name in FAULT_NAMES] or possible
+    excluded = {name[1:] for name in names if name not in FAULT_NAMES}
     if "crash" in excluded:
         excluded.add("crash_during_fsync")
     left = set(wanted) - excluded
@@ -57,11 +57,11 @@ def faults_left_out(names: Sequence[str], world: str) -> frozenset[str]:
 
 
 def faults_of(rounds: Iterable[Round | RoundSpec]) -> list[str]:
-    """Return those of `FAULTS` that these rounds can inject on real processes."""
+    """Return those of `FAULT_NAMES` that these rounds can inject on real processes."""
     needs: set[str] = set()
     for round_ in rounds:
         needs.update(needs_drawn_by(draw_schedule) if round_.name == random_schedule.__name__ else round_.needs)
-    return [name for name in FAULTS if name in needs and name not in NOT_LIVE]
+    return [name for name in FAULT_NAMES if name in needs and name not in NOT_LIVE]
 
 
 def select_rounds(names: Sequence[str], known: Mapping[str, Round], promised: Collection[str] = ()) -> list[Round]:

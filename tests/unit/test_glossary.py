@@ -8,7 +8,7 @@ import pytest
 from bench.core.operations import Outcome
 from bench.core.verdict import Anomaly, Verdict
 from bench.ending.obligations import State
-from bench.search.selection import FAULTS
+from bench.search.selection import FAULT_NAMES
 from faults.links import Mode
 from tests.docs import PAGES
 
@@ -16,7 +16,7 @@ TERMS_BY_SECTION = [
     ("Verdicts", Verdict),
     ("Anomalies", Anomaly),
     ("Requests", Outcome),
-    ("Faults", FAULTS),
+    ("Faults", FAULT_NAMES),
     ("Faults", Mode),
     ("Runs", State),
 ]

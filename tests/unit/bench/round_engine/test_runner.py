@@ -21,7 +21,7 @@ from bench.round_engine.search_context import SearchContext
 from bench.rounds import ROUNDS
 from bench.runs.checking import recheck
 from bench.runs.runner import Run, run_case
-from bench.search.selection import FAULTS
+from bench.search.selection import FAULT_NAMES
 from bench.simulated.backend import SimulatedCluster
 from bench.workloads import WORKLOADS
 from bench.workloads.key_value.requests import Cas, Delete, Get, GetAll, Put
@@ -186,7 +186,7 @@ def test_the_first_violation_ends_the_repetitions(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("name", long_except(["conflicting_tails"], ROUNDS))
 def test_a_round_injects_no_fault_that_is_left_out(name: str, tmp_path: Path) -> None:
-    left_out = {*FAULTS} - {"cut", *ROUNDS[name].needs}
+    left_out = {*FAULT_NAMES} - {"cut", *ROUNDS[name].needs}
     case = case_of(*[name] * (4 if ROUNDS[name].place == "any" else 1))
     run = play(case.with_body(left_out=tuple(sorted(left_out))), tmp_path)
     if run.verdict is Verdict.SKIPPED:

@@ -20,7 +20,7 @@ from bench.search.load import WINDOW_S, ClusterCount
 from bench.search.order import Order
 from bench.search.search_result import BASIC_FAULTS, SearchResult
 from bench.search.seeds import ranges_of
-from bench.search.selection import FAULTS, faults_left_out, faults_of, select_rounds
+from bench.search.selection import FAULT_NAMES, faults_left_out, faults_of, select_rounds
 from bench.systems.spec import SystemSpec
 from faults.errors import UserError
 from tests.unit.bench.cases import rounds_of
@@ -98,7 +98,7 @@ def test_every_fault_comes_early_and_every_family_before_a_third_play(first_seed
     space = space_of(nodes=5, faults="-full_disk")
     cases = searched(space, first_seed, cases=12)
     early_needs = {need for case in cases[:3] for name in case for need in ROUNDS[name].needs}
-    assert early_needs >= {need for spec in space.rounds for need in spec.needs if need in FAULTS}
+    assert early_needs >= {need for spec in space.rounds for need in spec.needs if need in FAULT_NAMES}
     names = [name for case in cases for name in case if ROUNDS[name].place == "any"]
     third_play = next(place for place, name in enumerate(names) if names[:place].count(name) == 2)
     assert {ROUNDS[name].family for name in names[:third_play]} == {ROUNDS[name].family for name in names}
@@ -155,7 +155,7 @@ def test_rounds_are_chosen_by_name_family_or_pattern(names: str, expected: set[s
 
 @pytest.mark.parametrize(
     ("names", "left_out"),
-    [("cut pause", {*FAULTS} - {"cut", "pause", *NOT_LIVE}), ("-crash", {"crash", "crash_during_fsync"})],
+    [("cut pause", {*FAULT_NAMES} - {"cut", "pause", *NOT_LIVE}), ("-crash", {"crash", "crash_during_fsync"})],
 )
 def test_a_fault_that_is_left_out_takes_its_rounds_with_it(names: str, left_out: set[str]) -> None:
     space = space_of(faults=names)
@@ -189,7 +189,7 @@ def test_a_simulated_search_can_leave_out_each_fault_of_its_schedules() -> None:
 
 
 def test_the_rounds_inject_all_live_faults_but_those_of_scenarios() -> None:
-    never_played = {*FAULTS} - {*NOT_LIVE, *faults_of(ROUNDS.values())}
+    never_played = {*FAULT_NAMES} - {*NOT_LIVE, *faults_of(ROUNDS.values())}
     assert never_played == {"older_disk", "lost_files", "memory_limit"}
 
 
