@@ -6,17 +6,18 @@ n1 always reports that it leads term 1. The variable MODE, or a file next to the
 
 from __future__ import annotations
 
+import contextlib
 import errno
+import itertools
 import json
 import os
 import signal
+import socket
+import socketserver
 import sys
 import threading
 import time
-from concurrent.futures import ThreadPoolExecutor
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
-from urllib.request import Request, urlopen
 
 MODES = {
     "segfaults": "prints a sanitizer's report and dies of SIGSEGV at a client's write, until its next start",
@@ -33,7 +34,8 @@ MODES = {
     "needs_all": "serves only if all nodes respond",
 }
 client, peer, others, data, enough = sys.argv[1:]
-nodes, lock, sending = [peer, *others.split(",")], threading.Lock(), ThreadPoolExecutor(64)
+nodes = [peer, *others.split(",")]
+lock = threading.Lock()
 Version = tuple[int, str, str]
 """Version number, writer and value."""
 
@@ -58,77 +60,90 @@ def keep(key: str, new: Version) -> Version:
 
 def share(key: str, new: Version) -> Version:
     """Return the newest version among a quorum."""
-
-    def tell(node: str) -> Version:
-        return tuple(json.load(urlopen(Request(f"http://{node}/{key}", json.dumps(new).encode()), timeout=0.3)))
-
     if has("hoards"):
         return keep(key, new)
-    told = [sending.submit(tell, node) for node in nodes]
-    found = [each.result() for each in told if not each.exception()]
+    found: list[Version] = []
+
+    def tell(node: str) -> None:
+        host, port = node.split(":")
+        body = json.dumps(new)
+        with contextlib.suppress(OSError, ValueError), socket.create_connection((host, int(port)), 0.3) as connection:
+            connection.sendall(f"POST /{key} HTTP/1.0\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode())
+            _, _, response = connection.makefile("rb").read().partition(b"\r\n\r\n")
+            found.append(tuple(json.loads(response)))
+
+    threads = [threading.Thread(target=tell, args=(node,)) for node in nodes]
+    for thread in threads:
+        thread.start()
+    for thread in threads:
+        thread.join()
     if len(found) < (len(nodes) if has("needs_all") else int(enough)):
         raise ConnectionError("too few nodes respond")
     return max(found)
 
 
-class Node(BaseHTTPRequestHandler):
-    def do_GET(self) -> None:
-        if self.path == "/status":
-            leader, digest = os.environ["NODE"] if has("usurps") else "n1", peer if has("diverges") else "same"
-            self.answer(json.dumps({"leader": leader, "term": 1, "applied": 1, "digest": digest}))
-            return
-        if has("refuses") or has("wedged"):
-            self.answer("", 503)
-            return
-        if has("patchy") and self.path.startswith("/k"):
-            self.answer("", 404 if self.path == "/k9" else 503)
-            return
-        count, _, value = share(self.path[1:], share(self.path[1:], (0, "", "")))
-        self.answer(value, 200 if count else 404)
+def get(key: str, _: str) -> tuple[int, str]:
+    if key == "status":
+        leader, digest = os.environ["NODE"] if has("usurps") else "n1", peer if has("diverges") else "same"
+        return 200, json.dumps({"leader": leader, "term": 1, "applied": 1, "digest": digest})
+    if has("refuses") or has("wedged"):
+        return 503, ""
+    if has("patchy") and key.startswith("k"):
+        return 404 if key == "k9" else 503, ""
+    count, _, value = share(key, share(key, (0, "", "")))
+    return 200 if count else 404, value
 
-    def do_PUT(self) -> None:
-        if has("refuses") or has("wedged"):
-            self.answer(self.body(), 503)
-            return
-        if has("panics"):
-            print("panic: index out of range", flush=True)
-        if has("segfaults"):
-            print("==1==ERROR: AddressSanitizer: heap-use-after-free", flush=True)
+
+def put(key: str, value: str) -> tuple[int, str]:
+    if has("refuses") or has("wedged"):
+        return 503, ""
+    if has("panics"):
+        print("panic: index out of range", flush=True)
+    if has("segfaults"):
+        print("==1==ERROR: AddressSanitizer: heap-use-after-free", flush=True)
+        os.kill(os.getpid(), signal.SIGSEGV)
+    count, _, _ = share(key, (0, "", ""))
+    share(key, (count + 1, f"{peer} {time.monotonic_ns()}", value))
+    return 200, ""
+
+
+def post(key: str, version: str) -> tuple[int, str]:
+    """Handle a peer's request."""
+    if has("deaf"):
+        return 503, ""
+    try:
+        return 200, json.dumps(keep(key, tuple(json.loads(version))))
+    except OSError as error:
+        if error.errno == errno.ENOSPC and has("segfaults_if_full"):
             os.kill(os.getpid(), signal.SIGSEGV)
-        newest = share(self.path[1:], (0, "", ""))
-        share(self.path[1:], (newest[0] + 1, f"{peer} {time.monotonic_ns()}", self.body()))
-        self.answer("")
+        raise
 
-    def do_POST(self) -> None:
-        """Handle a peer's request."""
-        if has("deaf"):
-            self.answer(self.body(), 503)
-            return
-        try:
-            self.answer(json.dumps(keep(self.path[1:], tuple(json.loads(self.body())))))
-        except OSError as error:
-            if error.errno == errno.ENOSPC and has("segfaults_if_full"):
-                os.kill(os.getpid(), signal.SIGSEGV)
-            raise
 
-    def body(self) -> str:
-        return self.rfile.read(int(self.headers["Content-Length"])).decode()
+class Request(socketserver.StreamRequestHandler):
+    """Just enough of HTTP. With `http.server` and `urllib`, each start and request took three times the CPU time."""
 
-    def answer(self, text: str, status: int = 200) -> None:
-        self.send_response(status)
-        self.send_header("Content-Length", str(len(text.encode())))  # Otherwise a kill can leave an empty value.
-        self.end_headers()
-        self.wfile.write(text.encode())
+    def handle(self) -> None:
+        head = [line.decode().split() for line in itertools.takewhile(bytes.strip, self.rfile)]
+        if not head:
+            return  # The bench has only tested the port.
+        (method, path, _), *headers = head
+        length = next((int(header[1]) for header in headers if header[0].lower() == "content-length:"), 0)
+        status, text = {"GET": get, "PUT": put, "POST": post}[method](path[1:], self.rfile.read(length).decode())
+        self.wfile.write(f"HTTP/1.0 {status} -\r\nContent-Length: {len(text.encode())}\r\n\r\n{text}".encode())
 
-    def log_message(self, *_: object) -> None:
-        pass
+
+class Server(socketserver.ThreadingTCPServer):
+    allow_reuse_address = True
+    request_queue_size = 128
+
+    def handle_error(self, *_: object) -> None:
+        print(sys.exception(), flush=True)
 
 
 for temporary in ("segfaults", "wedged", "deaf"):
     Path(data).with_name(temporary).unlink(missing_ok=True)
 for stored in Path(data).iterdir() if has("forgets") else ():
     stored.unlink()
-ThreadingHTTPServer.request_queue_size = 128
-servers = [ThreadingHTTPServer((host, int(port)), Node) for host, port in (peer.split(":"), client.split(":"))]
+servers = [Server((host, int(port)), Request) for host, port in (peer.split(":"), client.split(":"))]
 threading.Thread(target=servers[0].serve_forever).start()
 servers[1].serve_forever()

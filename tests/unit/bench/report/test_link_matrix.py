@@ -44,10 +44,10 @@ def test_groups_match_the_cut_links_exactly() -> None:
     for groups in partitions(FIVE):
         sets += [(FIVE, split(*groups) ^ {link}) for link in links]
         sets.append((FIVE, rng.sample(links, rng.randrange(len(links)))))
+    clusters = {nodes for nodes, _ in sets}
+    by_cut = {(nodes, split(*sides)): sides for nodes in clusters for sides in partitions(nodes) if len(sides) > 1}
     for nodes, cut in sets:
-        groups = groups_of(nodes, cut)
-        by_cut = {split(*sides): sides for sides in partitions(nodes) if len(sides) > 1}
-        assert groups == by_cut.get(frozenset(cut), ())
+        assert groups_of(nodes, cut) == by_cut.get((nodes, frozenset(cut)), ())
 
 
 @pytest.mark.parametrize(
