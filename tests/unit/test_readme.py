@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -44,19 +45,20 @@ def test_documented_options_exist() -> None:
         assert [option for option in re.findall(r"--[a-z-]+", arguments) if option not in usage.output] == []
 
 
-@pytest.mark.parametrize("page", PAGES)
-def test_links_and_paths_exist(page: str) -> None:
+def broken_links(page: str) -> Iterator[str]:
+    """Yield the links, paths and anchors of the page that lead nowhere."""
     links = [(ROOT / page).parent / link for link in re.findall(r"\]\((?!http)([^)#]+)", PAGES[page])]
     paths = [ROOT / path for path in re.findall(r"[` ]((?:bench|faults|findings|node|tests)/[\w/.*]*)", PAGES[page])]
-    assert [path for path in links + paths if not (path.exists() or any(path.parent.glob(path.name)))] == []
-
-
-@pytest.mark.parametrize("page", PAGES)
-def test_anchors_exist(page: str) -> None:
+    yield from (str(path) for path in links + paths if not (path.exists() or any(path.parent.glob(path.name))))
     for link, anchor in re.findall(r"\]\((?!http)([^)#]*)#([^)]+)\)", PAGES[page]):
         text = ((ROOT / page).parent / link).read_text() if link else PAGES[page]
         headings = re.findall(r"(?m)^#+ (.*)", text.lower())
-        assert anchor in [re.sub(r"[^\w -]", "", it).replace(" ", "-") for it in headings], link
+        if anchor not in [re.sub(r"[^\w -]", "", heading).replace(" ", "-") for heading in headings]:
+            yield f"{link}#{anchor}"
+
+
+def test_links_paths_and_anchors_exist() -> None:
+    assert [(page, link) for page in PAGES for link in broken_links(page)] == []
 
 
 @pytest.mark.parametrize("page", pages_with("run"))

@@ -12,10 +12,9 @@ import pytest
 
 from bench.backend.protocol import Watch
 from bench.core.case import plan
-from bench.core.errors import NodeCrashedError, WaitTimeoutError
+from bench.core.errors import NodeCrashedError
 from bench.core.history import History
-from bench.core.operations import Join, Leave, Outcome, Request, Response
-from bench.core.timeline import Evicted, Exited, FileDamaged, Killed, Started, Timeline, Triggered, select
+from bench.core.timeline import Exited, FileDamaged, Killed, Started, Timeline, Triggered, select
 from bench.live.disks import LiveDisks
 from bench.live.external_clients import ExternalClients
 from bench.live.links import LiveLinks
@@ -23,10 +22,9 @@ from bench.live.membership import Membership
 from bench.live.node import LiveNode
 from bench.live.ports import Ports
 from bench.live.processes import MAX_RESTARTS, LiveProcesses
-from bench.live.startup import form_cluster
 from bench.live.triggers import Triggers
 from bench.live.waiting import wait_until
-from bench.simulated.backend import SimulatedBackend, SimulatedCluster
+from bench.simulated.backend import SimulatedBackend
 from bench.systems.protocol import NodePlan
 from bench.systems.spec import SystemSpec
 from faults.active import ActiveFaults
@@ -140,34 +138,3 @@ def test_a_trigger_fires_once(one: OneNode) -> None:
         for line in ("starting", "snapshot 1", "snapshot 2"):
             triggers.on_event("n1", line)
     assert (fired, [it.what for it in select(one.timeline, Triggered)]) == (["n1"], ["snapshot 1"])
-
-
-def test_a_spare_may_start_only_after_a_leave_and_a_join_that_succeeds() -> None:
-    def refuse_join(request: Request) -> Response:
-        sent.append(request)
-        return Response(Outcome.FAILED if isinstance(request, Join) else Outcome.OK)
-
-    sent: list[Request] = []
-    backend = SimulatedBackend(plan(1, spare=1))
-    membership = Membership(backend.plan, backend, joins_before_start=True)
-    assert membership.call(Join("n2"), refuse_join).outcome is Outcome.FAILED
-    assert sent == [Leave("n2"), Join("n2")]
-    assert [membership.prepare_start(node) for node in ("n1", "n2")] == [True, False]
-
-
-def test_a_request_to_remove_an_evicted_member_is_not_its_return() -> None:
-    backend = MagicMock(now_s=2.0, timeline=Timeline(time.monotonic), with_clients=lambda _: ["n1", "n2"])
-    membership = Membership(plan(2), backend, joins_before_start=False)
-    status = MagicMock(role="Leader", members=["n1"])
-    backend.roster().was_asked_to_leave.return_value = False
-    membership.note(status)
-    backend.roster().was_asked_to_leave.return_value = True
-    membership.note(status)
-    assert [(it.node, it.is_back) for it in select(backend.timeline, Evicted)] == [("n2", False)]
-
-
-def test_a_cluster_that_never_forms_gives_its_last_reason() -> None:
-    with SimulatedCluster(plan(1)) as cluster:
-        form_cluster(cluster.backend, iter(["no leader yet"]), str, Path("log"))
-        with pytest.raises(WaitTimeoutError, match="not ready after 60 s: no leader; see log"):
-            form_cluster(cluster.backend, iter(lambda: "no leader", ""), str, Path("log"))

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import inspect
 import pickle
 from contextlib import ExitStack
 from typing import Any
@@ -20,18 +19,6 @@ from faults.cuts import between
 from faults.errors import UserError
 from faults.kinds import ClockDrift, Crash
 from faults.links import CLIENT, Link
-
-PUBLIC = {name: member for name, member in inspect.getmembers(Cluster) if not name.startswith("_")}
-
-
-@pytest.mark.parametrize("name", PUBLIC)
-def test_docstring_mentions_each_argument(name: str) -> None:
-    function = PUBLIC[name].fget if isinstance(PUBLIC[name], property) else PUBLIC[name]
-    assert function is not None
-    assert function.__doc__
-    _, *arguments = inspect.signature(function).parameters
-    assert [argument for argument in arguments if f"`{argument}`" not in function.__doc__] == []
-
 
 FAULTS_OF_PROCESSES = ["kill", "shut_down", "power_off", "pause", "resume", "start", "restart"]
 

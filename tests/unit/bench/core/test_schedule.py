@@ -61,13 +61,6 @@ def test_some_generated_crashes_are_torn() -> None:
     assert {crash.during_fsync for crash in crashes} == {True, False}
 
 
-def test_any_subset_of_faults_is_a_schedule() -> None:
-    generated = generate(random.Random(3), 5)
-    half = generated.faults[::2]
-    kept = Schedule(nodes=generated.nodes, members=generated.members, length_s=generated.length_s, faults=half)
-    assert kept.faults == half
-
-
 def test_cut_without_targets_isolates_the_source() -> None:
     cut = Cut(at_s=0, sources=("leader",))
     assert set(cut.find_targets(NODES, resolve)) == {

@@ -269,7 +269,6 @@ def test_only_definite_errors_count_as_failed(
     assert parse_response(request_, status, json.dumps(body).encode()) == response
 
 
-@pytest.mark.parametrize("status", [200, 307, 404, 503])
 @pytest.mark.parametrize(
     "body",
     [
@@ -285,11 +284,11 @@ def test_only_definite_errors_count_as_failed(
     ],
     ids=["nothing", "text", "bytes", "a list", "no fields", "other types", "no text", "a number", "depth"],
 )
-@pytest.mark.parametrize("request_", [Put("k", "v"), Get("k"), GetAll(("k",)), Transfer(), Join("n2")], ids=repr)
-def test_unparsable_response_is_unknown(request_: Request, status: int, body: bytes) -> None:
-    response = parse_response(request_, status, body)
-    assert response.outcome is Outcome.UNKNOWN
-    assert "malformed body" in response.reason
+def test_unparsable_response_is_unknown(body: bytes) -> None:
+    for request in Put("k", "v"), Get("k"), GetAll(("k",)), Transfer(), Join("n2"):
+        for status in 200, 307, 404, 503:
+            response = parse_response(request, status, body)
+            assert (response.outcome, "malformed body" in response.reason) == (Outcome.UNKNOWN, True), (request, status)
 
 
 @pytest.fixture

@@ -1,0 +1,17 @@
+"""The waits at the first start."""
+
+from pathlib import Path
+
+import pytest
+
+from bench.core.case import plan
+from bench.core.errors import WaitTimeoutError
+from bench.live.startup import form_cluster
+from bench.simulated.backend import SimulatedCluster
+
+
+def test_a_cluster_that_never_forms_gives_its_last_reason() -> None:
+    with SimulatedCluster(plan(1)) as cluster:
+        form_cluster(cluster.backend, iter(["no leader yet"]), str, Path("log"))
+        with pytest.raises(WaitTimeoutError, match="not ready after 60 s: no leader; see log"):
+            form_cluster(cluster.backend, iter(lambda: "no leader", ""), str, Path("log"))
