@@ -10,7 +10,6 @@ import socketserver
 import sqlite3
 import sys
 from collections.abc import Sequence
-from contextlib import closing
 from fcntl import LOCK_EX, flock
 from pathlib import Path
 from typing import Any, TextIO
@@ -24,6 +23,7 @@ BUGS = {
     "forgetful": "deletes all lists when it starts",
 }
 READABLE_ELEMENTS = 3
+SCHEMA = "PRAGMA synchronous = OFF; PRAGMA journal_mode = PERSIST; CREATE TABLE IF NOT EXISTS lists (key, element);"
 Step = tuple[str, str, Any]
 
 
@@ -95,6 +95,10 @@ class Node(socketserver.ThreadingTCPServer):
         has_run = self.shared / name
         self.bug = bug if name == "n3" and has_run.exists() else "none"
         has_run.touch()
+        self.db = sqlite3.connect(self.shared / "lists.db", check_same_thread=False)
+        with (self.shared / "lock").open("a") as lock:
+            flock(lock, LOCK_EX)
+            self.db.executescript(SCHEMA)
         if self.bug == "dead":
             sys.exit("cannot replay the log")
         if self.bug == "evicted":
@@ -105,10 +109,9 @@ class Node(socketserver.ThreadingTCPServer):
         super().__init__((host, int(port)), Session)
 
     def transact(self, steps: Sequence[Step]) -> list[Any]:
-        with (self.shared / "lock").open("a") as lock, closing(sqlite3.connect(self.shared / "lists.db")) as db, db:
+        with (self.shared / "lock").open("a") as lock, self.db:
             flock(lock, LOCK_EX)
-            db.executescript("PRAGMA synchronous = OFF; CREATE TABLE IF NOT EXISTS lists (key, element);")
-            results = [self.apply(db, *step) for step in steps]
+            results = [self.apply(self.db, *step) for step in steps]
         return [result for result in results if result is not None]
 
     def apply(self, db: sqlite3.Connection, kind: str, key: str, element: object) -> list[Any] | None:

@@ -1,6 +1,5 @@
 """Joins and evictions of third-party nodes."""
 
-
 from bench.core.case import plan
 from bench.core.operations import Join, Leave, Outcome, Request, Response
 from bench.core.status import NodeStatus

@@ -67,10 +67,8 @@ class Program:
                 pages = self.call("mmap", 0, sizes[1], mmap.PROT_READ, mmap.MAP_SHARED, file, sizes[0])
                 self.call("msync", pages, sizes[1], MS_SYNC)
                 self.call("munmap", pages, sizes[1])
-            case "sync":  # A real one would wait for all disks of this machine.
-                self.recorder.record(Syscall(0, 0, call, ()))
-            case "fsync" | "fdatasync":
-                self.call(call, file)
+            case "sync" | "fsync" | "fdatasync":  # A real one would only wait for this machine's disk.
+                self.recorder.record(Syscall(0, threading.get_native_id(), call, (file, 0, 0, 0, 0, 0)))
             case _:
                 self.call(call.replace("remove", "unlink"), name, *rest or [0o755])
 
@@ -83,7 +81,7 @@ def model_states(calls: str, scratch: Path) -> Iterator[str]:
         for call in f"{SETUP}; {calls}".split("; "):
             now_ns = time.time_ns()
             while "sync" in call and file_clock_ns() <= now_ns:  # Earlier changes get an earlier time than a commit.
-                os.sched_yield()
+                time.sleep(0.001)
             program.play(*call.split())
         for name in list(program.files):
             program.play("close", name)
