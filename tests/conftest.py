@@ -8,6 +8,7 @@ import gc
 import os
 import signal
 import sys
+import zlib
 from collections.abc import Generator
 from pathlib import Path
 
@@ -19,6 +20,8 @@ from faults.install.download import find_server
 from faults.processes.linux import why_not_linux
 
 MAX_WORKERS = 8
+WORKERS_PER_CORE = {"tests/unit": 1, "tests/integration": 2, "": 3}
+"""By the folder of all selected tests. Unit tests compute, and most other tests mostly wait."""
 TESTS = Path(__file__).parent
 FIRST_NAMES = ("three_nodes", "kill_leader", "split_brain", "latency")
 FIRST_FILES = [TESTS / f"integration/test_{name}.py" for name in FIRST_NAMES]
@@ -41,9 +44,8 @@ def pytest_configure() -> None:
 
 
 def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
-    """Use one worker per core for unit tests, and two for those on real processes, which wait half of the time."""
-    only_unit = all("tests/unit" in argument for argument in config.args)
-    return min(MAX_WORKERS, (os.cpu_count() or 1) * (1 if only_unit else 2))
+    folder = next(folder for folder in WORKERS_PER_CORE if all(folder in argument for argument in config.args))
+    return min(MAX_WORKERS, (os.cpu_count() or 1) * WORKERS_PER_CORE[folder])
 
 
 @pytest.hookimpl(wrapper=True)
@@ -61,7 +63,11 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     if not config.getoption("--long"):
         config.hook.pytest_deselected(items=[item for item in items if item.get_closest_marker("long")])
         items[:] = [item for item in items if not item.get_closest_marker("long")]
+    if hasattr(config, "workerinput"):
+        # Each worker gets a slice of this list. If the files are mixed, some workers compute while the others wait.
+        items.sort(key=lambda item: zlib.crc32(item.nodeid.partition("::")[0].encode()))
     items.sort(key=lambda item: item.path not in FIRST_FILES)
+    gc.freeze()  # Every full garbage collection would otherwise visit all tests and their modules.
 
 
 def pytest_collection_finish(session: pytest.Session) -> None:
