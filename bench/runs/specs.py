@@ -7,6 +7,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+import msgspec
+
 from bench.by_hand.player import play_steps
 from bench.checkers.fault_coverage import some_fault_hit
 from bench.cluster import Cluster
@@ -99,9 +101,12 @@ def spec_of(
     definition = SystemSpec.parse(system).definition
     check_unsupported(definition)
     default_patience = definition.patience if required.settings.patience == 1 else None
-    settings = required.settings.with_patience(patience or default_patience).with_disk(disk)
+    settings = definition.followed_settings(required.settings)
+    settings = settings.with_patience(patience or default_patience).with_disk(disk)
+    # A profile must not change the deadlines of a system whose timeouts it does not set.
+    followed = profile if definition.follows("heartbeat_timeout_s") else "default"
     size = nodes or len(definition.roles) or max(required.nodes, definition.nodes)
-    plan = replace(required, settings=settings).plan(size, profile=profile, seed=seed, system=system, flaw=flaw)
+    plan = replace(required, settings=settings).plan(size, profile=followed, seed=seed, system=system, flaw=flaw)
 
     own_checks = checking.applicable(required.checks, definition)
     workload = checking.workload_of(own_checks, definition)
@@ -174,6 +179,7 @@ def prepare_case(
     system = SystemSpec.parse(case.system)
     definition = system.definition
     check_unsupported(definition)
+    case = msgspec.structs.replace(case, settings=definition.followed_settings(case.settings))
     skipped: list[Finding] = []
     if isinstance(case.body, Schedule):
         case, skipped = _without_unmet_needs(case, system, world)

@@ -14,8 +14,10 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NamedTuple, Protocol
 
+import msgspec
+
 from bench.checkers.logs import LogPatterns
-from bench.core.case import Plan
+from bench.core.case import NodeSettings, Plan, Settings, changed_fields
 from bench.core.expected import Expected
 from bench.core.operations import Request, Response
 from bench.core.status import NodeStatus
@@ -178,8 +180,13 @@ class SystemDefinition(abc.ABC):
         return ()
 
     def follows(self, setting: str) -> bool:
-        """Return whether this field of `NodeSettings` affects the nodes."""
+        """Return whether this field of `NodeSettings` affects the nodes. The three `Timings` count as one."""
         return True
+
+    def followed_settings(self, settings: Settings) -> Settings:
+        """Return the settings without those of `Settings.node` that the system does not follow."""
+        followed = {name: value for name, value in changed_fields(settings.node).items() if self.follows(name)}
+        return msgspec.structs.replace(settings, node=NodeSettings(**followed))
 
     def check_unsupported(self, known: Collection[str]) -> None:  # noqa: B027
         """Raise UserError if the description lists a name as unsupported that is not `known`."""

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from msgspec.structs import asdict, replace
 
-from bench.core.case import Plan
+from bench.core.case import Plan, Timings
 from bench.core.workload import Workload
 from bench.systems.described.capabilities import find_obstacle
 from bench.systems.described.functions import ClientFile
@@ -168,11 +168,11 @@ class Definition(SystemDefinition):
         return find_obstacle(self, need)
 
     def follows(self, setting: str) -> bool:
-        client = self.client
-        prefix = "heartbeat" if setting == "heartbeat_timeout_s" else setting  # It has fields in milliseconds too.
-        field = f"settings.{prefix}"
-        client_source = client.file.read_bytes() if client else b""
-        return field in str(self.description) or field.encode() in client_source
+        names: Sequence[str] = (setting,)
+        if setting in Timings._fields:
+            names = (*Timings._fields, "heartbeat")  # The heartbeat has fields in milliseconds too.
+        client_source = self.client.file.read_text(errors="replace") if self.client else ""
+        return any(f"settings.{name}" in f"{self.description}{client_source}" for name in names)
 
     def check_unsupported(self, known: Collection[str]) -> None:
         if unknown := set(self.description.unsupported) - set(known):

@@ -15,7 +15,7 @@ from click.testing import CliRunner, Result
 from bench.cluster import Cluster
 from bench.cluster.scenario import Scenario
 from bench.commands.main import cli
-from bench.core.case import Case, PlannedRound, Rounds
+from bench.core.case import Case, PlannedRound, Rounds, Settings
 from bench.core.schedule import AnyAction, Clients, Schedule
 from bench.core.timeline import (
     BareMajority,
@@ -79,10 +79,10 @@ def run_toy(folder: Path, play: Play, mode: str = "", keys: str = TERMS) -> Run:
         cluster.wait_until(lambda: cluster.client("n1").put("x", "1").ok, "a write")
         play(cluster)
 
-    scenario = Scenario(name="toy", family="toy", description="", play=write_and_play, nodes=3)
-    return run_scenario(
-        scenario, runs=folder / "runs", world="live", system=describe(folder, mode, keys), profile="tight"
+    scenario = Scenario(
+        name="toy", family="toy", description="", play=write_and_play, nodes=3, settings=Settings(outage_after_s=5)
     )
+    return run_scenario(scenario, runs=folder / "runs", world="live", system=describe(folder, mode, keys))
 
 
 def case_of(system: str, *actions: AnyAction, length_s: float = 0.5) -> Case:
@@ -444,7 +444,7 @@ def test_segfault_after_a_stall(cluster):
     switch(cluster, "n2", "segfaults").touch()
     cluster.client("n2").put("x", "2")
 
-@pytest.mark.cluster(profile="tight", settings=Settings(patience=0.15))
+@pytest.mark.cluster(settings=Settings(outage_after_s=5, patience=0.15))
 def test_outage(cluster):
     for node in cluster.nodes:
         switch(cluster, node, "needs_all").touch()
