@@ -18,6 +18,7 @@ from bench.core.case import Case
 from bench.core.schedule import Schedule
 from bench.core.steps import Steps
 from bench.core.verdict import Verdict, Visibility
+from bench.ending.ending import EndingMode
 from bench.report import terminal
 from bench.runs import store
 from bench.search.case_result import CaseResult
@@ -97,7 +98,7 @@ def shrink_and_save(out: Console, world: World, failed: CaseResult, limit_ms: in
 def _shrink(out: Console, world: World, failed: CaseResult, file: Path, limit_s: float) -> CaseResult:
     if not (isinstance(world, Live) and failed.finding.verdict is Verdict.OUTAGE):
         return _shrink_with_progress(out, world, failed, file, limit_s)
-    quick = replace(world, escalates=False)  # Four fifths of a stalled ending only find out what ends it.
+    quick = replace(world, ending=EndingMode.QUICK)  # Four fifths of a stalled ending only find out what ends it.
     wanted = failed
     if failed.finding.check == RECOVERY:
         rule, _ = ESCALATIONS["no restart"]

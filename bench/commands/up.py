@@ -234,7 +234,7 @@ def _run(spec: RunSpec, runs: Path, options: UpOptions, fetch_s: float) -> None:
         spec,
         success="all commands were carried out",
         skipped=(NO_ENDING,),
-        has_ending=False,
+        ending=None,
         max_checked_bytes=MAX_AUTO_CHECK_BYTES,
     )
     starting = out.status(f"starting {len(spec.manifest.plan.nodes)} nodes and Toxiproxy")

@@ -154,8 +154,6 @@ class Settings(msgspec.Struct, omit_defaults=True, frozen=True, kw_only=True, fo
     patience: Patience = 1.0
     """The factor on every deadline for the cluster: to start, elect a leader, converge and serve again. A factor below
     1 shortens only the time after which a stall counts as an outage or a loss."""
-    escalates: bool = True
-    """Whether a stalled ending goes on to a longer wait and a restart of all nodes."""
     disk: DiskModel | None = None
     """The model for a power loss of a live node. None means the model in the system's description."""
     node: NodeSettings = NodeSettings()

@@ -6,6 +6,7 @@ The ending decides nothing. It records which step helped, and `bench.checkers.li
 import itertools
 import random
 from collections.abc import Sequence
+from enum import Enum, auto
 
 from bench.backend.injector import Injector
 from bench.backend.protocol import Backend
@@ -34,6 +35,15 @@ LONGER = 3
 """The second wait, as a multiple of the first. It tells a slow recovery from one that never comes."""
 WRITE_RATE = Rate(0.05)
 """A refused write is repeated soon, so that the history shows when the service returned."""
+
+
+class EndingMode(Enum):
+    """What an ending does if the cluster stalls."""
+
+    FULL = auto()
+    """It waits longer and then restarts all nodes, to find out what ends the outage."""
+    QUICK = auto()
+    """It gives up."""
 
 
 class Ending:
@@ -74,10 +84,10 @@ class Ending:
         if backend.with_clients(nodes):
             self._await_write(nodes)
 
-    def run(self, *, precedes_restart: bool = False, escalates: bool = True) -> bool:
+    def run(self, mode: EndingMode = EndingMode.FULL, *, precedes_restart: bool = False) -> bool:
         """Run the whole ending, record its result, and return whether the cluster is back in service.
 
-        With `precedes_restart`, the caller restarts all nodes next. Without `escalates`, the first stall ends it.
+        With `precedes_restart`, the caller restarts all nodes next.
         Raises ViolationError for an invariant of the simulator.
         """
         backend = self._backend
@@ -90,7 +100,7 @@ class Ending:
             backend.timeline.record(self._began)
             stall = self._attempt()
             try:
-                escalation = self._escalate(escalates and backend.plan.settings.escalates) if stall else None
+                escalation = self._escalate(mode) if stall else None
             except TimeLimitError:
                 if not backend.roster().damaged:  # A damaged node may stay out. The time limit makes the run UNKNOWN.
                     backend.timeline.record(EndingFinished(backend.now_s, self._began.at_s, stall, "no time"))
@@ -124,7 +134,7 @@ class Ending:
             return error.stall
         return None
 
-    def _escalate(self, may_wait: bool) -> Escalation:
+    def _escalate(self, mode: EndingMode) -> Escalation:
         """Try one step after the other against a stall, and return the one that helps."""
         backend = self._backend
         if damaged := sorted(filter(self._processes.is_running, backend.roster().damaged)):
@@ -133,7 +143,7 @@ class Ending:
                 self._injector.begin(Crash(node))
             if not self._attempt():
                 return "without damaged nodes"
-        if not may_wait:
+        if mode is EndingMode.QUICK:
             return "no restart"
         since_s = backend.now_s
         backend.timeline.record(Remark(since_s, "waited longer, because the cluster had stalled"))

@@ -21,7 +21,7 @@ from bench.core.operations import Access
 from bench.core.timeline import RoundEnded, RoundsPlanned, RoundsStopped
 from bench.core.verdict import Finding, Verdict
 from bench.core.workload import Workload
-from bench.ending.ending import Ending
+from bench.ending.ending import Ending, EndingMode
 from bench.ending.obligations import RESTART_OF_ALL
 from bench.round_engine.context import Experience, RoundContext, usual_election_s
 from bench.round_engine.load import BackgroundClients, Load
@@ -130,7 +130,12 @@ class RoundRunner:
     # A case
 
     def play_case(
-        self, body: Rounds, rounds: Mapping[str, RoundFunction], check: CheckSoFar, search: SearchContext | None
+        self,
+        body: Rounds,
+        rounds: Mapping[str, RoundFunction],
+        check: CheckSoFar,
+        search: SearchContext | None,
+        mode: EndingMode,
     ) -> None:
         """Play the case's rounds and its ending."""
         timeline = self._backend.timeline
@@ -159,9 +164,9 @@ class RoundRunner:
         self._report(search, "the ending", found)
         if found and found.verdict is Verdict.INVALID:
             # The reads tell a stale read from a lost write. A diverged cluster would stall every further step.
-            Ending(self._backend, self._cluster.injector, self._workload).run(escalates=False)
+            Ending(self._backend, self._cluster.injector, self._workload).run(EndingMode.QUICK)
         else:
-            self.end()
+            self.end(mode)
 
     def _report(
         self, search: SearchContext | None, activity: str, found: Finding | None, seconds: float | None = None
@@ -201,15 +206,15 @@ class RoundRunner:
         self._next_check_s = since_s + (self._cluster.now_s - since_s) / CHECK_SHARE
         return found
 
-    def end(self) -> None:
+    def end(self, mode: EndingMode = EndingMode.FULL) -> None:
         """Play the ending. Repeat it after a restart of all nodes, because damage on a disk shows only then."""
         ending = Ending(self._backend, self._cluster.injector, self._workload)
         can_restart = all(map(self._backend.supports, RESTART_OF_ALL))
-        is_in_service = ending.run(precedes_restart=can_restart)
+        is_in_service = ending.run(mode, precedes_restart=can_restart)
         if is_in_service and can_restart:
             self._cluster.annotate("restarting all nodes, to read again what is on their disks")
             self._cluster.begin(Crash(tuple(self._backend.roster().members)))
-            ending.run()
+            ending.run(mode)
 
     # One round
 

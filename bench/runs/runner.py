@@ -317,7 +317,7 @@ class Session:
 
         Nothing is left to end if the cluster never served, or if an invariant or the time limit broke into a step.
         """
-        if not (self._is_ending_due and self._spec.has_ending):
+        if not (self._is_ending_due and self._spec.ending):
             return None
         self._is_ending_due = False
         backend = self._backend
@@ -332,7 +332,7 @@ class Session:
             if outcome.rule == FAILED_WAIT:
                 ending.probe_majority()
             if not ending.is_done():
-                ending.run()
+                ending.run(self._spec.ending)
             backend.check_clients()
         return None if self._outcomes[-1] is outcome else self._outcomes[-1]
 
@@ -423,7 +423,7 @@ class Session:
         if not self._outcomes:
             return [UNFINISHED_TEST]
         outcome = min(self._outcomes, key=lambda outcome: outcome.verdict.rank)
-        if outcome.verdict is Verdict.VALID and self._spec.has_ending and not finished_ending(evidence):
+        if outcome.verdict is Verdict.VALID and self._spec.ending and not finished_ending(evidence):
             return [UNFINISHED_ENDING]
         return [outcome]
 

@@ -19,6 +19,7 @@ from bench.core.schedule import Admin, Schedule
 from bench.core.steps import Steps, Wait
 from bench.core.verdict import Finding, Verdict, Visibility, first_violation
 from bench.core.workload import Workload
+from bench.ending.ending import EndingMode
 from bench.live.capabilities import why_unsupported_here
 from bench.round_engine.runner import RoundRunner
 from bench.round_engine.search_context import SearchContext
@@ -69,8 +70,8 @@ class RunSpec:
     """The time limit of the test, in real seconds."""
     starts_nodes: bool = True
     """False if the test starts the nodes itself."""
-    has_ending: bool = True
-    """False if the cluster stops as the test has left it."""
+    ending: EndingMode | None = EndingMode.FULL
+    """None if the cluster stops as the test has left it."""
     max_checked_bytes: float = math.inf
     """A run with more evidence is stored without a verdict, which the command `check` adds on request."""
     on_slow_start: Callable[[str], None] | None = None
@@ -168,6 +169,7 @@ def prepare_case(
     visibility: Visibility = Visibility.WHITE_BOX,
     round_file: Path | None = None,
     search: SearchContext | None = None,
+    ending: EndingMode = EndingMode.FULL,
 ) -> tuple[RunSpec, Test]:
     """Return the specification of the case's run, and the function that plays the case.
 
@@ -198,11 +200,19 @@ def prepare_case(
     )
     limit_s = LIMIT_S * case.settings.wait_factor
     spec = RunSpec(
-        manifest=manifest, checks=checks, workload=workload, case=case, skipped=tuple(skipped), limit_s=limit_s
+        manifest=manifest,
+        checks=checks,
+        workload=workload,
+        case=case,
+        skipped=tuple(skipped),
+        limit_s=limit_s,
+        ending=ending,
     )
     match case.body:
         case Rounds() as body:
-            test = partial(_play_rounds, body=body, workload=workload, checks=checks, known=known, search=search)
+            test = partial(
+                _play_rounds, body=body, workload=workload, checks=checks, known=known, search=search, ending=ending
+            )
             return _for_rounds(spec, body, workload, known), test
         case Steps() as body:
             limit_s += sum(step.seconds for step in body.steps if isinstance(step, Wait))
@@ -269,6 +279,7 @@ def _play_rounds(
     checks: Sequence[AnyCheck],
     known: Mapping[str, Round],
     search: SearchContext | None,
+    ending: EndingMode,
 ) -> None:
     between_rounds = [check for check in checks if not checking.needs_traces(check)]
 
@@ -278,4 +289,4 @@ def _play_rounds(
 
     runner = RoundRunner(cluster, workload, body.load)
     bodies = {name: known_round.function for name, known_round in known.items()}
-    runner.play_case(body, bodies, find_violation, search)
+    runner.play_case(body, bodies, find_violation, search, ending)

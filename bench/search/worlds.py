@@ -13,11 +13,10 @@ from functools import partial
 from pathlib import Path
 from typing import ClassVar
 
-import msgspec
-
 from bench.analysis.periods import likely_round
 from bench.core.case import Case, Rounds
 from bench.core.verdict import Verdict, Visibility
+from bench.ending.ending import EndingMode
 from bench.round_engine.search_context import SearchContext
 from bench.runs import store
 from bench.runs.runner import Run, run_case
@@ -64,8 +63,7 @@ class World(ABC):
     """The user's own rounds."""
     search: SearchContext | None = None
     """The search that the cases belong to. Without it, a case plays all its rounds."""
-    escalates: bool = True
-    """False overrides `Settings.escalates`."""
+    ending: EndingMode = EndingMode.FULL
 
     @property
     def worker_count(self) -> int:
@@ -89,9 +87,6 @@ class World(ABC):
 
     def record(self, case: Case) -> Run:
         """Run the case in this process, and store its run whatever the verdict."""
-        if not self.escalates:
-            settings = msgspec.structs.replace(case.settings, escalates=False)
-            case = msgspec.structs.replace(case, settings=settings)
         return run_case(
             case,
             runs=self.runs,
@@ -99,6 +94,7 @@ class World(ABC):
             name=self.name,
             visibility=self.visibility,
             round_file=self.round_file,
+            ending=self.ending,
             search=self.search,
         )
 

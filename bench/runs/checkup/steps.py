@@ -6,11 +6,11 @@ from pathlib import Path
 from typing import NamedTuple
 
 from bench.cluster.scenario import Requirements
-from bench.core.case import Settings
 from bench.core.errors import DidNotStartError, UnsupportedError, WaitTimeoutError
 from bench.core.operations import Access
 from bench.core.timeline import NotFollowed, Record, Remark, select
 from bench.core.verdict import Verdict, first_violation
+from bench.ending.ending import Ending, EndingMode
 from bench.live.backend import LiveCluster
 from bench.live.log import LAST_LINES
 from bench.live.startup import form_cluster
@@ -28,8 +28,7 @@ from faults.errors import UserError
 from faults.kinds import Crash, DiskLoss
 from faults.phrases import counted, listed
 
-REQUIRED = Requirements(name="doctor", nodes=3, settings=Settings(escalates=False))
-"""The name, size and settings of a checkup's run. A cluster that stalls is reported at once."""
+REQUIRED = Requirements(name="doctor", nodes=3)
 LOAD_WRITES = 30
 """Enough for the load to send each kind of request several times."""
 MAX_LOG_CHARS = 200
@@ -63,7 +62,7 @@ def check_up(
     """
     spec = spec_of(REQUIRED, RunKind.CHECKUP, system=system, patience=patience)
     # The steps start the nodes one stage at a time, and play the ending themselves.
-    spec = replace(spec, success="the description works", starts_nodes=False, has_ending=False)
+    spec = replace(spec, success="the description works", starts_nodes=False, ending=None)
     failure = None
     with open_run(spec, runs) as session:
         cluster = session.live_cluster()
@@ -247,8 +246,8 @@ class _Steps:
         return f"the nodes acknowledged {LOAD_WRITES} writes of the workload {workload.name}"
 
     def _check(self) -> str:
-        """Play the ending, which reads every write back, and run all checks."""
-        self._cluster.play_ending()
+        """Play the ending, which reads every write back, and run all checks. A stall is reported at once."""
+        Ending(self._backend, self._cluster.injector).run(EndingMode.QUICK)
         self._backend.links.scan_bypasses()
         findings = checking.check_all(self._checks, self._backend.evidence())
         undecided = next((finding for finding in findings if finding.verdict is Verdict.UNKNOWN), None)

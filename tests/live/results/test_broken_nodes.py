@@ -7,6 +7,7 @@ import pytest
 
 from bench.core.case import Case, PlannedRound, Rounds, Settings
 from bench.core.verdict import Verdict
+from bench.ending.ending import EndingMode
 from bench.ending.obligations import State, obligations
 from bench.report.terminal import explain
 from bench.runs.runner import Run, run_case
@@ -44,11 +45,11 @@ def play(workload: str, bug: str, folder: Path) -> Run:
         isolation = "serializable"
         status = {{ leader = "leader", members = "members" }}
     """)
-    settings = Settings(patience=1 if bug == "none" else 0.3, escalates=False).with_profile("tight")
+    settings = Settings(outage_after_s=5, patience=1 if bug == "none" else 0.3)
     case = Case(
         system=str(folder), workload=workload, settings=settings, body=Rounds(rounds=(PlannedRound("harmless"),))
     )
-    return run_case(case, runs=folder / "runs", world="live", round_file=folder / "rounds.py")
+    return run_case(case, runs=folder / "runs", world="live", round_file=folder / "rounds.py", ending=EndingMode.QUICK)
 
 
 @pytest.mark.parametrize(

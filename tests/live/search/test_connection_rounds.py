@@ -7,6 +7,7 @@ import pytest
 
 from bench.core.case import Case, NodeSettings, PlannedRound, Rounds, Settings
 from bench.core.verdict import Verdict
+from bench.ending.ending import EndingMode
 from bench.report.terminal import explain
 from bench.rounds import ROUNDS
 from bench.runs.runner import Run, run_case
@@ -18,7 +19,6 @@ from tests.unit.bench.rounds.test_controls import IDLE
 SETTINGS = Settings(
     client_timeout_s=2,
     outage_after_s=5,
-    escalates=False,
     node=NodeSettings(heartbeat_timeout_s=0.5, election_timeout_s=0.5),
 )
 SEEDS = range(3)
@@ -54,7 +54,7 @@ def play(name: str, control: Control, seed: int, runs: Path) -> Run:
             rounds=tuple(PlannedRound(name, control.turns * seed + number) for number in range(control.turns)),
         ),
     )
-    return run_case(case, runs=runs, world="live", round_file=None if name in ROUNDS else IDLE)
+    return run_case(case, runs=runs, world="live", round_file=None if name in ROUNDS else IDLE, ending=EndingMode.QUICK)
 
 
 @live
