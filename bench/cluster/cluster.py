@@ -8,11 +8,11 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from datetime import timedelta
 from pathlib import PurePath
-from typing import Annotated, Any, Self, TypeVar
+from typing import Annotated, Any, Final, Self, TypeVar
 
 import msgspec
 
-from bench.backend.injector import Injector, OnError
+from bench.backend.injector import Injector
 from bench.backend.protocol import Backend, Monitor, Watch, Workers
 from bench.cluster.application import Application, check_name
 from bench.cluster.client import Client, Recorded, recording
@@ -22,7 +22,7 @@ from bench.core.capabilities import CAPABILITIES
 from bench.core.errors import NoSuchNodeError, WaitTimeoutError
 from bench.core.operations import Access, Invoke, Operation, Request
 from bench.core.status import NodeStatus, elected_leader
-from bench.core.timeline import Logged, Remark, select
+from bench.core.timeline import Remark
 from bench.core.workload import FULL_SPEED, OpGenerator, Rate
 from bench.ending.attempt import Attempt, has_converged, new_ending
 from bench.ending.ending import Ending
@@ -59,8 +59,6 @@ DEFAULT_TIMEOUT_S = 20.0
 """Many times the election of any shipped system, so that a busy machine fails no test."""
 TRIGGER_WAIT_S = 20.0
 """How long the end of a block waits for the event of its fault. It is as long as any other wait."""
-ANNOUNCED_OUTAGE_S = 4.0
-"""The rest of a wait once a node has logged one of `outage_logs`. The state may still come with the next election."""
 POLL_S = 0.015
 """The shortest pause between two polls of `wait`. It is short because rounds aim at the middle of an election."""
 MAX_POLL_S = 10 * POLL_S
@@ -108,7 +106,9 @@ class Cluster:
         operations: The names that `Perform` accepts, from the system's description.
     """
 
-    def __init__(self, backend: Backend, on_error: OnError | None = None) -> None:
+    def __init__(
+        self, backend: Backend, injector: Injector | None = None, default_timeout_s: float = DEFAULT_TIMEOUT_S
+    ) -> None:
         self.backend = backend
         self.plan = backend.plan
         self.nodes = backend.nodes
@@ -116,15 +116,11 @@ class Cluster:
         self.history = backend.history
         self.timeline = backend.timeline
         """The bench's actions and observations, in order."""
-        self.injector = Injector(backend, on_error)
+        self.injector = injector or Injector(backend)
         self.network = Network(backend, self.injector)
-        self.default_timeout_s = DEFAULT_TIMEOUT_S
-        self.outage_logs: set[str] = set()
-        """Patterns of log lines that announce an outage. A wait gives up soon after one."""
+        self.default_timeout_s: Final = default_timeout_s
         self.background_clients: list[Workers] = []
         """The results of `start_clients`."""
-        self.after_ending: Callable[[], None] | None = None
-        """Starts the load of a round again, which `play_ending` has stopped."""
         self._exits = contextlib.ExitStack()
         self._client_by_thread: dict[int, int] = {}
         self._generator_numbers = itertools.count()
@@ -684,8 +680,6 @@ class Cluster:
         waits longer and then restarts all nodes, and the run is an OUTAGE. The load of a round continues afterwards.
         """
         Ending(self.backend, self.injector).run()
-        if self.after_ending:
-            self.after_ending()
 
     # Waiting
 
@@ -722,20 +716,7 @@ class Cluster:
         restarts the node.
         """
         self.injector.keep_on_failure.run_deferred()
-        first_record = len(self.timeline)
-
-        def poll() -> T | None:
-            result = condition()
-            if not result and self.outage_logs and self._has_announced_outage(first_record):
-                raise WaitTimeoutError(f"gave up at an expected outage, waiting until: {what}")
-            return result
-
-        return self.backend.wait_until(poll, what, self.default_timeout_s if timeout_s is None else timeout_s)
-
-    def _has_announced_outage(self, first_record: int) -> bool:
-        lines = select(self.timeline[first_record:], Logged)
-        overdue = (line for line in lines if line.at_s + ANNOUNCED_OUTAGE_S < self.now_s)
-        return any(self.outage_logs.intersection(line.matches) for line in overdue)
+        return self.backend.wait_until(condition, what, self.default_timeout_s if timeout_s is None else timeout_s)
 
     def wait_for_leader(
         self,

@@ -15,7 +15,7 @@ from typing import Any, TypeVar
 import msgspec
 
 from bench.analysis.backoff import backoff_end_s
-from bench.backend.injector import OnError
+from bench.backend.injector import Injector, OnError
 from bench.backend.protocol import Backend, Watch, Workers, new_history_and_timeline
 from bench.cluster import Cluster
 from bench.core.case import Plan
@@ -445,4 +445,4 @@ class LiveCluster(Cluster):
 
     def __init__(self, plan: Plan, recording: RunFiles, *, on_error: OnError | None = None, **options: Any) -> None:
         self.backend: LiveBackend = LiveBackend(plan, recording, **options)
-        super().__init__(self.backend, on_error)
+        super().__init__(self.backend, Injector(self.backend, on_error))

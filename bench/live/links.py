@@ -8,7 +8,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
 from typing import NamedTuple
 
-from bench.core.timeline import BenchFailed, Bypassed, NoPacketDrops, Timeline
+from bench.core.timeline import BenchFailed, Bypassed, NoPacketDrops, RoundsPlanned, Timeline, select
 from bench.live.application import LiveApplication
 from bench.live.bypasses import Bypass, Bypasses
 from bench.live.external_clients import ExternalClients
@@ -235,6 +235,11 @@ class LiveLinks(Links):
                     self._to_applications.remove(bypass)
                     destination, _, _ = bypass.detail.partition(";")
                     self._timeline.record(Bypassed(self._timeline.clock(), bypass.link, f"{destination}; {AS_A_ROLE}"))
+
+    @property
+    def scans_rarely(self) -> bool:
+        """Whether faults must not wait for a scan. That is so in rounds, whose faults aim at short moments."""
+        return any(select(self._timeline, RoundsPlanned))
 
     def scan_in_background(self) -> None:
         """Scan without delaying a scenario, which may be measuring the time of a recovery."""

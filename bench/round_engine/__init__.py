@@ -3,6 +3,6 @@
 * `fault_round`: the decorator that declares a round.
 * `runner`: the loop that plays one round after the other, and heals the cluster in between.
 * `search_context`: what a search gives its running case, and the events that the case reports.
-* `context`: the `RoundContext` that a round gets beside its `Cluster`.
+* `cluster` and `context`: the `Cluster` and the `RoundContext` that a round gets.
 * `load`: the clients that run through all rounds. `keys` chooses what they write.
 """

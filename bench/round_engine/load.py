@@ -259,6 +259,10 @@ class BackgroundClients:
         self._backend.client_timeouts_s[self._reader] = 2 * timeout_s
         self._follow_mix()
 
+    def note_serving_nodes(self) -> None:
+        """Set `all_serve` from the writes so far."""
+        self.all_serve = {write.node for write in self._backend.history.writes} == set(self.nodes)
+
     def _stop(self, selects: Callable[[_Group], bool]) -> None:
         for group in list(filter(selects, self._running)):
             self._running.pop(group).stop()

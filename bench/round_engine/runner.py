@@ -13,9 +13,8 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from bench.checkers.liveness import liveness_deadline_s
 from bench.cluster.cluster import Cluster
-from bench.core.case import LoadSize, PlannedRound, Rounds, Settings
+from bench.core.case import LoadSize, PlannedRound, Rounds
 from bench.core.errors import NoSuchNodeError, UnknownNodeError, UnsupportedError, ViolationError, WaitTimeoutError
 from bench.core.operations import Access
 from bench.core.timeline import RoundEnded, RoundsPlanned, RoundsStopped
@@ -23,6 +22,7 @@ from bench.core.verdict import Finding, Verdict
 from bench.core.workload import Workload
 from bench.ending.ending import Ending, EndingMode
 from bench.ending.obligations import RESTART_OF_ALL
+from bench.round_engine.cluster import RoundCluster
 from bench.round_engine.context import Experience, RoundContext, usual_election_s
 from bench.round_engine.load import BackgroundClients, Load
 from bench.round_engine.search_context import CaseEvent, SearchContext
@@ -65,19 +65,14 @@ class NeverServedError(UserError):
     """A new cluster that acknowledged no write, so that no round can begin and nothing needs an ending."""
 
 
-def outage_proof_s(settings: Settings) -> float:
-    """Return the time without a write that proves an outage: its deadline with a margin, and one more request."""
-    return 1.2 * liveness_deadline_s(settings) + settings.client_timeout_s
-
-
 class RoundRunner:
     """The runner of rounds on a started cluster. Raises UserError if that acknowledges no write."""
 
     def __init__(self, cluster: Cluster, workload: Workload, size: LoadSize) -> None:
-        self._cluster = cluster
         self._backend = cluster.backend
         self._workload = workload
         self._clients = BackgroundClients(cluster, workload, size)
+        self._cluster = RoundCluster(cluster, self._clients)
         self._experience = Experience()
         self._start_s = cluster.now_s
         """The time that the cluster took to start."""
@@ -87,12 +82,6 @@ class RoundRunner:
         self.unsupported: UnsupportedError | None = None
         """The last error of a round that has used a capability that the cluster lacks."""
 
-        settings = cluster.plan.settings
-        cluster.default_timeout_s = outage_proof_s(settings) / settings.wait_factor  # Each wait multiplies it again.
-        expected = self._backend.evidence().expected
-        cluster.outage_logs = {entry.log for entry in expected if entry.outage == "any" and not entry.fault}
-        cluster.after_ending = self._clients.restart
-        self._backend.links.scans_rarely = True
         self._start_load()
         self._backend.processes.count_resources()
 
@@ -111,7 +100,7 @@ class RoundRunner:
             if writes:
                 raise UserError(problem) from None
             raise NeverServedError(f"the cluster never started: {problem}") from None
-        clients.all_serve = {write.node for write in writes} == set(clients.nodes)
+        clients.note_serving_nodes()
 
     def _describe_start(self) -> str:
         """Return the most common error of the writes so far, and each node's status."""

@@ -7,7 +7,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from bench.backend.injector import OnError
+from bench.backend.injector import Injector, OnError
 from bench.backend.protocol import Backend, Recorder, Workers, new_history_and_timeline
 from bench.cluster import Cluster
 from bench.core.capabilities import NOT_SIMULATED
@@ -226,4 +226,4 @@ class SimulatedCluster(Cluster):
         self, plan: Plan, recorder: Recorder | None = None, *, on_error: OnError | None = None, **options: Any
     ) -> None:
         self.backend: SimulatedBackend = SimulatedBackend(plan, recorder, **options)
-        super().__init__(self.backend, on_error)
+        super().__init__(self.backend, Injector(self.backend, on_error))

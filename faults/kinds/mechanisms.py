@@ -213,9 +213,6 @@ class Disks(abc.ABC):
 class Links(abc.ABC):
     """The directed links between a cluster's nodes, and from its clients."""
 
-    scans_rarely = False
-    """Whether faults must not wait for a scan for traffic that bypasses the links."""
-
     @property
     @abc.abstractmethod
     def faults(self) -> ActiveFaults[Link, LinkState]:

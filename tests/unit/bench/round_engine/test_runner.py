@@ -221,6 +221,13 @@ def test_a_cluster_that_never_serves_says_why_and_gets_no_ending(
     assert not list(run.stored.evidence().records(EndingFinished))
 
 
+def test_rounds_leave_the_waits_of_their_cluster_as_they_were() -> None:
+    with SimulatedCluster(case_of("wait").plan) as cluster:
+        timeout_s = cluster.default_timeout_s
+        RoundRunner(cluster, WORKLOADS["plain"], LoadSize())
+        assert cluster.default_timeout_s == timeout_s
+
+
 def test_in_a_sharded_system_a_writer_gives_up_a_key_that_its_node_refuses() -> None:
     with SimulatedCluster(case_of("wait").plan, left_out={"one_leader"}) as cluster:
         RoundRunner(cluster, WORKLOADS["plain"], LoadSize())
