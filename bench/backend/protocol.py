@@ -10,6 +10,7 @@ import itertools
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
+from enum import Enum, auto
 from typing import Protocol, TypeVar, runtime_checkable
 
 from bench.analysis.roster import Roster
@@ -33,6 +34,27 @@ UP_DEADLINE_S = 60.0
 """Databases can start slowly, especially on a busy machine."""
 RETRY_RATE = Rate(0.2)
 """The pace at which `Backend.requesting` repeats a request that has not succeeded."""
+
+
+class Lifecycle(Enum):
+    """The stage of a cluster's life. A simulated cluster is always READY, because its start is part of the test."""
+
+    NEW = auto()
+    STARTING = auto()
+    """It is open, and its nodes have not yet been ready for faults."""
+    READY = auto()
+    STOPPED = auto()
+    """It was ready, and is closing or closed."""
+    ABORTED = auto()
+    """It was never ready, and is closing or closed."""
+
+    @property
+    def has_been_ready(self) -> bool:
+        return self in (Lifecycle.READY, Lifecycle.STOPPED)
+
+    @property
+    def is_open(self) -> bool:
+        return self in (Lifecycle.STARTING, Lifecycle.READY)
 
 
 @runtime_checkable
@@ -140,7 +162,7 @@ class Backend(abc.ABC):
         chosen_workload: Workload | None = None,
         roles: Mapping[str, str] | None = None,
         without_clients: Collection[str] = (),
-        has_been_ready: bool = True,
+        lifecycle: Lifecycle = Lifecycle.READY,
     ) -> None:
         self.plan = plan
         self.nodes = plan.nodes
@@ -161,8 +183,7 @@ class Backend(abc.ABC):
         """The role of each node, if nodes differ."""
         self.without_clients = without_clients
         """The nodes to which no client connects."""
-        self.has_been_ready = has_been_ready
-        """False until a live cluster has first become ready."""
+        self.lifecycle = lifecycle
         self.all_workers: list[Workers] = []
         self.client_numbers = itertools.count()
         self.client_timeouts_s: dict[int, float] = {}

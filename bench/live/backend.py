@@ -16,7 +16,7 @@ import msgspec
 
 from bench.analysis.backoff import backoff_end_s
 from bench.backend.injector import Injector, OnError
-from bench.backend.protocol import Backend, Watch, Workers, new_history_and_timeline
+from bench.backend.protocol import Backend, Lifecycle, Watch, Workers, new_history_and_timeline
 from bench.cluster import Cluster
 from bench.core.case import Plan
 from bench.core.errors import ClusterStoppedError, DidNotStartError, WaitTimeoutError
@@ -100,8 +100,8 @@ class LiveBackend(Backend):
         self.warnings: list[str] = []
         """Problems of the bench itself to show to the user, such as a Toxiproxy restart."""
         self.prometheus: Prometheus | None = None
-        self._monitoring: contextlib.ExitStack | None = None
-        """Stops Prometheus with the cluster. None unless the cluster is open."""
+        self._monitoring = contextlib.ExitStack()
+        """Stops Prometheus with the cluster."""
         self._restart_s = 0.0
         """The time that a restarted node gets before any deadline applies."""
         self._starting_until_s = 0.0
@@ -150,7 +150,7 @@ class LiveBackend(Backend):
             chosen_workload=system.definition.chosen_workload,
             roles=system.definition.roles,
             without_clients=system.definition.without_clients,
-            has_been_ready=False,
+            lifecycle=Lifecycle.NEW,
         )
 
     @contextlib.contextmanager
@@ -179,18 +179,18 @@ class LiveBackend(Backend):
             watchdog = Watchdog(lambda: chain(self._maintain(), exited_helpers()), self._on_failure, files.folder)
             exits.callback(watchdog.close)
             exits.enter_context(self._statuses.polling())
-            self._monitoring = exits.enter_context(contextlib.ExitStack())
+            exits.enter_context(self._monitoring)
+            self.lifecycle = Lifecycle.STARTING
             try:
                 yield
             finally:
-                self.processes.refuse_starts()
-                self._monitoring = None
+                self.lifecycle = Lifecycle.STOPPED if self.lifecycle.has_been_ready else Lifecycle.ABORTED
 
     def _create_nodes(self, plans: Mapping[str, NodePlan]) -> None:
         for name in self.nodes:
             plan = replace(plans[name], disk_can_fill="full_disk" in self.needs)
             self._nodes[name] = LiveNode(
-                plan, self.plan, self.system, self.timeline, self.processes.faults, lambda: self.has_been_ready
+                plan, self.plan, self.system, self.timeline, self.processes.faults, lambda: self.lifecycle
             )
         for name, version in first_versions(self._spec, self.nodes):
             self.processes.set_version(name, version)
@@ -275,9 +275,9 @@ class LiveBackend(Backend):
         """Start a Prometheus that scrapes the nodes. Raises UserError, or ValueError on a second call."""
         if self.prometheus is not None:
             raise ValueError(f"Prometheus is already monitoring the nodes: {self.prometheus}")
-        exits = self._monitoring
-        if exits is None:
+        if not self.lifecycle.is_open:
             raise ClusterStoppedError("cannot start Prometheus: the cluster is not open")
+        exits = self._monitoring
         files = self.recording
         ports = exits.enter_context(closing(Ports()))
         server = Prometheus(ports.first_free(PROMETHEUS_BASE), files.prometheus_log)
@@ -395,7 +395,7 @@ class LiveBackend(Backend):
 
         def poll() -> T | None:
             result = self.processes.poll(condition, what)
-            if not result and not self.has_been_ready and (mistake := self.system.why_misconfigured()):
+            if not result and not self.lifecycle.has_been_ready and (mistake := self.system.why_misconfigured()):
                 raise DidNotStartError(mistake)
             return result
 
@@ -418,7 +418,7 @@ class LiveBackend(Backend):
 
     def _on_ready(self) -> None:
         """Protect the files of the first start, which many systems never sync: the kernel would long have done so."""
-        if self.has_been_ready:
+        if self.lifecycle.has_been_ready:
             return
         for node in self._nodes.values():
             node.synced.assume_synced()
@@ -427,11 +427,11 @@ class LiveBackend(Backend):
         began_s = next((start.at_s for start in select(self.timeline, Started)), self.now_s)
         ready = Ready(self.now_s, self.now_s - began_s)
         self.timeline.record(ready)
-        self.has_been_ready = True
+        self.lifecycle = Lifecycle.READY
         self._restart_s = ready.restart_s
 
     def _form_cluster(self) -> None:
-        if self.has_been_ready or self.supports("bootstrap_faults"):
+        if self.lifecycle.has_been_ready or self.supports("bootstrap_faults"):
             return
         system = self.system
         plans = self.processes.plans

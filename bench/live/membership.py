@@ -38,7 +38,7 @@ class Membership:
     def note(self, status: NodeStatus) -> None:
         """Record the members that a leader has removed without a request, and their return."""
         backend = self._backend
-        if status.role == "Leader" and backend.has_been_ready:
+        if status.role == "Leader" and backend.lifecycle.has_been_ready:
             missing = (node for node in backend.with_clients(backend.plan.members) if node not in status.members)
             previous = self._evicted
             self._evicted = {node for node in missing if node in previous or not self._may_have_to_join(node)}

@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 
+from bench.backend.protocol import Lifecycle
 from bench.core.case import Plan
 from bench.core.errors import DidNotStartError
 from bench.core.timeline import Exited, Killed, PortTaken, ShutDown, Started, Timeline, VersionRan
@@ -26,7 +27,7 @@ DAEMON_HINT = ": it exited with status 0, as a daemon does; run it in the foregr
 class LiveNode(LiveProgram):
     """A node of `system`. Methods that start or stop it need the lock of `faults`, which has its active faults.
 
-    `has_been_ready` returns whether the cluster's first start is over, for the record of an exit.
+    `lifecycle` returns that of the cluster, for the record of an exit.
     """
 
     def __init__(
@@ -36,13 +37,13 @@ class LiveNode(LiveProgram):
         system: System,
         timeline: Timeline,
         faults: ActiveFaults[str, NodeState],
-        has_been_ready: Callable[[], bool],
+        lifecycle: Callable[[], Lifecycle],
     ) -> None:
         super().__init__(plan.name, faults)
         self._cluster_plan = cluster_plan
         self._system = system
         self._timeline = timeline
-        self._has_been_ready = has_been_ready
+        self._lifecycle = lifecycle
         self.synced = SyncTracker(plan.data, cluster_plan.settings.disk or system.definition.disk)
         self.watcher = FileWatcher(plan.data)
         self.plan = replace(plan, synced=self.synced, watcher=self.watcher)
@@ -79,7 +80,7 @@ class LiveNode(LiveProgram):
             if incarnation.process.exit_code != 0 and not self._is_port_taken:
                 self._check_ports()  # A node can take seconds to listen, and another program may have been faster.
             why = DAEMON_HINT if incarnation.process.exit_code == 0 else ""
-            if not why and not self._has_been_ready() and (hint := self._system.why_exited_early(self.plan)):
+            if not why and not self._lifecycle().has_been_ready and (hint := self._system.why_exited_early(self.plan)):
                 why = f": {hint}"
             raise DidNotStartError(f"{self.name} did not start{why}; last output: {last_lines(incarnation.printed())}")
         is_ready = self.state == "running" and self._system.is_ready(self.plan)
@@ -185,7 +186,7 @@ class LiveNode(LiveProgram):
         """Return the time at which the exit was first seen."""
         if self._exited_s is None:
             self._exited_s = self._timeline.clock()
-            self._is_first_start = not self._has_been_ready()
+            self._is_first_start = not self._lifecycle().has_been_ready
         return self._exited_s
 
     # Faults

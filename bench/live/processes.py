@@ -72,7 +72,6 @@ class LiveProcesses(Processes):
         """The default ends one wait per crash. It is "restart" while `supervised`, and "ignore" for a run by hand."""
         self._unraised: list[Exited] = []
         self._restarts = Counter[str]()
-        self._is_closing = False
         self._announced: dict[str, RunningNode] = {}
 
     def __getitem__(self, node: str) -> LiveNode:
@@ -125,7 +124,7 @@ class LiveProcesses(Processes):
         with self.faults.lock:
             if self.exists(node) or not self.faults.states[node].may_start:
                 return
-            if self._is_closing:
+            if not self._backend.lifecycle.is_open:
                 raise ClusterStoppedError("the cluster has been stopped and accepts no more requests")
             self._kill_or_reap(node)
             self.starts[node] += 1
@@ -154,16 +153,12 @@ class LiveProcesses(Processes):
 
     def _end(self, stop: Callable[[], T]) -> T:
         """Scan for bypasses while the node's connections are open, and then stop it."""
-        if self._is_closing or not self._links.scans_rarely:
+        if not (self._backend.lifecycle.is_open and self._links.scans_rarely):
             self._links.scan_bypasses()
         self._links.proxies.count_bytes()
         result = stop()
         self._links.proxies.sync_with_nodes()
         return result
-
-    def refuse_starts(self) -> None:
-        """Make `start` raise ClusterStoppedError from now on, because the cluster is about to close."""
-        self._is_closing = True
 
     def close(self) -> None:
         """Kill all nodes for good."""
@@ -198,7 +193,7 @@ class LiveProcesses(Processes):
             application.reap()
             if application.incarnation or application.is_finished or not application.faults.may_start:
                 return
-            if self._is_closing:
+            if not self._backend.lifecycle.is_open:
                 raise ClusterStoppedError("the cluster has been stopped and accepts no more requests")
             self.starts[application.name] += 1
             application.start()
@@ -279,7 +274,7 @@ class LiveProcesses(Processes):
         result = condition()
         if result or self.on_crash == "ignore":
             return result
-        if not self._backend.has_been_ready:
+        if not self._backend.lifecycle.has_been_ready:
             for node in exited:
                 self.responds(node)  # Raises DidNotStartError.
         self._reap(exited)

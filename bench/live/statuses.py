@@ -80,7 +80,7 @@ class StatusLog:
             began_s = backend.now_s
             quiet_s = began_s - self._changed_s
             pause_s = min(max(PAUSE_SHARE * quiet_s, PAUSE_FACTOR * took_s), MAX_PAUSE_S)
-            if backend.has_been_ready and began_s >= polled_s + pause_s:
+            if backend.lifecycle.has_been_ready and began_s >= polled_s + pause_s:
                 # A query could hide a client that bypasses a faulty link: `bench.systems.direct_traffic`.
                 states = backend.links.faults.states
                 nodes = [

@@ -61,7 +61,7 @@ def classify(error: BaseException, phase: Phase, cluster: Cluster, manifest: Man
             return _failed(cluster, error)
         case DidNotStartError() if any(select(cluster.timeline, PortTaken)):  # That is not the system's fault.
             return _unknown(cluster, error)
-        case WaitTimeoutError() | NodeCrashedError() if is_test and cluster.backend.has_been_ready:
+        case WaitTimeoutError() | NodeCrashedError() if is_test and cluster.backend.lifecycle.has_been_ready:
             return _failed_wait(cluster, error, manifest)
     unknown = _unknown(cluster, error)
     if phase in (Phase.ENDING, Phase.STOP):

@@ -261,7 +261,7 @@ class Session:
             self._running.enter_context(self._cluster if self._spec.starts_nodes else self._backend.opened())
 
     def _report_slow_start(self, record: Record) -> None:
-        if self._spec.on_slow_start and isinstance(record, Remark) and not self._backend.has_been_ready:
+        if self._spec.on_slow_start and isinstance(record, Remark) and not self._backend.lifecycle.has_been_ready:
             self._spec.on_slow_start(record.words)
 
     def started_cluster(self) -> Cluster:
@@ -323,7 +323,7 @@ class Session:
         backend = self._backend
         outcome = self._outcomes[-1]
         has_failed = outcome.verdict.exit_status != 0
-        has_run = backend.has_been_ready and (not has_failed or bool(backend.roster()))
+        has_run = backend.lifecycle.has_been_ready and (not has_failed or bool(backend.roster()))
         is_broken = backend.violation is not None or outcome.rule in (TIME_LIMIT, NEVER_SERVED)
         if not has_run or is_broken or (has_failed and self._keeps_faults):
             return None

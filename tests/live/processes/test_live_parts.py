@@ -10,7 +10,7 @@ from unittest.mock import MagicMock
 
 import pytest
 
-from bench.backend.protocol import Watch
+from bench.backend.protocol import Lifecycle, Watch
 from bench.core.case import plan
 from bench.core.errors import NodeCrashedError
 from bench.core.history import History
@@ -53,7 +53,7 @@ class OneNode:
         self.faults = ActiveFaults(["n1"], HEALTHY, lambda _: None)
         at = {name: ports.first_free(20_000) for name in ("client", "peer", "gossip")}
         layout = NodePlan("n1", at["client"], at["client"], at["client"], at["peer"], own, own / "trace", 0.0, {}, at)
-        self.node = LiveNode(layout, plan(1), self.system, self.timeline, self.faults, lambda: True)
+        self.node = LiveNode(layout, plan(1), self.system, self.timeline, self.faults, lambda: Lifecycle.READY)
         self.nodes = {"n1": self.node}
 
     def processes(self) -> LiveProcesses:
