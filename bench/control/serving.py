@@ -64,12 +64,12 @@ def serving(
     token = secrets.token_urlsafe(32)
     commands = Commands(cluster, lambda by: shutdown.put(f"taken down by: {by}"))
     server = ControlServer(control_app(token, commands.table, _dashboard(cluster, commands)), listener)
-    cluster.backend.processes.on_crash = "ignore"
     server.start()
     try:
         folder = str(cluster.backend.recording.folder)
-        registry.register(name, registry.RegistryEntry(server.url, token, os.getpid(), folder))
-        yield commands
+        with cluster.backend.processes.unsupervised():
+            registry.register(name, registry.RegistryEntry(server.url, token, os.getpid(), folder))
+            yield commands
     finally:
         registry.unregister(name)
         server.stop()

@@ -33,6 +33,7 @@ from faults.nodes import DOWN, NodeState
 from faults.processes.managed import pause_all, pause_all_but_helpers
 
 T = TypeVar("T")
+OnCrash = Literal["raise", "restart", "ignore"]
 
 MAX_RESTARTS = 2
 """A node that keeps exiting stays down after this many restarts, until a fault or the ending starts it."""
@@ -42,7 +43,7 @@ class LiveProcesses(Processes):
     """The processes of `nodes` and `applications`, whose output goes to `log`.
 
     The `backend` has the capabilities and the evidence. `new_application` lays the links for one.
-    A node is restarted after an expected exit. After a crash, `on_crash` applies.
+    A node is restarted after an expected exit. A crash ends one wait, except while `supervised` or `unsupervised`.
     """
 
     def __init__(
@@ -68,8 +69,7 @@ class LiveProcesses(Processes):
         self._backend = backend
         self._log = log
         self.triggers = Triggers(nodes, self.faults, timeline)
-        self.on_crash: Literal["raise", "restart", "ignore"] = "raise"
-        """The default ends one wait per crash. It is "restart" while `supervised`, and "ignore" for a run by hand."""
+        self._on_crash: OnCrash = "raise"
         self._unraised: list[Exited] = []
         self._restarts = Counter[str]()
         self._announced: dict[str, RunningNode] = {}
@@ -257,22 +257,29 @@ class LiveProcesses(Processes):
 
     # Exits
 
+    def supervised(self) -> contextlib.AbstractContextManager[None]:
+        return self._reacting("restart")
+
+    def unsupervised(self) -> contextlib.AbstractContextManager[None]:
+        """Let no crash end a wait during the block. In a run by hand, the user decides what follows."""
+        return self._reacting("ignore")
+
     @contextlib.contextmanager
-    def supervised(self) -> Iterator[None]:
-        previous = self.on_crash
-        self.on_crash = "restart"
+    def _reacting(self, on_crash: OnCrash) -> Iterator[None]:
+        previous = self._on_crash
+        self._on_crash = on_crash
         self._unraised = []
         try:
             yield
         finally:
-            self.on_crash = previous
+            self._on_crash = previous
 
     def poll(self, condition: Callable[[], T | None], what: str) -> T | None:
         """Return the condition's value. If that is falsy and a node has crashed, raise NodeCrashedError instead."""
         # Look first, so that the condition sees these exits: it may wait for one, or raise DidNotStartError.
         exited = self._exited()
         result = condition()
-        if result or self.on_crash == "ignore":
+        if result or self._on_crash == "ignore":
             return result
         if not self._backend.lifecycle.has_been_ready:
             for node in exited:
@@ -305,7 +312,7 @@ class LiveProcesses(Processes):
                 roster = self._backend.roster()
                 if node not in roster.members or roster.was_asked_to_leave(node, exited.at_s):
                     continue  # The ending starts it if it turns out to be a member.
-                if self.on_crash != "restart" and is_crash(exited, self._backend.evidence()):
+                if self._on_crash != "restart" and is_crash(exited, self._backend.evidence()):
                     self._unraised.append(exited)
                 elif self._restarts[node] < MAX_RESTARTS:
                     restarts = self._restarts[node]  # `start` resets the count.
