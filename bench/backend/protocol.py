@@ -263,17 +263,17 @@ class Backend(abc.ABC):
     # Node status
 
     @abc.abstractmethod
-    def status(self, node: str) -> NodeStatus | None:
-        """Return the node's status, or None if it does not respond."""
+    def status(self, node: str, key: str = "") -> NodeStatus | None:
+        """Return the node's status, or None if it does not respond.
 
-    def statuses(self) -> dict[str, NodeStatus | None]:
-        return {node: self.status(node) for node in self.nodes}
+        In a sharded system, it has the node's role for `key`, or else for `bench.core.status.DEFAULT_KEY`.
+        """
 
-    def leader(self) -> NodeStatus | None:
-        return leader_among(self.statuses().values())
+    def statuses(self, key: str = "") -> dict[str, NodeStatus | None]:
+        return {node: self.status(node, key) for node in self.nodes}
 
-    def aim_at(self, key: str) -> None:  # noqa: B027
-        """Make the statuses of a sharded system report the leader of `key` from now on."""
+    def leader(self, key: str = "") -> NodeStatus | None:
+        return leader_among(self.statuses(key).values())
 
     def roster(self) -> Roster:
         """Return the roster according to the evidence so far."""
@@ -287,8 +287,8 @@ class Backend(abc.ABC):
         """Return those of `among` that have the role of `node`. Majorities are counted within one role."""
         return [other for other in among if self.roles.get(other) == self.roles.get(node)]
 
-    def resolve(self, name: str) -> str:
-        """Return the node that a name or role currently refers to. Raises NoSuchNodeError."""
+    def resolve(self, name: str, key: str = "") -> str:
+        """Return the node that a name or role means now, with `key` as for `status`. Raises NoSuchNodeError."""
         if name in self.nodes:
             return name
         if of_role := [node for node, role in self.roles.items() if role == name]:
@@ -301,7 +301,7 @@ class Backend(abc.ABC):
             raise UnknownNodeError(f"there is no node {name}; there are {names}, leader and follower{hint}")
         if (reason := self.why_unsupported("leader")) is not None:
             raise NoSuchNodeError(f"{reason}; or name one of {', '.join(self.nodes)}")
-        candidates = [self.leader()] if name == "leader" else map(self.status, self.nodes)
+        candidates = [self.leader(key)] if name == "leader" else (self.status(node, key) for node in self.nodes)
         for status in candidates:
             if status is not None and status.role == ROLES[name]:
                 return status.name

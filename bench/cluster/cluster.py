@@ -85,6 +85,8 @@ class Cluster:
     * A node is a name such as ``"n1"``, or ``"leader"`` or ``"follower"``, resolved at the time of the call. A name
       that matches nothing raises NoSuchNodeError. One name can stand for a list of nodes. Faults also take the name
       of an application from `spawn`, and faults of links take ``"client"``.
+    * In a sharded system, each key has its own leader. ``"leader"`` is that of the key ``x``, and
+      ``wait_for_leader(key=...)`` returns that of another.
     * An argument is converted to its type, such as ``"hold"`` to `Mode.HOLD`, or refused with a UserError.
     * A method that waits raises `WaitTimeoutError` after `timeout_s` seconds, which ``--patience`` multiplies. The
       default is 20 s, and in a round long enough to prove an outage.
@@ -159,9 +161,12 @@ class Cluster:
             require_known("capability", need, (*CAPABILITIES, *FUNCTIONS))
         return all(map(self.backend.supports, needs))
 
-    def resolve(self, node: str) -> str:
-        """Return the name of the node that `node` means now, such as ``"n2"`` for ``"leader"``."""
-        return self.backend.resolve(node)
+    def resolve(self, node: str, key: str = "") -> str:
+        """Return the name of the node that `node` means now, such as ``"n2"`` for ``"leader"``.
+
+        In a sharded system, `key` selects the shard.
+        """
+        return self.backend.resolve(node, key)
 
     def others(self, *nodes: str) -> list[str]:
         """Return all nodes except `nodes`, in the order of their names."""
@@ -177,9 +182,12 @@ class Cluster:
         leader = self.resolve(leader)
         return [node for node in self.members() if node != leader]
 
-    def status(self, node: str) -> NodeStatus | None:
-        """Return the status of `node`, or None if it does not respond. The request bypasses the faults of links."""
-        return self.backend.status(self.resolve(node))
+    def status(self, node: str, key: str = "") -> NodeStatus | None:
+        """Return the status of `node`, or None if it does not respond. The request bypasses the faults of links.
+
+        In a sharded system, it has the node's role for `key`.
+        """
+        return self.backend.status(self.resolve(node, key), key)
 
     def statuses(self) -> dict[str, NodeStatus | None]:
         """Return the `status` of every node, by name."""
@@ -434,17 +442,16 @@ class Cluster:
         `among` names the nodes from which the leader must come, such as one side of a partition. If the system reports
         no leader, each node is tried. For one try on one node, use ``client(node).put``.
         """
-        self.backend.aim_at(key)
         what = f"a leader acknowledges {key} = {value}"
-        return self._retry_on_leader(lambda client: client.put(key, value), what, among).node
+        return self._retry_on_leader(lambda client: client.put(key, value), what, among, key).node
 
     def read_newest(self, key: str, among: Sequence[str] | None = None) -> str | None:
         """Read `key` linearizably on the leader, retry until it responds, and return the value, or None if it has none.
 
         `among` is as for `put`.
         """
-        self.backend.aim_at(key)
-        read = self._retry_on_leader(lambda client: client.get(key, consistent=True), f"a leader reads {key}", among)
+        what = f"a leader reads {key}"
+        read = self._retry_on_leader(lambda client: client.get(key, consistent=True), what, among, key)
         value: str | None = read.value
         return value
 
@@ -476,13 +483,13 @@ class Cluster:
         self.wait_for_leader(among=[to])
 
     def _retry_on_leader(
-        self, send: Callable[[Client], Operation], what: str, among: Sequence[str] | None = None
+        self, send: Callable[[Client], Operation], what: str, among: Sequence[str] | None = None, key: str = ""
     ) -> Operation:
         """Call `send` with a client of the current leader until its operation is final, and return that operation."""
         any_node = itertools.cycle(self.backend.with_clients(among or self.nodes))
 
         def attempt() -> Operation | None:
-            node = self.wait_for_leader(among=among) if self.supports("leader") else next(any_node)
+            node = self.wait_for_leader(among=among, key=key) if self.supports("leader") else next(any_node)
             operation = send(self.client(node))
             return operation if operation.is_final else None
 
@@ -732,18 +739,15 @@ class Cluster:
         With `other_than`, that node does not count. With `among`, only those nodes count.
 
         With `may_stay`, the wait returns the old leader instead of failing if no other node is elected within
-        `timeout_s`. In a sharded system, `key` selects the shard, and ``"leader"`` means the leader of that shard from
-        then on.
+        `timeout_s`. In a sharded system, `key` selects the shard.
         """
         self.backend.require("leader")
-        if key:
-            self.backend.aim_at(key)
         if other_than is not None:
-            other_than = self.resolve(other_than)
-        candidates = [self.resolve(node) for node in among or ()]
+            other_than = self.resolve(other_than, key)
+        candidates = [self.resolve(node, key) for node in among or ()]
 
         def elected() -> str | None:
-            leader = elected_leader(self.statuses().values())
+            leader = elected_leader(self.backend.statuses(key).values())
             return leader if leader != other_than and leader in (candidates or self.nodes) else None
 
         what = "a leader that a majority follows"
@@ -757,20 +761,21 @@ class Cluster:
             if may_stay and other_than:
                 waited_s = timeout_s or self.default_timeout_s
                 self.annotate(f"no other node replaced the leader {other_than} within {waited_s:g} s")
-                return self.wait_for_leader()
+                return self.wait_for_leader(key=key)
             if blockers := describe_blockers(self.backend.blockers()):
                 error.args = (f"{error}\n  {blockers}",)
             raise
 
-    def wait_until_deposed(self, leader: str, timeout_s: Seconds | None = None) -> None:
+    def wait_until_deposed(self, leader: str, timeout_s: Seconds | None = None, *, key: str = "") -> None:
         """Wait until `leader` steps down or another node replaces it.
 
-        A leader that was replaced may still report that it leads. Raises WaitTimeoutError after `timeout_s`.
+        A leader that was replaced may still report that it leads. Raises WaitTimeoutError after `timeout_s`. In a
+        sharded system, `key` selects the shard.
         """
-        leader = self.resolve(leader)
+        leader = self.resolve(leader, key)
 
         def is_deposed() -> bool:
-            current = self.leader()
+            current = self.backend.leader(key)
             return current is None or current.name != leader
 
         self.wait_until(is_deposed, f"{leader} steps down or is replaced", timeout_s)

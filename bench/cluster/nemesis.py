@@ -139,10 +139,11 @@ class Nemesis:
         """
         if name not in ROLES:
             return name
+        key = ""
         if not self._backend.supports("one_leader"):
             writes = (op.request for op in reversed(list(self._backend.history)) if op.request.access is Access.WRITE)
-            self._backend.aim_at(next((write.key for write in writes if hasattr(write, "key")), "x"))
-        leader = self._backend.leader()
+            key = next((write.key for write in writes if hasattr(write, "key")), "")
+        leader = self._backend.leader(key)
         nodes = among or self._backend.nodes
         if leader is not None and name == "leader":
             return leader.name

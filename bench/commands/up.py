@@ -303,9 +303,12 @@ def _first_write(cluster: LiveCluster) -> str | None:
     """
     if cluster.backend.why_unsupported("put") is not None:
         return cluster.nodes[0]
-    cluster.backend.aim_at(FIRST_WRITE_KEY)
     backend = cluster.backend
-    candidates = [cluster.wait_for_leader()] if backend.supports("leader") else backend.with_clients(cluster.nodes)
+    candidates = (
+        [cluster.wait_for_leader(key=FIRST_WRITE_KEY)]
+        if backend.supports("leader")
+        else backend.with_clients(cluster.nodes)
+    )
     for node in candidates:
         if cluster.client(node).put(FIRST_WRITE_KEY, "write").outcome is Outcome.OK:
             return node

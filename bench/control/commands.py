@@ -307,23 +307,22 @@ class Commands:
 
     def _call(self, node: str | None, request: Get | Put | Delete) -> Operation:
         """Send a request, following redirects. Raises ValueError unless it succeeds."""
-        self._backend.aim_at(request.key)
         with recording_commands(self._cluster) as commands:
-            operation = self._cluster.client(self._first_node(node), follow_redirects=True).call(request)
+            operation = self._cluster.client(self._first_node(node, request.key), follow_redirects=True).call(request)
             stored = Invoke(request.function, request.arguments, request.access)
             commands.append(steps.Send(operation.node, stored, operation.ok, _seen(operation)))
         if operation.outcome is not Outcome.OK:
             raise ValueError(not_served(operation, describe_blockers(self._backend.blockers())))
         return operation
 
-    def _first_node(self, name: str | None) -> str:
-        """Return the node that gets a request first: the named one, or else the leader, or else any that runs."""
+    def _first_node(self, name: str | None, key: str) -> str:
+        """Return the node that gets a request first: the named one, or else the key's leader, or else any that runs."""
         cluster = self._cluster
         running = [node for node in self._backend.with_clients(cluster.nodes) if cluster.is_running(node)]
         if name is not None:
-            node = cluster.resolve(name)
+            node = cluster.resolve(name, key)
         elif running:
-            leader = cluster.leader()
+            leader = self._backend.leader(key)
             node = leader.name if leader is not None else running[0]
         else:
             raise ValueError("no node is running; resume or restart one")

@@ -7,6 +7,8 @@ from dataclasses import dataclass, field
 from bench.core.timeline import Status
 from faults.phrases import in_term, listed
 
+DEFAULT_KEY = "x"
+"""In a sharded system, the key whose leader is "the leader" unless a call names another."""
 UNKNOWN_ROLE = "Unknown"
 """Placeholder for a node that does not report its role."""
 

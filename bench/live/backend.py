@@ -22,7 +22,7 @@ from bench.core.case import Plan
 from bench.core.errors import ClusterStoppedError, DidNotStartError, WaitTimeoutError
 from bench.core.evidence import Evidence
 from bench.core.operations import Join, Operation, Request
-from bench.core.status import NodeStatus, members_of, to_record
+from bench.core.status import DEFAULT_KEY, NodeStatus, members_of, to_record
 from bench.core.timeline import (
     BenchFailed,
     Bypassed,
@@ -249,11 +249,11 @@ class LiveBackend(Backend):
     def why_unsupported(self, need: str) -> str | None:
         return why_unsupported_here(need, self._spec) or self.system.definition.why_unsupported(need)
 
-    def status(self, node: str) -> NodeStatus | None:
+    def status(self, node: str, key: str = "") -> NodeStatus | None:
         since_s = self.now_s
         incarnation = self._nodes[node].incarnation
-        key = self.system.key
-        status = self.system.status(self._nodes[node].plan) if self.processes.is_running(node) else None
+        key = key or DEFAULT_KEY
+        status = self.system.status(self._nodes[node].plan, key) if self.processes.is_running(node) else None
         if status is not None and incarnation is self._nodes[node].incarnation:
             self.links.proxies.open_links_to(node)
             always_has_term = self.system.definition.guarantees.get("role_and_term") == "atomic"
@@ -263,9 +263,6 @@ class LiveBackend(Backend):
             self._statuses.note(record, incarnation)
             self._membership.note(status)
         return status
-
-    def aim_at(self, key: str) -> None:
-        self.system.key = key
 
     def poll_statuses(self, *, at_once: bool = False) -> None:
         if at_once:

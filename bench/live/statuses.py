@@ -29,8 +29,8 @@ class StatusLog:
     def __init__(self, backend: Backend, digest: Callable[[str, int], str | None]) -> None:
         self._backend = backend
         self._digest = digest
-        self._last: dict[str, tuple[Status, object]] = {}
-        """The last recorded status of each node without its times, and the incarnation that reported it."""
+        self._last: dict[tuple[str, str], tuple[Status, object]] = {}
+        """The last recorded status of each node and key without its times, and the incarnation that reported it."""
         self._leader = ""
         self._changed_s = 0.0
         self._digests_due_s = 0.0
@@ -43,11 +43,11 @@ class StatusLog:
         """Record the status, unless it adds nothing to the last one of this incarnation."""
         content = replace(status, at_s=0, since_s=0, applied_index=status.applied_index if status.digest else 0)
         with self._lock:
-            last = self._last.get(status.node)
+            last = self._last.get((status.node, status.key))
             # Two nodes that alternate in reporting the role prove that both lead at once.
             leader = status.node if status.role == "Leader" and status.term else self._leader
             if last != (content, incarnation) or leader != self._leader:
-                self._last[status.node] = (content, incarnation)
+                self._last[status.node, status.key] = (content, incarnation)
                 self._leader = leader
                 self._backend.timeline.record(status)
             if last:

@@ -60,12 +60,12 @@ def split_brain(cluster: Cluster, shape: str, direction: str, mode: Mode) -> Non
     outgoing = cuts.one_way(leader_side, other_side)
     incoming = cuts.one_way(other_side, leader_side)
     links = {"both_ways": outgoing | incoming, "nothing_out": outgoing, "nothing_in": incoming}[direction]
-    early = cluster.new_write(name_led_by(cluster, old, "early"), "lost")
+    early = name_led_by(cluster, old, "early")
 
     with cluster.network.cutting(links, mode=mode):
-        responses = [cluster.send(old, early)]
+        responses = [cluster.send(old, cluster.new_write(early, "lost"))]
         if others_have_majority or cluster.supports("lease"):
-            cluster.wait_until_deposed(old)
+            cluster.wait_until_deposed(old, key=early)
         if others_have_majority:
             write_on_leader(cluster, "meanwhile", among=other_side)
         for node in without_majority:

@@ -96,7 +96,7 @@ class SimulatedBackend(Backend):
     def why_unsupported(self, need: str) -> str | None:
         return why_not_simulated(need)
 
-    def status(self, node: str) -> NodeStatus | None:
+    def status(self, node: str, key: str = "") -> NodeStatus | None:
         """Return the status that the node would report over HTTP."""
         simulated = self.world.nodes[node]
         if simulated.process is None or simulated.process.paused:

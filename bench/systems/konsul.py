@@ -6,7 +6,7 @@ from pathlib import Path
 
 from bench.core.case import Plan
 from bench.core.operations import Request, Response
-from bench.core.status import NodeStatus
+from bench.core.status import DEFAULT_KEY, NodeStatus
 from bench.systems import forkserver, konsul_http
 from bench.systems.konsul_http import STATUS, UNREADABLE, StatusBody, build_request, parse_response, redirect_target
 from bench.systems.module import NodeProcess
@@ -95,7 +95,7 @@ class KonsulSystem(System):
 
     # Node status
 
-    def status(self, node: NodePlan) -> NodeStatus | None:
+    def status(self, node: NodePlan, key: str = DEFAULT_KEY) -> NodeStatus | None:
         body = self._read_status(node)
         if body is None:
             return None

@@ -20,7 +20,7 @@ from bench.checkers.logs import LogPatterns
 from bench.core.case import NodeSettings, Plan, Settings, changed_fields
 from bench.core.expected import Expected
 from bench.core.operations import Request, Response
-from bench.core.status import NodeStatus
+from bench.core.status import DEFAULT_KEY, NodeStatus
 from bench.core.workload import Workload
 from bench.systems.direct_traffic import DirectTraffic
 from faults.disk.data_loss import DiskModel
@@ -235,9 +235,6 @@ class SystemDefinition(abc.ABC):
 class System(abc.ABC):
     """The adapter for the nodes of one cluster. Optional methods default to "unknown" or "unsupported"."""
 
-    key = "x"
-    """In a sharded system, the key whose leader `status` reports."""
-
     def __init__(self, definition: SystemDefinition, *, marks_actions: bool = False) -> None:
         self.definition = definition
         self.traffic = DirectTraffic(marks_actions=marks_actions)
@@ -313,8 +310,11 @@ class System(abc.ABC):
     # Node status. These queries bypass the links.
 
     @abc.abstractmethod
-    def status(self, node: NodePlan) -> NodeStatus | None:
-        """Return the node's status, or None if it does not respond within about a second. Thread-safe."""
+    def status(self, node: NodePlan, key: str = DEFAULT_KEY) -> NodeStatus | None:
+        """Return the node's status, or None if it does not respond within about a second. Thread-safe.
+
+        In a sharded system, it has the node's role for `key`.
+        """
 
     def digest(self, node: NodePlan, index: int) -> str | None:
         """Return a digest of the node's state at this index, for comparison between nodes, or None if it has none.

@@ -205,12 +205,11 @@ class _Steps:
         action = "status" if "status" in definition.actions else "leader"
         advice = f"make `{action}` give the leader's name, address or ID on every node, or whether that node leads"
         advice = definition.at_action(action, advice)
-        self._backend.aim_at(self._keys.key)
         self._await_stage("leader", advice)
         try:
-            leader = self._cluster.wait_for_leader()
+            leader = self._cluster.wait_for_leader(key=self._keys.key)
         except WaitTimeoutError:
-            statuses = [f"{node}: {status}" for node, status in self._cluster.statuses().items()]
+            statuses = [f"{node}: {status}" for node, status in self._backend.statuses(self._keys.key).items()]
             raise StepError("no majority reports the same leader", advice, statuses) from None
         if self._has_keys:
             self._keys.write("led", on=[leader], advice=advice)

@@ -22,7 +22,7 @@ from bench.backend.protocol import UP_DEADLINE_S
 from bench.core.case import Plan
 from bench.core.errors import DidNotStartError, NoDigestError, UnsupportedError
 from bench.core.operations import AdminRequest, Outcome, Perform, Response, TakeSnapshot, Transfer
-from bench.core.status import NodeStatus, members_of
+from bench.core.status import DEFAULT_KEY, NodeStatus, members_of
 from bench.core.workload import Workload
 from bench.systems.described import helpers, probes
 from bench.systems.described.definition import Definition
@@ -349,9 +349,9 @@ class DescribedSystem(System):
 
     # Node status
 
-    def status(self, node: NodePlan) -> NodeStatus | None:
-        key = self.key if self.definition.is_sharded else None
-        return self._statuses.read(node.name, self._plan.members, key) if self.is_ready(node) else None
+    def status(self, node: NodePlan, key: str = DEFAULT_KEY) -> NodeStatus | None:
+        shard_key = key if self.definition.is_sharded else None
+        return self._statuses.read(node.name, self._plan.members, shard_key) if self.is_ready(node) else None
 
     def digest(self, node: NodePlan, index: int) -> str | None:
         if "digest" not in self.definition.functions:

@@ -46,10 +46,11 @@ def run(folder: Path, play: Callable[[Cluster], None]) -> Run:
     return run_scenario(scenario, runs=folder / "runs", world="live", system=str(folder))
 
 
-def test_the_leader_is_that_of_the_key_in_use(tmp_path: Path) -> None:
+def test_the_leader_is_that_of_the_key_that_a_call_names(tmp_path: Path) -> None:
     def play(cluster: Cluster) -> None:
         for key, leader in {"c": "n1", "a": "n2", "b": "n3"}.items():
-            assert cluster.put(key, "value") == cluster.resolve("leader") == leader
+            assert cluster.put(key, "value") == cluster.resolve("leader", key) == leader
+            assert cluster.resolve("leader") == "n1", "a write does not change what the word means"
         seen = ("n3", "Leader", "b")
         cluster.wait_until(lambda: seen in [(it.node, it.role, it.key) for it in select(cluster.timeline, Status)], "")
         SCENARIOS["three_nodes"].play(cluster)

@@ -184,7 +184,7 @@ def test_leader_has_highest_term_or_most_followers(statuses: list[NodeStatus | N
 class FixedStatuses(SimulatedBackend):
     reports: tuple[NodeStatus, ...]
 
-    def status(self, node: str) -> NodeStatus | None:
+    def status(self, node: str, key: str = "") -> NodeStatus | None:
         return next(status for status in self.reports if status.name == node)
 
 
@@ -227,7 +227,7 @@ def test_final_check_waits_for_delayed_messages() -> None:
 class NeedsMajority(SimulatedBackend):
     """Nodes that respond only while they reach another one."""
 
-    def status(self, node: str) -> NodeStatus | None:
+    def status(self, node: str, key: str = "") -> NodeStatus | None:
         cut = self.blockers().cut
         peers = [
             peer
@@ -263,6 +263,6 @@ def test_isolated_node_need_not_respond_after_its_restart() -> None:
 
 def test_restarted_node_that_reaches_a_majority_must_respond(monkeypatch: pytest.MonkeyPatch) -> None:
     with SimulatedCluster(plan(3, seed=1)) as cluster:
-        monkeypatch.setattr(cluster.backend, "status", lambda _: None)
+        monkeypatch.setattr(cluster.backend, "status", lambda *_: None)
         with pytest.raises(WaitTimeoutError, match="n1 responds"):
             cluster.restart("n1")

@@ -133,7 +133,7 @@ class LostMajority(SimulatedBackend):
             if self.processes.exists(node):
                 self.world.nodes[node].ended("injected exit")
 
-    def status(self, node: str) -> NodeStatus | None:
+    def status(self, node: str, key: str = "") -> NodeStatus | None:
         """Report no status once the majority is lost, so that the cluster never converges."""
         return super().status(node) if self.processes.exists("n2") else None
 
@@ -150,7 +150,7 @@ def test_crashed_majority_is_reported_as_crash_not_divergence() -> None:
 )
 def test_recovery_records_the_step_that_helped(silent_s: float, restart_helps: bool, escalation: str | None) -> None:
     class SilentNode(SimulatedBackend):
-        def status(self, node: str) -> NodeStatus | None:
+        def status(self, node: str, key: str = "") -> NodeStatus | None:
             is_over = self.now_s > silent_s or (restart_helps and any(select(self.timeline, Killed)))
             return super().status(node) if is_over or node != "n2" else None
 

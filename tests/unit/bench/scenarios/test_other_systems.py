@@ -28,7 +28,7 @@ class WithoutLeases(SimulatedBackend):
     def why_unsupported(self, need: str) -> str | None:
         return "its leaders have no leases" if need == "lease" else super().why_unsupported(need)
 
-    def status(self, node: str) -> NodeStatus | None:
+    def status(self, node: str, key: str = "") -> NodeStatus | None:
         status = super().status(node)
         if status is not None and status.role == "Leader":
             self._led[node] = status.term
