@@ -1,7 +1,8 @@
 """Selection and execution of checks, at the end of a run or on a stored run.
 
-A check is a function from evidence to a finding. A run stores only the names of its checks. User checks are looked up
-only in a file that the user passes, so a stored run can never cause code to be executed.
+A check is a function from evidence to a finding, and `bench.runs.check_table` lists the built-in ones. A run stores
+only the names of its checks. User checks are looked up only in a file that the user passes, so a stored run can never
+cause code to be executed.
 """
 
 import math
@@ -12,11 +13,7 @@ from functools import partial
 from bench.analysis.periods import fault_periods
 from bench.checkers import liveness
 from bench.checkers.circumstances import with_consequences, with_notes
-from bench.checkers.fault_coverage import (
-    bypass_reason,
-    faults_hit,
-    some_fault_hit,
-)
+from bench.checkers.fault_coverage import bypass_reason, faults_hit, some_fault_hit
 from bench.checkers.unrecorded import unless_explained
 from bench.core.evidence import Evidence
 from bench.core.verdict import Check, Finding, Verdict, Visibility, combined
@@ -49,9 +46,7 @@ NO_ENDING = Finding(
 RunCheck = Callable[[AnyCheck, Evidence], list[Finding]]
 
 
-def checks_for_scenario(
-    own: Iterable[Check], visibility: Visibility, workload: Workload | None
-) -> tuple[AnyCheck, ...]:
+def checks_of_run(own: Iterable[Check], visibility: Visibility, workload: Workload | None) -> tuple[AnyCheck, ...]:
     """Return the checks of every run and of the workload, plus a test's `own`, in the order of their findings.
 
     Every fault must hit, unless `own` has the weaker `some_fault_hit`. Black-box runs omit the checks of traces.
@@ -77,7 +72,7 @@ def _visibility_of(check: AnyCheck) -> Visibility | None:
 
 
 def applicable(checks: tuple[Check, ...], system: Provider) -> tuple[Check, ...]:
-    """Return a scenario's checks, without the groups for linearizable keys if the system has another workload."""
+    """Return a test's checks, without the groups for linearizable keys if the system has another workload."""
     has_other_workload = supported_workloads(system) and any(system.why_unsupported(need) for need in PLAIN)
     if has_other_workload and set(CONSISTENCY) <= set(checks):
         return tuple(check for check in checks if check not in CLIENTS)

@@ -112,8 +112,8 @@ def spec_of(
     own_checks = checking.applicable(required.checks, definition)
     workload = checking.workload_of(own_checks, definition)
     visibility = _visibility(definition, world, Visibility.WHITE_BOX)
-    checks = checking.checks_for_scenario(own_checks, visibility, workload)
-    wanted = checking.checks_for_scenario(own_checks, Visibility.WHITE_BOX, workload)
+    checks = checking.checks_of_run(own_checks, visibility, workload)
+    wanted = checking.checks_of_run(own_checks, Visibility.WHITE_BOX, workload)
     dropped = [checking.name_of(check) for check in wanted if check not in checks]
     manifest = Manifest(
         kind=kind,
@@ -187,7 +187,7 @@ def prepare_case(
         case, skipped = _without_unmet_needs(case, system, world)
     workload = find_workload(case.workload, definition)
     visibility = _visibility(definition, world, visibility)
-    checks = checking.checks_for_scenario([some_fault_hit], visibility, workload)
+    checks = checking.checks_of_run([some_fault_hit], visibility, workload)
     manifest = Manifest(
         kind=RunKind.CASE,
         name=name,

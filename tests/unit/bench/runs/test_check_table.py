@@ -6,7 +6,7 @@ from bench.core.evidence import Evidence
 from bench.core.timeline import Exited, NoPacketDrops
 from bench.core.verdict import Check, Finding, Verdict, Visibility
 from bench.runs.check_table import BUILT_IN_CHECKS, table
-from bench.runs.checking import check_all, checks_for_scenario, find, name_of
+from bench.runs.checking import check_all, checks_of_run, find, name_of
 from bench.workloads import WORKLOADS
 
 
@@ -15,7 +15,7 @@ def mine(evidence: Evidence) -> Finding:
 
 
 def selected(visibility: Visibility, *own: Check) -> list[str]:
-    return [name_of(check) for check in checks_for_scenario(own, visibility, WORKLOADS["log"])]
+    return [name_of(check) for check in checks_of_run(own, visibility, WORKLOADS["log"])]
 
 
 def test_a_run_has_the_checks_of_every_run_around_those_of_its_workload_and_its_test() -> None:

@@ -87,8 +87,7 @@ def test_manifest_records_parameters(tmp_path: Path) -> None:
     assert (manifest.name, manifest.file, manifest.world) == ("three_nodes", str(scenario.file), "simulated")
     assert (manifest.profile, manifest.plan) == ("default", scenario.plan(5, profile="default", seed=9))
     assert manifest.checks == tuple(
-        check.__name__
-        for check in checking.checks_for_scenario(scenario.checks, Visibility.WHITE_BOX, WORKLOADS["keys"])
+        check.__name__ for check in checking.checks_of_run(scenario.checks, Visibility.WHITE_BOX, WORKLOADS["keys"])
     )
     assert (manifest.verdict, manifest.digest) == (result.verdict, result.digest)
 
