@@ -27,7 +27,7 @@ from bench.core.case import Settings
 from bench.core.evidence import Evidence
 from bench.core.expected import Expected
 from bench.core.operations import Access, Operation
-from bench.core.timeline import EndingFinished, Escalation, FaultEnded, Stall, Started, Status
+from bench.core.timeline import EndingFinished, FaultEnded, Stall, StallOutcome, Started, Status
 from bench.core.verdict import Finding, Verdict, cite, passed
 from faults.kinds import KINDS, SlowDisk
 from faults.links import CLIENT
@@ -47,14 +47,17 @@ LIMIT_STEP_S = 10
 """A suggested limit is rounded up to a multiple of this."""
 ACCESSES = (Access.WRITE, Access.FRESH_READ)
 """The kinds of request that must make progress."""
-ESCALATIONS: dict[Escalation | None, tuple[str, str]] = {
-    "longer wait": ("late", "served only after {:.0f} s"),
-    "restart": ("only after a restart", "served only after a restart of all nodes, {:.0f} s after the faults"),
-    "no restart": ("never", "not back in service after {:.0f} s"),
-    "no time": ("late", "not back in service in time, and the run was cut short after {:.0f} s"),
-    "none": ("never", "not back in service after {:.0f} s and a restart of all nodes"),
+OUTAGES_OF_STALLS: dict[StallOutcome | None, tuple[str, str]] = {
+    StallOutcome.SERVED_AFTER_LONGER_WAIT: ("late", "served only after {:.0f} s"),
+    StallOutcome.SERVED_AFTER_RESTART: (
+        "only after a restart",
+        "served only after a restart of all nodes, {:.0f} s after the faults",
+    ),
+    StallOutcome.GAVE_UP_WITHOUT_RESTART: ("never", "not back in service after {:.0f} s"),
+    StallOutcome.TIME_LIMIT: ("late", "not back in service in time, and the run was cut short after {:.0f} s"),
+    StallOutcome.RESTART_DID_NOT_HELP: ("never", "not back in service after {:.0f} s and a restart of all nodes"),
 }
-"""The kind of outage and its phrase, by the step of the ending that helped."""
+"""The kind of outage and its phrase, for each outcome of a stall that is an outage."""
 
 
 class Outage(NamedTuple):
@@ -148,7 +151,7 @@ def _grouped(outages: Sequence[Outage], evidence: Evidence) -> Iterable[list[Out
 
 def _is_in_stalled_recovery(outage: Outage, evidence: Evidence) -> bool:
     at_s = outage.finding.at_s or 0
-    stalled = (ended for ended in evidence.records(EndingFinished) if ended.escalation in ESCALATIONS)
+    stalled = (ended for ended in evidence.records(EndingFinished) if ended.outcome in OUTAGES_OF_STALLS)
     return any(ended.since_s <= at_s <= ended.at_s for ended in stalled)
 
 
@@ -160,9 +163,9 @@ def service_recovers(evidence: Evidence) -> Finding:
     for ended in evidence.records(EndingFinished):
         if ended.stall is None:
             in_time_s.append(ended.at_s - ended.since_s)
-        elif ended.escalation == "without damaged nodes":
+        elif ended.outcome is StallOutcome.SERVED_WITHOUT_DAMAGED_NODES:
             expected.append("a node with a damaged file that does not return to service")
-        elif ended.escalation in ESCALATIONS:
+        elif ended.outcome in OUTAGES_OF_STALLS:
             outages.append(_outage_of_recovery(ended, ended.stall))
     reason = f"the healed cluster converged and served within {max(in_time_s, default=0):.1f} s"
     otherwise = passed(RECOVERY, len(in_time_s), reason, "no ending finished with all nodes in time")
@@ -170,14 +173,14 @@ def service_recovers(evidence: Evidence) -> Finding:
 
 
 def _outage_of_recovery(ended: EndingFinished, stall: Stall) -> Outage:
-    kind, phrase = ESCALATIONS[ended.escalation]
+    kind, phrase = OUTAGES_OF_STALLS[ended.outcome]
     lasted_s = ended.at_s - ended.since_s
     reason = f"{phrase.format(lasted_s)}: {stall.reason}"
     finding = Finding(RECOVERY, Verdict.OUTAGE, reason, stall.at_s, stall.details, rule=kind)
     finding = replace(finding, nodes=stall.nodes, since_s=ended.since_s)
     if kind == "late":
         return Outage(finding, lasted_s)
-    given_up_s = ended.at_s if ended.escalation == "none" else 0.0
+    given_up_s = ended.at_s if ended.outcome is StallOutcome.RESTART_DID_NOT_HELP else 0.0
     return Outage(finding, math.inf, given_up_s)
 
 

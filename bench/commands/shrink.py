@@ -9,7 +9,7 @@ import click
 from rich.console import Console
 
 from bench import PROGRAM
-from bench.checkers.liveness import ESCALATIONS, RECOVERY
+from bench.checkers.liveness import OUTAGES_OF_STALLS, RECOVERY
 from bench.commands.options import GoDuration, case_options, disk_option, patience_option
 from bench.commands.output import console, print_lines, write_report
 from bench.commands.progress import showing
@@ -17,6 +17,7 @@ from bench.commands.replay import find_case, follow, prepare_world, print_run, r
 from bench.core.case import Case
 from bench.core.schedule import Schedule
 from bench.core.steps import Steps
+from bench.core.timeline import StallOutcome
 from bench.core.verdict import Verdict, Visibility
 from bench.ending.ending import EndingMode
 from bench.report import terminal
@@ -101,7 +102,7 @@ def _shrink(out: Console, world: World, failed: CaseResult, file: Path, limit_s:
     quick = replace(world, ending=EndingMode.QUICK)  # Four fifths of a stalled ending only find out what ends it.
     wanted = failed
     if failed.finding.check == RECOVERY:
-        rule, _ = ESCALATIONS["no restart"]
+        rule, _ = OUTAGES_OF_STALLS[StallOutcome.GAVE_UP_WITHOUT_RESTART]
         wanted = replace(failed, finding=replace(failed.finding, rule=rule))
     smallest = _shrink_with_progress(out, quick, wanted, file, limit_s)
     if smallest.case is failed.case:

@@ -6,7 +6,8 @@ Checks select records by their class and fields. A record's `phrase` is only for
 import functools
 import operator
 from collections.abc import Callable, Iterable, Iterator
-from typing import Any, Literal, TypeVar
+from enum import StrEnum, auto
+from typing import Any, TypeVar
 
 import msgspec
 
@@ -428,8 +429,19 @@ class Stall(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     details: tuple[str, ...] = ()
 
 
-Escalation = Literal["without damaged nodes", "longer wait", "restart", "no restart", "no time", "none", "data is lost"]
-"""The step that ended a stall. The last value means that nodes served, and the reads waited for a lost write."""
+class StallOutcome(StrEnum):
+    """The result of the ending's steps against a stall."""
+
+    SERVED_WITHOUT_DAMAGED_NODES = auto()
+    SERVED_AFTER_LONGER_WAIT = auto()
+    SERVED_AFTER_RESTART = auto()
+    GAVE_UP_WITHOUT_RESTART = auto()
+    """The system cannot restart its nodes, or the run was to end at its first stall."""
+    RESTART_DID_NOT_HELP = auto()
+    TIME_LIMIT = auto()
+    """The run reached its time limit before the ending had tried every step."""
+    DATA_IS_LOST = auto()
+    """The nodes served, but the final reads waited for a write that was lost."""
 
 
 class EndingFinished(Record, frozen=True):
@@ -437,7 +449,8 @@ class EndingFinished(Record, frozen=True):
 
     since_s: float
     stall: Stall | None = None
-    escalation: Escalation | None = None
+    outcome: StallOutcome | None = None
+    """None if there was no stall."""
 
 
 # The bench itself

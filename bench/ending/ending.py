@@ -1,6 +1,6 @@
 """The ending of every run: heal, and work off the obligations. If that stalls, wait longer, and restart all nodes.
 
-The ending decides nothing. It records which step helped, and `bench.checkers.liveness` turns that into a finding.
+The ending decides nothing. It records the outcome of a stall, and `bench.checkers.liveness` turns that into a finding.
 """
 
 import itertools
@@ -14,10 +14,10 @@ from bench.checkers.majorities import majorities
 from bench.core.timeline import (
     ApplicationStarted,
     EndingFinished,
-    Escalation,
     FaultBegan,
     Remark,
     Stall,
+    StallOutcome,
     Started,
     Stopped,
     select,
@@ -100,13 +100,14 @@ class Ending:
             backend.timeline.record(self._began)
             stall = self._attempt()
             try:
-                escalation = self._escalate(mode) if stall else None
+                outcome = self._escalate(mode) if stall else None
             except TimeLimitError:
                 if not backend.roster().damaged:  # A damaged node may stay out. The time limit makes the run UNKNOWN.
-                    backend.timeline.record(EndingFinished(backend.now_s, self._began.at_s, stall, "no time"))
+                    finished = EndingFinished(backend.now_s, self._began.at_s, stall, StallOutcome.TIME_LIMIT)
+                    backend.timeline.record(finished)
                 raise
             ended_s = backend.now_s if self._served_s is None else self._served_s
-            backend.timeline.record(EndingFinished(ended_s, self._began.at_s, stall, escalation))
+            backend.timeline.record(EndingFinished(ended_s, self._began.at_s, stall, outcome))
         return self._served_s is not None
 
     def _heal(self) -> None:
@@ -134,40 +135,40 @@ class Ending:
             return error.stall
         return None
 
-    def _escalate(self, mode: EndingMode) -> Escalation:
-        """Try one step after the other against a stall, and return the one that helps."""
+    def _escalate(self, mode: EndingMode) -> StallOutcome:
+        """Try one step after the other against a stall, until one helps."""
         backend = self._backend
         if damaged := sorted(filter(self._processes.is_running, backend.roster().damaged)):
             self._await_write()  # A damaged node may stay out, but the history must show if it blocks the others.
             for node in damaged:
                 self._injector.begin(Crash(node))
             if not self._attempt():
-                return "without damaged nodes"
+                return StallOutcome.SERVED_WITHOUT_DAMAGED_NODES
         if mode is EndingMode.QUICK:
-            return "no restart"
+            return StallOutcome.GAVE_UP_WITHOUT_RESTART
         since_s = backend.now_s
         backend.timeline.record(Remark(since_s, "waited longer, because the cluster had stalled"))
         stall = self._attempt(LONGER)
         if not stall:
-            return "longer wait"
+            return StallOutcome.SERVED_AFTER_LONGER_WAIT
         evidence = backend.evidence()
         served = [op for op in evidence.history if op.ok and op.invoked_s >= since_s]
         # The reads of single keys accept any value. Other reads wait for the acknowledged data, even if it is lost.
         checks = () if self._workload.read else self._workload.final_checks
         if any(check(evidence).verdict is Verdict.INVALID for check in checks):
-            return "data is lost"
+            return StallOutcome.DATA_IS_LOST
         returned = {op.node for op in served} - {op.node for op in served if op.invoked_s < stall.at_s}
         if returned and not self._attempt():
-            return "longer wait"  # A node has returned during the last reads.
+            return StallOutcome.SERVED_AFTER_LONGER_WAIT  # A node has returned during the last reads.
         if not all(map(backend.supports, RESTART_OF_ALL)):
-            return "no restart"
+            return StallOutcome.GAVE_UP_WITHOUT_RESTART
         backend.timeline.record(Remark(backend.now_s, "restarted all nodes, because waiting had not helped"))
         members = backend.roster().members
         nodes = [node for node in backend.nodes if self._processes.exists(node) or node in members]
         self._processes.halt(nodes)
         self._processes.restart(nodes)
         stall = self._attempt()
-        return "none" if stall else "restart"
+        return StallOutcome.RESTART_DID_NOT_HELP if stall else StallOutcome.SERVED_AFTER_RESTART
 
     def _await_write(self, nodes: Sequence[str] = ()) -> bool:
         """Keep a client on each node (by default, all) until a write is acknowledged. Return False at the deadline."""

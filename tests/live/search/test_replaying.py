@@ -17,7 +17,7 @@ import psutil
 import pytest
 
 from bench.core.case import Case, LoadSize, PlannedRound, Rounds, Settings
-from bench.core.timeline import EndingFinished
+from bench.core.timeline import EndingFinished, StallOutcome
 from bench.live.waiting import wait_until
 from bench.runs import case_file, store
 from bench.search.cases import case_of
@@ -184,9 +184,12 @@ def test_only_the_first_and_the_last_run_of_shrinking_wait_out_an_outage(bench: 
     (rounds := tmp_path / "rounds.py").write_text(WEDGE)
     shrink = bench("shrink", file, "--system", describe(tmp_path), "--rounds", rounds, "--jobs", "1")
     output, _ = shrink.communicate(timeout=240)
-    escalations = [
-        it.escalation for run in store.runs_in(tmp_path).runs for it in run.evidence().records(EndingFinished)
-    ]
-    assert escalations == ["none", "no restart", "no restart", "none"], output
+    outcomes = [it.outcome for run in store.runs_in(tmp_path).runs for it in run.evidence().records(EndingFinished)]
+    assert outcomes == [
+        StallOutcome.RESTART_DID_NOT_HELP,
+        StallOutcome.GAVE_UP_WITHOUT_RESTART,
+        StallOutcome.GAVE_UP_WITHOUT_RESTART,
+        StallOutcome.RESTART_DID_NOT_HELP,
+    ], output
     (smallest,) = map(case_file.read, tmp_path.rglob("smallest.json"))
     assert (smallest.settings, rounds_of(smallest).repeat > 1, "again in 1 of 1" in output) == (settings, True, True)

@@ -23,7 +23,6 @@ from bench.core.timeline import (
     BenchFailed,
     Bypassed,
     EndingFinished,
-    Escalation,
     Exited,
     Killed,
     Logged,
@@ -32,6 +31,7 @@ from bench.core.timeline import (
     ScenarioEnded,
     ShutDown,
     Stall,
+    StallOutcome,
     Started,
     Status,
 )
@@ -423,15 +423,19 @@ def test_until_applies_only_to_its_own_entry() -> None:
 
 
 @pytest.mark.parametrize(
-    ("escalation", "logged_s", "verdict"),
-    [("restart", [5], "SKIPPED"), ("none", [5], "OUTAGE"), ("none", [5, 41], "SKIPPED")],
+    ("outcome", "logged_s", "verdict"),
+    [
+        (StallOutcome.SERVED_AFTER_RESTART, [5], "SKIPPED"),
+        (StallOutcome.RESTART_DID_NOT_HELP, [5], "OUTAGE"),
+        (StallOutcome.RESTART_DID_NOT_HELP, [5, 41], "SKIPPED"),
+    ],
 )
 def test_until_restart_covers_no_outage_after_the_restart(
-    escalation: Escalation, logged_s: list[int], verdict: str
+    outcome: StallOutcome, logged_s: list[int], verdict: str
 ) -> None:
     expected = entries("expected = [{ outage = 'any', log = 'x', until = 'restart' }]")
     lines = [Logged(at_s, "n2", "x", matches=("x",)) for at_s in logged_s]
-    ended = EndingFinished(51.0, 10.0, Stall(30.0, "n2 did not respond", ("n2",)), escalation)
+    ended = EndingFinished(51.0, 10.0, Stall(30.0, "n2 did not respond", ("n2",)), outcome)
     assert service_recovers(Evidence((), {}, (*lines, Started(40, "n2"), ended), expected=expected)).verdict == verdict
 
 
@@ -503,32 +507,41 @@ def hang_disk(cluster: SimulatedCluster, leader: str) -> None:
 # Ending
 
 
-def check_recovery(escalation: Escalation | None, expected: tuple[Expected, ...] = ()) -> Finding:
-    ended = EndingFinished(51.0, 10.0, Stall(30.0, "n2 did not respond") if escalation else None, escalation)
+def check_recovery(outcome: StallOutcome | None, expected: tuple[Expected, ...] = ()) -> Finding:
+    ended = EndingFinished(51.0, 10.0, Stall(30.0, "n2 did not respond") if outcome else None, outcome)
     return service_recovers(Evidence((), {}, (ended,), expected=expected))
 
 
 @pytest.mark.parametrize(
-    ("escalation", "reason"),
-    [("longer wait", "served only after 41 s"), ("restart", "served only after a restart"), ("none", "not back")],
+    ("outcome", "reason"),
+    [
+        (StallOutcome.SERVED_AFTER_LONGER_WAIT, "served only after 41 s"),
+        (StallOutcome.SERVED_AFTER_RESTART, "served only after a restart"),
+        (StallOutcome.RESTART_DID_NOT_HELP, "not back"),
+    ],
 )
-def test_the_step_that_helped_is_the_finding_and_can_be_expected(escalation: Escalation, reason: str) -> None:
-    finding = check_recovery(escalation)
+def test_the_step_that_helped_is_the_finding_and_can_be_expected(outcome: StallOutcome, reason: str) -> None:
+    finding = check_recovery(outcome)
     assert (finding.verdict, finding.reason[: len(reason)]) == (Verdict.OUTAGE, reason)
-    declared = check_recovery(escalation, suggested(finding))
+    declared = check_recovery(outcome, suggested(finding))
     assert (declared.verdict.exit_status, len(declared.expected)) == (0, 1)
 
 
 def test_an_expected_delay_does_not_cover_the_need_for_a_restart() -> None:
-    assert check_recovery("restart", suggested(check_recovery("longer wait"))).verdict is Verdict.OUTAGE
+    expected = suggested(check_recovery(StallOutcome.SERVED_AFTER_LONGER_WAIT))
+    assert check_recovery(StallOutcome.SERVED_AFTER_RESTART, expected).verdict is Verdict.OUTAGE
 
 
 @pytest.mark.parametrize(
-    ("escalation", "verdict", "matches"),
-    [(None, "VALID", 0), ("without damaged nodes", "SKIPPED", 1), ("data is lost", "SKIPPED", 0)],
+    ("outcome", "verdict", "matches"),
+    [
+        (None, "VALID", 0),
+        (StallOutcome.SERVED_WITHOUT_DAMAGED_NODES, "SKIPPED", 1),
+        (StallOutcome.DATA_IS_LOST, "SKIPPED", 0),
+    ],
 )
-def test_other_recoveries_are_no_outage(escalation: Escalation | None, verdict: str, matches: int) -> None:
-    finding = check_recovery(escalation)
+def test_other_recoveries_are_no_outage(outcome: StallOutcome | None, verdict: str, matches: int) -> None:
+    finding = check_recovery(outcome)
     assert (finding.verdict, len(finding.expected)) == (verdict, matches)
 
 

@@ -14,7 +14,7 @@ from bench.core.case import Case, NodeSettings, Settings
 from bench.core.operations import AdminRequest, Join, Leave, TakeSnapshot, Transfer
 from bench.core.schedule import Admin, AnyAction, Clients, Schedule
 from bench.core.status import NodeStatus
-from bench.core.timeline import Converged, EndingBegan, EndingFinished, Killed, select
+from bench.core.timeline import Converged, EndingBegan, EndingFinished, Killed, StallOutcome, select
 from bench.core.verdict import Verdict, by_precedence
 from bench.ending.attempt import stall_timeout_s
 from bench.runs.checking import check_all
@@ -145,15 +145,22 @@ def test_crashed_majority_is_reported_as_crash_not_divergence() -> None:
 
 
 @pytest.mark.parametrize(
-    ("silent_s", "restart_helps", "escalation"),
-    [(10, False, None), (30, False, "longer wait"), (math.inf, True, "restart"), (math.inf, False, "none")],
+    ("silent_s", "restart_helps", "outcome"),
+    [
+        (10, False, None),
+        (30, False, StallOutcome.SERVED_AFTER_LONGER_WAIT),
+        (math.inf, True, StallOutcome.SERVED_AFTER_RESTART),
+        (math.inf, False, StallOutcome.RESTART_DID_NOT_HELP),
+    ],
 )
-def test_recovery_records_the_step_that_helped(silent_s: float, restart_helps: bool, escalation: str | None) -> None:
+def test_recovery_records_the_step_that_helped(
+    silent_s: float, restart_helps: bool, outcome: StallOutcome | None
+) -> None:
     class SilentNode(SimulatedBackend):
         def status(self, node: str, key: str = "") -> NodeStatus | None:
             is_over = self.now_s > silent_s or (restart_helps and any(select(self.timeline, Killed)))
             return super().status(node) if is_over or node != "n2" else None
 
     backend = run_faults(Clients(at_s=0.5, for_s=1.5, number=2), kind=SilentNode, recovers=False)
-    assert [ended.escalation for ended in select(backend.timeline, EndingFinished)] == [escalation]
+    assert [ended.outcome for ended in select(backend.timeline, EndingFinished)] == [outcome]
     assert acknowledged_writes_survive(backend.evidence()).verdict is Verdict.VALID

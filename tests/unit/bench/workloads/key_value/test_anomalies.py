@@ -18,6 +18,7 @@ from bench.core.timeline import (
     RoundEnded,
     ScenarioEnded,
     Stall,
+    StallOutcome,
     Started,
     Status,
     UnsyncedDataLost,
@@ -104,7 +105,9 @@ def test_the_headline_names_the_anomaly(headline: str) -> None:
     assert finding.reason.startswith(headline)
 
 
-@pytest.mark.parametrize("healed", [EndingFinished(42, 40, None, "none"), RoundEnded(40, 0, PlannedRound("last"))])
+@pytest.mark.parametrize(
+    "healed", [EndingFinished(42, 40, None, StallOutcome.RESTART_DID_NOT_HELP), RoundEnded(40, 0, PlannedRound("last"))]
+)
 def test_reads_after_the_last_fault_decide_whether_a_write_is_lost(healed: Record) -> None:
     split_brain = fresh_read(31, "old"), fresh_read(32, "new", node="n1")
     (finding,) = findings_of([OLD, NEW, *split_brain, fresh_read(41, "old")], healed)
@@ -152,7 +155,7 @@ def test_the_notes_leave_out_the_faults_of_earlier_rounds() -> None:
 
 @pytest.mark.parametrize(("exit_s", "verdicts"), [(11, ["CRASH"]), (2, ["CRASH", "OUTAGE"])])
 def test_only_a_node_that_keeps_crashing_explains_an_outage(exit_s: float, verdicts: list[str]) -> None:
-    ending = EndingFinished(60, 10, Stall(30, "n1 did not serve", ("n1",)), "none")
+    ending = EndingFinished(60, 10, Stall(30, "n1 did not serve", ("n1",)), StallOutcome.RESTART_DID_NOT_HELP)
     found = findings_of([OLD], Started(0, "n1"), Exited(exit_s, "n1", 1, "fatal: bad record"), ending)
     assert [finding.verdict for finding in found] == verdicts
     assert found[0].reason == "n1 exited with status 1 after it logged: fatal: bad record"
@@ -162,7 +165,9 @@ def test_only_a_node_that_keeps_crashing_explains_an_outage(exit_s: float, verdi
 def test_an_outage_shows_what_each_node_responded() -> None:
     refusal = Response(Outcome.UNKNOWN, "status 503", message="no leader")
     history = [OLD, *(at(at_s, Put("k", "x"), refusal, node="n3") for at_s in (11, 12))]
-    (finding,) = findings_of(history, EndingFinished(60, 10, Stall(30, "n3 did not serve", ("n3",)), "none"))
+    (finding,) = findings_of(
+        history, EndingFinished(60, 10, Stall(30, "n3 did not serve", ("n3",)), StallOutcome.RESTART_DID_NOT_HELP)
+    )
     assert [*map(str.strip, finding.details)] == ["requests to n3 meanwhile", "2 x put: status 503: no leader"]
 
 
