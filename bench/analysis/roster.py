@@ -1,6 +1,6 @@
 """The roster: the nodes that are members, and must therefore return to service. A pure function of the evidence.
 
-Only the bench's own actions release a node. One that the system has evicted by itself remains a member.
+Only the bench's own actions take a node off the roster. A node that the system has evicted remains a member.
 """
 
 import math
@@ -59,7 +59,7 @@ class Roster(dict[str, Standing]):
         if self.get(node) is Standing.SPARE:
             return True
         joins = self._changes(node, Join)
-        if any(join.invoked_s <= at_s <= join.completed_s for join in joins) and self._is_added_anew(node):
+        if any(join.invoked_s <= at_s <= join.completed_s for join in joins) and self._is_removed_before_joins(node):
             return True
         if not self.was_asked_to_leave(node, at_s):
             return False
@@ -68,7 +68,7 @@ class Roster(dict[str, Standing]):
         is_confirmed = any(leave.ok for leave in self._changes(node, Leave))
         return is_undone or is_confirmed or self.get(node) is not Standing.MEMBER
 
-    def _is_added_anew(self, node: str) -> bool:
+    def _is_removed_before_joins(self, node: str) -> bool:
         """Return whether a join of the node begins with its removal (`bench.live.membership`)."""
         return any(record.node == node for record in select(self._timeline, HeldBack))
 

@@ -1,7 +1,7 @@
 """CRASH: a node exited by itself, hung at a stop, or logged a panic or a sanitizer's report.
 
-Every exit and every such line is in the timeline. Each is a crash unless the description expects it, or `_by_default`
-does.
+Every exit and every such line is in the timeline. Each is a crash unless an entry of the description's `expected`
+or a default rule covers it.
 """
 
 import re
@@ -117,11 +117,11 @@ def _started_s(event: Stopped | Logged, evidence: Evidence) -> float:
 def _matching_rule(event: Logged | Exit, end: Stopped | None, panics: list[Logged], evidence: Evidence) -> str:
     """Return the default rule or the description's entry by which one event of an incident is expected, or ""."""
     if end is None:
-        return _declared(event, evidence)
-    return _by_default(event, end, panics, evidence) or _declared(event, evidence)
+        return _matching_entry(event, evidence)
+    return _default_rule(event, end, panics, evidence) or _matching_entry(event, evidence)
 
 
-def _by_default(event: Logged | Exit, end: Stopped, panics: list[Logged], evidence: Evidence) -> str:
+def _default_rule(event: Logged | Exit, end: Stopped, panics: list[Logged], evidence: Evidence) -> str:
     """Return the rule by which any system may exit like this, even with a panic as its last output, or ""."""
     # The bench may kill a process between its panic and its exit. The panic must then fall within the fault.
     exited = end if isinstance(end, Exit) else Exit(event.at_s, end.node, exit_code=1)
@@ -202,7 +202,7 @@ def _lost_its_port(exited: Exit, evidence: Evidence) -> bool:
     return taken
 
 
-def _declared(event: Exit | Logged, evidence: Evidence) -> str:
+def _matching_entry(event: Exit | Logged, evidence: Evidence) -> str:
     """Return the first entry of the description that matches, or ""."""
     for entry in evidence.expected:
         if isinstance(event, Logged):

@@ -16,7 +16,7 @@ STARTUP_CHANGES_PER_NODE = 2
 
 
 def followers_serve(refused: Operation, evidence: Evidence, healed_s: float) -> bool:
-    """Return whether nodes like that of `refused` serve such requests without leading.
+    """Return whether followers with the same role as the refusing node serve this kind of request.
 
     The description's `served_by` decides. Without it, the history does, but only from before the first fault and from
     the endings, of which the last began at `healed_s`. In between, a node may have led without a status showing it.
@@ -27,8 +27,8 @@ def followers_serve(refused: Operation, evidence: Evidence, healed_s: float) -> 
     if request.access is Access.STALE_READ and request.objects:  # A read of the node's own copy.
         return True
     roles = {start.node: start.role for start in evidence.records(Started)}
-    alike = (op for op in evidence.history if op.ok and roles.get(op.node) == roles.get(refused.node))
-    served = [op for op in alike if op.request.function == request.function and op.request.access == request.access]
+    same_role = (op for op in evidence.history if op.ok and roles.get(op.node) == roles.get(refused.node))
+    served = [op for op in same_role if op.request.function == request.function and op.request.access == request.access]
     for since_s, until_s in _quiet_intervals(evidence, healed_s):
         within = [op for op in served if since_s <= op.invoked_s and op.completed_s <= until_s]
         if leaders := leaders_between(evidence, since_s, until_s):

@@ -139,7 +139,7 @@ def _examine(evidence: Evidence, *, is_traced: bool) -> tuple[list[Outage | None
 def _grouped(outages: Sequence[Outage], evidence: Evidence) -> Iterable[list[Outage]]:
     """Group the outages by kind. Those that begin within a deadline, as of writes and of reads, are one event."""
     # `service_recovers` reports the outages of a stalled ending, and also says what ended them.
-    unreported = [outage for outage in outages if not _is_in_stalled_recovery(outage, evidence)]
+    unreported = [outage for outage in outages if not _is_in_stalled_ending(outage, evidence)]
     deadline_s = liveness_deadline_s(evidence.settings)
     groups: dict[str, list[Outage]] = defaultdict(list)
     for outage in unreported:
@@ -149,7 +149,7 @@ def _grouped(outages: Sequence[Outage], evidence: Evidence) -> Iterable[list[Out
     return groups.values()
 
 
-def _is_in_stalled_recovery(outage: Outage, evidence: Evidence) -> bool:
+def _is_in_stalled_ending(outage: Outage, evidence: Evidence) -> bool:
     at_s = outage.finding.at_s or 0
     stalled = (ended for ended in evidence.records(EndingFinished) if ended.outcome in OUTAGES_OF_STALLS)
     return any(ended.since_s <= at_s <= ended.at_s for ended in stalled)
@@ -166,13 +166,13 @@ def service_recovers(evidence: Evidence) -> Finding:
         elif ended.outcome is StallOutcome.SERVED_WITHOUT_DAMAGED_NODES:
             expected.append("a node with a damaged file that does not return to service")
         elif ended.outcome in OUTAGES_OF_STALLS:
-            outages.append(_outage_of_recovery(ended, ended.stall))
+            outages.append(_outage_of_ending(ended, ended.stall))
     reason = f"the healed cluster converged and served within {max(in_time_s, default=0):.1f} s"
     otherwise = passed(RECOVERY, len(in_time_s), reason, "no ending finished with all nodes in time")
     return first_unexpected(outages, evidence, replace(otherwise, expected=tuple(expected)))
 
 
-def _outage_of_recovery(ended: EndingFinished, stall: Stall) -> Outage:
+def _outage_of_ending(ended: EndingFinished, stall: Stall) -> Outage:
     kind, phrase = OUTAGES_OF_STALLS[ended.outcome]
     lasted_s = ended.at_s - ended.since_s
     reason = f"{phrase.format(lasted_s)}: {stall.reason}"

@@ -58,7 +58,7 @@ class FaultArmed(Record, frozen=True):
 
     @property
     def phrase(self) -> str:
-        return f"arranged that {self.fault.phrase} {self.fault.on}"
+        return f"armed a fault: {self.fault.phrase} {self.fault.on}"
 
 
 class Triggered(NodeRecord, frozen=True):
@@ -105,7 +105,7 @@ class RoundEnded(Record, frozen=True):
     observations: tuple[tuple[str, bool], ...] = ()
     """Each part of its state, and whether that was observed."""
     needs: tuple[str, ...] = ()
-    """The capabilities that it declares. The kinds of faults among them are its own, and must hit."""
+    """The capabilities that the round declares. Each kind of fault among them must hit."""
     has_stand_in: bool = False
     """Whether a random node stood in for the leader, because the system reports none."""
 
@@ -328,7 +328,7 @@ class Status(NodeRecord, frozen=True):
 
 
 class Evicted(NodeRecord, frozen=True):
-    """A leader's first status without a member that no request has removed, or its first status with that member."""
+    """A member's removal by the cluster itself, without any request, or its return. A leader's status shows either."""
 
     is_back: bool = False
 
@@ -399,7 +399,7 @@ class EndingBegan(Record, frozen=True):
     workload: str
     first_client: int
     lacks: tuple[str, ...] = ()
-    """The missing capabilities that bear on the obligations."""
+    """The capabilities that some obligation needs, and that the cluster lacks."""
     precedes_restart: bool = False
     """Whether a restart of all nodes, and another ending, are to follow."""
     functions: tuple[str, ...] = ()

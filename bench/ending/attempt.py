@@ -98,7 +98,7 @@ class Attempt:
         """Work off the open rows, and return the time at which there were none. Raises StallError."""
         backend = self._backend
         has_checked_state = False
-        known = 0
+        earlier_progress = 0
         while True:
             self._converge()
             at_s = backend.now_s
@@ -111,8 +111,8 @@ class Attempt:
                 backend.check_final_state()  # It lets the last requests complete, which can open a row again.
                 has_checked_state = True
                 continue
-            if len(self._progress) > known:
-                known = len(self._progress)
+            if len(self._progress) > earlier_progress:
+                earlier_progress = len(self._progress)
                 self._deadline_s = max(self._deadline_s, backend.deadline_s(self._timeout_s))
             elif backend.now_s >= self._deadline_s:
                 raise self._stall_at([row for row in rows if row.state is State.REFUSED] or rows)

@@ -58,7 +58,7 @@ class Ending:
         """When the last attempt found no open obligation, if it did."""
 
     def is_done(self) -> bool:
-        """Return whether an ending has ended, and no fault, start, exit or request has followed."""
+        """Return whether an ending has finished, and no fault, start, exit or request has followed."""
         backend = self._backend
         self._processes.reap()
         changes = EndingFinished | FaultBegan | Started | Stopped | ApplicationStarted

@@ -393,10 +393,10 @@ def obligations(evidence: Evidence) -> list[Row]:
         return []
     began, finished = ending
     evidence = evidence.until(finished.at_s)
-    return Obligations(evidence, began, WORKLOADS.get(began.workload) or _own(began, evidence)).rows()
+    return Obligations(evidence, began, WORKLOADS.get(began.workload) or _users_workload(began, evidence)).rows()
 
 
-def _own(began: EndingBegan, evidence: Evidence) -> Workload:
+def _users_workload(began: EndingBegan, evidence: Evidence) -> Workload:
     """Return a stand-in for the user's workload, which is code. Its final reads are those that the ending has sent."""
     sent = (op.request for op in evidence.history if op.client >= began.first_client)
     reads = list(dict.fromkeys(request for request in sent if request.access is not Access.ADMIN))
