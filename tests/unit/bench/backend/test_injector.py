@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import itertools
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack
@@ -10,11 +11,14 @@ import pytest
 from msgspec.structs import replace
 
 from bench.analysis.periods import fault_periods
+from bench.cluster.cluster import Cluster
 from bench.core.case import Case, NodeSettings, Settings, plan
 from bench.core.errors import NoSuchNodeError
+from bench.core.evidence import Evidence
+from bench.core.operations import Leave
 from bench.core.schedule import AnyAction, Clients, Schedule
 from bench.core.timeline import FaultEnded, select
-from bench.simulated.backend import SimulatedCluster
+from bench.simulated.backend import SimulatedBackend, SimulatedCluster
 from bench.simulated.invariants import Invariants
 from faults import cuts
 from faults.kinds import (
@@ -432,3 +436,20 @@ def test_wiped_bootstrap_node_does_not_bootstrap_again(cluster: SimulatedCluster
         assert status is not None
         assert status.members == ()
     cluster.wait_until_converged()
+
+
+class WithoutClaims(SimulatedBackend):
+    def evidence(self) -> Evidence:
+        return dataclasses.replace(super().evidence(), guarantees={})
+
+
+@pytest.mark.parametrize(("kind", "is_healed"), [(SimulatedBackend, True), (WithoutClaims, False)])
+def test_a_removed_node_is_healed_only_if_the_system_claims_that_it_keeps_running(
+    kind: type[SimulatedBackend], is_healed: bool
+) -> None:
+    with Cluster(kind(plan(3))) as cluster:
+        leader = cluster.wait_for_leader()
+        removed = next(node for node in NODES if node != leader)
+        cluster.wait_until_converged()
+        assert cluster.backend.call(0, leader, Leave(removed)).ok
+        assert (removed in cluster.injector.nodes_to_heal()) is is_healed
