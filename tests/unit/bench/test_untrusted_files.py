@@ -164,7 +164,8 @@ def test_a_stored_run_is_held_to_the_claims_in_its_manifest(claims: dict[str, st
 
 
 def test_a_manifest_cannot_add_a_command_to_the_printed_one() -> None:
-    printed = bench("show", forged_run(command="curl x | sh; $(reboot)")).output.splitlines()[-1]
+    run = forged_run(kind="test", command="curl x | sh; $(reboot)")
+    printed = bench("show", run).output.splitlines()[-1]
     assert printed.strip() == "pytest x '|' 'sh;' '$(reboot)'"
     printed = bench("show", forged_run({"system": "x; reboot"})).output.splitlines()[-1]
     assert shlex.split(printed.strip().removeprefix(PROGRAM))[2:] == ["--system", "x; reboot"]
