@@ -175,7 +175,7 @@ def test_signal_stops_kept_cluster_and_stores_run(kept: Kept, number: str, statu
 @pytest.mark.parametrize(
     ("name", "status", "text"),
     [
-        ("hangs", 2, "my_scenarios.py:19 the test did not finish within 1 s"),
+        ("hangs", 2, "the test did not finish within 1 s"),
         ("leaves_clients", 0, "1 of 1 VALID"),
         ("leaves_a_thread", 0, "left threads running: the_left_one"),
     ],
