@@ -14,8 +14,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-import psutil
-
 from bench.core.operations import Outcome
 from bench.systems.described.functions import CallError, ClientFile, FunctionConnection
 from bench.systems.described.http import REDIRECTIONS, SUCCESSFUL, error_in, templates_of
@@ -30,6 +28,7 @@ from bench.systems.sessions import ThreadLocalSession
 from faults.errors import UserError
 from faults.links import Address
 from faults.network.http_client import HttpResponse
+from faults.network.sockets import open_sockets
 from faults.processes import supervisor
 from faults.processes.managed import run_program, wipe
 from faults.unpatched import time
@@ -354,12 +353,8 @@ class DescribedNode(ProgramProcess):
 
     def listeners(self) -> list[Address]:
         """Return the addresses at which the node's processes listen for TCP."""
-        pids = self.process.pids()
-        addresses = []
-        for tcp in psutil.net_connections("tcp"):
-            if tcp.pid in pids and tcp.status == psutil.CONN_LISTEN and tcp.laddr:
-                addresses.append(Address(*tcp.laddr))
-        return sorted(addresses)
+        sockets = open_sockets(self.process.pids(), ["TCP"])
+        return sorted(Address(local.host or "0.0.0.0", local.port) for _, local, remote in sockets if remote is None)
 
     def is_given(self, port: str) -> bool:
         """Return whether the description passes this port to the node."""
