@@ -100,6 +100,7 @@ def run_pytest(folder: Path, *arguments: str) -> str:
         "BENCH_RUNS": str(folder / "runs"),
         "GITHUB_STEP_SUMMARY": "",
     }
-    command = [sys.executable, "-m", "pytest", "-q", "-p", "bench.pytest_plugin", *arguments]
+    plugins = ["-p", "bench.pytest_plugin", "-p", "no:unraisableexception"]  # That one collects all garbage five times.
+    command = [sys.executable, "-m", "pytest", "-q", *plugins, *arguments]
     done = subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True)
     return done.stderr + done.stdout

@@ -36,6 +36,7 @@ def test_examples_print_what_is_shown(page: str, tmp_path: Path, toxiproxy: Path
 @pytest.mark.parametrize("page", [page for page, text in PAGES.items() if "<!-- file: test_" in text])
 def test_the_documented_tests_pass_on_the_readmes_database_and_none_is_skipped(page: str, tmp_path: Path) -> None:
     write_files("README.md", tmp_path)
+    (tmp_path / "test_partition.py").unlink()  # The other pages need only the README's description.
     write_files(page, tmp_path)
     store = (ROOT / "docs/tutorials/quorumdb/quorumdb.py").read_text()
     (tmp_path / "quorumdb.py").write_text(store.replace("log.flush()", "log.flush(); os.fsync(self.log.fileno())"))

@@ -88,6 +88,8 @@ def get(key: str, _: str) -> tuple[int, str]:
         return 200, json.dumps({"leader": leader, "term": 1, "applied": 1, "digest": digest})
     if has("refuses") or has("wedged"):
         return 503, ""
+    if not key:  # The bench probes the root during a slow start.
+        return 404, ""
     if has("patchy") and key.startswith("k"):
         return 404 if key == "k9" else 503, ""
     count, _, value = share(key, share(key, (0, "", "")))

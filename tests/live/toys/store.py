@@ -15,8 +15,8 @@ import os
 import signal
 import threading
 import time
-import urllib.request
 import zlib
+from http.client import HTTPConnection
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
@@ -204,10 +204,10 @@ class Store(ThreadingHTTPServer):
 
 def send(peer: str, method: str, path: str, body: bytes | None = None, timeout_s: float | None = None) -> bytes:
     """Return the peer's response, which is empty if the peer is down."""
-    request = urllib.request.Request(f"http://{peer}{path}", body, method=method)
     try:
-        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=timeout_s) as response:
-            return bytes(response.read())
+        with contextlib.closing(HTTPConnection(peer, timeout=timeout_s)) as connection:
+            connection.request(method, path, body)
+            return connection.getresponse().read()
     except OSError:
         return b""
 

@@ -65,13 +65,13 @@ def test_summary_truncates_many_failures(tmp_path: Path, monkeypatch: pytest.Mon
 
     monkeypatch.setenv("BENCH_RUNS", str(tmp_path))
     monkeypatch.setattr(run, "run_scenario", one_in_two)
-    result = CliRunner().invoke(cli, ["run", "three_nodes", "--world", "simulated", "--seeds", "0-9999"])
+    result = CliRunner().invoke(cli, ["run", "three_nodes", "--world", "simulated", "--seeds", "0-999"])
     assert result.exit_code == 2
-    _, _, summary = result.output.partition("5000 of 10000 VALID")
+    _, _, summary = result.output.partition("500 of 1000 VALID")
     lines = summary.splitlines()[2:]
-    assert (len(lines), lines[-1]) == (run.MAX_LISTED + 2, f"and {5000 - run.MAX_LISTED} more")
-    seeds = "1, 3, 5, 7, 9, 11, 13, 15, 17, 19 and 4990 more"
-    assert f"UNKNOWN   10.0 s  three_nodes: 5000 of 10000 seeds were UNKNOWN: {seeds}\n" in result.output
+    assert (len(lines), lines[-1]) == (run.MAX_LISTED + 2, f"and {500 - run.MAX_LISTED} more")
+    seeds = "1, 3, 5, 7, 9, 11, 13, 15, 17, 19 and 490 more"
+    assert f"UNKNOWN    1.0 s  three_nodes: 500 of 1000 seeds were UNKNOWN: {seeds}\n" in result.output
 
 
 @pytest.mark.usefixtures("unstored")
