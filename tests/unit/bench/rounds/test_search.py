@@ -19,7 +19,7 @@ from bench.search.worlds import Live
 from tests.docs import PROGRESS
 from tests.unit.bench.cases import rounds_of
 from tests.unit.bench.round_engine.test_runner import FAILING, case_of, write_rounds
-from tests.unit.bench.search.test_stored_searches import bench
+from tests.unit.bench.search.test_search_result import bench
 
 EXPLORE = "explore --world live --black-box --nodes 3 --no-shrink --json"
 

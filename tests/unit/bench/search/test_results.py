@@ -24,7 +24,7 @@ from node.machine.kv import KeyValueStore
 from tests.marks import long_except
 from tests.unit.bench.cases import shorten_schedules
 from tests.unit.bench.search.test_explore import as_node_code
-from tests.unit.bench.search.test_stored_searches import bench
+from tests.unit.bench.search.test_search_result import bench
 
 
 def search_with(monkeypatch: pytest.MonkeyPatch, runs: Path, results: str) -> SearchResult:
