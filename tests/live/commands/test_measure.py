@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import json
 from pathlib import Path
 
@@ -10,11 +11,12 @@ from click.testing import CliRunner
 
 from bench.commands.main import cli
 from bench.core.case import PROFILES
-from bench.runs.benchmarks import MEASUREMENTS
+from bench.runs.benchmarks import FAULTS, MEASUREMENTS, Measurement, sample_interleaved
+from bench.systems.spec import SystemSpec
+from tests.live.clusters import TOYS
 
-pytestmark = pytest.mark.long
 
-
+@pytest.mark.long
 @pytest.mark.usefixtures("toxiproxy")
 @pytest.mark.parametrize("name", MEASUREMENTS)
 def test_a_measurement_yields_samples_and_a_picture(name: str, tmp_path: Path) -> None:
@@ -37,3 +39,11 @@ def test_a_refused_temporary_folder_names_its_variable(tmp_path: Path, monkeypat
     monkeypatch.setattr("bench.runs.store.why_unsuitable", lambda folder: folder.is_relative_to(temporary))
     result = CliRunner().invoke(cli, "measure failover", env={"BENCH_RUNS": str(tmp_path / "runs")})
     assert "set TMPDIR to" in " ".join(result.output.split())
+
+
+@pytest.mark.usefixtures("toxiproxy", "interceptor")
+def test_systems_alternate_on_new_clusters() -> None:
+    counting = Measurement(lambda *_: (float(number) for number in itertools.count()), "ms", 1, trials_per_cluster=2)
+    a, b = (SystemSpec.parse(str(TOYS / name)) for name in ("copies.toml", "quorum.toml"))
+    samples = sample_interleaved(counting, [a, b], "default", FAULTS["kill"], 3)
+    assert list(samples) == [(a, 0), (a, 1), (b, 0), (b, 1), (a, 0), (b, 0)]
