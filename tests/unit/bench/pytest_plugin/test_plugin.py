@@ -192,7 +192,7 @@ def test_only_the_configuration_names_a_path_or_a_command(pytester: pytest.Pytes
     (pytester.path / "sent.case.json").write_bytes(case.to_json())
     pytester.makepyfile(notes="open('executed', 'w').close()")
     run(pytester, "").stdout.fnmatch_lines(["*refusing the system *--cluster-system*", "*1 failed*"])
-    run(pytester, "", "--cluster-system=etcd").stdout.fnmatch_lines(["*can be simulated, not etcd"])
+    run(pytester, "", "--cluster-system=etcd").stdout.fnmatch_lines(["*cannot simulate etcd*"])
     assert not (pytester.path / "executed").exists()
 
 
