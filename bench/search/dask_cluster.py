@@ -63,7 +63,7 @@ def dask_workers(address: str, world: World, report: Callable[[str], None]) -> I
         _check_scheduler(client)
         executor = _CompatibleWorkers(client, report)
         events: list[CaseEvent] = []
-        remote = _DaskWorker(topic=client.id)
+        remote = _DaskWorker(topic=f"cases of {client.id}")  # Dask logs its own events under the bare ID.
         client.subscribe_topic(remote.topic, lambda stamped: events.append(CaseEvent(*stamped[1])))
         try:
             yield WorkerPool(executor, lambda _: executor.poll() * world.TASKS_PER_WORKER, events, remote)
