@@ -58,7 +58,7 @@ class Lifecycle(Enum):
 
 
 @runtime_checkable
-class Workers(Protocol):
+class ClientGroup(Protocol):
     """A group of background clients, one per operation generator.
 
     Each client sends one request at a time and records it in the history. It ends when its generator does, or after
@@ -67,9 +67,9 @@ class Workers(Protocol):
 
     No method waits. Simulated clients make progress only while the caller waits for something else::
 
-        cluster.wait_until(lambda: workers.acknowledged() >= 100, "100 writes are acknowledged")
-        workers.stop()
-        cluster.wait_until(lambda: workers.idle, "the last requests have completed")
+        cluster.wait_until(lambda: group.acknowledged() >= 100, "100 writes are acknowledged")
+        group.stop()
+        cluster.wait_until(lambda: group.idle, "the last requests have completed")
     """
 
     @property
@@ -184,7 +184,7 @@ class Backend(abc.ABC):
         self.without_clients = without_clients
         """The nodes to which no client connects."""
         self.lifecycle = lifecycle
-        self.all_workers: list[Workers] = []
+        self.client_groups: list[ClientGroup] = []
         self.client_numbers = itertools.count()
         self.client_timeouts_s: dict[int, float] = {}
         """The timeout of each live client that does not use the one in the settings."""
@@ -326,9 +326,9 @@ class Backend(abc.ABC):
     def call(self, client: int, node: str, request: Request) -> Operation:
         """Send a request as `client` and wait for the outcome."""
 
-    def workers(
+    def client_group(
         self, generators: Iterable[OpGenerator], nodes: Sequence[str], rate: Rate = FULL_SPEED, timeout_s: float = 0
-    ) -> Workers:
+    ) -> ClientGroup:
         """Create one background client per generator. Each runs until it is stopped or its generator ends.
 
         Unless a response is final, the client moves to the next of `nodes`. Roles are resolved for each request.
@@ -336,21 +336,23 @@ class Backend(abc.ABC):
         clients = [(next(self.client_numbers), generator) for generator in generators]
         if timeout_s:
             self.client_timeouts_s |= {number: timeout_s for number, _ in clients}
-        workers = self._create_workers(clients, self.with_clients(nodes) or nodes, rate)
-        self.all_workers.append(workers)
-        return workers
+        group = self._create_client_group(clients, self.with_clients(nodes) or nodes, rate)
+        self.client_groups.append(group)
+        return group
 
     @abc.abstractmethod
-    def _create_workers(self, clients: Sequence[tuple[int, OpGenerator]], nodes: Sequence[str], rate: Rate) -> Workers:
-        """Create the workers for these client numbers and generators."""
+    def _create_client_group(
+        self, clients: Sequence[tuple[int, OpGenerator]], nodes: Sequence[str], rate: Rate
+    ) -> ClientGroup:
+        """Create the group for these client numbers and generators."""
 
     def disconnect_clients(self) -> None:  # noqa: B027
         """Close the idle connections of clients, so that nodes release what these hold, such as taken messages."""
 
     def check_clients(self) -> None:
         """Re-raise the exception that ended a background client, or raise NodeCrashedError for a failed application."""
-        for workers in self.all_workers:
-            workers.acknowledged()
+        for group in self.client_groups:
+            group.acknowledged()
         for application in self.processes.applications.values():
             application.check()
 
@@ -358,12 +360,12 @@ class Backend(abc.ABC):
     def requesting(self, target: str, request: Request, until_s: float) -> Iterator[None]:
         """Send a request now, and retry until it succeeds, the block ends, or `until_s` is near."""
         generator = until_done(request, lambda: self.now_s + RETRY_RATE.pause_s < until_s)
-        workers = self.workers([generator], [target], RETRY_RATE)
-        workers.start(at_once=True)
+        group = self.client_group([generator], [target], RETRY_RATE)
+        group.start(at_once=True)
         try:
             yield
         finally:
-            workers.stop()
+            group.stop()
 
     # Optional methods
 

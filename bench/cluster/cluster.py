@@ -13,7 +13,7 @@ from typing import Annotated, Any, Final, Self, TypeVar
 import msgspec
 
 from bench.backend.injector import Injector
-from bench.backend.protocol import Backend, Monitor, Watch, Workers
+from bench.backend.protocol import Backend, ClientGroup, Monitor, Watch
 from bench.cluster.application import Application, check_name
 from bench.cluster.client import Client, Recorded, recording
 from bench.cluster.network import Network
@@ -121,7 +121,7 @@ class Cluster:
         self.injector = injector or Injector(backend)
         self.network = Network(backend, self.injector)
         self.default_timeout_s: Final = default_timeout_s
-        self.background_clients: list[Workers] = []
+        self.background_clients: list[ClientGroup] = []
         """The results of `start_clients`."""
         self._exits = contextlib.ExitStack()
         self._client_by_thread: dict[int, int] = {}
@@ -537,7 +537,7 @@ class Cluster:
             completed.append(operation)
 
         self.backend.require(request.function)
-        self.backend.workers([send_once()], [self.resolve(node)]).start(at_once=True)
+        self.backend.client_group([send_once()], [self.resolve(node)]).start(at_once=True)
         return lambda: completed[0] if completed else None
 
     def new_write(self, name: str, text: str) -> Request:
@@ -558,7 +558,7 @@ class Cluster:
         nodes: Collection[str] | None = None,
         retries: bool = True,
         rate: Rate = FULL_SPEED,
-    ) -> Workers:
+    ) -> ClientGroup:
         """Start background clients that send requests to `nodes` (default: all) at `rate`, until they are stopped.
 
         `workload` is the name of a workload for `clients` clients, or one operation generator per client. By default
@@ -573,15 +573,15 @@ class Cluster:
             generators = self._generators_of(workload, clients, retries=retries)
         else:
             generators = list(workload)
-        # The workers resolve "leader" and "follower" for each request.
+        # The clients resolve "leader" and "follower" for each request.
         targets = [node if node in ROLES else self.resolve(node) for node in nodes or self.nodes]
-        workers = self.backend.workers(generators, targets, rate)
-        workers.start()
-        self.background_clients.append(workers)
-        return workers
+        group = self.backend.client_group(generators, targets, rate)
+        group.start()
+        self.background_clients.append(group)
+        return group
 
     @contextlib.contextmanager
-    def run_clients(self, workload: str | Sequence[OpGenerator] | None = None, **options: Any) -> Iterator[Workers]:
+    def run_clients(self, workload: str | Sequence[OpGenerator] | None = None, **options: Any) -> Iterator[ClientGroup]:
         """Run `start_clients` with `workload` and `options` until the block ends, then wait for the last responses.
 
             with cluster.run_clients("register", clients=5):
@@ -589,13 +589,13 @@ class Cluster:
 
         The block's value is that of `start_clients`.
         """
-        workers = self.start_clients(workload, **options)
+        group = self.start_clients(workload, **options)
         try:
-            yield workers
+            yield group
         finally:
-            workers.stop()
+            group.stop()
             timeout_s = self.plan.settings.client_timeout_s + DEFAULT_TIMEOUT_S
-            self.wait_until(lambda: workers.idle, "the workers' last responses", timeout_s)
+            self.wait_until(lambda: group.idle, "the clients' last responses", timeout_s)
 
     def _generators_of(self, name: str, clients: int, *, retries: bool) -> list[OpGenerator]:
         workload = find_workload(name, self.backend)
@@ -807,7 +807,7 @@ class Cluster:
         `on` names the nodes whose writes count; by default, all. The writes come from background clients: those of
         `run_clients`, or the load of a round. Raises UserError if there are none.
         """
-        if not self.backend.all_workers:
+        if not self.backend.client_groups:
             raise UserError("cannot wait for writes: no clients run; wait inside `with cluster.run_clients():`")
         self.wait_until(self.writes_condition(count, on), f"clients make {counted(count, 'more write')}", timeout_s)
 
@@ -823,8 +823,8 @@ class Cluster:
         first = len(self.history.writes)
 
         def is_written() -> bool:
-            for workers in self.background_clients:
-                workers.acknowledged()
+            for group in self.background_clients:
+                group.acknowledged()
             writes = self.history.writes[first:]
             return sum(write.invoked_s >= since_s and write.node in nodes for write in writes) >= count
 

@@ -160,13 +160,13 @@ class Nemesis:
         for number in itertools.islice(self._client_numbers, clients.number):
             rng = self._random(f"client/{number}")
             generators.append(make_generator(self._workload, number, rng, retries=schedule.retries))
-        workers = self._backend.workers(generators, self._backend.nodes, Rate(PAUSE_S, schedule.rate_per_s))
+        group = self._backend.client_group(generators, self._backend.nodes, Rate(PAUSE_S, schedule.rate_per_s))
         # Queued after everything else that is due now, so that clients at time 0 find the nodes started.
-        self._at(clients.at_s, workers.start)
+        self._at(clients.at_s, group.start)
         try:
             yield
         finally:
-            workers.stop()
+            group.stop()
 
     def _random(self, name: str) -> random.Random:
         """Return an independent random stream, unaffected by draws from the others."""

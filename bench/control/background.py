@@ -3,7 +3,7 @@
 import threading
 from typing import Any
 
-from bench.backend.protocol import Workers
+from bench.backend.protocol import ClientGroup
 from bench.cluster import Cluster
 from bench.core.operations import Access
 from bench.core.workload import Rate
@@ -18,30 +18,30 @@ class BackgroundWorkload:
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
-        self._workers: Workers | None = None
+        self._group: ClientGroup | None = None
         self._state: dict[str, Any] = {"workload": None, "clients": 0}
         self._lock = threading.Lock()
 
     def start(self, workload: str, clients: int, rate_per_s: float) -> None:
         """Start the clients; `rate_per_s` is per client. Raises UserError for an unknown workload."""
-        workers = self._cluster.start_clients(workload, clients=clients, rate=Rate(rate_per_s=rate_per_s))
+        group = self._cluster.start_clients(workload, clients=clients, rate=Rate(rate_per_s=rate_per_s))
         with self._lock:
             self._stop()
-            self._workers = workers
+            self._group = group
             self._state = {"workload": workload, "clients": clients}
         self._cluster.annotate(f"started {counted(clients, 'client')}: {workload}")
 
     def stop(self) -> None:
         """Stop the clients without waiting for pending requests."""
         with self._lock:
-            if self._workers is not None:
+            if self._group is not None:
                 self._cluster.annotate("stopped the clients")
             self._stop()
 
     def _stop(self) -> None:
-        if self._workers is not None:
-            self._workers.stop()
-        self._workers = None
+        if self._group is not None:
+            self._group.stop()
+        self._group = None
         self._state = {"workload": None, "clients": 0}
 
     def state(self) -> dict[str, Any]:

@@ -350,8 +350,8 @@ class Attempt:
 
         if not clients:
             return 0
-        workers = self._backend.workers(map(until_finished, clients), nodes, Rate(0))
-        workers.start(at_once=True)
-        while not (workers.idle and len(finished) == len(clients)):
+        group = self._backend.client_group(map(until_finished, clients), nodes, Rate(0))
+        group.start(at_once=True)
+        while not (group.idle and len(finished) == len(clients)):
             self._backend.pass_time(self._backend.now_s + POLL_S / 10)
-        return workers.acknowledged()
+        return group.acknowledged()

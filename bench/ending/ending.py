@@ -91,8 +91,8 @@ class Ending:
         Raises ViolationError for an invariant of the simulator.
         """
         backend = self._backend
-        for workers in backend.all_workers:
-            workers.stop()
+        for group in backend.client_groups:
+            group.stop()
         self._injector.finish_applications()
         with self._processes.supervised():
             self._heal()
@@ -189,7 +189,7 @@ class Ending:
             return False
         deadline_s = backend.deadline_s(stall_timeout_s(backend))
         targets = backend.with_clients(nodes or backend.nodes)
-        writers = [backend.workers([new_writer()], [node], WRITE_RATE) for node in targets]
+        writers = [backend.client_group([new_writer()], [node], WRITE_RATE) for node in targets]
         for writer in writers:
             writer.start(at_once=True)
 

@@ -12,7 +12,7 @@ Read from the top. `backend` connects the parts, and none imports it.
 * `links`: Toxiproxy and datagrams, with `bypasses`. `disks`: the data folders.
 * `membership`: joins. `triggers`: faults at a file call or a log line.
 * `processes`: the starts, stops and exits of all nodes.
-* `connections`, `workers`: the bench's clients. `external_clients`: all others. `waiting`, `startup`: waits.
+* `connections`, `clients`: the bench's clients. `external_clients`: all others. `waiting`, `startup`: waits.
 * `statuses`, `log`, `watchdog`: the observers of statuses, output and the bench itself. `monitoring`: Prometheus.
 * `backend`: `LiveBackend` and `LiveCluster`.
 

@@ -16,7 +16,7 @@ import msgspec
 
 from bench.analysis.backoff import backoff_end_s
 from bench.backend.injector import Injector, OnError
-from bench.backend.protocol import Backend, Lifecycle, Watch, Workers, new_history_and_timeline
+from bench.backend.protocol import Backend, ClientGroup, Lifecycle, Watch, new_history_and_timeline
 from bench.cluster import Cluster
 from bench.core.case import Plan
 from bench.core.errors import ClusterStoppedError, DidNotStartError, WaitTimeoutError
@@ -40,6 +40,7 @@ from bench.core.timeline import (
 from bench.core.workload import OpGenerator, Rate
 from bench.live.application import LiveApplication, resolve_launch
 from bench.live.capabilities import why_unsupported_here
+from bench.live.clients import LiveClientGroup, stop_all
 from bench.live.connections import Connections
 from bench.live.disks import LiveDisks
 from bench.live.external_clients import ExternalClients
@@ -57,7 +58,6 @@ from bench.live.statuses import StatusLog
 from bench.live.versions import first_versions
 from bench.live.waiting import wait_until
 from bench.live.watchdog import Watchdog
-from bench.live.workers import LiveWorkers, stop_all
 from bench.systems.protocol import Connection, NodePlan
 from bench.systems.spec import SystemSpec
 from faults.kinds.mechanisms import Launch, Mechanisms
@@ -169,7 +169,7 @@ class LiveBackend(Backend):
             servers = servers_by_source(self._toxiproxy_binary, routes, api_address, files.toxiproxy_log)
             exits.enter_context(self.links.opened(servers))
             exited_helpers = exits.enter_context(system.running_helpers(plans[self.nodes[0]]))
-            exits.callback(stop_all, self.all_workers)
+            exits.callback(stop_all, self.client_groups)
             exits.callback(self.processes.close)
             exits.callback(self.links.proxies.close)
             exits.callback(self._connections.close)
@@ -364,9 +364,11 @@ class LiveBackend(Backend):
             self._nodes[request.node].watch()  # An exit that is noticed after the join would count as a member's.
         return self.history.completed(number, response, self.now_s)
 
-    def _create_workers(self, clients: Sequence[tuple[int, OpGenerator]], nodes: Sequence[str], rate: Rate) -> Workers:
-        rng = random.Random(f"{self.plan.seed}/workers/{len(self.all_workers)}")
-        return LiveWorkers(clients, nodes, self.call, rate=rate, rng=rng, on_end=self._connections.end_client)
+    def _create_client_group(
+        self, clients: Sequence[tuple[int, OpGenerator]], nodes: Sequence[str], rate: Rate
+    ) -> ClientGroup:
+        rng = random.Random(f"{self.plan.seed}/workers/{len(self.client_groups)}")
+        return LiveClientGroup(clients, nodes, self.call, rate=rate, rng=rng, on_end=self._connections.end_client)
 
     def disconnect_clients(self) -> None:
         self._connections.end_client()

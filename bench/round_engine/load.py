@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager
 from typing import NamedTuple
 
-from bench.backend.protocol import Workers
+from bench.backend.protocol import ClientGroup
 from bench.cluster.cluster import Cluster
 from bench.core.case import LoadSize
 from bench.core.operations import TakeSnapshot
@@ -143,20 +143,20 @@ class Load:
     def flooded(self, writers: int, value_bytes: int = 0) -> Iterator[None]:
         """Run more writers at full speed during the block, on the node that has acknowledged the last write."""
         node = self._cluster.history.writes[-1].node
-        workers = self._clients.start([self._clients.writer(value_bytes) for _ in range(writers)], [node], FULL_SPEED)
+        group = self._clients.start([self._clients.writer(value_bytes) for _ in range(writers)], [node], FULL_SPEED)
         try:
             yield
         finally:
-            workers.stop()
+            group.stop()
 
     @contextlib.contextmanager
-    def contended(self, clients: int) -> Iterator[Workers]:
+    def contended(self, clients: int) -> Iterator[ClientGroup]:
         """Run more clients of the workload, which race for the same keys, at full speed during the block."""
-        workers = self._clients.start([self._clients.workload_client() for _ in range(clients)], self.nodes, FULL_SPEED)
+        group = self._clients.start([self._clients.workload_client() for _ in range(clients)], self.nodes, FULL_SPEED)
         try:
-            yield workers
+            yield group
         finally:
-            workers.stop()
+            group.stop()
 
     def slowed(self) -> AbstractContextManager[None]:
         """Leave only the slow clients during the block. Each sends about one request a second."""
@@ -209,7 +209,7 @@ class BackgroundClients:
         self._is_measured = False
         """Whether the latency is known, which the fast clients need."""
         self._to_review: dict[str, Iterator[str]] = {}
-        self._running: dict[_Group, Workers] = {}
+        self._running: dict[_Group, ClientGroup] = {}
         self.mix = Mix()
         self.nodes = backend.with_clients(backend.nodes)
         self.timeout_s = backend.plan.settings.client_timeout_s
@@ -222,11 +222,11 @@ class BackgroundClients:
 
     # Starting and stopping
 
-    def start(self, clients: list[OpGenerator], nodes: Sequence[str], rate: Rate, timeout_s: float = 0) -> Workers:
+    def start(self, clients: list[OpGenerator], nodes: Sequence[str], rate: Rate, timeout_s: float = 0) -> ClientGroup:
         """Start clients on these nodes. With `timeout_s` they are fast ones, which begin at different times."""
-        workers = self._backend.workers(clients, nodes, rate, timeout_s)
-        workers.start(at_once=not timeout_s)
-        return workers
+        group = self._backend.client_group(clients, nodes, rate, timeout_s)
+        group.start(at_once=not timeout_s)
+        return group
 
     def restart(self) -> None:
         """Replace all clients, which an ending may have stopped."""
@@ -288,13 +288,13 @@ class BackgroundClients:
             if writable and (is_fast or not can_read):
                 yield _Group(is_fast, writes=True, nodes=writable, is_roaming=True)
 
-    def _start_slow(self, group: _Group) -> Workers:
+    def _start_slow(self, group: _Group) -> ClientGroup:
         if group.is_roaming:  # Only the workload's own clients can read.
             return self.start([self.workload_client() for _ in group.nodes], group.nodes, WORKLOAD_RATE)
         clients = [self.workload_client(), self.writer()] if group.writes else [self._reader_on(*group.nodes)]
         return self.start(clients, group.nodes, SLOW_RATE)
 
-    def _start_fast(self, group: _Group) -> Workers:
+    def _start_fast(self, group: _Group) -> ClientGroup:
         node_count = len(self.nodes)
         # A workload without a read of one key must read every write at the end, so it writes less.
         writes_per_s = WRITES_PER_S if self._workload.read else WRITES_PER_S / 2

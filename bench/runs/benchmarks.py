@@ -192,7 +192,7 @@ def _writing(
             operation = yield write(f"k{next(numbers) % KEY_COUNT}", VALUE)
             done.append(operation)
 
-    workers = cluster.backend.workers([writer() for _ in range(clients)], nodes, rate, timeout_s)
+    workers = cluster.backend.client_group([writer() for _ in range(clients)], nodes, rate, timeout_s)
     workers.start(at_once=True)
     try:
         yield done

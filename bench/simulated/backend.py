@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 import msgspec
 
 from bench.backend.injector import Injector, OnError
-from bench.backend.protocol import Backend, Recorder, Workers, new_history_and_timeline
+from bench.backend.protocol import Backend, ClientGroup, Recorder, new_history_and_timeline
 from bench.cluster import Cluster
 from bench.core.capabilities import NOT_SIMULATED
 from bench.core.case import Plan
@@ -20,7 +20,7 @@ from bench.core.timeline import Status
 from bench.core.verdict import Visibility
 from bench.core.workload import OpGenerator, Rate
 from bench.ending.attempt import has_converged
-from bench.simulated.clients import SimulatedWorkers
+from bench.simulated.clients import SimulatedClientGroup
 from bench.simulated.invariants import Invariants
 from bench.simulated.mechanisms import SimulatedDisks, SimulatedLinks, SimulatedProcesses
 from bench.simulated.observer import Observer
@@ -182,8 +182,10 @@ class SimulatedBackend(Backend):
         # This wait always succeeds, because a client timeout also completes the operation.
         return self.wait_until(lambda: completed, f"a response to {request.describe_with_sequence()}", math.inf)[0]
 
-    def _create_workers(self, clients: Sequence[tuple[int, OpGenerator]], nodes: Sequence[str], rate: Rate) -> Workers:
-        return SimulatedWorkers(self.world, clients, nodes, rate=rate, resolve=self.resolve)
+    def _create_client_group(
+        self, clients: Sequence[tuple[int, OpGenerator]], nodes: Sequence[str], rate: Rate
+    ) -> ClientGroup:
+        return SimulatedClientGroup(self.world, clients, nodes, rate=rate, resolve=self.resolve)
 
     # Time
 

@@ -8,7 +8,7 @@ from bench.core.workload import ClientState, OpGenerator, Rate
 from bench.simulated.world import VirtualWorld
 
 
-class SimulatedWorkers:
+class SimulatedClientGroup:
     """One client per operation generator. `resolve` maps a name or role to a node."""
 
     def __init__(

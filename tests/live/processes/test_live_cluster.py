@@ -377,7 +377,7 @@ def test_operation_is_recorded_before_its_response(cluster: LiveCluster) -> None
     """The history must include pending operations even if the bench is killed."""
     leader = cluster.wait_for_leader()
     cluster.pause(leader)
-    workers = cluster.backend.workers([distinct_writes(0, 0)], [leader])
+    workers = cluster.backend.client_group([distinct_writes(0, 0)], [leader])
     workers.start(at_once=True)
 
     def written() -> list[Operation]:
@@ -453,7 +453,7 @@ def test_leftover_clients_and_faults_end_with_the_cluster(tmp_path: Path, toxipr
     with unopened(plan(2), tmp_path, toxiproxy) as cluster, ExitStack() as pause, ExitStack() as cut:
         with cluster:
             leader = cluster.wait_for_leader()
-            workers = cluster.backend.workers([distinct_writes(0, 0)], ["leader"])
+            workers = cluster.backend.client_group([distinct_writes(0, 0)], ["leader"])
             workers.start()
             client = cluster.client(leader)
             client.put("k", "v")

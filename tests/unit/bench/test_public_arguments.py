@@ -12,7 +12,7 @@ import msgspec
 import pytest
 
 from bench import api
-from bench.backend.protocol import Workers
+from bench.backend.protocol import ClientGroup
 from bench.cluster import Client
 from bench.cluster.network import Network
 from bench.core.case import plan
@@ -80,7 +80,7 @@ def example(annotation: Any, cluster: api.Cluster) -> Any:
         return (example(parts[0], cluster),)
     if issubclass(kind, Enum):
         return list(kind)[-1]
-    if kind is Workers:
+    if kind is ClientGroup:
         return cluster.start_clients()
     if issubclass(kind, NodeFault):
         return kind("n2")

@@ -570,7 +570,7 @@ def check_core(core: type[Raft], disturb: Callable[[SimulatedCluster, str], None
         leader = cluster.put("before", "kept")
         cluster.wait_until_converged()
         disturb(cluster, leader)
-        workers = cluster.backend.workers([distinct_writes(1, 0), fresh_reads()], cluster.nodes, Rate(0.25))
+        workers = cluster.backend.client_group([distinct_writes(1, 0), fresh_reads()], cluster.nodes, Rate(0.25))
         workers.start()
         cluster.backend.pass_time(cluster.now_s + 25)
     cluster.backend.timeline.record(ScenarioEnded(cluster.now_s))

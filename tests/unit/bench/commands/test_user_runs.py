@@ -291,7 +291,7 @@ def leave_a_dead_client(cluster):
     def client():
         yield Put("x", "1")
         raise {error}("the client broke")
-    cluster.backend.workers([client()], cluster.nodes).start()
+    cluster.backend.client_group([client()], cluster.nodes).start()
     with contextlib.suppress({error}):
         cluster.backend.pass_time(cluster.now_s + 10)
 """

@@ -42,7 +42,7 @@ from bench.search.case_result import simulate
 from bench.search.cases import case_of
 from bench.simulated import backend as simulated
 from bench.simulated.backend import SimulatedBackend
-from bench.simulated.clients import SimulatedWorkers
+from bench.simulated.clients import SimulatedClientGroup
 from bench.workloads import WORKLOADS
 from faults.errors import UserError
 from faults.kinds import Cut, Delay, JoinAtWrongAddress, MessageFaults, SlowDisk
@@ -175,7 +175,7 @@ def test_omitted_faults_are_listed_and_a_case_without_any_is_unknown(
     assert stored.case() == NOISY.with_body(faults=NOISY.schedule.without({"message_faults"}).faults)
 
 
-class FullDiskWorkers(SimulatedWorkers):
+class FullDiskWorkers(SimulatedClientGroup):
     """Workers that cannot write the history."""
 
     def start(self, *, at_once: bool = False) -> None:
@@ -185,10 +185,10 @@ class FullDiskWorkers(SimulatedWorkers):
 class FullDiskBackend(SimulatedBackend):
     def workers(
         self, generators: Iterable[OpGenerator], nodes: Sequence[str], rate: Rate = FULL_SPEED, timeout_s: float = 0
-    ) -> SimulatedWorkers:
+    ) -> SimulatedClientGroup:
         clients = [(next(self.client_numbers), generator) for generator in generators]
         workers = FullDiskWorkers(self.world, clients, nodes, rate=rate, resolve=self.resolve)
-        self.all_workers.append(workers)
+        self.client_groups.append(workers)
         return workers
 
 

@@ -5,7 +5,7 @@ import random
 import threading
 from collections.abc import Callable, Sequence
 
-from bench.backend.protocol import Workers
+from bench.backend.protocol import ClientGroup
 from bench.core.errors import ClusterStoppedError, NoSuchNodeError
 from bench.core.operations import Operation, Request
 from bench.core.workload import ClientState, OpGenerator, Rate
@@ -25,7 +25,7 @@ REFUSAL_FACTOR = 10
 """The least pause after a refusal, as a multiple of its duration."""
 
 
-class LiveWorkers:
+class LiveClientGroup:
     """One thread per client, each given as (number, generator).
 
     `call` sends a request. It raises NoSuchNodeError for a vacant role ("leader"), and ClusterStoppedError after
@@ -131,11 +131,11 @@ def _backoff_s(outage_s: float, latency_s: float) -> float:
     return min(max(BACKOFF_SHARE * outage_s, REFUSAL_FACTOR * refusal_s), MAX_BACKOFF_S)
 
 
-def stop_all(all_workers: Sequence[Workers]) -> None:
+def stop_all(client_groups: Sequence[ClientGroup]) -> None:
     """Stop the clients that a scenario left running. The nodes are down by now, so pending requests fail quickly."""
-    for workers in all_workers:
-        workers.stop()
+    for group in client_groups:
+        group.stop()
     until_s = time.monotonic() + SHUTDOWN_S
-    for workers in all_workers:
-        assert isinstance(workers, LiveWorkers)
-        workers.join(until_s - time.monotonic())
+    for group in client_groups:
+        assert isinstance(group, LiveClientGroup)
+        group.join(until_s - time.monotonic())
