@@ -14,7 +14,7 @@ from typing import cast
 import msgspec
 
 from bench import api
-from bench.by_hand.calls import Call, call_of
+from bench.by_hand.calls import MethodCall, call_of
 from bench.core import steps
 from bench.core.history import as_declared
 from bench.core.operations import Request
@@ -148,8 +148,8 @@ class _Writer:
                 position = field.end("node")
         return _Code("f" + _literal(template + _doubled_braces(word[position:]))) if template else word
 
-    def _code_of(self, call: Call) -> str:
-        owner = self._code_of(call.on) if isinstance(call.on, Call) else call.on
+    def _code_of(self, call: MethodCall) -> str:
+        owner = self._code_of(call.on) if isinstance(call.on, MethodCall) else call.on
         if call.method == "__getitem__":
             return f"{owner}[{_literal(*call.arguments)}]"
         keywords = {name: self._argument(value) for name, value in call.keywords.items()}
@@ -158,7 +158,7 @@ class _Writer:
     def _argument(self, value: object) -> object:
         """Return the code for an argument that is no plain literal. Faults and links get variables for their parts."""
         match value:
-            case Call():
+            case MethodCall():
                 return _Code(f"lambda: {self._code_of(value)}")
             case Fault():
                 return self._fault(value)

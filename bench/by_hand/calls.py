@@ -1,9 +1,10 @@
 """The meaning of each step, as a call of the public API. `player` makes these calls, and `as_test` prints them."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import assert_never
 
+from bench.backend.injector import Resolve
 from bench.core import steps
 from bench.core.history import as_declared
 from bench.core.steps import Step
@@ -16,32 +17,30 @@ from faults.links import Mode
 RETRIED = {"join": "add_member", "leave": "remove_member", "transfer": "transfer_leadership"}
 """The methods that repeat an operator's request until it has taken effect."""
 
-Resolve = Callable[[str], str]
-
 
 @dataclass(frozen=True)
-class Call:
-    """A call of a method, such as ``network.cut``. A `Call` among its arguments stands for a function that makes it."""
+class MethodCall:
+    """A call such as ``network.cut``. A `MethodCall` among its arguments stands for a function that makes it."""
 
     method: str
     arguments: tuple[object, ...]
     keywords: Mapping[str, object]
-    on: "str | Call" = "cluster"
+    on: "str | MethodCall" = "cluster"
     """The object that has the method: a variable, or the result of another call."""
     variable: str = ""
     """The variable that gets the result."""
 
-    def then(self, method: str, /, *arguments: object, **keywords: object) -> "Call":
+    def then(self, method: str, /, *arguments: object, **keywords: object) -> "MethodCall":
         """Return a call on the result of this one."""
         return replace(_call(method, *arguments, **keywords), on=self)
 
 
-def _call(method: str, /, *arguments: object, **keywords: object) -> Call:
+def _call(method: str, /, *arguments: object, **keywords: object) -> MethodCall:
     """Return a call on the cluster, without the keywords that are None."""
-    return Call(method, arguments, {name: value for name, value in keywords.items() if value is not None})
+    return MethodCall(method, arguments, {name: value for name, value in keywords.items() if value is not None})
 
 
-def call_of(step: Step, resolve: Resolve) -> Call:
+def call_of(step: Step, resolve: Resolve) -> MethodCall:
     """Return the call that performs a step. `resolve` gives the argument for a node's part or name."""
     match step:
         case steps.Inject(fault):
@@ -92,7 +91,7 @@ def _resolved(nodes: str | tuple[str, ...], resolve: Resolve) -> str | list[str]
     return resolve(nodes[0]) if len(nodes) == 1 else list(map(resolve, nodes))
 
 
-def _injection(fault: AnyFault, resolve: Resolve) -> Call:
+def _injection(fault: AnyFault, resolve: Resolve) -> MethodCall:
     """Return the shortest call that begins the fault."""
     match fault:
         case Crash(nodes, during_fsync=False, on=None):
@@ -111,7 +110,7 @@ def _injection(fault: AnyFault, resolve: Resolve) -> Call:
     return _call("begin", fault.renamed(resolve))
 
 
-def _healing(step: steps.Heal, resolve: Resolve) -> Call:
+def _healing(step: steps.Heal, resolve: Resolve) -> MethodCall:
     only = FAULTS[step.only] if step.only else None
     if step.links:
         return _call("network.heal", links=tuple(link.renamed(resolve) for link in step.links), only=only)
@@ -122,7 +121,7 @@ def _healing(step: steps.Heal, resolve: Resolve) -> Call:
     return _call("heal", resolve(step.node), only=only)
 
 
-def _request(step: steps.Send, node: str) -> Call:
+def _request(step: steps.Send, node: str) -> MethodCall:
     request = as_declared(step.request, request_types())
     client = _call("client", node)
     match request, step.how:

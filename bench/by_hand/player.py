@@ -5,7 +5,7 @@ from functools import partial
 from operator import attrgetter
 from typing import Any
 
-from bench.by_hand.calls import Call, call_of
+from bench.by_hand.calls import MethodCall, call_of
 from bench.cluster import Cluster
 from bench.core.steps import Spawn, Step
 from faults.errors import UserError
@@ -27,12 +27,12 @@ def play_steps(cluster: Cluster, all_steps: Iterable[Step]) -> None:
             objects[call.variable] = result
 
 
-def _make(call: Call, objects: Mapping[str, object]) -> Any:
-    if isinstance(call.on, Call):
+def _make(call: MethodCall, objects: Mapping[str, object]) -> Any:
+    if isinstance(call.on, MethodCall):
         owner = _make(call.on, objects)
     elif call.on in objects:
         owner = objects[call.on]
     else:
         raise UserError(f"cannot {call.method} the {call.on}: no earlier step has started it; remove this step")
-    arguments = [partial(_make, value, objects) if isinstance(value, Call) else value for value in call.arguments]
+    arguments = [partial(_make, value, objects) if isinstance(value, MethodCall) else value for value in call.arguments]
     return attrgetter(call.method)(owner)(*arguments, **call.keywords)

@@ -59,18 +59,22 @@ def keeping_runner(progress: Status) -> Callable[..., Run]:
 
 def keep_cluster(cluster: Cluster, finding: Finding) -> int | None:
     """Serve the cluster until the user stops it. Return the signal that should also end the program, if any."""
-    from bench.control.serving import SIGNALS, Shutdown, serving  # Slow to import.
+    from bench.control.serving import SIGNALS, StopRequests, serving  # Slow to import.
 
     assert isinstance(cluster, LiveCluster)
     cluster.injector.keep_on_failure.keep_faults()
     cluster.backend.stop_recording()
     name = f"kept-{os.getpid()}"
-    shutdown = Shutdown()
-    with handled(SIGNALS, shutdown.on_signal), registry.reserved(name), serving(name, cluster, shutdown) as commands:
+    stop_requests = StopRequests()
+    with (
+        handled(SIGNALS, stop_requests.on_signal),
+        registry.reserved(name),
+        serving(name, cluster, stop_requests) as commands,
+    ):
         _print_instructions(name, commands.status(), finding, cluster.backend.recording.folder)
-        reason = shutdown.wait()
+        reason = stop_requests.wait()
         print_last(f"{reason}; checking the run")
-    return None if shutdown.signal_number == signal.SIGINT else shutdown.signal_number
+    return None if stop_requests.signal_number == signal.SIGINT else stop_requests.signal_number
 
 
 def _print_instructions(name: str, status: dict[str, Any], finding: Finding, folder: Path) -> None:

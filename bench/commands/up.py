@@ -60,7 +60,7 @@ from faults.processes.managed import redirect_output
 
 if TYPE_CHECKING:
     from bench.control.commands import Commands
-    from bench.control.serving import Shutdown
+    from bench.control.serving import StopRequests
 
 OUTPUT_CLOSED = "ended because its output was closed"
 ALL_INTERFACES = "0.0.0.0"
@@ -222,14 +222,14 @@ def _fetch(system: SystemSpec) -> float:
 
 
 def _run(spec: RunSpec, runs: Path, options: UpOptions, fetch_s: float) -> None:
-    from bench.control.serving import SIGNALS, Shutdown  # Slow to import, and --detach does not need it.
+    from bench.control.serving import SIGNALS, StopRequests  # Slow to import, and --detach does not need it.
 
-    shutdown = Shutdown()
+    stop_requests = StopRequests()
     out = console()
     # Install the handlers only now: fetching Toxiproxy can take a minute, and Ctrl-C must abort it.
     for number in SIGNALS:
         if signal.getsignal(number) is not signal.SIG_IGN:  # As under nohup.
-            signal.signal(number, shutdown.on_signal)
+            signal.signal(number, stop_requests.on_signal)
     spec = replace(
         spec,
         success="all commands were carried out",
@@ -241,7 +241,7 @@ def _run(spec: RunSpec, runs: Path, options: UpOptions, fetch_s: float) -> None:
     with starting, open_run(spec, runs) as session:
         starting.stop()
         cluster = session.live_cluster()
-        reason = _serve(cluster, options, shutdown, out, fetch_s)
+        reason = _serve(cluster, options, stop_requests, out, fetch_s)
         print_last(reason)
         record_last_state(cluster)
         session.end_test()
@@ -260,7 +260,7 @@ def _print_result(run: store.StoredRun) -> None:
     print_last(storage_summary(run))
 
 
-def _serve(cluster: LiveCluster, options: UpOptions, shutdown: Shutdown, out: Console, fetch_s: float) -> str:
+def _serve(cluster: LiveCluster, options: UpOptions, stop_requests: StopRequests, out: Console, fetch_s: float) -> str:
     """Show the cluster until shutdown, and return the reason. The startup duration shown excludes `fetch_s`."""
     from bench.control.serving import serving
 
@@ -278,15 +278,15 @@ def _serve(cluster: LiveCluster, options: UpOptions, shutdown: Shutdown, out: Co
             cluster.monitor(options.alerts_faster)
         except UserError as error:
             print_lines(out, f"running without Prometheus: {error}")
-    with serving(options.name, cluster, shutdown, options.listener) as commands:
+    with serving(options.name, cluster, stop_requests, options.listener) as commands:
         try:
             _print_instructions(cluster, options.name, leader, seconds, out)
             announce = partial(_announce_exits, cluster, out)
             if out.is_terminal:
-                watch(out, _statuses_until(shutdown, commands, announce))
+                watch(out, _statuses_until(stop_requests, commands, announce))
             else:
                 watch(out, [commands.status()])  # Print the table once, and do not poll the nodes.
-            return shutdown.wait(announce)
+            return stop_requests.wait(announce)
         except (BrokenPipeError, SystemExit):  # rich ends the program when its reader is gone.
             return OUTPUT_CLOSED
         except OSError as error:
@@ -352,8 +352,10 @@ def _announce_exits(cluster: LiveCluster, out: Console) -> None:
         print_lines(out, announcement)
 
 
-def _statuses_until(shutdown: Shutdown, commands: Commands, meanwhile: Callable[[], None]) -> Iterator[dict[str, Any]]:
-    while shutdown.empty():
+def _statuses_until(
+    stop_requests: StopRequests, commands: Commands, meanwhile: Callable[[], None]
+) -> Iterator[dict[str, Any]]:
+    while stop_requests.empty():
         meanwhile()
         yield commands.status()
         time.sleep(REFRESH_S)

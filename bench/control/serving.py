@@ -34,7 +34,7 @@ SIGNALS = {signal.SIGINT: "Ctrl-C", signal.SIGTERM: "SIGTERM", signal.SIGHUP: "S
 """The signals that stop the cluster gracefully."""
 
 
-class Shutdown(queue.SimpleQueue[str]):
+class StopRequests(queue.SimpleQueue[str]):
     """The reasons to stop a cluster; the first one counts.
 
     Not an Event: set() in a signal handler can deadlock with the wait() that it interrupted.
@@ -58,11 +58,11 @@ class Shutdown(queue.SimpleQueue[str]):
 
 @contextlib.contextmanager
 def serving(
-    name: str, cluster: LiveCluster, shutdown: Shutdown, listener: socket.socket | None = None
+    name: str, cluster: LiveCluster, stop_requests: StopRequests, listener: socket.socket | None = None
 ) -> Iterator[Commands]:
     """Serve the control API and list the cluster in the registry during the block. Call this in `registry.reserved`."""
     token = secrets.token_urlsafe(32)
-    commands = Commands(cluster, lambda by: shutdown.put(f"taken down by: {by}"))
+    commands = Commands(cluster, lambda by: stop_requests.put(f"taken down by: {by}"))
     server = ControlServer(control_app(token, commands.table, _dashboard(cluster, commands)), listener)
     server.start()
     try:

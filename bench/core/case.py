@@ -36,7 +36,7 @@ VALID_VALUES = {
 }
 """The values that an error message lists, by the name of the field."""
 
-Seconds = Annotated[float, msgspec.Meta(gt=0, le=86_400)]
+PositiveSeconds = Annotated[float, msgspec.Meta(gt=0, le=86_400)]
 Patience = Annotated[float, msgspec.Meta(ge=0.01, le=100)]
 Count = Annotated[int, msgspec.Meta(ge=1, le=2**31)]
 
@@ -84,13 +84,13 @@ class NodeSettings(msgspec.Struct, omit_defaults=True, frozen=True, kw_only=True
     A scenario or a pytest test must leave these three at their defaults, because its profile sets them.
     """
 
-    heartbeat_timeout_s: Seconds = 1.0
+    heartbeat_timeout_s: PositiveSeconds = 1.0
     """A follower suspects its leader after this long without contact."""
-    election_timeout_s: Seconds = 1.0
+    election_timeout_s: PositiveSeconds = 1.0
     """An election times out after a random time between this and twice this."""
-    leader_lease_timeout_s: Seconds | None = None
+    leader_lease_timeout_s: PositiveSeconds | None = None
     """A lease lasts this long after a request that a majority acknowledged. None is half the heartbeat timeout."""
-    commit_timeout_s: Seconds = 0.05
+    commit_timeout_s: PositiveSeconds = 0.05
     """A leader sends a new commit index within this time, even if it has nothing else to send."""
 
     # Batching and flow control
@@ -106,7 +106,7 @@ class NodeSettings(msgspec.Struct, omit_defaults=True, frozen=True, kw_only=True
     waiting_messages: Count = 1024
     """Queue length per link above which messages are dropped."""
 
-    snapshot_interval_s: Seconds = 120.0
+    snapshot_interval_s: PositiveSeconds = 120.0
     """A node takes a snapshot after this time, even if it has fewer new entries than `snapshot_threshold`."""
     snapshot_threshold: Count = 8192
     """A snapshot is taken after this many entries."""
@@ -147,9 +147,9 @@ class Settings(msgspec.Struct, omit_defaults=True, frozen=True, kw_only=True, fo
         Settings(client_timeout_s=2, outage_after_s=30, node=NodeSettings(snapshot_threshold=100))
     """
 
-    client_timeout_s: Seconds = 8.0
+    client_timeout_s: PositiveSeconds = 8.0
     """A request without a response ends as UNKNOWN after this time. `patience` does not extend it."""
-    outage_after_s: Seconds = OUTAGE_AFTER_S
+    outage_after_s: PositiveSeconds = OUTAGE_AFTER_S
     """A healthy majority must elect a leader and serve a client within this time, times the `patience`."""
     patience: Patience = 1.0
     """The factor on every deadline for the cluster: to start, elect a leader, converge and serve again. A factor below

@@ -16,7 +16,7 @@ from bench.report.explain import explain_stored_run
 from bench.report.log_excerpts import application_excerpts, node_excerpts
 from bench.report.run_view import RunView
 from bench.runs.specs import LEFT_OUT
-from bench.text.events import Kind
+from bench.text.events import EventKind
 
 COLUMNS = 120
 ROWS = 25
@@ -129,12 +129,14 @@ def events(explanation: Explanation, rows: float = math.inf) -> list[str]:
     """Return the events before the violation. To fit into `rows`, keep the essential, cited and latest ones."""
     *before, violation = explanation.events
     if explanation.finding.verdict is Verdict.CRASH:  # The headline is about that exit.
-        before = [event for event in before if event.kind is not Kind.DOWN or event.at_s != explanation.finding.at_s]
+        before = [
+            event for event in before if event.kind is not EventKind.DOWN or event.at_s != explanation.finding.at_s
+        ]
     if not before:
         return []
     heading = f"events before the {explanation.noun} at {violation.at_s:.4f}, in seconds from the start"
     kept = list(before)
-    by_importance = sorted(before, key=lambda event: event.kind is Kind.RESPONSE)
+    by_importance = sorted(before, key=lambda event: event.kind is EventKind.RESPONSE)
     droppable = [event for event in by_importance[:-1] if not event.is_essential]
     lines = replace(explanation, events=tuple(kept)).lines(COLUMNS)
     while droppable and 1 + len(lines) > rows:

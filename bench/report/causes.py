@@ -20,7 +20,7 @@ from bench.core.operations import Operation, Outcome
 from bench.core.timeline import Logged
 from bench.core.verdict import Finding, Verdict
 from bench.text import phrases
-from bench.text.events import Event, Kind, of_black_box, of_faults, of_operators
+from bench.text.events import Event, EventKind, of_black_box, of_faults, of_operators
 from faults.kinds import Pause
 from faults.links import CLIENT
 from faults.phrases import counted, times
@@ -29,21 +29,24 @@ WIDTH = 100
 """The columns at which an explanation wraps."""
 MAX_LINES_PER_EVENT = 4
 """A longer event is cut, so that it cannot bury the others."""
-ELECTIONS = (Kind.CAMPAIGN, Kind.VOTE, Kind.ELECTED, Kind.STEPPED_DOWN)
-ALWAYS_SHOWN = (Kind.CONFIG_CHANGE, Kind.DIVERGED, Kind.OPERATOR, Kind.REFUSED, Kind.SUMMARY)
-FAULT_STARTS = (Kind.DOWN, Kind.FAULT)
-FAULT_ENDS = (Kind.UP, Kind.HEALED)
+ELECTIONS = (EventKind.CAMPAIGN, EventKind.VOTE, EventKind.ELECTED, EventKind.STEPPED_DOWN)
+ALWAYS_SHOWN = (EventKind.CONFIG_CHANGE, EventKind.DIVERGED, EventKind.OPERATOR, EventKind.REFUSED, EventKind.SUMMARY)
+FAULT_STARTS = (EventKind.DOWN, EventKind.FAULT)
+FAULT_ENDS = (EventKind.UP, EventKind.HEALED)
 CAUSAL_ORDER = (
-    Kind.CAMPAIGN,
-    Kind.ELECTED,
-    Kind.LOG_WRITE,
-    Kind.CONFIG_CHANGE,
-    Kind.COMMIT,
-    Kind.STEPPED_DOWN,
-    Kind.DIVERGED,
-    Kind.RESPONSE,
+    EventKind.CAMPAIGN,
+    EventKind.ELECTED,
+    EventKind.LOG_WRITE,
+    EventKind.CONFIG_CHANGE,
+    EventKind.COMMIT,
+    EventKind.STEPPED_DOWN,
+    EventKind.DIVERGED,
+    EventKind.RESPONSE,
 )
-ORDER = {Kind.DOWN: -1, **{kind: position for position, kind in enumerate((*CAUSAL_ORDER, Kind.SUMMARY), start=1)}}
+ORDER = {
+    EventKind.DOWN: -1,
+    **{kind: position for position, kind in enumerate((*CAUSAL_ORDER, EventKind.SUMMARY), start=1)},
+}
 """The order of simultaneous events, in which a crash precedes the restart and a write precedes its commit."""
 
 
@@ -63,7 +66,7 @@ class Explanation:
     @property
     def final_burst_s(self) -> tuple[float, float]:
         """The period of the final burst of events, after the last long pause."""
-        instants = sorted({event.at_s for event in self.events[:-1] if event.kind is not Kind.SUMMARY})
+        instants = sorted({event.at_s for event in self.events[:-1] if event.kind is not EventKind.SUMMARY})
         instants = instants or [self.events[-1].at_s]
         pauses_s = [after_s - before_s for before_s, after_s in itertools.pairwise(instants[:-1])]
         long_s = max(pauses_s, default=0.0) / 2
@@ -82,13 +85,13 @@ def select_causes(finding: Finding, evidence: Evidence, events: Iterable[Event],
     """Explain a violation at `at_s` by the faults in the evidence and the nodes' `events`."""
     events = [*of_faults(evidence.timeline), *events]
     # Diverged states explain a liveness violation by themselves.
-    if finding.since_s is not None and all(event.kind is not Kind.DIVERGED for event in events):
+    if finding.since_s is not None and all(event.kind is not EventKind.DIVERGED for event in events):
         events = _with_summary(events, evidence, finding.since_s, at_s)
     events = [*events, *of_operators(evidence.history, causes_since_s(finding, evidence))]
     violation = _violation_event(finding, at_s)
     before = [event for event in events if event.at_s <= violation.at_s]
     if finding.verdict is Verdict.CRASH:  # The violation is that exit.
-        before = [event for event in before if event.kind is not Kind.DOWN or event.at_s != at_s]
+        before = [event for event in before if event.kind is not EventKind.DOWN or event.at_s != at_s]
     before.sort(key=lambda event: (round(event.at_s, DECIMALS), ORDER.get(event.kind, 0)))
     before = _with_essentials(finding, evidence, before, at_s)
     kept = [*_relevant(finding, before), violation]
@@ -102,7 +105,7 @@ def black_box_causes(finding: Finding, evidence: Evidence, at_s: float) -> Expla
     """Explain a violation without traces: by the operations that contradict each other, and the faults around them."""
     cited = {(client, invoked_s) for client, invoked_s, _ in finding.operations}
     events = [
-        Event(op.invoked_s, (f"client {op.client}",), phrases.operation(op), Kind.RESPONSE)
+        Event(op.invoked_s, (f"client {op.client}",), phrases.operation(op), EventKind.RESPONSE)
         for op in evidence.history
         if (op.client, op.invoked_s) in cited and (finding.since_s is None or op.invoked_s <= at_s)
     ]
@@ -120,7 +123,7 @@ def black_box_causes(finding: Finding, evidence: Evidence, at_s: float) -> Expla
 
 def _violation_event(finding: Finding, at_s: float) -> Event:
     """Return the violation as an event that follows all others of its instant."""
-    kind = Kind.FAILURE if finding.verdict is Verdict.FAILED else Kind.VIOLATION
+    kind = EventKind.FAILURE if finding.verdict is Verdict.FAILED else EventKind.VIOLATION
     return Event(at_s + 10**-DECIMALS, finding.nodes, finding.reason, kind)
 
 
@@ -131,7 +134,7 @@ def _with_essentials(finding: Finding, evidence: Evidence, events: list[Event], 
     """
     if finding.verdict is not Verdict.FAILED:
         return events
-    essential = [event for event in events if event.kind is Kind.ELECTED][-2:]
+    essential = [event for event in events if event.kind is EventKind.ELECTED][-2:]
     for period in fault_periods(evidence.timeline):
         if period.since_s <= at_s <= period.until_s:
             later = [event for event in events if event.kind in FAULT_STARTS and event.at_s >= period.since_s]
@@ -146,14 +149,18 @@ def _relevant(finding: Finding, events: Sequence[Event]) -> Iterator[Event]:
     terms = set(finding.terms)
     for event in reversed(events):
         # Skip snapshots (events without terms), or every entry that they cover would become relevant.
-        if event.kind in (Kind.LOG_WRITE, Kind.CONFIG_CHANGE) and event.terms and not indexes.isdisjoint(event.entries):
+        if (
+            event.kind in (EventKind.LOG_WRITE, EventKind.CONFIG_CHANGE)
+            and event.terms
+            and not indexes.isdisjoint(event.entries)
+        ):
             indexes.update(event.entries)
             terms.update(event.terms)
     latest_terms = {node: max(event.terms) for event in events if event.terms for node in event.who}
     terms.update(latest_terms[node] for node in finding.nodes if node in latest_terms)
     if not terms or not (finding.nodes or finding.terms):
         terms.add(max(latest_terms.values(), default=0))
-    terms_with_leader = (max(event.terms) for event in events if event.kind is Kind.ELECTED)
+    terms_with_leader = (max(event.terms) for event in events if event.kind is EventKind.ELECTED)
     preceding_term = max((term for term in terms_with_leader if term < min(terms)), default=0)
     terms.add(preceding_term)
     for event in events:
@@ -187,7 +194,7 @@ def _with_faults(events: Sequence[Event], kept: Sequence[Event], outside: set[st
                 faulty_since_s.setdefault(node, event.at_s)
             elif event.kind in FAULT_ENDS:
                 faulty_since_s.pop(node, None)
-        if event.kind is Kind.ELECTED and id(event) in kept_ids:
+        if event.kind is EventKind.ELECTED and id(event) in kept_ids:
             until_s[leader] = event.at_s
             (leader,) = event.who
     until_s[leader] = violation.at_s
@@ -218,7 +225,7 @@ def _with_summary(events: Iterable[Event], evidence: Evidence, due_s: float, now
     for event in sorted(events, key=lambda event: event.at_s):
         node = event.who[0]
         term = min(event.terms, default=0)
-        if event.kind is Kind.ELECTED:
+        if event.kind is EventKind.ELECTED:
             leaders[term] = node
         if event.kind in ELECTIONS and since_s < event.at_s <= until_s:
             first_term = first_terms.setdefault(node, term)
@@ -230,7 +237,7 @@ def _with_summary(events: Iterable[Event], evidence: Evidence, due_s: float, now
         if isinstance(period.fault, Pause | None) and period.since_s < until_s <= period.until_s:
             lasted_s = until_s - max(since_s, period.since_s)
             summaries[str(period.target)] = f"had been {period.state} for {lasted_s:.1f} s"
-    yield from (Event(until_s, (node,), summaries[node], Kind.SUMMARY) for node in sorted(summaries))
+    yield from (Event(until_s, (node,), summaries[node], EventKind.SUMMARY) for node in sorted(summaries))
     yield from _unserved_request([op for op in evidence.history if since_s <= op.invoked_s < now_s])
 
 
@@ -267,4 +274,4 @@ def _unserved_request(history: Sequence[Operation]) -> Iterator[Event]:
         request = last.request.describe_with_sequence()
         text = f"failed to serve client {last.client}'s {request} {times(len(tries))}: {tries[0].reason}"
         nodes = tuple(dict.fromkeys(op.node for op in tries))
-        yield Event(tries[0].invoked_s, nodes, text, Kind.SUMMARY)
+        yield Event(tries[0].invoked_s, nodes, text, EventKind.SUMMARY)

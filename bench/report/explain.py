@@ -17,7 +17,7 @@ from bench.runs.runner import open_run
 from bench.runs.specs import prepare_case
 from bench.simulated.backend import SimulatedCluster, observer_for
 from bench.simulated.causal_recorder import CausalRecorder, ObserverGroup, Sent
-from bench.text.events import Event, Kind, of_states, of_traces
+from bench.text.events import Event, EventKind, of_states, of_traces
 
 
 class Replay(NamedTuple):
@@ -94,4 +94,4 @@ def _failed_starts(evidence: Evidence) -> Iterator[Event]:
             at_s = started_s[record.node]
             trace = evidence.traces.get(record.node, ())
             if not any(at_s <= traced["at_s"] <= record.at_s for traced in trace):
-                yield Event(at_s, (record.node,), "started", Kind.UP)
+                yield Event(at_s, (record.node,), "started", EventKind.UP)

@@ -41,10 +41,10 @@ THROUGHPUT_CLIENTS = 64
 KEY_COUNT = 1000
 VALUE = "x" * 100
 
-Fault = Callable[[LiveCluster, str], AbstractContextManager[object]]
+InjectOnLeader = Callable[[LiveCluster, str], AbstractContextManager[object]]
 Samples = Generator[float, None, None]
 
-FAULTS: dict[str, Fault] = {
+FAULTS: dict[str, InjectOnLeader] = {
     "kill": lambda cluster, node: cluster.inject(Crash(node)),
     "pause": lambda cluster, node: cluster.inject(Pause(node)),
     "blackhole": lambda cluster, node: cluster.network.isolated(node, Mode.BLACKHOLE),
@@ -53,14 +53,14 @@ FAULTS: dict[str, Fault] = {
 """The faults that `failover` and `election` can inject on the leader."""
 
 
-def failover(cluster: LiveCluster, fault: Fault) -> Samples:
+def failover(cluster: LiveCluster, fault: InjectOnLeader) -> Samples:
     """Yield the longest gap between acknowledged writes when the leader is lost."""
     while True:
         acknowledged_s = _lose_leader(cluster, fault)
         yield 1000 * max(later - earlier for earlier, later in itertools.pairwise(acknowledged_s))
 
 
-def election(cluster: LiveCluster, fault: Fault) -> Samples:
+def election(cluster: LiveCluster, fault: InjectOnLeader) -> Samples:
     """Yield the time from the first pre-vote or candidacy to the new leader's first commit."""
     while True:
         cluster.wait_until_converged()
@@ -81,20 +81,20 @@ def _election_s(traces: Mapping[str, Sequence[TraceRecord]], old_leader: str, si
     return commit_s - campaign_s
 
 
-def start(cluster: LiveCluster, _: Fault) -> Samples:
+def start(cluster: LiveCluster, _: InjectOnLeader) -> Samples:
     """Yield the time from starting the first process to the first acknowledged write."""
     with _writing(cluster, cluster.nodes, PROBES, PROBE_RATE) as done:
         first = cluster.wait_until(lambda: next((op for op in done if op.ok), None), "a write succeeds", DEADLINE_S)
     yield 1000 * first.completed_s
 
 
-def writes(cluster: LiveCluster, _: Fault) -> Samples:
+def writes(cluster: LiveCluster, _: InjectOnLeader) -> Samples:
     """Yield the latency of each write of a single client, through Toxiproxy."""
     with closing(_leader_writes(cluster, clients=1)) as done:
         yield from (1000 * (op.completed_s - op.invoked_s) for op in done)
 
 
-def throughput(cluster: LiveCluster, _: Fault) -> Samples:
+def throughput(cluster: LiveCluster, _: InjectOnLeader) -> Samples:
     """Yield the acknowledged writes per second, with `THROUGHPUT_CLIENTS` concurrent clients."""
     with closing(_leader_writes(cluster, clients=THROUGHPUT_CLIENTS)) as done:
         until_s = next(done).completed_s
@@ -104,7 +104,7 @@ def throughput(cluster: LiveCluster, _: Fault) -> Samples:
 
 
 class Measurement(NamedTuple):
-    sample: Callable[[LiveCluster, Fault], Samples]
+    sample: Callable[[LiveCluster, InjectOnLeader], Samples]
     unit: str
     default_trials: int
     trials_per_cluster: int
@@ -122,7 +122,7 @@ MEASUREMENTS = {
 
 
 def sample_interleaved(
-    measurement: Measurement, systems: Sequence[SystemSpec], profile: str, fault: Fault, trials: int
+    measurement: Measurement, systems: Sequence[SystemSpec], profile: str, fault: InjectOnLeader, trials: int
 ) -> Generator[tuple[SystemSpec, float], None, None]:
     """Yield `trials` samples for each system, on three nodes or as many as it needs. Raises UserError."""
     measurable = [system for system in systems if not any(map(system.definition.why_unsupported, measurement.needs))]
@@ -144,7 +144,7 @@ def _new_cluster(system: SystemSpec, profile: str) -> Iterator[LiveCluster]:
         yield session.live_cluster()
 
 
-def _lose_leader(cluster: LiveCluster, fault: Fault) -> list[float]:
+def _lose_leader(cluster: LiveCluster, fault: InjectOnLeader) -> list[float]:
     """Inject the fault on the leader, and return the times of the acknowledgements around the failover."""
     cluster.wait_until_converged()
     with closing(_leader_writes(cluster, PROBES)) as warm_up:

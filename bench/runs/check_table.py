@@ -27,35 +27,35 @@ class Use(Enum):
     """The function only lists what a run has not tested. It follows the checks of every run."""
 
 
-class Row(NamedTuple):
+class CheckRow(NamedTuple):
     check: AnyCheck
     use: Use = Use.EVERY_RUN
     visibility: Visibility = Visibility.BLACK_BOX
     """The access to the nodes that the check needs."""
 
 
-def table(of_workload: Iterable[Check], of_test: Iterable[Check]) -> list[Row]:
+def table(of_workload: Iterable[Check], of_test: Iterable[Check]) -> list[CheckRow]:
     """Return the rows in the order of their findings, with the checks of a workload and a test in their places."""
     return [
-        Row(crashes.no_node_crashes),
-        Row(elections.one_leader_at_a_time, visibility=Visibility.TRACES),
-        Row(transitions.traces_follow_raft, visibility=Visibility.TRACES),
-        *map(Row, of_workload),
-        Row(statuses.statuses_are_consistent),
-        Row(liveness.service_recovers),
-        Row(liveness.healthy_majority_is_available),
-        *map(Row, of_test),
-        Row(elections.leadership_transfer_is_prompt, Use.ON_REQUEST, Visibility.TRACES),
-        Row(elections.no_disruptive_elections, Use.ON_REQUEST, Visibility.TRACES),
-        Row(fault_coverage.some_fault_hit, Use.ON_REQUEST),
-        Row(fault_coverage.faults_hit),
-        Row(fault_coverage.no_bench_failure),
-        Row(obligations.obligations_are_met),
-        Row(availability.enough_operations_succeed),
-        Row(fault_coverage.unfollowed_calls, Use.NOT_TESTED),
-        Row(unrecorded.unchecked_reads, Use.NOT_TESTED),
-        Row(fault_coverage.without_packet_drops, Use.NOT_TESTED),
-        Row(fault_coverage.unreached_rounds, Use.NOT_TESTED),
+        CheckRow(crashes.no_node_crashes),
+        CheckRow(elections.one_leader_at_a_time, visibility=Visibility.TRACES),
+        CheckRow(transitions.traces_follow_raft, visibility=Visibility.TRACES),
+        *map(CheckRow, of_workload),
+        CheckRow(statuses.statuses_are_consistent),
+        CheckRow(liveness.service_recovers),
+        CheckRow(liveness.healthy_majority_is_available),
+        *map(CheckRow, of_test),
+        CheckRow(elections.leadership_transfer_is_prompt, Use.ON_REQUEST, Visibility.TRACES),
+        CheckRow(elections.no_disruptive_elections, Use.ON_REQUEST, Visibility.TRACES),
+        CheckRow(fault_coverage.some_fault_hit, Use.ON_REQUEST),
+        CheckRow(fault_coverage.faults_hit),
+        CheckRow(fault_coverage.no_bench_failure),
+        CheckRow(obligations.obligations_are_met),
+        CheckRow(availability.enough_operations_succeed),
+        CheckRow(fault_coverage.unfollowed_calls, Use.NOT_TESTED),
+        CheckRow(unrecorded.unchecked_reads, Use.NOT_TESTED),
+        CheckRow(fault_coverage.without_packet_drops, Use.NOT_TESTED),
+        CheckRow(fault_coverage.unreached_rounds, Use.NOT_TESTED),
     ]
 
 

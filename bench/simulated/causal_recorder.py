@@ -19,7 +19,7 @@ from bench.simulated.disk import Save
 from bench.simulated.invariants.ledger import Disk, parts
 from bench.simulated.observer import Observer, PeerItem
 from bench.simulated.requests import ClientCall
-from bench.text.events import Event, Kind, event_of, of_traces
+from bench.text.events import Event, EventKind, event_of, of_traces
 from bench.text.phrases import short
 from bench.workloads.key_value.requests import WriteRequest
 from faults.phrases import listed
@@ -138,10 +138,10 @@ class CausalRecorder(Observer):
         for key in keys:
             if entry := writers.get(key):
                 text = f"had {key} from entry {entry.index}: {_describe_entry(entry)}"
-                self._events.append(Event(at_s, (node,), text, Kind.SUMMARY))
+                self._events.append(Event(at_s, (node,), text, EventKind.SUMMARY))
         index = next((index for done_s, index in reversed(self._applied[node]) if done_s <= at_s), 0)
         text = f"had applied entries up to {index}" if index else "had applied nothing"
-        self._events.append(Event(at_s, (node,), text, Kind.SUMMARY, entries=(index,)))
+        self._events.append(Event(at_s, (node,), text, EventKind.SUMMARY, entries=(index,)))
 
     def add_unprocessed(self, delivered: Iterable[DigestEvent]) -> None:
         """Add events for the delivered requests that no completed step processed, as when a node crashed on one."""
@@ -152,11 +152,11 @@ class CausalRecorder(Observer):
                 continue
             if isinstance(message, RequestVote):
                 text = f"received a vote request for term {message.term} from {message.sender}"
-                self._add_once(Event(at_s, (node,), text, Kind.VOTE, (message.term,)), message)
+                self._add_once(Event(at_s, (node,), text, EventKind.VOTE, (message.term,)), message)
             elif isinstance(message, AppendEntries) and message.entries:
                 indexes = tuple(entry.index for entry in message.entries)
                 text = f"received entry {listed([*map(str, indexes)])} from {message.sender} in term {message.term}"
-                self._add_once(Event(at_s, (node,), text, Kind.RECEIVED, entries=indexes), message)
+                self._add_once(Event(at_s, (node,), text, EventKind.RECEIVED, entries=indexes), message)
                 self._record_arrival(message, at_s)
 
     # Observer methods
@@ -203,7 +203,7 @@ class CausalRecorder(Observer):
 
     def logged(self, name: str, line: str, at_s: float) -> None:
         if isinstance(line, ViolationLogLine):
-            self._add_once(Event(at_s, (name,), line, Kind.REFUSED))
+            self._add_once(Event(at_s, (name,), line, EventKind.REFUSED))
 
     def restored(self, name: str, index: int, content: FrozenState | None, at_s: float) -> None:
         self._restored[name] = index
@@ -225,7 +225,7 @@ class CausalRecorder(Observer):
         follows_snapshot = entry.index > 1 and self._restored.get(name) == entry.index - 1
         first = ", the first after its snapshot" if follows_snapshot else ""
         text = f"applied entry {entry.index} of term {entry.term}{again}{first}, {how}"
-        self._divergence = Event(at_s, (name,), text, Kind.DIVERGED, entries=(entry.index,))
+        self._divergence = Event(at_s, (name,), text, EventKind.DIVERGED, entries=(entry.index,))
         self._events.append(self._divergence)
 
     def performed(self, name: str, entry: Entry, result: Result, store: KeyValueStore, at_s: float) -> None:
@@ -242,7 +242,7 @@ class CausalRecorder(Observer):
         index = response.modify_index if ok else self._write_indexes.get((write.client_id, write.sequence))
         if index is not None:
             text = f"{'acknowledged' if ok else 'rejected'} client {request.client}'s {write.describe_with_sequence()}"
-            self._events.append(Event(at_s, (name,), text, Kind.RESPONSE, entries=(index,)))
+            self._events.append(Event(at_s, (name,), text, EventKind.RESPONSE, entries=(index,)))
 
     # Disk writes
 
@@ -256,7 +256,7 @@ class CausalRecorder(Observer):
         index = entry.index
         verb = "rewrote" if (name, index, entry.term) in self._ever_saved else "appended"
         text = f"{verb} entry {index} of term {entry.term}"
-        kind = Kind.LOG_WRITE
+        kind = EventKind.LOG_WRITE
         indexes = [index]
         if terms.get(index) not in (None, entry.term):
             text += f" in place of that of term {terms[index]}"
@@ -266,7 +266,7 @@ class CausalRecorder(Observer):
                 text += ", although it was not the leader"
             text += f": {_describe_entry(entry)}"
             if entry.kind is EntryKind.CONFIGURATION and index > 1:
-                kind = Kind.CONFIG_CHANGE
+                kind = EventKind.CONFIG_CHANGE
         else:
             text += f" from {message.sender}"
             if message.prev_log_index == index - 1 and terms.get(index - 1) not in (None, message.prev_log_term):
@@ -307,15 +307,15 @@ class CausalRecorder(Observer):
         match message:
             case RequestVoteResponse(granted=True) if campaigns and message.term < term:
                 text = f"received {message.sender}'s vote for term {message.term} in term {term}"
-                self._add_once(Event(at_s, (raft.id,), text, Kind.VOTE, (term,)), message)
+                self._add_once(Event(at_s, (raft.id,), text, EventKind.VOTE, (term,)), message)
             case TimeoutNow() if campaigns:
                 text = f"received TimeoutNow from {message.sender}, the leader of term {message.term}"
-                self._add_once(Event(at_s, (raft.id,), text, Kind.VOTE, (term,)), message)
+                self._add_once(Event(at_s, (raft.id,), text, EventKind.VOTE, (term,)), message)
             case AppendEntriesResponse():
                 if (mismatch := self._mismatch(message)) is not None:
                     index, claim = mismatch
                     text = f"heard that {message.sender} {claim}"
-                    self._add_once(Event(at_s, (raft.id,), text, Kind.RECEIVED, entries=(index,)), message)
+                    self._add_once(Event(at_s, (raft.id,), text, EventKind.RECEIVED, entries=(index,)), message)
 
     def _mismatch(self, response: AppendEntriesResponse) -> tuple[int, str] | None:
         """Return (index, description) if the response is outdated or refers to an entry on which the logs differ."""
@@ -350,7 +350,9 @@ class CausalRecorder(Observer):
                     missed[message.sender, entry.index, entry.term].setdefault(message.recipient, at_s)
         for (sender, index, term), targets in missed.items():
             text = f"sent entry {index} of term {term} to {listed(sorted(targets))}, where it did not arrive"
-            yield Event(min(targets.values()), (sender,), text, Kind.LOST, entries=(index,), unreached=tuple(targets))
+            yield Event(
+                min(targets.values()), (sender,), text, EventKind.LOST, entries=(index,), unreached=tuple(targets)
+            )
 
 
 def _describe_entry(entry: Entry) -> str:

@@ -173,11 +173,11 @@ PARSERS: Mapping[type, Parser] = {
 UNREADABLE = (msgspec.MsgspecError, UnicodeDecodeError, RecursionError)
 
 
-Body = bytes | Mapping[str, object]
+RequestBody = bytes | Mapping[str, object]
 """A raw or already decoded JSON body."""
 
 
-def parse_response(request: Request, status: int, body: Body, redirect: str = "") -> Response:
+def parse_response(request: Request, status: int, body: RequestBody, redirect: str = "") -> Response:
     """Convert an HTTP response to the operation's outcome."""
     try:
         if status >= HTTPStatus.MULTIPLE_CHOICES:
@@ -188,7 +188,7 @@ def parse_response(request: Request, status: int, body: Body, redirect: str = ""
         return Response(Outcome.UNKNOWN, f"status {status}, malformed body: {error}")
 
 
-def _parse_error(request: Request, status: int, body: Body, redirect: str) -> Response:
+def _parse_error(request: Request, status: int, body: RequestBody, redirect: str) -> Response:
     failure = _decode(ERROR, body)
     if isinstance(request, Get) and failure.error == "key not found":
         return Response(Outcome.OK)
@@ -197,7 +197,7 @@ def _parse_error(request: Request, status: int, body: Body, redirect: str) -> Re
     return Response(outcome, failure.error, None, failure.modify_index, failure.message, redirect)
 
 
-def _decode(decoder: Decoder[T], body: Body) -> T:
+def _decode(decoder: Decoder[T], body: RequestBody) -> T:
     return decoder.decode(body) if isinstance(body, bytes) else msgspec.convert(body, decoder.type)
 
 

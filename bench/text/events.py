@@ -23,7 +23,7 @@ from faults.links import CLIENT, Link
 from faults.phrases import counted, describe_links, describe_target, listed
 
 
-class Kind(StrEnum):
+class EventKind(StrEnum):
     """The category by which explanations select events."""
 
     CAMPAIGN = "campaign"
@@ -62,7 +62,7 @@ class Event(NamedTuple):
     who: tuple[str, ...]
     text: str
     """The phrase, in the past tense and without a subject."""
-    kind: Kind = Kind.OTHER
+    kind: EventKind = EventKind.OTHER
     terms: Collection[int] = ()
     entries: Collection[int] = ()
     """The log indexes that it concerns."""
@@ -72,7 +72,7 @@ class Event(NamedTuple):
     """Whether an explanation shows it however old it is, and however few rows there are."""
 
     def __str__(self) -> str:
-        if self.kind in (Kind.VIOLATION, Kind.FAILURE):
+        if self.kind in (EventKind.VIOLATION, EventKind.FAILURE):
             return f"{self.kind.upper()}: {self.text}"
         predicate = self.text
         if len(self.who) > 1 and predicate.startswith("was "):
@@ -84,25 +84,25 @@ class Wording(NamedTuple):
     """A format string over a record's fields, and the kind of its event."""
 
     phrase: str
-    kind: Kind = Kind.OTHER
+    kind: EventKind = EventKind.OTHER
 
 
 EVENTS: Mapping[str, Wording] = {
-    "start": Wording("started in term {term} with entries up to {last_index} and a vote for {voted_for}", Kind.UP),
-    "stop": Wording("stopped", Kind.DOWN),
+    "start": Wording("started in term {term} with entries up to {last_index} and a vote for {voted_for}", EventKind.UP),
+    "stop": Wording("stopped", EventKind.DOWN),
     "term": Wording("entered term {term}"),
-    "vote": Wording("voted for {candidate} in term {term}", Kind.VOTE),
-    "role": Wording("became {role} in term {term}", Kind.ELECTED),
+    "vote": Wording("voted for {candidate} in term {term}", EventKind.VOTE),
+    "role": Wording("became {role} in term {term}", EventKind.ELECTED),
     "lease": Wording("held a lease in term {term}"),
     "transfer": Wording("transferred leadership to {to} in term {term}"),
-    "commit": Wording("committed entries up to {commit_index} in term {term}", Kind.COMMIT),
+    "commit": Wording("committed entries up to {commit_index} in term {term}", EventKind.COMMIT),
     "applied": Wording("applied entries up to {index}"),
     "membership": Wording("adopted the configuration of entry {index} (voters: {voters})"),
     "snapshot_taken": Wording("took a snapshot of entries up to {index}"),
-    "snapshot_installed": Wording("installed a snapshot of entries up to {index}", Kind.LOG_WRITE),
+    "snapshot_installed": Wording("installed a snapshot of entries up to {index}", EventKind.LOG_WRITE),
     # Derived from several records
-    "stands": Wording("stood for election in term {term}", Kind.CAMPAIGN),
-    "diverged": Wording("had applied a different log up to entry {index} than {nodes}", Kind.DIVERGED),
+    "stands": Wording("stood for election in term {term}", EventKind.CAMPAIGN),
+    "diverged": Wording("had applied a different log up to entry {index} than {nodes}", EventKind.DIVERGED),
 }
 """The events of the nodes' traces."""
 CLAUSES: Mapping[str, str] = {
@@ -118,14 +118,14 @@ CLAUSES: Mapping[str, str] = {
     "earlier_commit": ", although it had committed up to {earlier_commit}",
 }
 """Clauses appended to a phrase, keyed by the optional field that enables them."""
-KINDS: Mapping[type[Record], Kind] = {
-    timeline.Stopped: Kind.DOWN,
-    timeline.ApplicationStarted: Kind.UP,
-    timeline.ApplicationStopped: Kind.DOWN,
-    timeline.VersionSet: Kind.FAULT,
-    timeline.Triggered: Kind.FAULT,
-    timeline.UnsyncedDataLost: Kind.FAULT,
-    timeline.Logged: Kind.SUMMARY,
+KINDS: Mapping[type[Record], EventKind] = {
+    timeline.Stopped: EventKind.DOWN,
+    timeline.ApplicationStarted: EventKind.UP,
+    timeline.ApplicationStopped: EventKind.DOWN,
+    timeline.VersionSet: EventKind.FAULT,
+    timeline.Triggered: EventKind.FAULT,
+    timeline.UnsyncedDataLost: EventKind.FAULT,
+    timeline.Logged: EventKind.SUMMARY,
 }
 """The timeline's records that explanations show."""
 DIRECTIONS = ("with", "to", "from")
@@ -166,8 +166,8 @@ def _display(value: object) -> object:
 def event_of(record: TraceRecord, **fields: object) -> Event:
     """Return the event of a trace record, with `fields` added to it. The subject is its `node`."""
     record = {**record, **fields}
-    kind = EVENTS[record["event"]].kind if record["event"] in EVENTS else Kind.OTHER
-    terms = (record["term"],) if kind in (Kind.CAMPAIGN, Kind.VOTE, Kind.ELECTED) else ()
+    kind = EVENTS[record["event"]].kind if record["event"] in EVENTS else EventKind.OTHER
+    terms = (record["term"],) if kind in (EventKind.CAMPAIGN, EventKind.VOTE, EventKind.ELECTED) else ()
     return Event(record["at_s"], (record["node"],), phrase(record), kind, terms)
 
 
@@ -184,7 +184,7 @@ def of_timeline(records: Iterable[Record], faults: Mapping[int, FaultBegan] | No
                 yield from _of_fault(record, began[record.number])
         elif record.phrase:
             subject = record.node if isinstance(record, NodeRecord) else "bench"
-            kind = next((kind for parent, kind in KINDS.items() if isinstance(record, parent)), Kind.OTHER)
+            kind = next((kind for parent, kind in KINDS.items() if isinstance(record, parent)), EventKind.OTHER)
             yield Event(record.at_s, (subject,), record.phrase, kind)
 
 
@@ -204,7 +204,7 @@ def _of_fault(record: FaultBegan | FaultEnded, began: FaultBegan) -> Iterator[Ev
         yield Event(record.at_s, ("links",), f"{links} {verb} {state}")
     elif not isinstance(fault, Stop) or (is_start and isinstance(fault, PowerLoss | DiskLoss)):
         nodes = tuple(map(str, record.targets))
-        yield Event(record.at_s, nodes, f"was {state}", Kind.FAULT if is_start else Kind.HEALED)
+        yield Event(record.at_s, nodes, f"was {state}", EventKind.FAULT if is_start else EventKind.HEALED)
 
 
 def _is_irreversible(fault: Fault) -> bool:
@@ -261,7 +261,7 @@ def _of_trace(
                     electors &= set(voters)
                 yield event_of(record, votes=sorted(electors), electorate=voters)
             case {"event": "role"} if led_term:
-                yield event_of(record)._replace(kind=Kind.STEPPED_DOWN, terms=(led_term,))
+                yield event_of(record)._replace(kind=EventKind.STEPPED_DOWN, terms=(led_term,))
                 led_term = 0
             case {"event": "commit", "commit_index": index}:
                 if led_term:
@@ -298,7 +298,7 @@ def of_faults(records: Iterable[Record]) -> Iterator[Event]:
     """Yield the faults on nodes and applications, and the net changes of links, until the scenario ends or fails."""
     ends = timeline.ScenarioEnded | timeline.ScenarioFailed
     records = list(itertools.takewhile(lambda record: not isinstance(record, ends), records))
-    yield from (event for event in of_timeline(records) if event.kind is not Kind.OTHER)
+    yield from (event for event in of_timeline(records) if event.kind is not EventKind.OTHER)
     outside = {CLIENT, *(start.node for start in select(records, timeline.ApplicationStarted))}
     active: dict[Link, dict[int, type[LinkFault]]] = defaultdict(dict)
     changes = (record for record in records if isinstance(record, FaultBegan | FaultEnded))
@@ -317,7 +317,7 @@ def of_operators(history: Iterable[Operation], since_s: float = 0.0) -> Iterator
     for op in sorted(requests, key=lambda op: op.invoked_s):
         is_refused = op.outcome is Outcome.FAILED
         if not (is_refused and op.request == refused):
-            yield Event(op.invoked_s, ("operator",), phrases.operation(op), Kind.OPERATOR)
+            yield Event(op.invoked_s, ("operator",), phrases.operation(op), EventKind.OPERATOR)
         refused = op.request if is_refused else None
 
 
@@ -336,31 +336,31 @@ def of_black_box(evidence: Evidence) -> Iterator[Event]:
         elif isinstance(record, timeline.Status) and record.term is None:
             if record.role == "Leader" and roles.get((record.node, record.key)) != "Leader":
                 shard = f" for the key {record.key}" if record.key else ""
-                yield Event(record.at_s, (record.node,), f"reported the role Leader{shard}", Kind.ELECTED)
+                yield Event(record.at_s, (record.node,), f"reported the role Leader{shard}", EventKind.ELECTED)
             roles[record.node, record.key] = record.role
         elif isinstance(record, timeline.Status) and record.role == "Leader":
             if record.term is not None and record.term not in shown_terms:
                 shown_terms.add(record.term)
                 text = f"reported the role Leader in term {record.term}"
-                yield Event(record.at_s, (record.node,), text, Kind.ELECTED)
+                yield Event(record.at_s, (record.node,), text, EventKind.ELECTED)
         elif isinstance(record, timeline.Remark):
             yield Event(record.at_s, ("bench",), f"noted: {record.words}")
 
 
 def _update_links(
     active: dict[Link, dict[int, type[LinkFault]]], records: Iterable[FaultBegan | FaultEnded]
-) -> dict[tuple[str, Kind], set[Link]]:
+) -> dict[tuple[str, EventKind], set[Link]]:
     """Apply the records of one instant to the links' `active` faults. Return the changed links by phrase and kind."""
     before: dict[Link, set[type[LinkFault]]] = {}
     was_cut = set()
-    changed: dict[tuple[str, Kind], set[Link]] = defaultdict(set)
+    changed: dict[tuple[str, EventKind], set[Link]] = defaultdict(set)
     for record in records:
         links = [target for target in record.targets if isinstance(target, Link)]
         for link in links:
             before.setdefault(link, set(active[link].values()))
             if isinstance(record, FaultBegan) and isinstance(record.fault, LinkFault):
                 if _is_irreversible(record.fault):
-                    changed[record.fault.BEGAN, Kind.FAULT].add(link)
+                    changed[record.fault.BEGAN, EventKind.FAULT].add(link)
                 else:
                     active[link][record.number] = type(record.fault)
             else:
@@ -370,12 +370,12 @@ def _update_links(
     for link, earlier in before.items():
         now = set(active[link].values())
         for kind in now - earlier:
-            changed[kind.BEGAN, Kind.FAULT].add(link)
+            changed[kind.BEGAN, EventKind.FAULT].add(link)
         if link in was_cut and Cut not in now:
             words = CUT_ENDED if Cut in earlier else "lost the messages in flight"
-            changed[words, Kind.HEALED].add(link)
+            changed[words, EventKind.HEALED].add(link)
         elif earlier and not now:
-            changed["regained healthy links", Kind.HEALED].add(link)
+            changed["regained healthy links", EventKind.HEALED].add(link)
     return dict(sorted(changed.items()))
 
 

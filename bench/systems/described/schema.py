@@ -196,8 +196,8 @@ class TlsTable(_Table, frozen=True, kw_only=True):
     """The private key of the client certificate, unless `cert` has that too."""
 
 
-Command = str | Annotated[list[str], msgspec.Meta(min_length=1)]
-Ports = dict[Word, Literal["clients", "peers", "clients and peers", "peers over udp", "helpers"]]
+CommandLine = str | Annotated[list[str], msgspec.Meta(min_length=1)]
+PortUses = dict[Word, Literal["clients", "peers", "clients and peers", "peers over udp", "helpers"]]
 
 
 class Role(_Table, frozen=True, kw_only=True):
@@ -209,11 +209,11 @@ class Role(_Table, frozen=True, kw_only=True):
     """Whether clients connect to these nodes. If not, `started` is the only action that runs on them."""
     after: str | tuple[str, ...] = ()
     """A role above this one, or a list of them, whose nodes must have started before these nodes start."""
-    command: Command = ""
+    command: CommandLine = ""
     """Replaces the top-level `command` for these nodes."""
-    prepare: Command = ""
+    prepare: CommandLine = ""
     """Replaces the top-level `prepare` for these nodes."""
-    ports: Ports = {}
+    ports: PortUses = {}
     """Further ports of these nodes. They count as coming before the top-level ones."""
     env: dict[str, str] = {}
     """Further environment variables of these nodes."""
@@ -234,15 +234,15 @@ class Description(_Table, frozen=True, kw_only=True):
 
     # Starting a node
 
-    command: Command = ""
+    command: CommandLine = ""
     """The command that runs one node in the foreground, in the description's folder. It is split into arguments as a
     shell would, but no shell runs it. A list starts several programs, which form one node."""
-    prepare: Command = ""
+    prepare: CommandLine = ""
     """A command that runs to its end before a node's first start, and again after its data was wiped. A list runs
     several in order."""
     env: dict[str, str] = {}
     """Further environment variables of a node, as in `{ MYDB_DATA = "{data}" }`."""
-    ports: Ports = msgspec.field(default_factory=lambda: {"client": "clients", "peer": "peers"})
+    ports: PortUses = msgspec.field(default_factory=lambda: {"client": "clients", "peer": "peers"})
     """The name of each port of a node, and its use. The bench chooses the numbers, and each name becomes a field."""
     files: dict[str, str] = {}
     """The text of each file that a node needs, by its path in `{folder}`. The bench writes a file before a start only

@@ -19,7 +19,7 @@ from bench.core.steps import Steps, Wait
 from bench.core.timeline import Killed
 from bench.core.verdict import Finding, Verdict
 from bench.runs import store
-from bench.runs.check_table import BUILT_IN_CHECKS, Row
+from bench.runs.check_table import BUILT_IN_CHECKS, CheckRow
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.runner import run_scenario
 from bench.runs.store import Findings
@@ -186,7 +186,7 @@ def test_check_shows_original_finding_when_it_differs(runs: Path, monkeypatch: p
         return Finding("traces_follow_raft", Verdict.INVALID, "they do not")
 
     stored_run(runs)
-    monkeypatch.setitem(BUILT_IN_CHECKS, "traces_follow_raft", Row(fixed))
+    monkeypatch.setitem(BUILT_IN_CHECKS, "traces_follow_raft", CheckRow(fixed))
     result = bench("check", "last")
     assert result.exit_code == 1
     lines = result.output.splitlines()

@@ -22,7 +22,7 @@ from bench.commands.main import cli
 from bench.control import handover, registry
 from bench.control.api import ControlServer, control_app
 from bench.control.client import send_command
-from bench.control.commands import Command, Commands
+from bench.control.commands import Commands, Handler
 from bench.core.case import plan
 from bench.core.timeline import FaultBegan, select
 from bench.simulated.backend import SimulatedCluster
@@ -67,7 +67,7 @@ def handlers() -> Handlers:
 
 @pytest.fixture
 def client(handlers: Handlers) -> FlaskClient:
-    commands: dict[str, Command] = {
+    commands: dict[str, Handler] = {
         "kill": (NodeArguments, handlers.kill),
         "fail": (NoArguments, handlers.fail),
         "write": (NoArguments, handlers.write),

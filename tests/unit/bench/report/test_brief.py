@@ -5,11 +5,11 @@ from __future__ import annotations
 from bench.core.verdict import Finding, Verdict
 from bench.report.brief import events
 from bench.report.causes import Explanation
-from bench.text.events import Event, Kind
+from bench.text.events import Event, EventKind
 
-WRITE = Event(1, ("client 1",), "wrote x", Kind.RESPONSE)
-FAULTS = [Event(at_s, ("n1",), f"was paused {at_s}", Kind.FAULT) for at_s in range(2, 12)]
-VIOLATION = Event(12, ("n1",), "lost x", Kind.VIOLATION)
+WRITE = Event(1, ("client 1",), "wrote x", EventKind.RESPONSE)
+FAULTS = [Event(at_s, ("n1",), f"was paused {at_s}", EventKind.FAULT) for at_s in range(2, 12)]
+VIOLATION = Event(12, ("n1",), "lost x", EventKind.VIOLATION)
 EXPLANATION = Explanation(Finding("check", Verdict.INVALID, "lost x"), (WRITE, *FAULTS, VIOLATION))
 
 

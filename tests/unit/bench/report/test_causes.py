@@ -19,7 +19,7 @@ from bench.core.timeline import (
 )
 from bench.core.verdict import Finding, Verdict
 from bench.report.causes import Explanation, black_box_causes, select_causes
-from bench.text.events import Event, Kind, of_faults, of_states, of_traces
+from bench.text.events import Event, EventKind, of_faults, of_states, of_traces
 from faults.kinds import (
     Cut,
     Delay,
@@ -120,9 +120,9 @@ def test_restart_reports_lost_vote() -> None:
 
 def test_all_leaders_that_wrote_the_index_are_shown() -> None:
     saves = [
-        Event(2.0, ("n1",), "appended entry 7", Kind.LOG_WRITE, (2,), (7,)),
-        Event(4.0, ("n2",), "appended entry 7 too", Kind.LOG_WRITE, (3,), (7,)),
-        Event(5.0, ("n2",), "appended entry 8", Kind.LOG_WRITE, (3,), (8,)),
+        Event(2.0, ("n1",), "appended entry 7", EventKind.LOG_WRITE, (2,), (7,)),
+        Event(4.0, ("n2",), "appended entry 7 too", EventKind.LOG_WRITE, (3,), (7,)),
+        Event(5.0, ("n2",), "appended entry 8", EventKind.LOG_WRITE, (3,), (8,)),
     ]
     lines = lines_of(
         violation(indexes=(7,)), n1=(voted(1.0, "n1"), led(1.0)), n2=(voted(3.0, "n2", 3), led(3.0, 3)), also=saves
@@ -143,7 +143,9 @@ def test_equal_events_and_link_cuts_are_merged() -> None:
         "client could no longer send to n3",
         "n1 could no longer send to n2",
     ]
-    saves = [Event(2.0 + index, (node,), "was there", Kind.LOG_WRITE, (), (7,)) for index, node in enumerate(NODES)]
+    saves = [
+        Event(2.0 + index, (node,), "was there", EventKind.LOG_WRITE, (), (7,)) for index, node in enumerate(NODES)
+    ]
     assert lines_of(violation(indexes=(7,)), also=saves) == ["n1, n2 and n3 were there"]
 
 
@@ -163,7 +165,7 @@ def test_only_one_earlier_leadership_is_shown() -> None:
 
 
 def test_membership_changes_are_always_shown() -> None:
-    change = Event(2.0, ("n1",), "let n3 go", Kind.CONFIG_CHANGE, (2,), (5,))
+    change = Event(2.0, ("n1",), "let n3 go", EventKind.CONFIG_CHANGE, (2,), (5,))
     assert "n1 let n3 go" in lines_of(violation(terms=(7,)), also=[change])
 
 
@@ -248,7 +250,7 @@ def test_no_link_recovers_at_the_end_of_a_reset_or_of_a_strand_for_ever() -> Non
 
 def test_rewording_a_finding_leaves_the_events_of_its_explanation_unchanged() -> None:
     trace = tuple(record for term in range(2, 8) for record in (voted(term, "n1", term), led(term, term)))
-    events = [*of_traces({"n1": trace}), Event(8.0, ("n2",), "appended entry 7", Kind.LOG_WRITE, (7,), (7,))]
+    events = [*of_traces({"n1": trace}), Event(8.0, ("n2",), "appended entry 7", EventKind.LOG_WRITE, (7,), (7,))]
     finding = violation(terms=(3,))
     reworded = replace(finding, reason="n2 read entry 7 in term 6 at 5.0", details=("n1 in term 5",))
     before, after = (explain(events, variant).events[:-1] for variant in (finding, reworded))
@@ -258,9 +260,10 @@ def test_rewording_a_finding_leaves_the_events_of_its_explanation_unchanged() ->
 
 def test_decisive_period_is_the_final_burst() -> None:
     saves = [
-        Event(at_s, ("n1",), f"did {at_s}", Kind.LOG_WRITE, (), (7,)) for at_s in (1.0, 1.5, 4.0, 6.0, 6.001, 6.002)
+        Event(at_s, ("n1",), f"did {at_s}", EventKind.LOG_WRITE, (), (7,))
+        for at_s in (1.0, 1.5, 4.0, 6.0, 6.001, 6.002)
     ]
-    waited = Event(9.0, ("n1",), "had waited", Kind.SUMMARY)
+    waited = Event(9.0, ("n1",), "had waited", EventKind.SUMMARY)
     assert explain([*saves, waited], violation(indexes=(7,))).final_burst_s == (6.0, 6.002)
     assert explain(saves[:2], violation(indexes=(7,))).final_burst_s == (1.0, 1.5)
     assert explain([], violation(indexes=(7,))).final_burst_s[0] >= 9.0
@@ -272,4 +275,4 @@ def test_the_recent_requests_of_operators_are_among_the_events() -> None:
     evidence = Evidence(tuple(history), {}, ())
     crash = Finding("check", Verdict.CRASH, "n1 exited", 30, nodes=("n1",))
     for explanation in (black_box_causes(crash, evidence, 30), select_causes(crash, evidence, (), 30)):
-        assert [event.at_s for event in explanation.events if event.kind is Kind.OPERATOR] == [27, 29]
+        assert [event.at_s for event in explanation.events if event.kind is EventKind.OPERATOR] == [27, 29]

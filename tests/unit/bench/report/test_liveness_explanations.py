@@ -10,7 +10,7 @@ from bench.core.timeline import (
 )
 from bench.core.verdict import Finding, Verdict
 from bench.report.causes import select_causes
-from bench.text.events import Event, Kind, of_traces
+from bench.text.events import Event, EventKind, of_traces
 from bench.workloads.key_value.requests import Freshness, Get
 from faults.kinds import (
     Cut,
@@ -38,7 +38,7 @@ def explained(evidence: Evidence, since_s: float = 0.0) -> tuple[Event, ...]:
 
 
 def summaries(evidence: Evidence) -> list[str]:
-    return [str(event) for event in explained(evidence) if event.kind is Kind.SUMMARY]
+    return [str(event) for event in explained(evidence) if event.kind is EventKind.SUMMARY]
 
 
 def test_stable_role_is_shown_with_its_duration() -> None:
@@ -86,7 +86,7 @@ def test_node_killed_at_end_of_period_counts_as_up() -> None:
 def test_period_starts_at_the_findings_since_s() -> None:
     evidence = Evidence((), {"n1": (became(0.5, "Leader", 2),)}, (CUT,))
     events = explained(evidence, 18.5)
-    assert [str(event) for event in events if event.kind is Kind.SUMMARY] == [
+    assert [str(event) for event in events if event.kind is EventKind.SUMMARY] == [
         "n1 had been Leader in term 2 for 2.5 s and committed nothing"
     ]
 
@@ -97,7 +97,7 @@ def test_repeated_elections_are_counted_and_first_is_shown() -> None:
     evidence = Evidence((), {"n1": tuple(sorted([*terms, *roles], key=lambda record: record["at_s"]))}, (CUT,))
     assert summaries(evidence) == ["n1 had seen 10 terms in 20.0 s, campaigned in 0 and led 10"]
     events = list(explained(evidence))
-    assert [event.terms for event in events if event.kind is Kind.ELECTED] == [(1,)]
+    assert [event.terms for event in events if event.kind is EventKind.ELECTED] == [(1,)]
 
 
 def test_only_never_served_client_is_shown() -> None:
