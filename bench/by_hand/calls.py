@@ -11,7 +11,7 @@ from bench.core.steps import Step
 from bench.core.workload import Rate
 from bench.workloads import request_types
 from bench.workloads.key_value.requests import Delete, Freshness, Get, Put
-from faults.kinds import FAULTS, AnyFault, Crash, Cut, Pause, PowerLoss, Shutdown
+from faults.kinds import FAULT_CLASSES, AnyFault, Crash, Cut, Pause, PowerLoss, Shutdown
 from faults.links import Mode
 
 RETRIED = {"join": "add_member", "leave": "remove_member", "transfer": "transfer_leadership"}
@@ -111,7 +111,7 @@ def _injection(fault: AnyFault, resolve: Resolve) -> MethodCall:
 
 
 def _healing(step: steps.Heal, resolve: Resolve) -> MethodCall:
-    only = FAULTS[step.only] if step.only else None
+    only = FAULT_CLASSES[step.only] if step.only else None
     if step.links:
         return _call("network.heal", links=tuple(link.renamed(resolve) for link in step.links), only=only)
     if step.node is None:

@@ -11,7 +11,7 @@ import msgspec
 from bench.checkers.edn import Map, Symbol, from_json, parse_edn, text
 from faults.errors import UserError, error_at_line
 
-REFUSED = "raft-bench/refused"
+REFUSED_KEY = "raft-bench/refused"
 NEMESIS = ("nemesis", ":nemesis")
 Numbered = Iterable[tuple[int, Any]]
 Value = TypeVar("Value")
@@ -19,7 +19,7 @@ _SEPARATORS = re.compile(r"[\s,]*")
 _PLAIN_STRINGS = re.compile(r'(?:[^"]++|"[-\w]*")*+')
 
 
-class JepsenEvent(msgspec.Struct, Generic[Value], rename={"version": "modify-index", "refused": REFUSED}, gc=False):
+class JepsenEvent(msgspec.Struct, Generic[Value], rename={"version": "modify-index", "refused": REFUSED_KEY}, gc=False):
     """The invocation or completion of a call."""
 
     type: Literal["invoke", "ok", "fail", "info"]

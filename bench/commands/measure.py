@@ -15,7 +15,7 @@ from bench.commands.options import profile_option, refuse, runs_folder
 from bench.commands.output import console
 from bench.commands.prerequisites import fetch_programs
 from bench.report.benchmarks import Series, svg
-from bench.runs.benchmarks import FAULTS, MEASUREMENTS, sample_interleaved
+from bench.runs.benchmarks import LEADER_FAULTS, MEASUREMENTS, sample_interleaved
 from bench.runs.manifest import this_machine
 from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
 
@@ -30,7 +30,9 @@ from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
     help="The system to measure; repeat it to compare.",
 )
 @profile_option("default")
-@click.option("--fault", type=click.Choice(list(FAULTS)), default="kill", help="The fault to inject on the leader.")
+@click.option(
+    "--fault", type=click.Choice(list(LEADER_FAULTS)), default="kill", help="The fault to inject on the leader."
+)
 @click.option("--trials", type=click.IntRange(1), help="Samples per measurement and system.")
 @click.option("--json", "as_json", is_flag=True, help="Print JSON with every sample.")
 def measure_command(
@@ -54,7 +56,7 @@ def measure_command(
             count = trials or measurement.default_trials
             series = {system: Series(name, str(system), measurement.unit, []) for system in systems}
             results += series.values()
-            samples = sample_interleaved(measurement, systems, profile, FAULTS[fault], count)
+            samples = sample_interleaved(measurement, systems, profile, LEADER_FAULTS[fault], count)
             with closing(samples), console(stderr=True).status(name) as progress:
                 for number, (system, sample) in enumerate(samples, 1):
                     series[system].samples.append(sample)

@@ -23,7 +23,7 @@ from bench.text.phrases import describe_blockers
 from bench.workloads.key_value.requests import Delete, Freshness, Get, Put, not_served
 from faults.errors import require_known
 from faults.kinds import (
-    FAULTS,
+    FAULT_CLASSES,
     AnyFault,
     DamagedFile,
     FailedFsync,
@@ -338,7 +338,7 @@ class Commands:
         """End the faults on `links`, or those of `nodes` and their links, or else all. `only` names a fault class."""
         cluster = self._cluster
         injector = cluster.injector
-        kind = FAULTS[require_known("fault", only, FAULTS)] if only else Fault
+        kind = FAULT_CLASSES[require_known("fault", only, FAULT_CLASSES)] if only else Fault
         nodes = tuple(map(injector.resolve, nodes))
         before = cluster.network.state()
         affected = injector.hits(links or [link for link in before if not nodes or set(link) & set(nodes)], kind)

@@ -12,7 +12,7 @@ import msgspec
 from bench.core.body import MAX_NODES, Body, ClusterSize, NodeNames
 from bench.core.operations import AdminRequest, Invoke
 from faults.errors import UserError, require_known
-from faults.kinds import FAULTS, AnyFault
+from faults.kinds import FAULT_CLASSES, AnyFault
 from faults.kinds.base import Name, Names, Seconds
 from faults.links import Link
 
@@ -45,7 +45,7 @@ class Heal(_Step, frozen=True):
 
     def __post_init__(self) -> None:
         if self.only is not None:
-            require_known("fault", self.only, FAULTS)
+            require_known("fault", self.only, FAULT_CLASSES)
 
 
 class Restart(_Step, frozen=True):

@@ -26,7 +26,7 @@ from bench.api import (
 )
 from bench.rounds.observations import Compaction
 
-FAULTS: dict[str, Callable[[str], Crash | PowerLoss | FullDisk]] = {
+FAULTS_AT_POINTS: dict[str, Callable[[str], Crash | PowerLoss | FullDisk]] = {
     "crash": Crash,
     "power_loss": lambda node: PowerLoss((node,)),
     "full_disk": FullDisk,
@@ -118,15 +118,15 @@ class Trap:
         return min(seen, key=lambda point: (self._points.tried[point], not point.startswith(DESTRUCTIVE)))
 
     def _fire(self, node: str) -> None:
-        self._cluster.begin(FAULTS[self._fault](node))
+        self._cluster.begin(FAULTS_AT_POINTS[self._fault](node))
         self._has_fired = True
 
 
 def crash_point_round(sources: str, **weights: int) -> Callable[[Callable[..., None]], Callable[..., None]]:
-    """Return the decorator for a round with one variant for each of `FAULTS`."""
+    """Return the decorator for a round with one variant for each of `FAULTS_AT_POINTS`."""
     return fault_round(
         needs=lambda fault: ["cut", "crash", "file_calls", "odd_size", fault],
-        each={"fault": list(FAULTS)},
+        each={"fault": list(FAULTS_AT_POINTS)},
         sources=sources,
         weight=lambda fault: weights.get(fault, 1),
     )

@@ -44,7 +44,7 @@ VALUE = "x" * 100
 InjectOnLeader = Callable[[LiveCluster, str], AbstractContextManager[object]]
 Samples = Generator[float, None, None]
 
-FAULTS: dict[str, InjectOnLeader] = {
+LEADER_FAULTS: dict[str, InjectOnLeader] = {
     "kill": lambda cluster, node: cluster.inject(Crash(node)),
     "pause": lambda cluster, node: cluster.inject(Pause(node)),
     "blackhole": lambda cluster, node: cluster.network.isolated(node, Mode.BLACKHOLE),

@@ -23,7 +23,15 @@ from faults.errors import UserError
 
 LENGTHS_S = (9.0, 9.0, 9.0, 9.0, 9.0, 9.0, 9.0, 9.0, 9.0, 24.0)
 """Most schedules are short; some are long (`bench.scenarios.random_schedules.LONG_S`)."""
-WORKLOADS = (("mixed", 6), ("register", 3), ("batches", 2), ("append", 2), ("counter", 1), ("set", 1), ("keys", 1))
+WORKLOAD_WEIGHTS = (
+    ("mixed", 6),
+    ("register", 3),
+    ("batches", 2),
+    ("append", 2),
+    ("counter", 1),
+    ("set", 1),
+    ("keys", 1),
+)
 """Workloads and their weights."""
 RATES_PER_S = (None, None, 2.0, 10.0)
 """Choices for `Schedule.rate_per_s`."""
@@ -178,7 +186,7 @@ def case_of(seed: int, nodes: int, flaw: str | None = None, length_s: float | No
     rng = random.Random(f"{seed}/workload")
     schedule_rng = random.Random(f"{seed}/schedule")
     default_s = schedule_rng.choice(LENGTHS_S)
-    (workload,) = rng.choices([name for name, _ in WORKLOADS], [weight for _, weight in WORKLOADS])
+    (workload,) = rng.choices([name for name, _ in WORKLOAD_WEIGHTS], [weight for _, weight in WORKLOAD_WEIGHTS])
     schedule = generate(schedule_rng, nodes, length_s=length_s or default_s)
     case = Case(flaw=flaw, seed=seed, workload=workload, settings=settings_of(seed), body=schedule)
     return case.with_body(rate_per_s=rng.choice(RATES_PER_S), retries=rng.random() < RETRY_PROBABILITY)

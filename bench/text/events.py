@@ -118,7 +118,7 @@ CLAUSES: Mapping[str, str] = {
     "earlier_commit": ", although it had committed up to {earlier_commit}",
 }
 """Clauses appended to a phrase, keyed by the optional field that enables them."""
-KINDS: Mapping[type[Record], EventKind] = {
+EVENT_KINDS: Mapping[type[Record], EventKind] = {
     timeline.Stopped: EventKind.DOWN,
     timeline.ApplicationStarted: EventKind.UP,
     timeline.ApplicationStopped: EventKind.DOWN,
@@ -184,7 +184,7 @@ def of_timeline(records: Iterable[Record], faults: Mapping[int, FaultBegan] | No
                 yield from _of_fault(record, began[record.number])
         elif record.phrase:
             subject = record.node if isinstance(record, NodeRecord) else "bench"
-            kind = next((kind for parent, kind in KINDS.items() if isinstance(record, parent)), EventKind.OTHER)
+            kind = next((kind for parent, kind in EVENT_KINDS.items() if isinstance(record, parent)), EventKind.OTHER)
             yield Event(record.at_s, (subject,), record.phrase, kind)
 
 

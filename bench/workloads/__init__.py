@@ -10,13 +10,13 @@ from bench.core.operations import AdminRequest, Operation, Request
 from bench.core.workload import OpGenerator, Workload, retrying
 from bench.workloads.eventual import EVENTUAL, EVENTUAL_WITH_DELETES
 from bench.workloads.key_value import KEY_VALUE
-from bench.workloads.log import LOG
+from bench.workloads.log import LOG_WORKLOAD
 from bench.workloads.queue import QUEUE, TWO_STEP_QUEUE
 from bench.workloads.transactions import TRANSACTIONS
 from faults.errors import require_known
 
 WORKLOADS: dict[str, Workload] = {
-    workload.name: workload for workload in (*KEY_VALUE, EVENTUAL, LOG, QUEUE, TRANSACTIONS)
+    workload.name: workload for workload in (*KEY_VALUE, EVENTUAL, LOG_WORKLOAD, QUEUE, TRANSACTIONS)
 }
 """The workloads by name, simplest first."""
 VARIANTS = (EVENTUAL_WITH_DELETES, TWO_STEP_QUEUE)

@@ -6,7 +6,7 @@ A kill at a random time rarely falls between two such calls, so a fault can wait
 import re
 from typing import NamedTuple
 
-KINDS = ("create", "sync", "rename", "link", "remove", "truncate", "allocate", "mkdir")
+CALL_KINDS = ("create", "sync", "rename", "link", "remove", "truncate", "allocate", "mkdir")
 VARYING = re.compile(
     r"[\dA-Fa-f]{8}(-[\dA-Fa-f]{4}){3}-[\dA-Fa-f]{12}"  # a UUID
     r"|(?<![A-Za-z\d])(?=[A-Fa-f]*\d)[\dA-Fa-f]+(?![A-Za-z\d])"  # a hexadecimal number
@@ -18,7 +18,7 @@ VARYING = re.compile(
 
 
 class FileCall(NamedTuple):
-    """A call of one of the `KINDS`. Its paths are relative to the data folder; only rename and link have two."""
+    """A call of one of the `CALL_KINDS`. Its paths are relative to the data folder; only rename and link have two."""
 
     kind: str
     paths: tuple[str, ...]

@@ -82,7 +82,7 @@ AnyFault = (
     | MessageFaults
 )
 """The union of all faults, by which msgspec decodes one."""
-FAULTS: dict[str, type[Fault]] = {kind.__name__: kind for kind in get_args(AnyFault)}
+FAULT_CLASSES: dict[str, type[Fault]] = {kind.__name__: kind for kind in get_args(AnyFault)}
 """The classes by name."""
 
 

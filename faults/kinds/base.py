@@ -8,7 +8,7 @@ from typing import Annotated, Any, ClassVar, NamedTuple, Self
 import msgspec
 
 from faults.arguments import convert_fields
-from faults.disk.file_calls import KINDS, FileCall
+from faults.disk.file_calls import CALL_KINDS, FileCall
 from faults.errors import UserError
 from faults.kinds.mechanisms import Hits, Mechanisms
 from faults.links import Link
@@ -88,8 +88,8 @@ class Trigger(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defa
             raise UserError(
                 f"the path {self.path!r} is absolute; give a file's name, or its path within the data folder"
             )
-        if self.call not in ("", "*", *KINDS):
-            raise UserError(f"there is no file call {self.call!r}; there are {', '.join(KINDS)}, or * for any")
+        if self.call not in ("", "*", *CALL_KINDS):
+            raise UserError(f"there is no file call {self.call!r}; there are {', '.join(CALL_KINDS)}, or * for any")
 
     def __str__(self) -> str:
         if self.log:

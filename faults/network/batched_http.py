@@ -22,7 +22,7 @@ CONNECT_TIMEOUT_S = 2.5
 RESPONSE_TIMEOUT_S = 11.0
 """Removing a toxic from a broken connection blocks even a healthy Toxiproxy, for up to twice 5 s."""
 
-NO_RESPONSE = (OSError, HTTPException, HttpParserError)
+HTTP_ERRORS = (OSError, HTTPException, HttpParserError)
 """Exceptions for a missing or malformed response."""
 
 PLACEHOLDER = HttpResponse(200, b"{}")
@@ -30,7 +30,7 @@ PLACEHOLDER = HttpResponse(200, b"{}")
 
 
 class Requests:
-    """The subset of `requests` that toxiproxy-python uses. Not thread-safe. Methods raise one of `NO_RESPONSE`."""
+    """The subset of `requests` that toxiproxy-python uses. Not thread-safe. Methods raise one of `HTTP_ERRORS`."""
 
     def __init__(self) -> None:
         self._batch: list[bytes] | None = None

@@ -23,7 +23,7 @@ from faults.network.borrowed import reset_on_exit
 from faults.network.firewall import Firewall, Rules
 from faults.network.listening import is_listening
 from faults.network.sockets import open_connections
-from faults.network.toxics import REFUSED, Streams, Toxics, adds_cut, duplex_streams, is_held, is_refused
+from faults.network.toxics import REFUSING_STREAMS, Streams, Toxics, adds_cut, duplex_streams, is_held, is_refused
 from faults.network.toxiproxy import ToxiproxyError, ToxiproxyServer
 from faults.network.traffic import ByteCounter
 
@@ -358,7 +358,7 @@ class ToxiproxyNetwork:
         self._firewall.stand_in_for(disabled & rules.keys())
         for route in self._closed - rules.keys():
             if not is_held(wanted[route]):
-                wanted[route] = REFUSED
+                wanted[route] = REFUSING_STREAMS
         abandoned = [route for route in self.routes if route.link.source in self._ended]
         self._toxics.apply(wanted, filtered=rules.keys(), closed=self._closed, abandoned=abandoned)
         self._ended = frozenset()
@@ -378,7 +378,7 @@ class ToxiproxyNetwork:
             self._firewall.clear()
             for server in self._servers.values():
                 server.restart()
-            self._toxics = Toxics(self._servers, REFUSED)
+            self._toxics = Toxics(self._servers, REFUSING_STREAMS)
             self._apply()
             summary, _, _details = str(error).partition(": ")
             self._on_restart(summary)

@@ -31,7 +31,7 @@ class Streams(NamedTuple):
 
 
 CLEAR = Streams(UP, UP)
-REFUSED = Streams(LinkState(cut=Mode.REFUSE), UP)
+REFUSING_STREAMS = Streams(LinkState(cut=Mode.REFUSE), UP)
 
 
 ProxyCall = Callable[[], object]
@@ -106,7 +106,7 @@ class Toxics:
                 discarded = self._discarded.intersection(own)
                 redirected = {route: replace(route, discard=server.discard_address) for route in discarded}
                 server.renew([redirected.get(route, route) for route in own])
-                self.applied |= dict.fromkeys(own, REFUSED)
+                self.applied |= dict.fromkeys(own, REFUSING_STREAMS)
 
     def apply(
         self,

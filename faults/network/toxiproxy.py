@@ -17,7 +17,7 @@ from toxiproxy.api import APIConsumer
 
 from faults.errors import UserError
 from faults.links import Address, Route
-from faults.network.batched_http import NO_RESPONSE, Requests
+from faults.network.batched_http import HTTP_ERRORS, Requests
 from faults.network.listening import DiscardServer, is_listening
 from faults.network.sockets import open_sockets
 from faults.processes import proc
@@ -132,7 +132,7 @@ class ToxiproxyServer:
             Toxiproxy().update_api_consumer(*self.api)
             try:
                 return request()
-            except NO_RESPONSE as error:
+            except HTTP_ERRORS as error:
                 reason = str(error).partition("\n")[0]
                 raise ToxiproxyError(f"Toxiproxy at {self.api} does not respond correctly: {reason}") from error
 

@@ -23,17 +23,17 @@ from typing import Any, TypeGuard
 import msgspec
 
 from bench.checkers.edn import Boolean, Map, Symbol, from_json, parse_edn, text
-from bench.checkers.jepsen import REFUSED, JepsenEvent, Numbered, client_events, pairs, parse
+from bench.checkers.jepsen import REFUSED_KEY, JepsenEvent, Numbered, client_events, pairs, parse
 from bench.checkers.models import Call
 from bench.core import history
 from bench.workloads.key_value.linearizability import MODELS, calls_of
-from bench.workloads.key_value.model import BATCHES, READS
+from bench.workloads.key_value.model import BATCHES, READS_OF_KEYS
 from bench.workloads.key_value.requests import REQUEST_TYPES, Item
 from faults.errors import UserError, error_at_line
 
 MAX_CLOCK_LAG_NS = 10**9
 """How far `:time` may go backwards. A Jepsen client can pause between reading the clock and writing the event."""
-WRITES = frozenset().union(*(model.operations for model in MODELS.values())) - set(READS)
+WRITES = frozenset().union(*(model.operations for model in MODELS.values())) - set(READS_OF_KEYS)
 """Operations whose `:ok` event repeats the argument in `:value`. For all others, `:value` is the result."""
 
 Pairs = list[tuple[JepsenEvent[Any], JepsenEvent[Any]]]
@@ -124,7 +124,7 @@ def _split_keys(paired: Pairs) -> None:
 def _has_independent_keys(paired: Pairs) -> bool:
     """Return whether the first read is invoked with `[key nil]`. Without a read, every call must be."""
     starts = [start for start, _ in paired]
-    first_read = next((start for start in starts if start.f in READS), None)
+    first_read = next((start for start in starts if start.f in READS_OF_KEYS), None)
     samples = starts if first_read is None else [first_read]
     return all(start.key is None and _is_pair(start.value) and start.value[1] is None for start in samples)
 
@@ -146,7 +146,7 @@ def _drop_versions(paired: Pairs) -> None:
             continue
         parts = _parts(end.value)
         if place in parts:
-            end.value = parts[place] if start.f in READS else None
+            end.value = parts[place] if start.f in READS_OF_KEYS else None
 
 
 def _places_of_written_values(paired: Pairs) -> list[Any]:
@@ -224,7 +224,7 @@ def jepsen(calls: Iterable[Call]) -> Iterator[str]:
             fields["key"] = call.key
         fields["value"] = call.response if kind == "ok" and call.function not in WRITES else call.value
         if kind == "fail":
-            fields[REFUSED] = True
+            fields[REFUSED_KEY] = True
         if kind in ("ok", "fail") and call.version is not None:
             fields["modify-index"] = call.version
         yield _line(fields)

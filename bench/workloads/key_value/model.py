@@ -17,7 +17,7 @@ from bench.checkers.models import ILLEGAL, Call, Model, StepFunction
 from bench.text.phrases import short
 from bench.workloads.key_value.requests import Item
 
-READS = (*models.READS, "get_all")
+READS_OF_KEYS = (*models.READS, "get_all")
 Exclusion = frozenset[tuple[str, int]]
 """Claims that keys have certain indexes, of which at least one is false."""
 
@@ -388,7 +388,7 @@ store = Model(
     initial=StoreState(),
     step=lambda state, call: RULES[call.function](state, call),
     partition=lambda calls: models.by_key(calls, keys_of),
-    read_only=lambda call: call.function in READS or _is_refused(call),
+    read_only=lambda call: call.function in READS_OF_KEYS or _is_refused(call),
     operations=frozenset(RULES),
     expected_response=_legal_response,
     resolve_unknown=lambda calls: _resolve_from_reads(_without_unread_puts(calls)),

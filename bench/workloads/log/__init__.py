@@ -37,7 +37,7 @@ def _despite_other_clients(check: Check, evidence: Evidence) -> Finding | None:
     return None if finding.rule in ("unsent", "failed", "duplicated") else finding
 
 
-LOG = Workload(
+LOG_WORKLOAD = Workload(
     name="log",
     generator=_generator,
     needs=("append", "read"),

@@ -11,7 +11,7 @@ from click.testing import CliRunner
 
 from bench.commands.main import cli
 from bench.core.case import PROFILES
-from bench.runs.benchmarks import FAULTS, MEASUREMENTS, Measurement, sample_interleaved
+from bench.runs.benchmarks import LEADER_FAULTS, MEASUREMENTS, Measurement, sample_interleaved
 from bench.systems.spec import SystemSpec
 from tests.live.clusters import TOYS
 
@@ -45,5 +45,5 @@ def test_a_refused_temporary_folder_names_its_variable(tmp_path: Path, monkeypat
 def test_systems_alternate_on_new_clusters() -> None:
     counting = Measurement(lambda *_: (float(number) for number in itertools.count()), "ms", 1, trials_per_cluster=2)
     a, b = (SystemSpec.parse(str(TOYS / name)) for name in ("copies.toml", "quorum.toml"))
-    samples = sample_interleaved(counting, [a, b], "default", FAULTS["kill"], 3)
+    samples = sample_interleaved(counting, [a, b], "default", LEADER_FAULTS["kill"], 3)
     assert list(samples) == [(a, 0), (a, 1), (b, 0), (b, 1), (a, 0), (b, 0)]

@@ -14,7 +14,7 @@ from bench.runs.checking import check_all
 from bench.simulated.backend import SimulatedCluster
 from bench.workloads.key_value import CLIENTS
 from bench.workloads.key_value.requests import Cas, Delete, Freshness, Get, GetAll, Put
-from bench.workloads.log import LOG
+from bench.workloads.log import LOG_WORKLOAD
 from bench.workloads.log.requests import Append, Read
 from tests.unit.bench.operations import as_evidence
 from tests.unit.bench.workloads.key_value.test_durability import MISMATCH, at, done, fresh_read, stale_read
@@ -112,7 +112,7 @@ def test_a_batch_read_is_still_checked_for_the_keys_of_the_bench() -> None:
 def test_they_can_add_an_entry_to_a_log_but_not_replace_one(position: int, verdict: Verdict) -> None:
     append = at(10, Append("ours"), Append("ours").response_to(1, ()))
     read = at(20, Read(position), Read(position).response_to([(position, "theirs")], ()))
-    findings = check_all(LOG.checks, Evidence((append, read), {}, tuple(other_client(15))))
+    findings = check_all(LOG_WORKLOAD.checks, Evidence((append, read), {}, tuple(other_client(15))))
     assert by_precedence(findings)[0].verdict is verdict
 
 

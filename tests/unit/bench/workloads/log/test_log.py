@@ -13,7 +13,7 @@ from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome, Request, Response
 from bench.core.verdict import Finding, Verdict, combined, first_violation
 from bench.core.workload import ClientState
-from bench.workloads.log import LOG
+from bench.workloads.log import LOG_WORKLOAD
 from bench.workloads.log.final_pass import acknowledged_entries_survive, next_page
 from bench.workloads.log.requests import Append, Read
 
@@ -37,7 +37,7 @@ def history_of(steps: Sequence[Step]) -> list[Operation]:
 
 
 def findings(history: Sequence[Operation]) -> list[Finding]:
-    return [check(Evidence(tuple(history), {}, ())) for check in LOG.all_checks]
+    return [check(Evidence(tuple(history), {}, ())) for check in LOG_WORKLOAD.all_checks]
 
 
 def violation(*steps: Step) -> Finding | None:
@@ -165,8 +165,8 @@ def test_the_entry_of_the_ending_is_checked_if_only_an_application_has_appended_
 def test_a_node_that_stays_behind_must_be_read_again() -> None:
     history = history_of([append("a", 1), append("end-1"), read(0, A, END), read(0, node="n3")])
     evidence = Evidence(tuple(history), {}, ())
-    assert LOG.unread(evidence, ["n2"], 0) == []
-    assert LOG.unread(evidence, ["n3"], 0) == [Read(0)]
+    assert LOG_WORKLOAD.unread(evidence, ["n2"], 0) == []
+    assert LOG_WORKLOAD.unread(evidence, ["n3"], 0) == [Read(0)]
 
 
 @pytest.mark.parametrize("result", [True, False, "7", -1, 1.5, (0, 7)])
@@ -210,7 +210,7 @@ class Replicas:
         return UNKNOWN if chance < 0.4 else Response(Outcome.OK, result=position if self.has_positions else None)
 
     def play(self, lost: int = 0) -> list[Finding]:
-        clients = [ClientState(LOG.generator(number, self.rng), NODES, number) for number in range(3)]
+        clients = [ClientState(LOG_WORKLOAD.generator(number, self.rng), NODES, number) for number in range(3)]
         for client in itertools.islice(itertools.cycle(clients), 90):
             assert client.next_request is not None
             client.on_response(self.call(client.node, client.next_request))
@@ -218,7 +218,7 @@ class Replicas:
         while not self.call("n1", Append(f"end-{len(self.history)}")).ok:
             pass
         for node, _ in itertools.product(self.readers, range(MAX_PASSES)):
-            for first in LOG.unread(Evidence(tuple(self.history), {}, ()), [node], 0):
+            for first in LOG_WORKLOAD.unread(Evidence(tuple(self.history), {}, ()), [node], 0):
                 read = first
                 for _ in range(READS_PER_PASS):
                     read = next_page(self.call(node, read)) or read
@@ -230,7 +230,7 @@ class Replicas:
 def test_correct_log_is_valid_and_read_on_every_node_that_serves(has_positions: bool, readers: list[str]) -> None:
     for seed in range(20):
         found = (log := Replicas(seed, has_positions=has_positions, readers=readers)).play()
-        assert not LOG.unread(Evidence(tuple(log.history), {}, ()), readers, 0)
+        assert not LOG_WORKLOAD.unread(Evidence(tuple(log.history), {}, ()), readers, 0)
         assert combined(found) is Verdict.VALID, found
         assert all(node in found[0].reason for node in readers)
 
