@@ -19,7 +19,7 @@ from waitress import wasyncore
 from werkzeug.exceptions import Forbidden, HTTPException, NotFound, RequestEntityTooLarge, Unauthorized
 
 from bench import PROGRAM
-from bench.control.commands import Handler
+from bench.control.commands import CommandHandler
 from bench.control.dashboard.pages import PAGE, page_blueprint
 from faults.errors import describe_os_error
 
@@ -66,7 +66,7 @@ class ControlServer:
             wasyncore.close_all(self._sockets, ignore_all=True)
 
 
-def control_app(token: str, commands: Mapping[str, Handler], *blueprints: Blueprint) -> Flask:
+def control_app(token: str, commands: Mapping[str, CommandHandler], *blueprints: Blueprint) -> Flask:
     """Build the app that serves `commands` and `blueprints` to callers with the token. Errors are JSON."""
     app = Flask("control", static_folder=None)
     app.config |= {"MAX_CONTENT_LENGTH": MAX_BODY, "TRUSTED_HOSTS": HOSTS}

@@ -45,7 +45,7 @@ NAMES = (
 """The commands. Each is a method of `Commands`, with "_" for "-"."""
 STATUS_EVENTS = 50
 """The number of recent events in a status."""
-Handler = tuple[Any, Callable[[Any], dict[str, Any]]]
+CommandHandler = tuple[Any, Callable[[Any], dict[str, Any]]]
 """The type of a command's arguments, and the function that performs it."""
 
 
@@ -60,7 +60,7 @@ class Commands:
         self.feed = EventFeed(cluster.backend.recording.log, cluster.timeline)
         self.table = {name: self._command(name) for name in NAMES}
 
-    def _command(self, name: str) -> Handler:
+    def _command(self, name: str) -> CommandHandler:
         """Wrap the method with this name as a command. Its parameters become the fields of the request."""
         method = getattr(self, name.replace("-", "_"))
         fields = []

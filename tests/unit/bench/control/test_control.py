@@ -22,7 +22,7 @@ from bench.commands.main import cli
 from bench.control import handover, registry
 from bench.control.api import ControlServer, control_app
 from bench.control.client import send_command
-from bench.control.commands import Commands, Handler
+from bench.control.commands import CommandHandler, Commands
 from bench.core.case import plan
 from bench.core.timeline import FaultBegan, select
 from bench.simulated.backend import SimulatedCluster
@@ -67,7 +67,7 @@ def handlers() -> Handlers:
 
 @pytest.fixture
 def client(handlers: Handlers) -> FlaskClient:
-    commands: dict[str, Handler] = {
+    commands: dict[str, CommandHandler] = {
         "kill": (NodeArguments, handlers.kill),
         "fail": (NoArguments, handlers.fail),
         "write": (NoArguments, handlers.write),
