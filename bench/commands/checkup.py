@@ -33,7 +33,7 @@ def print_checkup(system: SystemSpec, patience: float | None) -> bool:
     out.print()
     with out.status("starts") as spinner:
         checkup = check_up(
-            str(system),
+            system,
             runs=runs_folder(),
             patience=patience,
             on_progress=lambda phrase: spinner.update(Text(printable(phrase), no_wrap=True, overflow="ellipsis")),

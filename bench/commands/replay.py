@@ -144,7 +144,7 @@ def _try_scenario(file: Path, world: str | None, system: SystemSpec, tries: int,
     prepared = prepare_world(world, system, file.parent.name, Visibility.WHITE_BOX, None)
     for scenario in select_scenarios([str(file)]) * tries:
         with console(stderr=True).status(f"running on {system}"):
-            run = run_scenario(scenario, runs=prepared.runs, world=prepared.NAME, system=str(system), **options)
+            run = run_scenario(scenario, runs=prepared.runs, world=prepared.NAME, system=system, **options)
         write_report(run.folder)
         yield run
 

@@ -134,7 +134,7 @@ def run_command(
                 runs=folder,
                 nodes=nodes,
                 profile=profile,
-                system=str(system),
+                system=system,
                 flaw=flaw,
                 limit_s=limit / 1000 if limit else None,
                 patience=patience,

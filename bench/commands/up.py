@@ -177,7 +177,7 @@ def up_command(
         spec = spec_of(
             required,
             RunKind.UP,
-            system=str(system),
+            system=system,
             nodes=nodes,
             profile=profile,
             flaw=flaw,

@@ -100,7 +100,7 @@ class ClusterRun:
             required,
             RunKind.TEST,
             world=world,
-            system=str(spec.with_workload(workload or self._options.workload)),
+            system=spec.with_workload(workload or self._options.workload),
             seed=seed,
             profile=require_known("profile", profile, PROFILES),
             flaw=require_known("flaw", flaw, BUGS) if flaw else flaw,

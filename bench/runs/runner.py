@@ -9,7 +9,6 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, field, replace
-from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -44,6 +43,7 @@ from bench.runs.outcomes import FAILED_WAIT, NEVER_SERVED, TIME_LIMIT, Phase, cl
 from bench.runs.specs import RunSpec, Test, prepare_case, spec_of
 from bench.runs.store import Findings, Recording, StoredRun
 from bench.simulated.backend import SimulatedCluster, observer_for
+from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
 from bench.text import event_listing
 from bench.user_code.timeouts import TimeLimitError, time_limit
 from bench.workloads.key_value.durability import acknowledged_writes_survive, count_verified
@@ -51,8 +51,8 @@ from faults.errors import DISK_FULL_ERRNOS, UserError
 from faults.install.download import find_server
 from faults.processes.signals import preserving_interrupt
 
-START_STOP_LIMIT_S = 120.0
-"""The time limit for starting a cluster, and again for stopping it."""
+LIMITS_S = {Phase.START: 120.0, Phase.ENDING: LIMIT_S, Phase.STOP: 120.0}
+"""The time limit of each phase around the test, at a patience of 1."""
 UNFINISHED_TEST = Finding(OUTCOME, Verdict.UNKNOWN, "the test did not finish")
 UNFINISHED_ENDING = Finding(OUTCOME, Verdict.UNKNOWN, "the ending did not finish; please report this bug")
 
@@ -91,10 +91,18 @@ def open_run(spec: RunSpec, runs: Path | None, on_failure: OnFailure | None = No
 
 
 def run_scenario(
-    scenario: Scenario, *, runs: Path, world: str, on_failure: OnFailure | None = None, **options: Any
+    scenario: Scenario,
+    *,
+    runs: Path,
+    world: str,
+    system: SystemSpec | str = DEFAULT_SYSTEM,
+    on_failure: OnFailure | None = None,
+    **options: Any,
 ) -> Run:
     """Run the scenario in the "live" or the "simulated" world. `options` are those of `spec_of`."""
-    spec = spec_of(scenario, RunKind.SCENARIO, world=world, **options)
+    if isinstance(system, str):
+        system = SystemSpec.parse(system)
+    spec = spec_of(scenario, RunKind.SCENARIO, world=world, system=system, **options)
     with open_run(replace(spec, success=scenario.description), runs, on_failure) as session:
         session.play(scenario.play)
     return session.run
@@ -107,18 +115,13 @@ def run_case(case: Case, *, runs: Path, world: str, search: SearchContext | None
     """
     spec, test = prepare_case(case, world=world, search=search, **options)
     if search:
-        spec = replace(spec, on_slow_start=partial(_show_slow_start, search, case.seed))
+        spec = replace(spec, on_slow_start=lambda why: search.report(CaseEvent(case.seed, f"no round ({why})")))
     with open_run(spec, runs) as session:
         session.play(test)
     run = session.run
     if search and spec.case and run.coverage.rounds:
         store.write_atomically(run.folder / store.CASE, run.as_played(spec.case).to_json())
     return run
-
-
-def _show_slow_start(search: SearchContext, seed: int, reason: str) -> None:
-    """Put the reason for a slow start into the progress of a search, in place of a round's name."""
-    search.report(CaseEvent(seed, f"no round ({reason})"))
 
 
 @dataclass(frozen=True)
@@ -229,8 +232,11 @@ class Session:
         return self._cluster
 
     @contextmanager
-    def _phase(self, phase: Phase, limit_s: float) -> Iterator[None]:
+    def _phase(self, phase: Phase) -> Iterator[None]:
         """Run the block within a time limit, and turn its error into an outcome."""
+        limit_s = (
+            self._spec.limit_s if phase is Phase.TEST else LIMITS_S[phase] * self._cluster.plan.settings.wait_factor
+        )
         try:
             with time_limit(limit_s):
                 yield
@@ -246,9 +252,6 @@ class Session:
         self._outcomes.append(outcome)
         return outcome
 
-    def _extended(self, limit_s: float) -> float:
-        return limit_s * self._cluster.plan.settings.wait_factor
-
     # The start
 
     def start(self) -> None:
@@ -257,7 +260,7 @@ class Session:
             self._start_error = UnsupportedError("; ".join(self._unmet.values()))
             return
         self._cluster.timeline.listeners.append(self._report_slow_start)
-        with self._phase(Phase.START, self._extended(START_STOP_LIMIT_S)):
+        with self._phase(Phase.START):
             self._running.enter_context(self._cluster if self._spec.starts_nodes else self._backend.opened())
 
     def _report_slow_start(self, record: Record) -> None:
@@ -283,7 +286,7 @@ class Session:
         if self._start_error:
             return
         self._is_ending_due = True
-        with self._phase(Phase.TEST, self._spec.limit_s):
+        with self._phase(Phase.TEST):
             test(self._cluster)
             self._pass_test()
 
@@ -292,7 +295,7 @@ class Session:
         self._is_ending_due = True
         if error is not None:
             return self._add_error(error, Phase.TEST)
-        with self._phase(Phase.TEST, self._spec.limit_s):
+        with self._phase(Phase.TEST):
             self._pass_test()
         return self._outcomes[-1]
 
@@ -327,7 +330,7 @@ class Session:
         is_broken = backend.violation is not None or outcome.rule in (TIME_LIMIT, NEVER_SERVED)
         if not has_run or is_broken or (has_failed and self._keeps_faults):
             return None
-        with self._phase(Phase.ENDING, self._extended(LIMIT_S)):
+        with self._phase(Phase.ENDING):
             ending = self._new_ending()
             if outcome.rule == FAILED_WAIT:
                 ending.probe_majority()
@@ -342,7 +345,7 @@ class Session:
     def mark_end(self) -> None:
         """Record the time at which the run ends, and the hits of the faults that are still active."""
         if not self._start_error:
-            with self._phase(Phase.STOP, self._extended(START_STOP_LIMIT_S)):
+            with self._phase(Phase.STOP):
                 self._cluster.injector.end_scenario()
 
     def violation_so_far(self) -> Finding | None:
@@ -362,7 +365,7 @@ class Session:
 
     def stop(self) -> None:
         """Stop all processes of the cluster."""
-        with self._phase(Phase.STOP, self._extended(START_STOP_LIMIT_S)):
+        with self._phase(Phase.STOP):
             self._running.close()
 
     def abort(self, error: BaseException) -> None:

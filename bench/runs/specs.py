@@ -5,7 +5,6 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
-from typing import Any
 
 import msgspec
 
@@ -17,7 +16,7 @@ from bench.cluster.scenario import LIMIT_S, Requirements
 from bench.core.case import Case, Rounds
 from bench.core.schedule import Admin, Schedule
 from bench.core.steps import Steps, Wait
-from bench.core.verdict import Finding, Verdict, Visibility, first_violation
+from bench.core.verdict import Check, Finding, Verdict, Visibility, first_violation
 from bench.core.workload import Workload
 from bench.ending.ending import EndingMode
 from bench.live.capabilities import why_unsupported_here
@@ -85,7 +84,7 @@ def spec_of(
     kind: RunKind,
     *,
     world: str = "live",
-    system: str = str(DEFAULT_SYSTEM),
+    system: SystemSpec = DEFAULT_SYSTEM,
     nodes: int | None = None,
     profile: str = "low-latency",
     seed: int = 0,
@@ -99,22 +98,15 @@ def spec_of(
 
     `command` is the pytest command that repeats the run.
     """
-    definition = SystemSpec.parse(system).definition
-    check_unsupported(definition)
+    definition = system.definition
     default_patience = definition.patience if required.settings.patience == 1 else None
     settings = definition.followed_settings(required.settings)
     settings = settings.with_patience(patience or default_patience).with_disk(disk)
     # A profile must not change the deadlines of a system whose timeouts it does not set.
     followed = profile if definition.follows("heartbeat_timeout_s") else "default"
     size = nodes or len(definition.roles) or max(required.nodes, definition.nodes)
-    plan = replace(required, settings=settings).plan(size, profile=followed, seed=seed, system=system, flaw=flaw)
+    plan = replace(required, settings=settings).plan(size, profile=followed, seed=seed, system=str(system), flaw=flaw)
 
-    own_checks = checking.applicable(required.checks, definition)
-    workload = checking.workload_of(own_checks, definition)
-    visibility = _visibility(definition, world, Visibility.WHITE_BOX)
-    checks = checking.checks_of_run(own_checks, visibility, workload)
-    wanted = checking.checks_of_run(own_checks, Visibility.WHITE_BOX, workload)
-    dropped = [checking.name_of(check) for check in wanted if check not in checks]
     manifest = Manifest(
         kind=kind,
         name=required.name,
@@ -126,36 +118,38 @@ def spec_of(
         nodes=nodes,
         limit_s=limit_s,
         patience=patience,
+    )
+    own_checks = checking.applicable(required.checks, definition)
+    workload = checking.workload_of(own_checks, definition)
+    spec = _new_spec(manifest, definition, own_checks, workload)
+    wanted = checking.checks_of_run(own_checks, Visibility.WHITE_BOX, workload)
+    dropped = [checking.name_of(check) for check in wanted if check not in spec.checks]
+    skipped = tuple(Finding(name, Verdict.SKIPPED, str(definition.why_unsupported("traces"))) for name in dropped)
+    return replace(
+        spec, needs=required.needs, skipped=skipped, limit_s=limit_s or required.limit_s * settings.wait_factor
+    )
+
+
+def _new_spec(
+    manifest: Manifest, definition: SystemDefinition, own_checks: Sequence[Check], workload: Workload | None
+) -> RunSpec:
+    """Select the checks that the system and the world allow, and add them and the system's claims to the manifest."""
+    check_unsupported(definition)
+    visibility = manifest.visibility
+    if definition.why_unsupported("traces") is not None:
+        visibility = Visibility.BLACK_BOX
+    elif manifest.world == "live" and visibility is Visibility.WHITE_BOX:
+        visibility = Visibility.TRACES
+    checks = checking.checks_of_run(own_checks, visibility, workload)
+    manifest = msgspec.structs.replace(
+        manifest,
         checks=tuple(map(checking.name_of, checks)),
         visibility=visibility,
-        **_system_fields(definition),
+        version=definition.find_version(),
+        guarantees=dict(definition.guarantees),
+        expected=definition.expected,
     )
-    return RunSpec(
-        manifest=manifest,
-        checks=checks,
-        workload=workload,
-        needs=required.needs,
-        skipped=tuple(Finding(name, Verdict.SKIPPED, str(definition.why_unsupported("traces"))) for name in dropped),
-        limit_s=limit_s or required.limit_s * settings.wait_factor,
-    )
-
-
-def _visibility(definition: SystemDefinition, world: str, wanted: Visibility) -> Visibility:
-    """Return `wanted`, or the highest visibility that the system and the world allow if that is lower."""
-    if definition.why_unsupported("traces") is not None:
-        return Visibility.BLACK_BOX
-    if world == "live" and wanted is Visibility.WHITE_BOX:
-        return Visibility.TRACES
-    return wanted
-
-
-def _system_fields(definition: SystemDefinition) -> dict[str, Any]:
-    """Return the fields of a manifest that describe the system."""
-    return {
-        "version": definition.find_version(),
-        "guarantees": dict(definition.guarantees),
-        "expected": definition.expected,
-    }
+    return RunSpec(manifest=manifest, checks=checks, workload=workload)
 
 
 # Cases
@@ -180,38 +174,26 @@ def prepare_case(
     known = known_rounds(round_file)
     system = SystemSpec.parse(case.system)
     definition = system.definition
-    check_unsupported(definition)
     case = msgspec.structs.replace(case, settings=definition.followed_settings(case.settings))
     skipped: list[Finding] = []
     if isinstance(case.body, Schedule):
         case, skipped = _without_unmet_needs(case, system, world)
     workload = find_workload(case.workload, definition)
-    visibility = _visibility(definition, world, visibility)
-    checks = checking.checks_of_run([some_fault_hit], visibility, workload)
-    manifest = Manifest(
-        kind=RunKind.CASE,
-        name=name,
-        file=str(round_file) if round_file else None,
-        world=world,
-        plan=case.plan,
-        checks=tuple(map(checking.name_of, checks)),
-        visibility=visibility,
-        **_system_fields(definition),
-    )
+    file = str(round_file) if round_file else None
+    manifest = Manifest(kind=RunKind.CASE, name=name, file=file, world=world, plan=case.plan, visibility=visibility)
+    spec = _new_spec(manifest, definition, [some_fault_hit], workload)
     limit_s = LIMIT_S * case.settings.wait_factor
-    spec = RunSpec(
-        manifest=manifest,
-        checks=checks,
-        workload=workload,
-        case=case,
-        skipped=tuple(skipped),
-        limit_s=limit_s,
-        ending=ending,
-    )
+    spec = replace(spec, case=case, skipped=tuple(skipped), limit_s=limit_s, ending=ending)
     match case.body:
         case Rounds() as body:
             test = partial(
-                _play_rounds, body=body, workload=workload, checks=checks, known=known, search=search, ending=ending
+                _play_rounds,
+                body=body,
+                workload=workload,
+                checks=spec.checks,
+                known=known,
+                search=search,
+                ending=ending,
             )
             return _for_rounds(spec, body, workload, known), test
         case Steps() as body:

@@ -22,6 +22,7 @@ from bench.runs.manifest import RunKind
 from bench.runs.runner import open_run
 from bench.runs.specs import spec_of
 from bench.systems.described.system import DescribedSystem, Stage
+from bench.systems.spec import SystemSpec
 from bench.text.phrases import without_middle
 from bench.workloads import default_workload, supported_workloads
 from faults.errors import UserError
@@ -48,7 +49,7 @@ class Checkup(NamedTuple):
 
 
 def check_up(
-    system: str,
+    system: SystemSpec,
     *,
     runs: Path,
     patience: float | None,

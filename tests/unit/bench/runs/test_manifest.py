@@ -47,6 +47,6 @@ def test_the_version_comes_from_the_name_or_description(tmp_path: Path, key: str
         (tmp_path / name).chmod(0o755)
     (tmp_path / "system.toml").write_text(f"command = 'mydb {{data}}'\nversion = '{key}'")
     manifest = spec_of(
-        SCENARIOS["three_nodes"], RunKind.SCENARIO, system=f"{tmp_path}{variant.format(tmp_path)}"
+        SCENARIOS["three_nodes"], RunKind.SCENARIO, system=SystemSpec.parse(f"{tmp_path}{variant.format(tmp_path)}")
     ).manifest
     assert manifest.version == version

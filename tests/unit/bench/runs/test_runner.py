@@ -34,6 +34,7 @@ from bench.report.terminal import explain
 from bench.rounds import ROUNDS
 from bench.runs import checking, runner, store
 from bench.runs.checking import recheck
+from bench.runs.outcomes import Phase
 from bench.runs.runner import Run, run_case, run_scenario
 from bench.runs.specs import LEFT_OUT
 from bench.runs.store import RunOverError, RunState
@@ -384,7 +385,7 @@ def test_bench_bug_is_unknown_with_traceback(tmp_path: Path, monkeypatch: pytest
 def test_failure_to_start_is_unknown(
     kind: type[SimulatedBackend], message: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(runner, "START_STOP_LIMIT_S", 0.2)
+    monkeypatch.setitem(runner.LIMITS_S, Phase.START, 0.2)
     monkeypatch.setattr(simulated, "SimulatedBackend", kind)
     result = run_scenario(SCENARIOS["three_nodes"], runs=tmp_path, world="simulated")
     assert result.verdict is Verdict.UNKNOWN
@@ -399,7 +400,7 @@ def test_stop_timeout_does_not_hide_a_failure(tmp_path: Path, monkeypatch: pytes
             yield self
             threading.Event().wait()
 
-    monkeypatch.setattr(runner, "START_STOP_LIMIT_S", 0.2)
+    monkeypatch.setitem(runner.LIMITS_S, Phase.STOP, 0.2)
     monkeypatch.setattr(simulated, "SimulatedBackend", HangsOnStop)
     world = "simulated"
     verdicts = [

@@ -9,6 +9,7 @@ from bench.cluster.scenario import Requirements
 from bench.core.case import PROFILES, Case, NodeSettings, PlannedRound, Rounds, Settings
 from bench.runs.manifest import RunKind
 from bench.runs.specs import prepare_case, spec_of
+from bench.systems.spec import SystemSpec
 
 
 def system_with(field: str, folder: Path) -> str:
@@ -31,7 +32,9 @@ def test_a_profile_changes_the_deadline_only_of_a_system_whose_timeouts_it_sets(
 ) -> None:
     system = system_with(field, tmp_path)
     required = Requirements(name="test", nodes=3)
-    specs = [spec_of(required, RunKind.SCENARIO, system=system, profile=profile) for profile in PROFILES]
+    specs = [
+        spec_of(required, RunKind.SCENARIO, system=SystemSpec.parse(system), profile=profile) for profile in PROFILES
+    ]
     assert [liveness_deadline_s(spec.manifest.plan.settings) for spec in specs] == deadlines_s
 
 

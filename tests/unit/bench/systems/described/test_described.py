@@ -199,7 +199,7 @@ def test_unfinished_or_deleted_version_is_installed_afresh(tmp_path: Path, monke
 def test_description_sets_the_smallest_cluster(tmp_path: Path, described: int, option: int | None, size: int) -> None:
     load_description(tmp_path, f"command = 'mydb'\nnodes = {described}")
     manifest = spec_of(
-        SCENARIOS["three_nodes"], RunKind.SCENARIO, system=str(tmp_path / "mydb.toml"), nodes=option
+        SCENARIOS["three_nodes"], RunKind.SCENARIO, system=SystemSpec.parse(str(tmp_path / "mydb.toml")), nodes=option
     ).manifest
     assert len(manifest.plan.members) == size
 
