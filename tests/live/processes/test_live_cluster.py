@@ -21,6 +21,7 @@ from bench.checkers.fault_coverage import no_bench_failure
 from bench.checkers.traces.elections import leadership_transfer_is_prompt
 from bench.core.case import Plan, plan
 from bench.core.errors import (
+    ClusterStoppedError,
     DidNotStartError,
     NoSuchNodeError,
     UnsupportedError,
@@ -465,9 +466,9 @@ def test_leftover_clients_and_faults_end_with_the_cluster(tmp_path: Path, toxipr
         assert [thread for thread in set(threading.enumerate()) - threads if thread.name.startswith("client-")] == []
         assert {remote for _, remote in connections() - earlier} & ours == set()
         for late in (lambda: client.put("late", "1"), lambda: cluster.backend.processes.start("n1")):
-            with pytest.raises(UnsupportedError, match="has been stopped"):
+            with pytest.raises(ClusterStoppedError, match="has been stopped"):
                 late()
-        with pytest.raises(UnsupportedError, match="has been stopped"):
+        with pytest.raises(ClusterStoppedError, match="has been stopped"):
             pause.close()
         with pytest.raises(ToxiproxyError, match="was stopped"):
             cut.close()

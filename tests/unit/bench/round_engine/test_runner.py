@@ -214,7 +214,7 @@ def test_a_cluster_that_never_serves_says_why_and_gets_no_ending(
         cluster.network.cut(peer_links(cluster.nodes))
         return RoundRunner(cluster, workload, size)
 
-    monkeypatch.setattr("bench.runs.runner.RoundRunner", cut_all_links)
+    monkeypatch.setattr("bench.runs.specs.RoundRunner", cut_all_links)
     run = play(case_of("harmless"), tmp_path)
     assert run.verdict is Verdict.UNKNOWN
     assert re.match("the cluster never started: .*most common error: .*n1: .*led by nobody", run.decisive.reason)
