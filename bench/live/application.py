@@ -164,7 +164,7 @@ class LiveApplication(LiveProgram):
             self._record_stop(by_itself=has_exited or incarnation.process.exit_code != -signal.SIGKILL)
 
     def stop_gracefully(self) -> None:
-        self.reap()
+        """Stop the program, and record that. Takes no lock, so that it can run in a thread of the lock's holder."""
         if incarnation := self.incarnation:
             incarnation.process.stop(STOP_DEADLINE_S, lambda: False)
             self._record_stop(by_itself=False)

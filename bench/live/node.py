@@ -149,9 +149,9 @@ class LiveNode(LiveProgram):
                 self._is_port_taken = True
 
     def stop_gracefully(self) -> None:
+        """Stop the node, and record that. Takes no lock, so that it can run in a thread of the lock's holder."""
         incarnation = self.incarnation
         assert incarnation is not None
-        self.observe_version()
         since_s = self._timeline.clock()
         grace_s = STOP_DEADLINE_S * self._cluster_plan.settings.wait_factor
         forced = incarnation.process.stop(grace_s, lambda: self._system.stop(self.plan))

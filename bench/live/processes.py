@@ -146,6 +146,11 @@ class LiveProcesses(Processes):
                 stop.result()
 
         with self.faults.lock:
+            for name in nodes:
+                if name in self._applications:
+                    self._applications[name].reap()
+                else:
+                    self[name].observe_version()
             self._end(stop_all)
 
     def _kill_or_reap(self, node: str) -> Exited | None:

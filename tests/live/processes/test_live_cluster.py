@@ -29,7 +29,7 @@ from bench.core.errors import (
 )
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome
-from bench.core.timeline import BenchFailed, Exited, FaultBegan, FaultEnded, Killed, UnsyncedDataLost, select
+from bench.core.timeline import BenchFailed, Exited, FaultBegan, FaultEnded, Killed, ShutDown, UnsyncedDataLost, select
 from bench.core.verdict import Verdict
 from bench.core.workload import OpGenerator
 from bench.live.backend import LiveCluster
@@ -115,6 +115,12 @@ def test_wiped_node_catches_up(cluster: LiveCluster) -> None:
     cluster.wait_until_converged()
     kept = [op.request.key for op in cluster.history if isinstance(op.request, Put) and op.outcome is Outcome.OK]
     assert [cluster.client(follower).get(key).value for key in kept] == ["kept"]
+
+
+def test_several_nodes_shut_down_together(cluster: LiveCluster) -> None:
+    cluster.shut_down(cluster.nodes)
+    stops = {stop.node: stop.exit_code for stop in select(cluster.timeline, ShutDown)}
+    assert stops == dict.fromkeys(cluster.nodes, 0)
 
 
 def test_state_distinguishes_paused_from_down(cluster: LiveCluster) -> None:
