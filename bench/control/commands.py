@@ -7,6 +7,7 @@ from typing import Annotated, Any, Literal
 
 import msgspec
 
+from bench.backend.injector import Resolve
 from bench.control import handover
 from bench.control.background import BackgroundWorkload
 from bench.control.command_log import recording_commands, with_fields
@@ -25,12 +26,14 @@ from faults.errors import require_known
 from faults.kinds import (
     FAULT_CLASSES,
     AnyFault,
+    ClockJump,
     DamagedFile,
     FailedFsync,
     Fault,
     NodeFault,
     Pause,
     Shutdown,
+    SlowDisk,
     Stop,
     Strand,
     Target,
@@ -339,7 +342,9 @@ class Commands:
         cluster = self._cluster
         injector = cluster.injector
         kind = FAULT_CLASSES[require_known("fault", only, FAULT_CLASSES)] if only else Fault
-        nodes = tuple(map(injector.resolve, nodes))
+        # Only a node has a disk, and `CLIENT` has no clock.
+        resolvers: dict[type[Fault], Resolve] = {SlowDisk: cluster.resolve, ClockJump: self._resolve_program}
+        nodes = tuple(map(resolvers.get(kind, injector.resolve), nodes))
         before = cluster.network.state()
         affected = injector.hits(links or [link for link in before if not nodes or set(link) & set(nodes)], kind)
         lasting = self._links_stranded_forever()
