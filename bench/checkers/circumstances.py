@@ -60,7 +60,7 @@ class RecentFault(NamedTuple):
 
 def aftermath_s(evidence: Evidence) -> float:
     """Return the time for which a fault or a log line counts as recent in this run."""
-    return AFTERMATH_S * evidence.settings.patience
+    return AFTERMATH_S * evidence.settings.wait_factor
 
 
 def recent_faults(

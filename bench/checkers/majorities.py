@@ -172,7 +172,7 @@ def _exits(evidence: Evidence) -> Iterator[Period]:
         signs_of_life = (record for record in evidence.timeline if isinstance(record, Started | Status))
         alive_s = [record.at_s for record in signs_of_life if record.node == exited.node]
         alive_s += [record["at_s"] for record in evidence.traces.get(exited.node, ())]
-        alive_s += [0.0, exited.at_s - DYING_S * evidence.settings.patience]
+        alive_s += [0.0, exited.at_s - DYING_S * evidence.settings.wait_factor]
         yield Period(max(at_s for at_s in alive_s if at_s <= exited.at_s), exited.at_s, exited.node)
 
 

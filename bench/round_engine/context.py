@@ -262,7 +262,7 @@ class RoundContext:
 def usual_election_s(cluster: Cluster, failovers_s: Sequence[float]) -> float:
     """Return the median of the failovers and of a guess: a follower's timeout is random, up to twice the setting."""
     settings = cluster.plan.settings
-    return statistics.median_low([2 * settings.node.heartbeat_timeout_s * settings.patience, *failovers_s])
+    return statistics.median_low([2 * settings.node.heartbeat_timeout_s * settings.wait_factor, *failovers_s])
 
 
 def has_won(cluster: Cluster, node: str) -> bool:
