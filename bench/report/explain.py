@@ -67,11 +67,6 @@ def _record(
     return session.simulated_cluster, recorder, first_violation(session.findings)
 
 
-def explain_case(case: Case, visibility: Visibility = Visibility.WHITE_BOX) -> Explanation | None:
-    """Explain the first violation of a case, if any. Raises LookupError for an unknown flaw."""
-    return replay_with_causes(case, visibility).explanation
-
-
 def explain_stored_run(evidence: Evidence, manifest: Manifest, finding: Finding) -> Explanation:
     """Explain a violation from the traces and timeline of a stored run."""
     diverged = list(of_states(evidence.traces, evidence.timeline)) if finding.check == RECOVERY else []

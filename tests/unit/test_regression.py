@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from bench.core.case import Case
-from bench.report.explain import explain_case
+from bench.report.explain import replay_with_causes
 from bench.scenarios import known_bugs
 from bench.search.case_result import simulate
 from bench.search.cases import SearchSpace
@@ -58,7 +58,7 @@ def test_a_seeded_bug_has_its_recorded_fingerprint_and_explanation(file: Path, c
     detected = detect(case)
     assert detected is not None
     visibility, violation = detected
-    explanation = explain_case(case, visibility)
+    explanation = replay_with_causes(case, visibility).explanation
     assert explanation is not None
     events = [
         f"{event.at_s:.4f} {event.kind} {','.join(sorted(event.who))} "

@@ -8,7 +8,7 @@ import pytest
 
 from bench.core.operations import Outcome, Response
 from bench.core.verdict import Visibility
-from bench.report.explain import explain_case
+from bench.report.explain import replay_with_causes
 from bench.runs import case_file
 from bench.scenarios.known_bugs import BUGS
 from bench.search.case_result import simulate
@@ -78,7 +78,7 @@ def test_explanation_names_the_cause_of_a_bug(bug: str, line: str) -> None:
     case = case_file.load(BUGS[bug].case_file)
     detected = detect(case)
     assert detected is not None
-    explanation = explain_case(case, detected[0])
+    explanation = replay_with_causes(case, detected[0]).explanation
     assert explanation is not None
     assert any(line in str(event) for event in explanation.events), "\n".join(explanation.lines())
 
@@ -87,7 +87,7 @@ def test_explanation_names_the_cause_of_a_bug(bug: str, line: str) -> None:
 def test_rewording_the_event_table_changes_neither_explanation_nor_digest(monkeypatch: pytest.MonkeyPatch) -> None:
     def replay() -> object:
         case = case_file.load(BUGS["ack_last_index"].case_file)
-        explanation = explain_case(case, Visibility.BLACK_BOX)
+        explanation = replay_with_causes(case, Visibility.BLACK_BOX).explanation
         assert explanation is not None
         return [event._replace(text="") for event in explanation.events], simulate(case).digest
 
