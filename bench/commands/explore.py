@@ -16,12 +16,11 @@ from bench import PROGRAM
 from bench.commands.ci_output import JunitCase, as_json, junit_option, writing_junit
 from bench.commands.merge import overview_as_json, print_overview, replay_command
 from bench.commands.options import (
+    CaseOptions,
     GoDuration,
     case_options,
-    disk_option,
     flaw_option,
     json_option,
-    patience_option,
     refuse,
     world_for,
 )
@@ -39,8 +38,8 @@ from bench.search.cases import SIMULATED_NODES, SearchSpace
 from bench.search.explore import Search
 from bench.search.seeds import count, ranges_of, select_seeds, shard_of
 from bench.search.selection import CHECKSUM_ROUNDS, faults_left_out, select_rounds
-from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
-from faults.disk.data_loss import DiskModel
+from bench.search.worlds import World
+from bench.systems.spec import DEFAULT_SYSTEM
 from faults.errors import UserError
 from faults.phrases import counted
 from faults.processes.signals import preserving_interrupt
@@ -50,8 +49,6 @@ from faults.processes.signals import preserving_interrupt
 @case_options
 @click.option("--nodes", type=click.IntRange(2, 9), help="The cluster size; by default 5 simulated, and 3 to 5 live.")
 @click.option("--seeds", default="1000", show_default=True, help="How many seeds (1000), or which (0-999 or 0,5,7-9).")
-@patience_option
-@disk_option
 @flaw_option
 @click.option(
     "--faults",
@@ -76,18 +73,13 @@ from faults.processes.signals import preserving_interrupt
 @json_option
 @junit_option
 def explore_command(
-    world: str | None,
+    options: CaseOptions,
     nodes: int | None,
     seeds: str,
-    system: SystemSpec | None,
-    patience: float | None,
-    disk: DiskModel | None,
     flaw: str | None,
-    visibility: Visibility | None,
     faults: str,
     rounds: str,
     limit_ms: int | None,
-    jobs: int | None,
     keep_going: bool,
     resume: bool,
     shard: str | None,
@@ -109,33 +101,12 @@ def explore_command(
     """
     all_seeds = select_seeds(seeds)
     own_seeds = all_seeds if shard is None else shard_of(all_seeds, shard)
-    system = system or DEFAULT_SYSTEM
-    visibility = visibility or Visibility.WHITE_BOX
-    world = world_for(world, system)
     if dask not in (None, "local"):
         refuse("is for this machine; a Dask cluster has its own workers", "--jobs")
-    if rounds and world != "live":
-        raise UserError("--rounds is for real processes; add --world live")
-    space = SearchSpace(
-        nodes=nodes or SIMULATED_NODES,
-        flaw=flaw,
-        visibility=visibility,
-        system=system,
-        patience=patience or system.definition.patience or 1.0,
-        disk=disk,
-        left_out=faults_left_out(_names(faults), world),
-    )
-    round_file, names = _file_and_names(rounds)
-    prepared = prepare_world(world, system, "explore", visibility, jobs, round_file)
-    if world == "live":
-        promised = _names(faults)
-        if system.definition.checksummed_files:
-            promised += CHECKSUM_ROUNDS
-        chosen = select_rounds(names, known_rounds(prepared.round_file), promised)
-        space = space.with_rounds(chosen, nodes)
+    space, world = _prepare(options, nodes, flaw, _names(faults), rounds)
     search = Search(
         space,
-        replace(prepared, keep_all=keep_all),
+        replace(world, keep_all=keep_all),
         ranges_of(all_seeds),
         shard=() if shard is None else ranges_of(own_seeds),
         keep_going=keep_going or shard is not None or dask is not None,
@@ -146,6 +117,31 @@ def explore_command(
     with writing_junit(junit, "explore", lambda: _junit_cases(search)):
         _run(search, dask, limit_ms, shrinks=not no_shrink, verbose=verbose, wants_json=wants_json)
     sys.exit(search.result.verdict.exit_status)
+
+
+def _prepare(
+    options: CaseOptions, nodes: int | None, flaw: str | None, faults: list[str], rounds: str
+) -> tuple[SearchSpace, World]:
+    """Return the cases that the options select, and the world that runs them. Raises UserError."""
+    system = options.system or DEFAULT_SYSTEM
+    world_name = world_for(options.world, system)
+    if rounds and world_name != "live":
+        raise UserError("--rounds is for real processes; add --world live")
+    space = SearchSpace(
+        nodes=nodes or SIMULATED_NODES,
+        flaw=flaw,
+        visibility=options.visibility or Visibility.WHITE_BOX,
+        system=system,
+        patience=options.patience or system.definition.patience or 1.0,
+        disk=options.disk,
+        left_out=faults_left_out(faults, world_name),
+    )
+    round_file, names = _file_and_names(rounds)
+    world = prepare_world(options, "explore", round_file)
+    if world_name == "live":
+        promised = faults + CHECKSUM_ROUNDS if system.definition.checksummed_files else faults
+        space = space.with_rounds(select_rounds(names, known_rounds(world.round_file), promised), nodes)
+    return space, world
 
 
 def _names(option: str) -> list[str]:

@@ -1,10 +1,11 @@
 """Options shared by several commands."""
 
+import functools
 import os
 import tempfile
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeVar, get_args
+from typing import Any, NamedTuple, TypeVar, get_args
 
 import click
 import durationpy
@@ -131,11 +132,31 @@ patience_option = click.option(
 json_option = click.option("--json", "wants_json", is_flag=True, help="Print the result as JSON.")
 
 
-def case_options(command: F) -> F:
-    """Add the options of all commands that run cases: `world`, `system`, `visibility` and `jobs`."""
+class CaseOptions(NamedTuple):
+    """The options of all commands that run cases. Those that the user has not given are None."""
+
+    world: str | None
+    system: SystemSpec | None
+    visibility: Visibility | None
+    jobs: int | None
+    patience: float | None
+    disk: DiskModel | None
+
+
+def case_options(function: Callable[..., None]) -> Callable[..., None]:
+    """Add the `CaseOptions` to a command, which receives them as its first argument."""
+
+    @functools.wraps(function)
+    def call(**values: Any) -> None:
+        options = CaseOptions(*(values.pop(name) for name in CaseOptions._fields))
+        function(options, **values)
+
+    command: Callable[..., None] = call
     black_box = "Check only what clients and status requests can see, as for a third-party system."
     jobs = "The number of cases at a time. By default, as many as keep the cores busy."
     for option in (
+        disk_option,
+        patience_option,
         click.option("--jobs", type=click.IntRange(1, 256), help=jobs),
         click.option("--black-box", "visibility", type=Visibility, flag_value=Visibility.BLACK_BOX, help=black_box),
         system_option,

@@ -13,10 +13,9 @@ from rich.console import Console
 from bench import PROGRAM
 from bench.commands.ci_output import JunitCase, as_json, junit_option, writing_junit
 from bench.commands.options import (
+    CaseOptions,
     case_options,
-    disk_option,
     json_option,
-    patience_option,
     refuse,
     runs_folder,
     runs_path,
@@ -38,8 +37,7 @@ from bench.runs.store import require_local_disk
 from bench.scenarios.known_bugs import BUGS, FINDINGS, THIRD_PARTY_BUGS
 from bench.search.case_result import CaseResult
 from bench.search.worlds import Live, Simulated, World
-from bench.systems.spec import SystemSpec
-from faults.disk.data_loss import DiskModel
+from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
 from faults.errors import UserError
 
 round_file_option = click.option(
@@ -50,24 +48,17 @@ round_file_option = click.option(
 @click.command("replay", epilog=f"Example: {PROGRAM} replay case.json --world live --tries 10")
 @click.argument("source", metavar="CASE|RUN|BUG")
 @case_options
-@patience_option
-@disk_option
 @click.option("--tries", type=click.IntRange(1), default=1, help="Live only: run it N times and count failures.")
 @click.option("--repeat", type=click.IntRange(1, 100), help="Play the rounds or the schedule up to N times in a run.")
 @round_file_option
 @json_option
 @junit_option
 def replay_command(
+    options: CaseOptions,
     source: str,
-    world: str | None,
-    system: SystemSpec | None,
-    patience: float | None,
-    disk: DiskModel | None,
-    visibility: Visibility | None,
     tries: int,
     repeat: int | None,
     round_file: str | None,
-    jobs: int | None,
     wants_json: bool,
     junit: Path | None,
 ) -> None:
@@ -88,21 +79,17 @@ def replay_command(
         source = str(seeded.case_file)
 
     def play(version: SystemSpec | None) -> Iterator[Run]:
-        if bug and version and bug.file.suffix == ".py":
-            return _try_scenario(bug.file, world, version, tries, patience=patience, disk=disk)
-        case, name, stored_visibility = find_case(str(bug.file) if bug else source, version, round_file)
-        if bug:
-            name = source
-        case = case.with_patience(patience).with_disk(disk)
+        chosen = options._replace(system=version)
+        if bug and bug.file.suffix == ".py":
+            return _try_scenario(bug.file, chosen, tries)
+        case, name, chosen = find_case(str(bug.file) if bug else source, chosen, round_file)
         if repeat:
             case = case.repeated(repeat)
-        chosen = world or ("live" if isinstance(case.body, Steps) else None)
-        spec = SystemSpec.parse(case.system)
-        prepared = prepare_world(chosen, spec, name, visibility or stored_visibility, jobs, round_file)
-        return _try_case(out, prepared, case, tries)
+        world = prepare_world(chosen, source if bug else name, round_file)
+        return _try_case(out, world, case, tries)
 
-    versions = [system]
-    if bug and not system:
+    versions = [options.system]
+    if bug and not options.system:
         versions = [SystemSpec.parse(name) for name in (bug.affected, bug.fixed) if name]
     done: dict[SystemSpec | None, list[Run]] = {version: [] for version in versions}
     with writing_junit(junit, "replay", lambda: _junit_cases(done)):
@@ -117,7 +104,7 @@ def replay_command(
                 _print_counts(out, done, names_versions=bug is not None)
             if wants_json:
                 results = [{**_as_json(runs), "system": str(version)} for version, runs in done.items()]
-                click.echo(json.dumps(results if bug else _as_json(done[system]), indent=2))
+                click.echo(json.dumps(results if bug else _as_json(done[options.system]), indent=2))
     verdict = worst(run.verdict for runs in done.values() for run in runs)
     if verdict is Verdict.SKIPPED:  # That says nothing about the bug, and `git bisect` must not take it for a pass.
         verdict = Verdict.UNKNOWN
@@ -139,12 +126,13 @@ def _try_case(out: Console, world: World, case: Case, tries: int) -> Iterator[Ru
                     yield result.run
 
 
-def _try_scenario(file: Path, world: str | None, system: SystemSpec, tries: int, **options: Any) -> Iterator[Run]:
+def _try_scenario(file: Path, options: CaseOptions, tries: int) -> Iterator[Run]:
     refuse("is not for a scenario; leave it out", "--repeat", "--jobs", "--rounds", "--black-box")
-    prepared = prepare_world(world, system, file.parent.name, Visibility.WHITE_BOX, None)
+    world = prepare_world(options, file.parent.name)
+    run_options: dict[str, Any] = {"system": options.system, "patience": options.patience, "disk": options.disk}
     for scenario in select_scenarios([str(file)]) * tries:
-        with console(stderr=True).status(f"running on {system}"):
-            run = run_scenario(scenario, runs=prepared.runs, world=prepared.NAME, system=system, **options)
+        with console(stderr=True).status(f"running on {options.system}"):
+            run = run_scenario(scenario, runs=world.runs, world=world.NAME, **run_options)
         write_report(run.folder)
         yield run
 
@@ -171,41 +159,33 @@ def _junit_cases(done: dict[SystemSpec | None, list[Run]]) -> Iterator[JunitCase
             yield JunitCase(str(version or "replay"), f"{run.name}, try {number}", run.verdict, run)
 
 
-def find_case(source: str, system: SystemSpec | None, round_file: str | None) -> tuple[Case, str, Visibility]:
-    """Return the case with its name and visibility. Raises UserError, also if --rounds would have no effect."""
-    _refuse_bug_without_case(source)
-    case, name, visibility = case_file.find(source, system, runs_path())
+def find_case(source: str, options: CaseOptions, round_file: str | None) -> tuple[Case, str, CaseOptions]:
+    """Return the case with the options applied, its name, and the options with its defaults. Raises UserError."""
+    page = FINDINGS / source / "README.md"
+    if page.exists() and not Path(source).exists():
+        advice = f"its page says how to reproduce it: {page}"
+        raise UserError(f"the finding {source} has no case that replay knows; {advice}")
+    case, name, visibility = case_file.find(source, options.system, runs_path())
     if round_file and not (isinstance(case.body, Rounds) and round_file.endswith(".py")):
         raise UserError("--rounds cannot choose the rounds of a case; pass only the FILE.py that defines them, if any")
-    return case, name, visibility
+    if isinstance(case.body, Steps):
+        options = options._replace(world=options.world or "live")
+    options = options._replace(system=SystemSpec.parse(case.system), visibility=options.visibility or visibility)
+    return case.with_patience(options.patience).with_disk(options.disk), name, options
 
 
-def _refuse_bug_without_case(name: str) -> None:
-    """Raise UserError for the name of a finding that only its page can reproduce."""
-    if Path(name).exists():
-        return
-    page = FINDINGS / name / "README.md"
-    if page.exists():
-        raise UserError(f"the finding {name} has no case that replay knows; its page says how to reproduce it: {page}")
-
-
-def prepare_world(
-    world: str | None,
-    system: SystemSpec,
-    name: str,
-    visibility: Visibility,
-    jobs: int | None,
-    round_file: str | None = None,
-) -> World:
-    """Return the world for cases of `system`, after fetching the programs that it needs. Raises UserError."""
-    world = world_for(world, system)
+def prepare_world(options: CaseOptions, name: str, round_file: str | None = None) -> World:
+    """Return the world for cases with these options, after fetching the programs that it needs. Raises UserError."""
+    system = options.system or DEFAULT_SYSTEM
+    visibility = options.visibility or Visibility.WHITE_BOX
+    world = world_for(options.world, system)
     runs = runs_folder().absolute()
     file = Path(round_file).absolute() if round_file else None
     if world == "simulated":
-        return Simulated(runs, name, visibility, jobs, round_file=file)
+        return Simulated(runs, name, visibility, options.jobs, round_file=file)
     require_local_disk(runs)
     fetch_programs(system)
-    return Live(runs, name, visibility, jobs, round_file=file)
+    return Live(runs, name, visibility, options.jobs, round_file=file)
 
 
 def follow(out: Console, results: Iterable[CaseResult]) -> Iterator[CaseResult]:

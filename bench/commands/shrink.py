@@ -10,7 +10,7 @@ from rich.console import Console
 
 from bench import PROGRAM
 from bench.checkers.liveness import OUTAGES_OF_STALLS, RECOVERY
-from bench.commands.options import GoDuration, case_options, disk_option, patience_option
+from bench.commands.options import CaseOptions, GoDuration, case_options
 from bench.commands.output import console, print_lines, write_report
 from bench.commands.progress import showing
 from bench.commands.replay import find_case, follow, prepare_world, print_run, round_file_option
@@ -18,7 +18,7 @@ from bench.core.case import Case
 from bench.core.schedule import Schedule
 from bench.core.steps import Steps
 from bench.core.timeline import StallOutcome
-from bench.core.verdict import Verdict, Visibility
+from bench.core.verdict import Verdict
 from bench.ending.ending import EndingMode
 from bench.report import terminal
 from bench.runs import store
@@ -26,8 +26,6 @@ from bench.search.case_result import CaseResult
 from bench.search.reductions import size
 from bench.search.shrink import ShrinkProgress
 from bench.search.worlds import REPRODUCTION_TRIES, Live, World
-from bench.systems.spec import SystemSpec
-from faults.disk.data_loss import DiskModel
 from faults.errors import UserError
 from faults.phrases import counted
 
@@ -39,20 +37,8 @@ REPLAY_SHARE = 0.5
 @click.argument("source", metavar="CASE|RUN")
 @case_options
 @round_file_option
-@patience_option
-@disk_option
 @click.option("--for", "limit_ms", type=GoDuration(), help="Time limit; by default 1m, or 5m live.")
-def shrink_command(
-    source: str,
-    world: str | None,
-    system: SystemSpec | None,
-    visibility: Visibility | None,
-    round_file: str | None,
-    patience: float | None,
-    disk: DiskModel | None,
-    limit_ms: int | None,
-    jobs: int | None,
-) -> None:
+def shrink_command(options: CaseOptions, source: str, round_file: str | None, limit_ms: int | None) -> None:
     """Reduce a failing case to the faults that cause the failure.
 
     Rounds, faults, nodes, clients and settings are removed while the case fails in the same way. Each smaller case is
@@ -60,18 +46,15 @@ def shrink_command(
 
     CASE is a file; RUN is an ID from `runs`, a run's folder, or `last`.
     """
-    case, name, stored_visibility = find_case(source, system, round_file)
+    case, name, options = find_case(source, options, round_file)
     if isinstance(case.body, Steps):
         raise UserError(f"cannot shrink {source}: it was made by hand; delete lines from the test of `show --as-test`")
     out = console()
-    prepared = prepare_world(
-        world, SystemSpec.parse(case.system), name, visibility or stored_visibility, jobs, round_file
-    )
-    case = case.with_patience(patience).with_disk(disk)
-    *_, last = follow(out, prepared.reproduce(case))
+    world = prepare_world(options, name, round_file)
+    *_, last = follow(out, world.reproduce(case))
     if not last.violation:
         raise UserError(f"nothing to shrink: the case is {last.finding.verdict}; see: {PROGRAM} replay")
-    smallest, replay = shrink_and_save(out, prepared, last, limit_ms)
+    smallest, replay = shrink_and_save(out, world, last, limit_ms)
     assert smallest.run is not None
     print_run(out, smallest.run, replay)
 
