@@ -2,7 +2,7 @@
 
 import platform
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
 import click
@@ -78,7 +78,7 @@ def _rows(system: SystemSpec | None) -> tuple[list[Prerequisite], list[Prerequis
         required += [_system(version) for version in system.versions]
     else:
         optional += [_system(SystemSpec(name)) for name in NAMES]
-    optional += [_probe("Prometheus", find_prometheus), _partitions(), _interceptor(), _clock()]
+    optional += [_probe("Prometheus", find_prometheus), *_kernel_features()]
     return required, optional
 
 
@@ -112,23 +112,15 @@ def _toxiproxy() -> object:
         return f"the first `up` or `run` will fetch it\n{error}"
 
 
-def _interceptor() -> Prerequisite:
-    """Probe the syscall interceptor. Disk faults need it, as do programs whose peer addresses are not configurable."""
-    reason = syscall_probe.why_unavailable()
-    return Prerequisite(
-        "syscall interceptor (seccomp)", reason is None, reason or "disk and link faults work for any program"
-    )
-
-
-def _partitions() -> Prerequisite:
-    reason = why_no_packet_drops()
-    detail = NoPacketDrops(0, reason).effect if reason else "cuts and power losses drop packets"
-    return Prerequisite("real partitions", reason is None, detail)
-
-
-def _clock() -> Prerequisite:
-    reason = wall_clock.why_unavailable()
-    return Prerequisite("clock jumps", reason is None, reason or "the wall clock of any program can be moved")
+def _kernel_features() -> Iterator[Prerequisite]:
+    """Probe what some faults need. Programs whose peer addresses are not configurable also need the interceptor."""
+    no_drops = why_no_packet_drops()
+    for item, problem, benefit in (
+        ("real partitions", no_drops and NoPacketDrops(0, no_drops).effect, "cuts and power losses drop packets"),
+        ("syscall interceptor (seccomp)", syscall_probe.why_unavailable(), "disk and link faults work for any program"),
+        ("clock jumps", wall_clock.why_unavailable(), "the wall clock of any program can be moved"),
+    ):
+        yield Prerequisite(item, not problem, problem or benefit)
 
 
 def _environment() -> list[Prerequisite]:
