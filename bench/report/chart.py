@@ -8,7 +8,6 @@ import bisect
 import heapq
 import itertools
 from collections.abc import Iterable, Iterator, Sequence
-from typing import NamedTuple
 
 import msgspec
 
@@ -34,14 +33,6 @@ MIN_IDLE_SHARE = 0.12
 """The period must also be this share of the run, because the strip that replaces it takes room too."""
 IDLE_MARGIN_S = 0.5
 """The time at each end of an idle period that is still drawn."""
-
-
-class _Share(NamedTuple):
-    drawn: int
-    total: int
-
-    def __str__(self) -> str:
-        return f"{self.drawn:,} of {self.total:,}"
 
 
 def chart_of(
@@ -77,11 +68,14 @@ def chart_of(
     lanes = [*_round_lanes(evidence, first_violation(violations)), *upper, *clients.lanes(drawn_operations)]
     lanes.sort(key=lambda lane: list(Group).index(lane.group))
     cited_s = [op.invoked_s for op, _ in clients.cited]
-    omissions = _omissions(
-        operations=_Share(len(drawn_operations), len(clients.background)),
-        messages=_Share(len(drawn_messages), len(sent)),
-        only_votes=not messages,
-    )
+    omissions = []
+    if len(drawn_operations) < len(clients.background):
+        share = f"{len(drawn_operations):,} of {len(clients.background):,}"
+        omissions.append(f"{share} operations are drawn, those closest to key events; pale bars aggregate the rest")
+    if len(drawn_messages) < len(sent):
+        omissions.append(f"{len(drawn_messages):,} of {len(sent):,} messages are drawn, those closest to key events")
+    if sent and not messages:
+        omissions.append("the only known messages are the votes that elected a leader")
     return Chart(
         from_s=from_s,
         to_s=to_s,
@@ -179,13 +173,3 @@ def _since(lane: Lane, from_s: float) -> Lane:
         marks=tuple(mark for mark in lane.marks if mark.at_s > from_s),
         steps=tuple(step for step in lane.steps if step.at_s >= from_s),
     )
-
-
-def _omissions(*, operations: _Share, messages: _Share, only_votes: bool) -> Iterator[str]:
-    """Yield notes on omitted shapes."""
-    if operations.drawn < operations.total:
-        yield f"{operations} operations are drawn, those closest to key events; pale bars aggregate the rest"
-    if messages.drawn < messages.total:
-        yield f"{messages} messages are drawn, those closest to key events"
-    if messages.total and only_votes:
-        yield "the only known messages are the votes that elected a leader"
