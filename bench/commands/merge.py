@@ -88,7 +88,5 @@ def overview_as_json(result: SearchResult) -> dict[str, object]:
 def replay_command(result: SearchResult, kind: str, round_file: Path | None) -> str:
     """Return the command that replays the smallest case of this kind. `round_file` has the user's own rounds."""
     space = result.space
-    options = terminal.world_options(space.world, space.system)
-    if round_file:
-        options += ["--rounds", str(round_file)]
-    return terminal.replay_command(result.case_file(runs_path(), kind), space.visibility, *options)
+    file = result.case_file(runs_path(), kind)
+    return terminal.replay_command(file, space.world, space.system, space.visibility, round_file)

@@ -107,8 +107,8 @@ def header(manifest: Manifest) -> list[str]:
     if manifest.file:
         title += f" of {relative_path(Path(manifest.file))}"
     members = ", ".join(plan.members)
-    if spares := [node for node in plan.nodes if node not in plan.members]:
-        members += f" (and {', '.join(spares)} to join)"
+    if plan.spares:
+        members += f" (and {', '.join(plan.spares)} to join)"
     details = [
         f"seed {plan.seed}" if manifest.world != "live" or plan.seed else "",
         f"profile {manifest.profile}" if manifest.profile else "",
@@ -279,11 +279,10 @@ def _run_command(manifest: Manifest) -> str:
     return shlex.join(words)
 
 
-def replay_command_for(file: Path, manifest: Manifest, *options: str) -> str:
+def replay_command_for(file: Path, manifest: Manifest) -> str:
     """Return the command that replays the case with the manifest's world, system and visibility."""
-    if manifest.file:
-        options += ("--rounds", str(relative_path(Path(manifest.file))))
-    return replay_command(file, manifest.visibility, *world_options(manifest.world, manifest.system), *options)
+    round_file = relative_path(Path(manifest.file)) if manifest.file else None
+    return replay_command(file, manifest.world, manifest.system, manifest.visibility, round_file)
 
 
 def world_options(world: str, system: SystemSpec) -> list[str]:
@@ -293,10 +292,13 @@ def world_options(world: str, system: SystemSpec) -> list[str]:
     return ["--world", "live"] if world == "live" else []
 
 
-def replay_command(file: Path, visibility: Visibility, *options: str) -> str:
-    """Return the command that replays the case. A third-party system has only one visibility, and needs no option."""
-    if visibility is Visibility.BLACK_BOX and "--system" not in options:
-        options += ("--black-box",)
+def replay_command(file: Path, world: str, system: SystemSpec, visibility: Visibility, round_file: Path | None) -> str:
+    """Return the command that replays the case. `round_file` has the user's own rounds."""
+    options = world_options(world, system)
+    if round_file:
+        options += ["--rounds", str(round_file)]
+    if visibility is Visibility.BLACK_BOX and system == DEFAULT_SYSTEM:  # Other systems have only this visibility.
+        options.append("--black-box")
     return command("replay", file, *options)
 
 
