@@ -16,6 +16,7 @@ import msgspec
 from bench import api
 from bench.by_hand.calls import MethodCall, call_of
 from bench.core import steps
+from bench.core.case import changed_fields
 from bench.core.history import as_declared
 from bench.core.operations import Request
 from bench.core.steps import NODE_FIELD, Step
@@ -171,12 +172,12 @@ class _Writer:
         return value
 
     def _fault(self, fault: Fault) -> _Code:
-        fields = {name: self._argument(value) for name, value in _changed_fields(fault).items()}
+        fields = {name: self._argument(value) for name, value in changed_fields(fault).items()}
         for name in fields.keys() & fault.NAMES:
             named = getattr(fault, name)
             fields[name] = self._party(named) if isinstance(named, str) else list(map(self._party, named))
         if fault.on and fault.on.node:
-            fields["on"] = _call("Trigger", **(_changed_fields(fault.on) | {"node": self._party(fault.on.node)}))
+            fields["on"] = _call("Trigger", **(changed_fields(fault.on) | {"node": self._party(fault.on.node)}))
         nodes = [fields.pop(name) for name in fault.NAMES] if isinstance(fault, NodeFault) else []
         return _call(type(fault).__name__, *nodes, **fields)
 
@@ -260,17 +261,12 @@ def _literal(value: object) -> str:
         case tuple() | list():
             return f"[{', '.join(map(_literal, value))}]"
         case msgspec.Struct():
-            return _call(type(value).__name__, **_changed_fields(value))
+            return _call(type(value).__name__, **changed_fields(value))
     return repr(value)
 
 
 def _doubled_braces(text: str) -> str:
     return text.replace("{", "{{").replace("}", "}}")
-
-
-def _changed_fields(struct: msgspec.Struct) -> dict[str, object]:
-    fields = msgspec.structs.fields(struct)
-    return {field.name: getattr(struct, field.name) for field in fields if getattr(struct, field.name) != field.default}
 
 
 def _docstring(paragraphs: Sequence[str]) -> str:

@@ -191,10 +191,10 @@ class Settings(msgspec.Struct, omit_defaults=True, frozen=True, kw_only=True, fo
         return msgspec.structs.replace(self, outage_after_s=outage_after_s, node=node)
 
 
-def changed_fields(value: Settings | NodeSettings) -> dict[str, Any]:
+def changed_fields(value: msgspec.Struct) -> dict[str, Any]:
     """Return the fields that differ from their defaults. `omit_defaults` alone would keep a float that was parsed."""
-    defaults = msgspec.structs.asdict(type(value)())
-    return {name: field for name, field in msgspec.structs.asdict(value).items() if field != defaults[name]}
+    fields = msgspec.structs.fields(value)
+    return {field.name: getattr(value, field.name) for field in fields if getattr(value, field.name) != field.default}
 
 
 class Plan(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
