@@ -3,8 +3,8 @@
 import math
 import threading
 import time
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass, field
 
 from rich.console import Console
@@ -57,32 +57,25 @@ def _duration(seconds: float) -> str:
 def showing(out: Console, done: str, limit_s: float = math.inf) -> Iterator[Progress]:
     """Show the progress until the block ends: redrawn on a terminal, and otherwise as lines on stderr."""
     progress = Progress(done, time.monotonic() + limit_s)
-    if out.is_terminal:
-        with (
-            out.status(Text(done)) as status,
-            _repeating(progress, lambda line: status.update(Text(line)), REDRAW_EVERY_S),
-        ):
-            yield progress
-    else:
-        errors = console(stderr=True)
-        with _repeating(progress, lambda line: print_lines(errors, line), PIPED_EVERY_S):
-            yield progress
-
-
-@contextmanager
-def _repeating(progress: Progress, show: Callable[[str], None], every_s: float) -> Iterator[None]:
-    """Show the line from a thread, because one step of the work can take minutes."""
+    errors = console(stderr=True)
+    status = out.status(Text(done))
     has_ended = threading.Event()
 
     def repeat() -> None:
         with suppress(OSError):  # After SIGHUP there may be no terminal to write to.
-            while not has_ended.wait(every_s):
-                show(progress.line(time.monotonic()))
+            while not has_ended.wait(REDRAW_EVERY_S if out.is_terminal else PIPED_EVERY_S):
+                line = progress.line(time.monotonic())
+                if out.is_terminal:
+                    status.update(Text(line))
+                else:
+                    print_lines(errors, line)
 
+    # A thread shows the line, because one step of the work can take minutes.
     thread = threading.Thread(target=repeat, name="progress", daemon=True)
-    thread.start()
-    try:
-        yield
-    finally:
-        has_ended.set()
-        thread.join()
+    with status if out.is_terminal else nullcontext():
+        thread.start()
+        try:
+            yield progress
+        finally:
+            has_ended.set()
+            thread.join()
