@@ -187,14 +187,6 @@ def as_json(run: Run) -> dict[str, Any]:
 
 
 @contextlib.contextmanager
-def stdout_for_json(enabled: bool) -> Iterator[TextIO]:
-    """Yield the real stdout. If `enabled`, redirect everything else that is printed to stderr."""
-    stdout = sys.stdout
-    with contextlib.redirect_stdout(sys.stderr) if enabled else contextlib.nullcontext():
-        yield stdout
-
-
-@contextlib.contextmanager
 def writing_report(report: Report, json_to: TextIO | None, junit: Path | None) -> Iterator[None]:
     """Write the report as JSON and as JUnit XML when the block ends, even if it raises, hangs or is interrupted.
 
@@ -207,7 +199,7 @@ def writing_report(report: Report, json_to: TextIO | None, junit: Path | None) -
 
     def write_and_exit() -> None:
         last = report.results[-1]
-        if last.run:  # The block came after the run, but the report must still show an error.
+        if last.run:  # The hang began after the run had ended, but the report must still show an error.
             report.results.append(ScenarioResult(last.scenario, last.seed, None))
         report.stopped_by = f"{last.scenario.name} is blocked in C code that no time limit can interrupt"
         try:

@@ -6,7 +6,8 @@ import os
 import sys
 import threading
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import nullcontext, redirect_stdout
 from functools import partial
 from pathlib import Path
 
@@ -18,7 +19,7 @@ from rich.table import Table
 from bench import PROGRAM
 from bench.checkers.fault_coverage import REAL_PARTITIONS, faults_hit
 from bench.cluster.scenario import Scenario
-from bench.commands.ci_output import Report, junit_option, reasons, stdout_for_json, writing_report
+from bench.commands.ci_output import Report, junit_option, reasons, writing_report
 from bench.commands.keep import keeping_runner
 from bench.commands.options import (
     GoDuration,
@@ -115,7 +116,8 @@ def run_command(
     if nodes is not None:
         system.definition.check_size(nodes)
     chosen_seeds = [0] if seeds is None else select_seeds(seeds)
-    with stdout_for_json(as_json) as stdout:
+    json_to = sys.stdout if as_json else None
+    with redirect_stdout(sys.stderr) if as_json else nullcontext():  # A scenario may print.
         chosen = select_scenarios(scenarios)
         for scenario in chosen:
             if nodes is not None and nodes < scenario.minimum:
@@ -123,7 +125,7 @@ def run_command(
         folder = runs_folder().absolute()
         out = console(stderr=as_json)
         report = Report(world, profile, flaw, folder, waiting=chosen)
-        with writing_report(report, stdout if as_json else None, junit), out.status("starting") as progress:
+        with writing_report(report, json_to, junit), out.status("starting") as progress:
             if world == "live":
                 progress.stop()
                 fetch_programs(system)
@@ -147,44 +149,38 @@ def run_command(
 def _run_scenarios(
     seeds: Sequence[int], runner: Callable[..., Run], report: Report, out: Console, show: Callable[[str], None]
 ) -> None:
-    """Run the scenarios that are waiting in the report, and print the summary even after Ctrl-C."""
+    """Run each of the report's waiting scenarios with each seed, and print the summary even after Ctrl-C.
+
+    Only a scenario's first failure is explained in full. A scenario that is skipped gets no further seed.
+    """
     scenarios = report.waiting
     try:
         for number, scenario in enumerate(scenarios, 1):
             report.waiting = scenarios[number:]
-            title = f"{number} of {len(scenarios)}: {scenario.name}"
-            _run_seeds(scenario, _with_progress(seeds, title, show), runner, report, out)
+            runs: dict[int, Run] = {}
+            for seed in seeds:
+                show(escape(f"{number} of {len(scenarios)}: {scenario.name}, run {len(runs) + 1}"))
+                run = report.record(scenario, seed, partial(runner, scenario, seed=seed))
+                write_report(run.folder)
+                if run.verdict.exit_status and not any(earlier.verdict.exit_status for earlier in runs.values()):
+                    print_lines(out, explain_on_screen(run))
+                runs[seed] = run
+                if run.verdict is Verdict.SKIPPED:
+                    break
+            _print_scenario(out, scenario, runs)
     finally:
         if report.runs:
             print_lines(out, "\n".join(_summary(report)))
 
 
-def _with_progress(seeds: Iterable[int], title: str, update: Callable[[str], None]) -> Iterator[int]:
-    for number, seed in enumerate(seeds, 1):
-        update(escape(f"{title}, run {number}"))
-        yield seed
-
-
-def _run_seeds(
-    scenario: Scenario, seeds: Iterable[int], runner: Callable[..., Run], report: Report, out: Console
-) -> None:
-    """Run the scenario with each seed, stopping if it is skipped. Explain only the first failure in full."""
-    runs: dict[int, Run] = {}
-    is_explained = False
-    for seed in seeds:
-        run = report.record(scenario, seed, partial(runner, scenario, seed=seed))
-        runs[seed] = run
-        write_report(run.folder)
-        if run.verdict.exit_status and not is_explained:
-            print_lines(out, explain_on_screen(run))
-            is_explained = True
-        if run.verdict is Verdict.SKIPPED:
-            break
+def _print_scenario(out: Console, scenario: Scenario, runs: Mapping[int, Run]) -> None:
+    """Print the worst verdict of the scenario's runs, which are given by seed, and what they have not tested."""
     verdict = worst(run.verdict for run in runs.values())
     seconds = sum(run.seconds for run in runs.values())
     label = f"[{VERDICT_COLOURS[verdict]}]{verdict:8}[/] {seconds:5.1f} s  "
     # A pass of a power loss holds only for its disk model and for the files that it reached.
-    losses = [line for finding in run.findings if finding.check == faults_hit.__name__ for line in finding.details]
+    *_, last = runs.values()
+    losses = [line for finding in last.findings if finding.check == faults_hit.__name__ for line in finding.details]
     lines = [_describe(scenario.name, runs), *losses[:MAX_LISTED]]
     if verdict is Verdict.VALID:
         results = [result for played in runs.values() for result in played.coverage.results]
