@@ -454,18 +454,14 @@ def _sides(cluster: str, sides: Sequence[str], *, both_ways: bool = True) -> dic
 def _from_all_parties(cluster: str, group: str) -> dict[str, Any]:
     """Return the fields of a fault on the links between a group and all other nodes, applications and clients."""
     near = _resolved(cluster, [group])
-    far = [party for party in _all_parties(cluster) if party not in near]
+    names = send_command(cluster, "nodes")
+    far = [party for party in (*names["all"], *names["applications"], CLIENT) if party not in near]
     if ANY in near or not far:
         raise UserError(f"cannot isolate {group} with --clients: name the nodes, and leave some party outside")
     meta = click.get_current_context().meta
     if "trigger" in meta and len(near) == 1:  # Otherwise the trigger would also watch the far side.
         meta["trigger"] = msgspec.structs.replace(meta["trigger"], node=near[0])
     return {"links": tuple(sorted(cuts.split(near, far)))}
-
-
-def _all_parties(cluster: str) -> list[str]:
-    names = send_command(cluster, "nodes")
-    return [*names["all"], *names["applications"], CLIENT]
 
 
 def _links_between(cluster: str, sides: Sequence[str], *, both_ways: bool = True) -> tuple[Link, ...]:

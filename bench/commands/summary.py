@@ -89,7 +89,7 @@ def _simulated_totals(search: Search) -> str:
     if result.unknown:
         lines[0] += f"; no verdict for seeds {format_ranges(result.unknown)}"
     if search.has_only_earlier_cases:
-        lines.append(INDENT + _earned_earlier(search))
+        lines.append(INDENT + _describe_earlier_result(search))
     if result.why_too_little:
         lines.append(INDENT + result.why_too_little)
     if search.totals.cpu_s:
@@ -98,7 +98,7 @@ def _simulated_totals(search: Search) -> str:
     return "\n".join(lines)
 
 
-def _earned_earlier(search: Search) -> str:
+def _describe_earlier_result(search: Search) -> str:
     cases = counted(count(search.done_earlier), "case")
     folder = terminal.relative_path(search.result.file(search.world.runs).parent)
     return f"no case ran now: this is the result of {cases} of an identical search; to run it again, delete {folder}"
@@ -222,7 +222,7 @@ def _report_of(failure: CaseResult) -> str:
     return str(failure.run.stored.report) if failure.run else ""
 
 
-def _cases_by_verdict(search: Search) -> dict[str, int]:
+def _cases_by_verdict(search: Search) -> Counter[Verdict]:
     return Counter(played.finding.verdict for played in search.totals.played if played.is_decided)
 
 
@@ -235,7 +235,7 @@ def _totals(search: Search, seconds: float, *, is_whole: bool) -> Iterator[str]:
     if search.result.why_too_little:
         yield search.result.why_too_little
     if search.has_only_earlier_cases:
-        yield _earned_earlier(search)
+        yield _describe_earlier_result(search)
         yield _covered(search)
         return
     yield _cases_and_rounds(search, seconds)
@@ -280,11 +280,10 @@ def _covered(search: Search) -> str:
 
 def _cases_and_rounds(search: Search, seconds: float) -> str:
     """Count the cases without the words for verdicts, since the search's own verdict may precede this line."""
-    verdicts = [played.finding.verdict for played in search.totals.played if played.is_decided]
-    passed = verdicts.count(Verdict.VALID)
+    verdicts = _cases_by_verdict(search)
     by_result = {
-        "passed": passed,
-        "failed": len(verdicts) - passed,
+        "passed": verdicts[Verdict.VALID],
+        "failed": verdicts.total() - verdicts[Verdict.VALID],
         "without a verdict": count(search.unknown),
         "interrupted": count(search.totals.interrupted),
     }
