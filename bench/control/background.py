@@ -11,6 +11,7 @@ from faults.phrases import counted
 
 RATE_WINDOW_S = 1.0
 """One second, so that the number of operations in the window is their rate."""
+IDLE: dict[str, Any] = {"workload": None, "clients": 0}
 
 
 class BackgroundWorkload:
@@ -19,14 +20,15 @@ class BackgroundWorkload:
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
         self._group: ClientGroup | None = None
-        self._state: dict[str, Any] = {"workload": None, "clients": 0}
+        self._state = IDLE
         self._lock = threading.Lock()
 
     def start(self, workload: str, clients: int, rate_per_s: float) -> None:
         """Start the clients; `rate_per_s` is per client. Raises UserError for an unknown workload."""
         group = self._cluster.start_clients(workload, clients=clients, rate=Rate(rate_per_s=rate_per_s))
         with self._lock:
-            self._stop()
+            if self._group is not None:
+                self._group.stop()
             self._group = group
             self._state = {"workload": workload, "clients": clients}
         self._cluster.annotate(f"started {counted(clients, 'client')}: {workload}")
@@ -36,13 +38,9 @@ class BackgroundWorkload:
         with self._lock:
             if self._group is not None:
                 self._cluster.annotate("stopped the clients")
-            self._stop()
-
-    def _stop(self) -> None:
-        if self._group is not None:
-            self._group.stop()
-        self._group = None
-        self._state = {"workload": None, "clients": 0}
+                self._group.stop()
+            self._group = None
+            self._state = IDLE
 
     def state(self) -> dict[str, Any]:
         """Return the current workload and the number of writes and admin requests acknowledged in the last second."""
