@@ -35,6 +35,14 @@ def harmless(cluster, context):
 '''
 
 
+@pytest.fixture(autouse=True)
+def light_load(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The bugs show only in the ending, which reads back every key of the load."""
+    monkeypatch.setattr("bench.round_engine.load.WRITES_PER_S", 10)
+    monkeypatch.setattr("bench.round_engine.load.READS_PER_S", 10)
+    monkeypatch.setattr("bench.round_engine.runner.LAST_COMPARISON", 1)
+
+
 def play(workload: str, bug: str, folder: Path) -> Run:
     shutil.copy(TOYS / "lists.py", folder)
     (folder / "rounds.py").write_text(ROUND)
