@@ -22,7 +22,7 @@ from faults.errors import UserError
 from faults.keep_on_failure import KeepOnFailure
 from faults.kinds import KINDS, AnyFault, ClockJump, Cut, DamagedFile, Fault, LinkFault, Stop, Target, Trigger
 from faults.kinds.base import ANY, ROLES, Handle, combined_hits
-from faults.kinds.mechanisms import Hits, Launch, Mechanisms
+from faults.kinds.mechanisms import Hits, Launch
 from faults.links import CLIENT, Link
 from faults.phrases import counted, listed
 
@@ -149,7 +149,7 @@ class Injector:
     def nodes_to_heal(self) -> list[str]:
         """Return all nodes, except removed ones, unless the system claims that those can start again."""
         backend = self._backend
-        if backend.evidence().guarantees.get("removed_nodes") == "keep-running":
+        if backend.guarantees.get("removed_nodes") == "keep-running":
             return list(backend.nodes)
         roster = backend.roster()
         return [node for node in backend.nodes if roster.get(node) is not Standing.REMOVED]
@@ -184,7 +184,7 @@ class Injector:
             return
         backend.timeline.record(FaultBegan(backend.now_s, injection.number, fault, tuple(added), {}))
         old = injection.handle
-        new = fault.begin(Mechanisms(backend.processes, backend.disks, backend.links), added)
+        new = fault.begin(backend.mechanisms, added)
         # Either handle removes the cut from any link, but each counts only the hits on its own.
         injection.handle = Handle(old.end, lambda links: combined_hits((old.hits(links), new.hits(links))))
         injection.targets += tuple(added)
@@ -224,13 +224,12 @@ class Injector:
         self._check_parties(fault, targets)
         if not targets and resolve == self.resolve:  # In a schedule, two roles may mean one node by chance.
             raise UserError(f"cannot inject {type(fault).__name__}: there are no such links; name other nodes")
-        mechanisms = Mechanisms(backend.processes, backend.disks, backend.links)
-        fault.check(mechanisms, targets)
+        fault.check(backend.mechanisms, targets)
         backend.timeline.record(FaultBegan(backend.now_s, number, cast("AnyFault", fault), targets, roles))
         try:
             if isinstance(fault, DamagedFile):
                 self._require_minority(str(*targets))
-            handle = fault.begin(mechanisms, targets)
+            handle = fault.begin(backend.mechanisms, targets)
         except BaseException:
             backend.timeline.record(FaultEnded(backend.now_s, number, targets, Hits(0, "target")))
             raise
@@ -260,7 +259,7 @@ class Injector:
             raise UserError(f"cannot wait for an event of {outside[0]}: only nodes have triggers; use wait_for_line")
         if isinstance(fault, Cut):  # A misspelt port must not wait for the trigger.
             links = list(backend.links.faults.states)
-            fault.check(Mechanisms(backend.processes, backend.disks, backend.links), links)
+            fault.check(backend.mechanisms, links)
 
         def accepts(node: str, event: FileCall | str) -> bool:
             if isinstance(event, FileCall) and len(seen_calls) < MAX_CALLS_SHOWN:

@@ -17,6 +17,7 @@ from bench.analysis.roster import Roster
 from bench.core.case import Plan
 from bench.core.errors import NoSuchNodeError, UnknownNodeError, UnsupportedError, ViolationError
 from bench.core.evidence import Evidence
+from bench.core.expected import Expected
 from bench.core.history import History, HistoryRecord
 from bench.core.operations import Operation, Request
 from bench.core.status import UNKNOWN_ROLE, NodeStatus, leader_among
@@ -149,6 +150,18 @@ class Backend(abc.ABC):
     `opened`.
     """
 
+    operations: Sequence[str] = ()
+    """The names that `Perform` accepts."""
+    chosen_workload: Workload | None = None
+    """The workload that the user has picked or written, if any."""
+    roles: Mapping[str, str] = {}
+    """The role of each node, if nodes differ."""
+    without_clients: Collection[str] = ()
+    """The nodes to which no client connects."""
+    guarantees: Mapping[str, str] = {}
+    expected: tuple[Expected, ...] = ()
+    lifecycle = Lifecycle.READY
+
     def __init__(
         self,
         plan: Plan,
@@ -158,16 +171,12 @@ class Backend(abc.ABC):
         *,
         needs: Collection[str] = (),
         left_out: Collection[str] = (),
-        operations: Sequence[str] = (),
-        chosen_workload: Workload | None = None,
-        roles: Mapping[str, str] | None = None,
-        without_clients: Collection[str] = (),
-        lifecycle: Lifecycle = Lifecycle.READY,
     ) -> None:
         self.plan = plan
         self.nodes = plan.nodes
         self.history = history
         self.timeline = timeline
+        self.mechanisms = mechanisms
         self.processes = mechanisms.processes
         self.disks = mechanisms.disks
         self.links = mechanisms.links
@@ -175,15 +184,6 @@ class Backend(abc.ABC):
         """The capabilities that the run will use."""
         self.left_out = left_out
         """The capabilities that the run must not use."""
-        self.operations = operations
-        """The names that `Perform` accepts."""
-        self.chosen_workload = chosen_workload
-        """The workload that the user has picked or written, if any."""
-        self.roles = roles or {}
-        """The role of each node, if nodes differ."""
-        self.without_clients = without_clients
-        """The nodes to which no client connects."""
-        self.lifecycle = lifecycle
         self.client_groups: list[ClientGroup] = []
         self.client_numbers = itertools.count()
         self.client_timeouts_s: dict[int, float] = {}
@@ -191,9 +191,12 @@ class Backend(abc.ABC):
         self.violation: ViolationError | None = None
         """The first violated invariant, kept in case the scenario catches it. Only the simulator has invariants."""
 
-    @abc.abstractmethod
     def evidence(self) -> Evidence:
         """Return the evidence so far. That of a live cluster lacks the traces, which its nodes write to disk."""
+        settings = self.plan.settings
+        return Evidence(
+            tuple(self.history), {}, tuple(self.timeline), settings, self.guarantees, self.expected, self.plan.spares
+        )
 
     @abc.abstractmethod
     def why_unsupported(self, need: str) -> str | None:

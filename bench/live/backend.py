@@ -20,7 +20,7 @@ from bench.backend.protocol import Backend, ClientGroup, Lifecycle, Watch, new_h
 from bench.cluster import Cluster
 from bench.core.case import Plan
 from bench.core.errors import ClusterStoppedError, DidNotStartError, WaitTimeoutError
-from bench.core.evidence import Evidence
+from bench.core.history import History
 from bench.core.operations import Join, Operation, Request
 from bench.core.status import DEFAULT_KEY, NodeStatus, members_of, to_record
 from bench.core.timeline import (
@@ -35,6 +35,7 @@ from bench.core.timeline import (
     Record,
     Remark,
     Started,
+    Timeline,
     select,
 )
 from bench.core.workload import OpGenerator, Rate
@@ -96,6 +97,13 @@ class LiveBackend(Backend):
         self._spec = SystemSpec.parse(plan.system)
         system = self._spec.create_adapter()
         self.system = system
+        self.operations = system.definition.operations
+        self.chosen_workload = system.definition.chosen_workload
+        self.roles = system.definition.roles
+        self.without_clients = system.definition.without_clients
+        self.guarantees = system.definition.guarantees
+        self.expected = system.definition.expected
+        self.lifecycle = Lifecycle.NEW
         self._toxiproxy_binary = server
         self.warnings: list[str] = []
         """Problems of the bench itself to show to the user, such as a Toxiproxy restart."""
@@ -119,7 +127,13 @@ class LiveBackend(Backend):
         timeline.listeners.append(self._on_record)
         self._log = merged_log_handler(recording.log, recording.zero_s)
         self._log.addFilter(self._on_log_line)
-        self._errors = ErrorScanner(system.definition.log_patterns, system.definition.expected, timeline)
+        mechanisms = self._create_parts(plan, history, timeline)
+        super().__init__(plan, history, timeline, mechanisms, needs=needs, left_out=left_out)
+
+    def _create_parts(self, plan: Plan, history: History, timeline: Timeline) -> Mechanisms:
+        """Create the observers and the mechanisms. Those that get this backend must not use it yet."""
+        system = self.system
+        self._errors = ErrorScanner(system.definition.log_patterns, self.expected, timeline)
         self._connections = Connections(self._connect)
         self._statuses = StatusLog(self, lambda node, index: system.digest(self._nodes[node].plan, index))
         self._membership = Membership(plan, self, joins_before_start=system.definition.joins_before_start)
@@ -139,19 +153,7 @@ class LiveBackend(Backend):
         self.disks: LiveDisks = LiveDisks(
             self._nodes, system, plan, history, timeline, self._intercept_writes, self._membership.on_wipe
         )
-        super().__init__(
-            plan,
-            history,
-            timeline,
-            Mechanisms(self.processes, self.disks, self.links),
-            needs=needs,
-            left_out=left_out,
-            operations=system.definition.operations,
-            chosen_workload=system.definition.chosen_workload,
-            roles=system.definition.roles,
-            without_clients=system.definition.without_clients,
-            lifecycle=Lifecycle.NEW,
-        )
+        return Mechanisms(self.processes, self.disks, self.links)
 
     @contextlib.contextmanager
     def opened(self) -> Iterator[None]:
@@ -235,17 +237,6 @@ class LiveBackend(Backend):
     def now_s(self) -> float:
         return time.monotonic() - self.recording.zero_s
 
-    def evidence(self) -> Evidence:
-        return Evidence(
-            tuple(self.history),
-            {},
-            tuple(self.timeline),
-            self.plan.settings,
-            self.system.definition.guarantees,
-            self.system.definition.expected,
-            spares=self.plan.spares,
-        )
-
     def why_unsupported(self, need: str) -> str | None:
         return why_unsupported_here(need, self._spec) or self.system.definition.why_unsupported(need)
 
@@ -256,7 +247,7 @@ class LiveBackend(Backend):
         status = self.system.status(self._nodes[node].plan, key) if self.processes.is_running(node) else None
         if status is not None and incarnation is self._nodes[node].incarnation:
             self.links.proxies.open_links_to(node)
-            always_has_term = self.system.definition.guarantees.get("role_and_term") == "atomic"
+            always_has_term = self.guarantees.get("role_and_term") == "atomic"
             record = to_record(node, status, since_s, self.now_s, always_has_term=always_has_term)
             if not self.supports("terms"):
                 record = msgspec.structs.replace(record, term=None, key="" if self.supports("one_leader") else key)

@@ -30,7 +30,7 @@ class RoundCluster(Cluster):
         timeout_s = proof_s / settings.wait_factor  # Each wait multiplies it again.
         super().__init__(cluster.backend, cluster.injector, timeout_s)
         self._clients = clients
-        expected = self.backend.evidence().expected
+        expected = self.backend.expected
         self._outage_logs = {entry.log for entry in expected if entry.outage == "any" and not entry.fault}
 
     def play_ending(self) -> None:

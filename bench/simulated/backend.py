@@ -52,6 +52,8 @@ def why_not_simulated(need: str) -> str | None:
 class SimulatedBackend(Backend):
     """A cluster in virtual time, which advances only while the caller waits."""
 
+    guarantees = KonsulDefinition.guarantees
+
     def __init__(
         self,
         plan: Plan,
@@ -148,14 +150,7 @@ class SimulatedBackend(Backend):
 
     def evidence(self) -> Evidence:
         traces = {name: tuple(node.records) for name, node in self.world.nodes.items()}
-        return Evidence(
-            tuple(self.history),
-            traces,
-            tuple(self.timeline),
-            self.plan.settings,
-            KonsulDefinition.guarantees,
-            spares=self.plan.spares,
-        )
+        return replace(super().evidence(), traces=traces)
 
     def black_box_evidence(self) -> Evidence:
         """Return the evidence with only the start and stop records of the traces."""

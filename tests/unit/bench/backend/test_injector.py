@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import dataclasses
 import itertools
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import ExitStack
 
 import pytest
@@ -14,7 +13,6 @@ from bench.analysis.periods import fault_periods
 from bench.cluster.cluster import Cluster
 from bench.core.case import Case, NodeSettings, Settings, plan
 from bench.core.errors import NoSuchNodeError
-from bench.core.evidence import Evidence
 from bench.core.operations import Leave
 from bench.core.schedule import AnyAction, Clients, Schedule
 from bench.core.timeline import FaultEnded, select
@@ -439,8 +437,7 @@ def test_wiped_bootstrap_node_does_not_bootstrap_again(cluster: SimulatedCluster
 
 
 class WithoutClaims(SimulatedBackend):
-    def evidence(self) -> Evidence:
-        return dataclasses.replace(super().evidence(), guarantees={})
+    guarantees: Mapping[str, str] = {}
 
 
 @pytest.mark.parametrize(("kind", "is_healed"), [(SimulatedBackend, True), (WithoutClaims, False)])
