@@ -12,7 +12,7 @@ from bench.backend.protocol import Backend, ClientGroup, Recorder, new_history_a
 from bench.cluster import Cluster
 from bench.core.capabilities import NOT_SIMULATED
 from bench.core.case import Plan
-from bench.core.errors import ViolationError, WaitTimeoutError
+from bench.core.errors import WaitTimeoutError
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Request
 from bench.core.status import NodeStatus
@@ -79,15 +79,11 @@ class SimulatedBackend(Backend):
             history=history,
             observer=observer,
         )
-        self.processes: SimulatedProcesses = SimulatedProcesses(self.world, plan, self, self._on_violation)
+        self.processes: SimulatedProcesses = SimulatedProcesses(self.world, plan, self)
         disks = SimulatedDisks(self.world.nodes, plan.settings.node.snapshot_threshold)
         mechanisms = Mechanisms(self.processes, disks, SimulatedLinks(self.world))
         super().__init__(plan, history, timeline, mechanisms, needs=needs, left_out=left_out)
         self._last_reported: dict[str, Status] = {}
-
-    def _on_violation(self, error: ViolationError) -> None:
-        if self.violation is None:
-            self.violation = error
 
     # Inspection
 

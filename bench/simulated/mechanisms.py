@@ -74,19 +74,13 @@ class SimulatedDisks(Disks):
 
 
 class SimulatedProcesses(Processes):
-    """The nodes of a `world`. The `backend` sends their joins, and lets time pass while one stops.
+    """The nodes of a `world`. The `backend` sends their joins, and lets time pass while one stops."""
 
-    `on_violation` gets each violated invariant before it is raised.
-    """
-
-    def __init__(
-        self, world: VirtualWorld, plan: Plan, backend: Backend, on_violation: Callable[[ViolationError], None]
-    ) -> None:
+    def __init__(self, world: VirtualWorld, plan: Plan, backend: Backend) -> None:
         super().__init__(plan.nodes, plan.members)
         self._world = world
         self._nodes = world.nodes
         self._backend = backend
-        self._on_violation = on_violation
         self._base_rates = {name: node.clock.rate for name, node in self._nodes.items()}
         self._check_drift()
         self._boot_random = self._world.engine.random("boots")
@@ -253,7 +247,7 @@ class SimulatedProcesses(Processes):
             yield
         except ViolationError as error:
             error.finding = replace(error.finding, at_s=self._backend.now_s)
-            self._on_violation(error)
+            self._backend.violation = self._backend.violation or error
             raise
         except Exception as error:
             if not self._crash_at(error):
