@@ -22,7 +22,7 @@ from bench.core.history import History, HistoryRecord
 from bench.core.operations import Operation, Request
 from bench.core.status import UNKNOWN_ROLE, NodeStatus, leader_among
 from bench.core.timeline import Record, Timeline
-from bench.core.workload import FULL_SPEED, OpGenerator, Rate, Workload, until_done
+from bench.core.workload import FULL_SPEED, ClientState, OpGenerator, Rate, Workload, until_done
 from bench.text.phrases import Blockers, no_node_has_role
 from faults.disk.file_calls import FileCall
 from faults.kinds.base import ANY, ROLES, Trigger
@@ -336,18 +336,18 @@ class Backend(abc.ABC):
 
         Unless a response is final, the client moves to the next of `nodes`. Roles are resolved for each request.
         """
-        clients = [(next(self.client_numbers), generator) for generator in generators]
+        by_number = {next(self.client_numbers): generator for generator in generators}
         if timeout_s:
-            self.client_timeouts_s |= {number: timeout_s for number, _ in clients}
-        group = self._create_client_group(clients, self.with_clients(nodes) or nodes, rate)
+            self.client_timeouts_s |= dict.fromkeys(by_number, timeout_s)
+        targets = self.with_clients(nodes) or nodes
+        clients = [ClientState(number, by_number[number], targets, first) for first, number in enumerate(by_number)]
+        group = self._create_client_group(clients, rate)
         self.client_groups.append(group)
         return group
 
     @abc.abstractmethod
-    def _create_client_group(
-        self, clients: Sequence[tuple[int, OpGenerator]], nodes: Sequence[str], rate: Rate
-    ) -> ClientGroup:
-        """Create the group for these client numbers and generators."""
+    def _create_client_group(self, clients: Sequence[ClientState], rate: Rate) -> ClientGroup:
+        """Create the group for these clients, without starting it."""
 
     def disconnect_clients(self) -> None:  # noqa: B027
         """Close the idle connections of clients, so that nodes release what these hold, such as taken messages."""

@@ -171,9 +171,10 @@ FULL_SPEED = Rate()
 
 
 class ClientState:
-    """A client's generator and current node. The client moves to the next node after a retryable error."""
+    """A client's number, generator and current node. The client moves to the next node after a retryable error."""
 
-    def __init__(self, generator: OpGenerator, nodes: Sequence[str], first: int = 0) -> None:
+    def __init__(self, number: int, generator: OpGenerator, nodes: Sequence[str], first: int = 0) -> None:
+        self.number = number
         self._generator = generator
         offset = first % len(nodes)
         self._nodes = itertools.cycle([*nodes[offset:], *nodes[:offset]])

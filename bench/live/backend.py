@@ -38,7 +38,7 @@ from bench.core.timeline import (
     Timeline,
     select,
 )
-from bench.core.workload import OpGenerator, Rate
+from bench.core.workload import ClientState, Rate
 from bench.live.application import LiveApplication, resolve_launch
 from bench.live.capabilities import why_unsupported_here
 from bench.live.clients import LiveClientGroup, stop_all
@@ -355,11 +355,9 @@ class LiveBackend(Backend):
             self._nodes[request.node].watch()  # An exit that is noticed after the join would count as a member's.
         return self.history.completed(number, response, self.now_s)
 
-    def _create_client_group(
-        self, clients: Sequence[tuple[int, OpGenerator]], nodes: Sequence[str], rate: Rate
-    ) -> ClientGroup:
+    def _create_client_group(self, clients: Sequence[ClientState], rate: Rate) -> ClientGroup:
         rng = random.Random(f"{self.plan.seed}/workers/{len(self.client_groups)}")
-        return LiveClientGroup(clients, nodes, self.call, rate=rate, rng=rng, on_end=self._connections.end_client)
+        return LiveClientGroup(clients, self.call, rate=rate, rng=rng, on_end=self._connections.end_client)
 
     def disconnect_clients(self) -> None:
         self._connections.end_client()

@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 from bench.backend.protocol import ClientGroup
 from bench.core.errors import ClusterStoppedError, NoSuchNodeError
 from bench.core.operations import Operation, Request
-from bench.core.workload import ClientState, OpGenerator, Rate
+from bench.core.workload import ClientState, Rate
 from faults.unpatched import time
 
 SendRequest = Callable[[int, str, Request], Operation]
@@ -26,7 +26,7 @@ REFUSAL_FACTOR = 10
 
 
 class LiveClientGroup:
-    """One thread per client, each given as (number, generator).
+    """One thread per client.
 
     `call` sends a request. It raises NoSuchNodeError for a vacant role ("leader"), and ClusterStoppedError after
     shutdown. Any other exception ends its client, and is re-raised by `idle` and `acknowledged`.
@@ -34,8 +34,7 @@ class LiveClientGroup:
 
     def __init__(
         self,
-        clients: Sequence[tuple[int, OpGenerator]],
-        nodes: Sequence[str],
+        clients: Sequence[ClientState],
         call: SendRequest,
         *,
         rate: Rate,
@@ -46,9 +45,7 @@ class LiveClientGroup:
         self._on_end = on_end
         self._rate = rate
         self._random = rng.random
-        self._clients = [
-            (number, ClientState(generator, nodes, offset)) for offset, (number, generator) in enumerate(clients)
-        ]
+        self._clients = clients
         self._stopping = threading.Event()
         self._threads: list[threading.Thread] = []
         self._failure: BaseException | None = None
@@ -63,16 +60,16 @@ class LiveClientGroup:
     def acknowledged(self) -> int:
         """Count acknowledged writes and admin requests. Re-raises a client's error, so that pollers fail fast."""
         self._raise_failure()
-        return sum(client.acknowledged for _, client in self._clients)
+        return sum(client.acknowledged for client in self._clients)
 
     def _raise_failure(self) -> None:
         if self._failure is not None:
             raise self._failure
 
     def start(self, *, at_once: bool = False) -> None:
-        for number, client in self._clients:
+        for client in self._clients:
             thread = threading.Thread(
-                target=self._run, args=(number, client, at_once), name=f"client-{number}", daemon=True
+                target=self._run, args=(client, at_once), name=f"client-{client.number}", daemon=True
             )
             self._threads.append(thread)
             thread.start()
@@ -85,17 +82,17 @@ class LiveClientGroup:
         for thread in self._threads:
             thread.join(max(0.0, deadline_s - time.monotonic()))
 
-    def _run(self, number: int, client: ClientState, at_once: bool) -> None:
+    def _run(self, client: ClientState, at_once: bool) -> None:
         try:
-            self._work(number, client, at_once)
-            self._on_end(number)
+            self._work(client, at_once)
+            self._on_end(client.number)
         except ClusterStoppedError:
             return
         except BaseException as error:  # noqa: BLE001
             # Re-raised in the thread that waits for these clients; on stderr it would go unnoticed.
             self._failure = error
 
-    def _work(self, number: int, client: ClientState, at_once: bool) -> None:
+    def _work(self, client: ClientState, at_once: bool) -> None:
         if not at_once:
             self._stopping.wait(self._rate.wait_s(0.0, self._random()))
         outage_since_s = math.inf
@@ -103,7 +100,7 @@ class LiveClientGroup:
         while client.next_request is not None and (at_once or not self._stopping.is_set()):
             at_once = False
             sent_s = time.monotonic()
-            is_served = self._send(number, client, client.next_request)
+            is_served = self._send(client, client.next_request)
             now_s = time.monotonic()
             latency_s = now_s - sent_s
             pause_s = self._rate.wait_s(latency_s, self._random())
@@ -114,10 +111,10 @@ class LiveClientGroup:
                 pause_s = max(pause_s, self._rate.retry_s, _backoff_s(now_s - outage_since_s, latency_s))
             self._stopping.wait(pause_s)
 
-    def _send(self, number: int, client: ClientState, request: Request) -> bool:
+    def _send(self, client: ClientState, request: Request) -> bool:
         """Send the request, and return whether a node served it."""
         try:
-            operation = self._call(number, client.node, request)
+            operation = self._call(client.number, client.node, request)
         except NoSuchNodeError:
             client.switch_node()
             return False

@@ -18,7 +18,7 @@ from bench.core.operations import Operation, Request
 from bench.core.status import NodeStatus
 from bench.core.timeline import Status
 from bench.core.verdict import Visibility
-from bench.core.workload import OpGenerator, Rate
+from bench.core.workload import ClientState, Rate
 from bench.ending.attempt import has_converged
 from bench.simulated.clients import SimulatedClientGroup
 from bench.simulated.invariants import Invariants
@@ -173,10 +173,8 @@ class SimulatedBackend(Backend):
         # This wait always succeeds, because a client timeout also completes the operation.
         return self.wait_until(lambda: completed, f"a response to {request.describe_with_sequence()}", math.inf)[0]
 
-    def _create_client_group(
-        self, clients: Sequence[tuple[int, OpGenerator]], nodes: Sequence[str], rate: Rate
-    ) -> ClientGroup:
-        return SimulatedClientGroup(self.world, clients, nodes, rate=rate, resolve=self.resolve)
+    def _create_client_group(self, clients: Sequence[ClientState], rate: Rate) -> ClientGroup:
+        return SimulatedClientGroup(self.world, clients, rate=rate, resolve=self.resolve)
 
     # Time
 

@@ -4,28 +4,20 @@ from collections.abc import Callable, Sequence
 
 from bench.core.errors import NoSuchNodeError
 from bench.core.operations import Operation
-from bench.core.workload import ClientState, OpGenerator, Rate
+from bench.core.workload import ClientState, Rate
 from bench.simulated.world import VirtualWorld
 
 
 class SimulatedClientGroup:
-    """One client per operation generator. `resolve` maps a name or role to a node."""
+    """Clients that run as events of the `world`. `resolve` maps a name or role to a node."""
 
     def __init__(
-        self,
-        world: VirtualWorld,
-        generators: Sequence[tuple[int, OpGenerator]],
-        nodes: Sequence[str],
-        *,
-        rate: Rate,
-        resolve: Callable[[str], str],
+        self, world: VirtualWorld, clients: Sequence[ClientState], *, rate: Rate, resolve: Callable[[str], str]
     ) -> None:
         self._world = world
-        first_client = generators[0][0] if generators else ""
+        first_client = clients[0].number if clients else ""
         self._random = world.engine.random(f"workers/{first_client}").random
-        self._clients = [
-            (number, ClientState(generator, nodes, offset)) for offset, (number, generator) in enumerate(generators)
-        ]
+        self._clients = clients
         self._rate = rate
         self._resolve = resolve
         self._running = False
@@ -39,7 +31,7 @@ class SimulatedClientGroup:
     def acknowledged(self) -> int:
         if self._failure is not None:
             raise self._failure
-        return sum(state.acknowledged for _, state in self._clients)
+        return sum(client.acknowledged for client in self._clients)
 
     def start(self, *, at_once: bool = False) -> None:
         self._running = True
@@ -52,27 +44,26 @@ class SimulatedClientGroup:
     def stop(self) -> None:
         self._running = False
 
-    def _schedule_next(self, client: tuple[int, ClientState], latency_s: float) -> None:
+    def _schedule_next(self, client: ClientState, latency_s: float) -> None:
         self._world.engine.after(self._rate.wait_s(latency_s, self._random()), self._send, client)
 
-    def _send(self, client: tuple[int, ClientState]) -> None:
-        number, state = client
-        if not self._running or state.next_request is None:
+    def _send(self, client: ClientState) -> None:
+        if not self._running or client.next_request is None:
             return
         try:
-            node = self._resolve(state.node)
+            node = self._resolve(client.node)
         except NoSuchNodeError:
-            state.switch_node()
+            client.switch_node()
             self._schedule_next(client, 0.0)
             return
 
         def on_complete(operation: Operation) -> None:
             self._in_flight -= 1
-            self._keeping_failure(state.on_response, operation)
+            self._keeping_failure(client.on_response, operation)
             self._schedule_next(client, operation.completed_s - operation.invoked_s)
 
         # Count the request afterwards: `call` raises ValueError for one that cannot be sent.
-        self._keeping_failure(self._world.call, number, node, state.next_request, on_complete)
+        self._keeping_failure(self._world.call, client.number, node, client.next_request, on_complete)
         self._in_flight += 1
 
     def _keeping_failure(self, step: Callable[..., object], *arguments: object) -> None:

@@ -177,7 +177,7 @@ def test_cas_mismatch_is_not_retried() -> None:
 
 
 def test_unserved_client_retries_on_next_node() -> None:
-    client = ClientState(retrying(three_puts([]), "me"), ["n1", "n2", "n3"])
+    client = ClientState(0, retrying(three_puts([]), "me"), ["n1", "n2", "n3"])
     client.on_response(completed(client.next_request, DONE))
     attempts = []
     for response in (LOST, REFUSED, DONE):
@@ -189,7 +189,7 @@ def test_unserved_client_retries_on_next_node() -> None:
 
 
 def test_until_done_stops_after_success() -> None:
-    client = ClientState(until_done(Put("k", "v"), may_retry=lambda: True), ["n1", "n2"])
+    client = ClientState(0, until_done(Put("k", "v"), may_retry=lambda: True), ["n1", "n2"])
     client.on_response(completed(client.next_request, REFUSED))
     assert client.next_request == Put("k", "v")
     client.on_response(completed(client.next_request, DONE))
@@ -197,7 +197,7 @@ def test_until_done_stops_after_success() -> None:
 
 
 def test_until_done_stops_when_retry_is_not_allowed() -> None:
-    client = ClientState(until_done(Put("k", "v"), may_retry=lambda: False), ["n1"])
+    client = ClientState(0, until_done(Put("k", "v"), may_retry=lambda: False), ["n1"])
     client.on_response(completed(client.next_request, LOST))
     assert client.next_request is None
 

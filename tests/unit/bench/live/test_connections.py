@@ -11,7 +11,7 @@ import pytest
 
 from bench.core.errors import ClusterStoppedError, NoSuchNodeError, UnsupportedError
 from bench.core.operations import Operation, Outcome, Request, Response
-from bench.core.workload import OpGenerator, Rate
+from bench.core.workload import ClientState, OpGenerator, Rate
 from bench.live.clients import LiveClientGroup
 from bench.live.connections import MAX_IDLE, Connections
 from bench.live.waiting import wait_until
@@ -71,7 +71,9 @@ def test_a_client_that_ends_closes_only_its_own_connections() -> None:
     for client, node in [(1, "a"), (2, "a"), (1, "b")]:
         connections.call(client, node, REQUEST)
     call, rng = FakeNodes("a").call, random.Random(1)
-    workers = LiveClientGroup([(1, reads("x"))], ["a"], call, rate=Rate(0), rng=rng, on_end=connections.end_client)
+    workers = LiveClientGroup(
+        [ClientState(1, reads("x"), ["a"])], call, rate=Rate(0), rng=rng, on_end=connections.end_client
+    )
     workers.start()
     wait_until(lambda: workers.idle, "the client ends")
     assert [connection.closed for connection in opened] == [True, False, True]
@@ -106,7 +108,8 @@ class FakeNodes:
         return Operation(client, node, request, Response(self.outcome), 0.0, 0.0)
 
     def workers(self, *generators: OpGenerator, among: tuple[str, ...] = ("a", "b")) -> LiveClientGroup:
-        return LiveClientGroup(list(enumerate(generators)), among, self.call, rate=Rate(0.001), rng=random.Random(1))
+        clients = [ClientState(number, generator, among, number) for number, generator in enumerate(generators)]
+        return LiveClientGroup(clients, self.call, rate=Rate(0.001), rng=random.Random(1))
 
 
 def reads(*keys: str) -> OpGenerator:
@@ -210,7 +213,9 @@ def test_client_exits_quietly_after_cluster_shutdown() -> None:
     def gone(client: int, node: str, request: Request) -> Operation:
         raise ClusterStoppedError("it has been stopped")
 
-    workers = LiveClientGroup([(0, distinct_writes(0, 0))], ["a"], gone, rate=Rate(0.0), rng=random.Random(1))
+    workers = LiveClientGroup(
+        [ClientState(0, distinct_writes(0, 0), ["a"])], gone, rate=Rate(0.0), rng=random.Random(1)
+    )
     workers.start(at_once=True)
     workers.join(20)
     assert workers.idle

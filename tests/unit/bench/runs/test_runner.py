@@ -184,13 +184,10 @@ class FullDiskWorkers(SimulatedClientGroup):
 
 
 class FullDiskBackend(SimulatedBackend):
-    def workers(
+    def client_group(
         self, generators: Iterable[OpGenerator], nodes: Sequence[str], rate: Rate = FULL_SPEED, timeout_s: float = 0
     ) -> SimulatedClientGroup:
-        clients = [(next(self.client_numbers), generator) for generator in generators]
-        workers = FullDiskWorkers(self.world, clients, nodes, rate=rate, resolve=self.resolve)
-        self.client_groups.append(workers)
-        return workers
+        return FullDiskWorkers(self.world, [], rate=rate, resolve=self.resolve)
 
 
 def test_full_bench_disk_aborts_without_verdict(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

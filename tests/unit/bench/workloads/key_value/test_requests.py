@@ -9,7 +9,7 @@ import pytest
 from bench.core.case import plan
 from bench.core.history import History
 from bench.core.operations import Operation, Request, Response
-from bench.core.workload import FULL_SPEED, OpGenerator
+from bench.core.workload import FULL_SPEED, ClientState, OpGenerator
 from bench.live.clients import LiveClientGroup
 from bench.simulated.backend import SimulatedCluster
 from bench.systems.http_request import HttpRequest
@@ -108,7 +108,7 @@ def test_invalid_request_from_live_worker_fails_the_scenario() -> None:
     def send(client: int, node: str, request: Request) -> Operation:
         raise AssertionError(History().invoked(client, node, request, 0.0))
 
-    workers = LiveClientGroup([(1, invalid_write())], ["n1"], send, rate=FULL_SPEED, rng=random.Random(1))
+    workers = LiveClientGroup([ClientState(1, invalid_write(), ["n1"])], send, rate=FULL_SPEED, rng=random.Random(1))
     workers.start(at_once=True)
     workers.join(10)
     with pytest.raises(ValueError, match="invalid key"):

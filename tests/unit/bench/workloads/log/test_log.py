@@ -210,7 +210,7 @@ class Replicas:
         return UNKNOWN if chance < 0.4 else Response(Outcome.OK, result=position if self.has_positions else None)
 
     def play(self, lost: int = 0) -> list[Finding]:
-        clients = [ClientState(LOG_WORKLOAD.generator(number, self.rng), NODES, number) for number in range(3)]
+        clients = [ClientState(number, LOG_WORKLOAD.generator(number, self.rng), NODES, number) for number in range(3)]
         for client in itertools.islice(itertools.cycle(clients), 90):
             assert client.next_request is not None
             client.on_response(self.call(client.node, client.next_request))
