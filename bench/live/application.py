@@ -35,37 +35,6 @@ FIELD_LIKE = re.compile(r"\{(\w+)[.:][\w.:]+\}")
 """A mistyped field if it begins with the name of a port, as ``{client:leader}`` does."""
 
 
-class _Output(ProgramProcess):
-    """One incarnation, which also keeps its lines."""
-
-    def __init__(
-        self,
-        name: str,
-        launch: Launch,
-        home: Path,
-        interceptor: SyscallInterceptor,
-        log: logging.Handler,
-        lines: list[str],
-    ) -> None:
-        self._lines = lines
-        # Python buffers its output if that is a pipe, and a test would wait in vain for a line.
-        inherited = {variable: value for variable, value in os.environ.items() if variable not in launch.unset}
-        env = {**inherited, "PYTHONUNBUFFERED": "1", **launch.env}
-        super().__init__(
-            launch.command,
-            name=name,
-            home=home,
-            interceptor=interceptor,
-            stream=log,
-            env=env,
-            folder=Path(launch.folder),
-        )
-
-    def _on_line(self, line: str) -> None:
-        self._lines.append(line)
-        super()._on_line(line)
-
-
 class LiveApplication(LiveProgram):
     """An application through all its incarnations. Its output goes to `home` and `log`.
 
@@ -147,7 +116,19 @@ class LiveApplication(LiveProgram):
         self._timeline.record(ApplicationStarted(self._timeline.clock(), self.name, shlex.join(self._launch.command)))
         interceptor = self._new_interceptor()
         self._stop_at_exec_if_needed(interceptor)
-        self.incarnation = _Output(self.name, self._launch, self._home, interceptor, self._log, self._lines)
+        launch = self._launch
+        inherited = {variable: value for variable, value in os.environ.items() if variable not in launch.unset}
+        self.incarnation = ProgramProcess(
+            launch.command,
+            name=self.name,
+            home=self._home,
+            interceptor=interceptor,
+            stream=self._log,
+            # Python buffers its output if that is a pipe, and a test would wait in vain for a line.
+            env={**inherited, "PYTHONUNBUFFERED": "1", **launch.env},
+            folder=Path(launch.folder),
+            on_line=self._lines.append,
+        )
 
     def reap(self) -> None:
         """Record an exit that the bench has not caused."""

@@ -11,7 +11,7 @@ import os
 import select
 import shlex
 import threading
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
 from bench.systems.log_files import LogFiles
@@ -38,7 +38,7 @@ class ProgramProcess:
     """A `bench.systems.protocol.RunningNode` that runs a program.
 
     It runs in `folder`, and its output is kept in `home`. `log_files` are wildcards for further logs there, whose new
-    lines count as output.
+    lines count as output. `on_line` gets each line before it is logged.
     """
 
     def __init__(
@@ -51,8 +51,10 @@ class ProgramProcess:
         stream: logging.Handler,
         env: Mapping[str, str],
         folder: Path,
+        on_line: Callable[[str], None],
         log_files: Sequence[str] = (),
     ) -> None:
+        self._on_line = on_line
         self._output = home / "stdout.log"
         self._output.touch(mode=0o600)
         self._tail = b""
@@ -98,7 +100,7 @@ class ProgramProcess:
             self._pipe.close()
             self._log_files.close()
         for line in filter(None, self._partial_lines.values()):
-            self._on_line(line.decode(errors="replace").rstrip())
+            self._forward_line(line)
         for pattern in self._log_files.unmatched:
             self._log(f"wrote no log file {pattern}; check log.files in the description", logging.WARNING)
 
@@ -126,9 +128,11 @@ class ProgramProcess:
             partial = partial[-MAX_LINE_CHARS:]
         self._partial_lines[source] = partial
         for line in lines:
-            self._on_line(line.decode(errors="replace").rstrip())
+            self._forward_line(line)
 
-    def _on_line(self, line: str) -> None:
+    def _forward_line(self, data: bytes) -> None:
+        line = data.decode(errors="replace").rstrip()
+        self._on_line(line)
         self._log(without_colours(line), printed=line)
 
     def _log(self, text: str, level: int = logging.INFO, printed: str = "") -> None:

@@ -184,6 +184,7 @@ class DescribedNode(ProgramProcess):
             stream=stream,
             env=self._env,
             folder=folder,
+            on_line=self._scan_line,
             log_files=logs,
         )
 
@@ -305,12 +306,11 @@ class DescribedNode(ProgramProcess):
 
     # Startup and exit
 
-    def _on_line(self, line: str) -> None:
+    def _scan_line(self, line: str) -> None:
         if self.is_forming:
             self.handshake_errors.scan(line[:MAX_LINE_CHARS])  # Searching endless lines would block the program.
         if self.started_sign in line and not self._is_polled:
             self._has_started = True
-        super()._on_line(line)
 
     @property
     def _is_polled(self) -> bool:
