@@ -6,7 +6,6 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
-from typing import NamedTuple
 
 from bench.core.timeline import BenchFailed, Bypassed, NoPacketDrops, RoundsPlanned, Timeline, select
 from bench.live.application import LiveApplication
@@ -32,18 +31,11 @@ STAY_BEHIND = (
 AS_A_ROLE = "no link leads to an application's own ports, so describe a program that accepts connections as a role"
 
 
-class _Wiring(NamedTuple):
-    """The parts of the links that depend on the ports, which are assigned when the cluster is opened."""
-
-    proxies: ToxiproxyNetwork
-    bypasses: Bypasses
-
-
 class LiveLinks(Links):
     """The links between `nodes`, `applications` and clients, which work only while they are `opened`.
 
     `seed` decides which datagrams are lost.
-    `proxies`, `bypasses` and `faults` raise RuntimeError before the links are opened, and stay readable afterwards.
+    `proxies` and `faults` raise RuntimeError before the links are opened, and stay readable afterwards.
     """
 
     def __init__(
@@ -67,20 +59,14 @@ class LiveLinks(Links):
         self._dropped_datagrams = Counter[Link]()
         self._scanner = ThreadPoolExecutor(1, "bypasses")
         self._last_scan: Future[frozenset[Link]] | None = None
-        self._wiring: _Wiring | None = None
-
-    def _wired(self) -> _Wiring:
-        if self._wiring is None:
-            raise RuntimeError("the links do not exist yet: the cluster has not been opened")
-        return self._wiring
+        self.bypasses = Bypasses((), system.definition.udp_ports)
+        self._proxies: ToxiproxyNetwork | None = None
 
     @property
     def proxies(self) -> ToxiproxyNetwork:
-        return self._wired().proxies
-
-    @property
-    def bypasses(self) -> Bypasses:
-        return self._wired().bypasses
+        if self._proxies is None:
+            raise RuntimeError("the links do not exist yet: the cluster has not been opened")
+        return self._proxies
 
     @property
     def faults(self) -> ActiveFaults[Link, LinkState]:
@@ -91,14 +77,14 @@ class LiveLinks(Links):
         """Use these servers until the block ends. The caller starts them, and closes `proxies`."""
         if reason := why_no_packet_drops():
             self._timeline.record(NoPacketDrops(self._timeline.clock(), reason))
-        proxies = ToxiproxyNetwork(
+        self._proxies = ToxiproxyNetwork(
             servers,
             self._on_restart,
             self._down,
             both_ways=self._system.definition.both_ways,
             drops_packets=reason is None,
         )
-        self._wiring = _Wiring(proxies, Bypasses(proxies.routes, self._system.definition.udp_ports))
+        self.bypasses.add_routes(self._proxies.routes)
         with self._scanner:
             try:
                 yield
