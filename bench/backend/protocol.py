@@ -15,7 +15,7 @@ from typing import Protocol, TypeVar, runtime_checkable
 
 from bench.analysis.roster import Roster
 from bench.core.case import Plan
-from bench.core.errors import NoSuchNodeError, UnknownNodeError, UnsupportedError, ViolationError
+from bench.core.errors import ClusterStoppedError, NoSuchNodeError, UnknownNodeError, UnsupportedError, ViolationError
 from bench.core.evidence import Evidence
 from bench.core.expected import Expected
 from bench.core.history import History, HistoryRecord
@@ -56,6 +56,11 @@ class Lifecycle(Enum):
     @property
     def is_open(self) -> bool:
         return self in (Lifecycle.STARTING, Lifecycle.READY)
+
+    def require_open(self) -> None:
+        """Raise ClusterStoppedError unless the cluster is open."""
+        if not self.is_open:
+            raise ClusterStoppedError("the cluster has been stopped and accepts no more requests")
 
 
 @runtime_checkable

@@ -198,7 +198,7 @@ class LiveBackend(Backend):
             self.processes.set_version(name, version)
 
     def _new_application(self, name: str, launch: Launch) -> LiveApplication:
-        self._connections.check_open()
+        self.lifecycle.require_open()
         launch = resolve_launch(name, launch, self.processes.plans)
         if name not in self._dials:
             self._add_links_of(name)
@@ -347,7 +347,7 @@ class LiveBackend(Backend):
     # Clients
 
     def call(self, client: int, node: str, request: Request) -> Operation:
-        self._connections.check_open()
+        self.lifecycle.require_open()
         node = self.resolve(node)
         number = self.history.invoked(client, node, request, self.now_s)
         response = self._membership.call(request, lambda step: self._connections.call(client, node, step))

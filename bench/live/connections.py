@@ -3,7 +3,6 @@
 import threading
 from collections.abc import Callable
 
-from bench.core.errors import ClusterStoppedError
 from bench.core.operations import Request, Response
 from bench.systems.protocol import Connection
 
@@ -37,11 +36,6 @@ class Connections:
             ended = [self._idle.pop(key) for key in keys]
         for connection in ended:
             connection.close()
-
-    def check_open(self) -> None:
-        """Raise ClusterStoppedError if the pool is closed."""
-        if self._closed:
-            raise ClusterStoppedError("the cluster has been stopped and accepts no more requests")
 
     def close(self) -> None:
         """Close idle connections now, and busy ones when their response arrives."""

@@ -14,7 +14,7 @@ import psutil
 from bench.backend.protocol import Backend, Watch
 from bench.checkers.crashes import is_crash
 from bench.core.case import Plan
-from bench.core.errors import ClusterStoppedError, NodeCrashedError
+from bench.core.errors import NodeCrashedError
 from bench.core.timeline import Exited, HeldBack, ResourcesCounted, Timeline, VersionSet
 from bench.live.application import LiveApplication
 from bench.live.links import LiveLinks
@@ -124,8 +124,7 @@ class LiveProcesses(Processes):
         with self.faults.lock:
             if self.exists(node) or not self.faults.states[node].may_start:
                 return
-            if not self._backend.lifecycle.is_open:
-                raise ClusterStoppedError("the cluster has been stopped and accepts no more requests")
+            self._backend.lifecycle.require_open()
             self._kill_or_reap(node)
             self.starts[node] += 1
             self._restarts[node] = 0
@@ -198,8 +197,7 @@ class LiveProcesses(Processes):
             application.reap()
             if application.incarnation or application.is_finished or not application.faults.may_start:
                 return
-            if not self._backend.lifecycle.is_open:
-                raise ClusterStoppedError("the cluster has been stopped and accepts no more requests")
+            self._backend.lifecycle.require_open()
             self.starts[application.name] += 1
             application.start()
 

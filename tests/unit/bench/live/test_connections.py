@@ -87,8 +87,6 @@ def test_close_also_closes_busy_connections() -> None:
     connections.call(2, "a", REQUEST)
     connections.call(1, "a", REQUEST)
     assert all(connection.closed for connection in opened)
-    with pytest.raises(ClusterStoppedError, match="has been stopped"):
-        connections.check_open()
 
 
 class FakeNodes:
