@@ -125,6 +125,7 @@ class Commands:
         version = process.plan.version
         address = str(process.plan.external)
         others = {port: str(other) for port, other in process.plan.externals.items() if str(other) != address}
+        scheme = self._backend.system.definition.http_scheme
         return {
             "node": node,
             "pid": process.pid,
@@ -137,9 +138,7 @@ class Commands:
             "leader": status.leader if status and "leader" not in status.inferred else None,
             "commit_index": status.commit_index if status and has_progress else None,
             "applied_index": status.applied_index if status and has_progress else None,
-            "http": f"{self._backend.system.definition.scheme}://{address}"
-            if self._backend.system.definition.speaks_http
-            else None,
+            "http": f"{scheme}://{address}" if scheme else None,
             "address": address,
             "other_addresses": others,
             "folder": str(process.plan.folder),

@@ -34,7 +34,7 @@ class KonsulDefinition(SystemDefinition):
     """The bundled node, which dials its links directly."""
 
     both_ways = False
-    speaks_http = True
+    http_scheme = "http"
     get_only_reads = True
     guarantees: Mapping[str, str] = {
         "deletes": "strict",

@@ -156,10 +156,8 @@ class SystemDefinition(abc.ABC):
     log_patterns = LogPatterns()
     expected: tuple[Expected, ...] = ()
     """The exits, log lines and outages that are by design."""
-    speaks_http = False
-    """Whether clients use HTTP, so that their address is shown as a URL."""
-    scheme = "http"
-    """The scheme of that URL."""
+    http_scheme = ""
+    """The scheme of the URL that is shown for a node, or "" unless clients use HTTP."""
     get_only_reads = False
     """Whether clients use HTTP, and a GET request changes nothing."""
     both_ways = True

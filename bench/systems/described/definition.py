@@ -54,8 +54,7 @@ class Definition(SystemDefinition):
         self.log_patterns = description.log
         self.expected = description.expected
         self.nodes = len(self.roles) or description.nodes
-        self.speaks_http = description.put is not None
-        self.scheme = description.scheme
+        self.http_scheme = "" if description.put is None else description.scheme
         self.get_only_reads = description.put is not None and description.put.method.upper() != "GET"
         self.checksummed_files = description.checksummed_files
         self.joins_before_start = description.join_arguments is not None
