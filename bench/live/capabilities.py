@@ -23,17 +23,12 @@ def why_unsupported_here(need: str, system: SystemSpec) -> str | None:
     return NOT_LIVE.get(need) or why_no_interceptor(need)
 
 
-def unsupported_live(system: SystemSpec) -> frozenset[str]:
-    """Return the capabilities that live clusters of `system` lack on every machine. Raises UserError."""
+def unsupported_here(system: SystemSpec) -> frozenset[str]:
+    """Return the capabilities that live clusters of `system` lack on this machine. Raises UserError."""
     definition = system.definition
     lacking = {need for need in (*CAPABILITIES, *FUNCTIONS) if definition.why_unsupported(need)}
-    return frozenset(NOT_LIVE) | lacking
-
-
-def unsupported_here(system: SystemSpec) -> frozenset[str]:
-    """Return `unsupported_live`, plus the faults that this machine cannot inject."""
-    candidates = (*NEEDS_INTERCEPTOR, "clock_jump", "upgrades", "packet_drops", "strand")
-    return unsupported_live(system) | {need for need in candidates if why_unsupported_here(need, system)}
+    candidates = (*NOT_LIVE, *NEEDS_INTERCEPTOR, "clock_jump", "upgrades", "packet_drops", "strand")
+    return frozenset(lacking | {need for need in candidates if why_unsupported_here(need, system)})
 
 
 def why_no_interceptor(need: str) -> str | None:

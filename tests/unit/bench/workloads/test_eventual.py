@@ -9,7 +9,7 @@ import pytest
 from bench.core.operations import Leave, Operation, Outcome, Response
 from bench.core.timeline import FaultBegan, FaultEnded, Started
 from bench.core.verdict import Verdict
-from bench.live.capabilities import unsupported_live
+from bench.live.capabilities import unsupported_here
 from bench.scenarios import SCENARIOS
 from bench.systems.spec import SystemSpec
 from bench.workloads import supported_workloads
@@ -86,7 +86,7 @@ def test_an_eventual_store_gets_nothing_that_needs_strong_consistency(is_eventua
     system = "etcd@consistency=eventual" if is_eventual else "etcd"
     workloads = {workload.name for workload in supported_workloads(SystemSpec.parse(system).definition)}
     assert workloads & {"keys", "mixed", "eventual"} == ({"eventual"} if is_eventual else {"keys", "mixed"})
-    without = unsupported_live(SystemSpec.parse(system))
+    without = unsupported_here(SystemSpec.parse(system))
     families = {scenario.family for scenario in SCENARIOS.values() if without.isdisjoint(scenario.needs)}
     assert "kill_leader" in families
     assert ("split_brain" in families) is not is_eventual
