@@ -1,6 +1,5 @@
 """The link between a search and one of its running cases."""
 
-import itertools
 import math
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
@@ -38,10 +37,6 @@ RoundOrder = Callable[[Rounds, int, Callable[[], bool], Callable[[], Plays]], It
 """Yields a case's rounds, each once the last has ended. It gets the seed, `has_time` and the search's `plays`."""
 
 
-def _as_listed(body: Rounds, _seed: int, has_time: Callable[[], bool], _plays: object) -> Iterator[PlannedRound]:
-    return itertools.takewhile(lambda planned: planned is body.rounds[0] or has_time(), body.rounds)
-
-
 @dataclass(frozen=True)
 class SearchContext:
     """A search's deadline, its order of rounds, and what its other cases have played.
@@ -49,11 +44,11 @@ class SearchContext:
     A case plays rounds until its start and ending take only a fifth of its time.
     """
 
+    order: RoundOrder
     ends_at: float = math.inf
     """The time after which only a case's first round begins, in seconds since the epoch."""
     points: tuple[tuple[str, str], ...] = ()
     """The round and the crash point of each fault that earlier cases have placed at one."""
-    order: RoundOrder = _as_listed
     events: list[CaseEvent] = field(default_factory=list)
     """The queue that all cases on this machine append to. They also read it, so that they play different rounds."""
     position: int = 0

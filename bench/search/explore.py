@@ -187,7 +187,7 @@ class Search:
             return self.world.run
         rounds = [ended.round for run in self.totals.runs(decided=True) for ended in run.coverage.rounds]
         points = tuple((planned.name, planned.point) for planned in rounds if planned.point)
-        context = SearchContext(ends_at, points, Order(self.space.rounds), earlier=self.activities.plays)
+        context = SearchContext(Order(self.space.rounds), ends_at, points, earlier=self.activities.plays)
         if workers.remote is None:
             context = replace(context, events=workers.events, position=self.activities.position)
             return replace(self.world, search=context).run

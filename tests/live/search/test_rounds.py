@@ -17,6 +17,7 @@ from tests.live.clusters import TOYS
 from tests.live.search import test_connection_rounds as connections
 from tests.live.toys.raft import BUGS
 from tests.marks import long_except
+from tests.round_orders import as_listed
 from tests.unit.bench.rounds import test_controls as simulated
 
 TOY = TOYS / "raft.toml"
@@ -128,7 +129,7 @@ def test_a_search_ends_a_case_at_the_outage_that_makes_a_round_time_out(tmp_path
     case = Case(
         system=f"{TOY}@bug=quorum_too_large", settings=SETTINGS, workload="keys", body=Rounds(nodes=5, rounds=rounds)
     )
-    run = run_case(case, runs=tmp_path, world="live", search=SearchContext())
+    run = run_case(case, runs=tmp_path, world="live", search=SearchContext(as_listed))
     assert run.verdict is Verdict.OUTAGE
     assert len(list(run.stored.evidence().records(RoundEnded))) == 1
 

@@ -28,6 +28,7 @@ from bench.workloads.key_value.requests import Cas, Delete, Get, GetAll, Put
 from faults.errors import UserError
 from faults.links import peer_links
 from tests.marks import long_except
+from tests.round_orders import as_listed
 
 OWN_ROUNDS = '''
 from bench.api import Pause, fault_round
@@ -200,7 +201,11 @@ def test_a_round_injects_no_fault_that_is_left_out(name: str, tmp_path: Path) ->
 def test_the_end_of_a_search_stops_further_rounds_but_no_ending(ends_at: float, rounds: int, tmp_path: Path) -> None:
     case = case_of("harmless", "harmless", "harmless")
     run = run_case(
-        case, runs=tmp_path, world="simulated", round_file=write_rounds(tmp_path), search=SearchContext(ends_at)
+        case,
+        runs=tmp_path,
+        world="simulated",
+        round_file=write_rounds(tmp_path),
+        search=SearchContext(as_listed, ends_at),
     )
     assert run.verdict is Verdict.VALID, explain(run.stored)
     assert [ended.missed for ended in run.coverage.rounds] == [""] * rounds
