@@ -419,13 +419,15 @@ class LiveBackend(Backend):
         self._restart_s = ready.restart_s
 
     def _form_cluster(self) -> None:
-        if self.lifecycle.has_been_ready or self.supports("bootstrap_faults"):
-            return
+        if not self.lifecycle.has_been_ready and not self.supports("bootstrap_faults"):
+            self.await_formed(self.system.form_cluster())
+
+    def await_formed(self, reasons: Iterator[str]) -> None:
+        """Wait until all nodes respond, and `System.form_cluster` yields no more `reasons`. Raises WaitTimeoutError."""
         system = self.system
         plans = self.processes.plans
         mistake = partial(system.why_misconfigured, has_timed_out=True)
-        log = self.recording.log
-        form_cluster(self, system.form_cluster(), lambda node: system.why_not_ready(plans[node]), log, mistake)
+        form_cluster(self, reasons, lambda node: system.why_not_ready(plans[node]), self.recording.log, mistake)
 
 
 class LiveCluster(Cluster):

@@ -13,7 +13,6 @@ from bench.core.verdict import Verdict, first_violation
 from bench.ending.ending import Ending, EndingMode
 from bench.live.backend import LiveCluster
 from bench.live.log import LAST_LINES
-from bench.live.startup import form_cluster
 from bench.runs import checking
 from bench.runs.check_table import AnyCheck
 from bench.runs.checkup.keys import KeyProbe
@@ -180,13 +179,7 @@ class _Steps:
         for node in backend.nodes:
             backend.processes.start(node)
         try:
-            form_cluster(
-                backend,
-                system.form_cluster(["actions"]),
-                lambda node: system.why_not_ready(backend.processes[node].plan),
-                backend.recording.log,
-                lambda: system.why_misconfigured(has_timed_out=True),
-            )
+            backend.await_formed(system.form_cluster(["actions"]))
         except DidNotStartError as error:
             if all(map(backend.processes.exists, backend.nodes)):
                 raise  # It names a mistake, and what to change.
