@@ -144,6 +144,7 @@ class LiveBackend(Backend):
             self._applications,
             self._new_application,
             plan,
+            self._spec,
             timeline,
             self.links,
             self._membership,

@@ -42,7 +42,7 @@ MAX_RESTARTS = 2
 class LiveProcesses(Processes):
     """The processes of `nodes` and `applications`, whose output goes to `log`.
 
-    The `backend` has the capabilities and the evidence. `new_application` lays the links for one.
+    The `backend` has the capabilities and the evidence. `new_application` creates an application and its links.
     A node is restarted after an expected exit. A crash ends one wait, except while `supervised` or `unsupervised`.
     """
 
@@ -52,6 +52,7 @@ class LiveProcesses(Processes):
         applications: dict[str, LiveApplication],
         new_application: Callable[[str, Launch], LiveApplication],
         plan: Plan,
+        system: SystemSpec,
         timeline: Timeline,
         links: LiveLinks,
         membership: Membership,
@@ -62,7 +63,7 @@ class LiveProcesses(Processes):
         self._nodes = nodes
         self._applications = applications
         self._new_application = new_application
-        self._plan = plan
+        self._system = system
         self._timeline = timeline
         self._links = links
         self._membership = membership
@@ -254,7 +255,7 @@ class LiveProcesses(Processes):
         return self._program(node).why_clock_jump_missed()
 
     def set_version(self, node: str, system: str | None = None) -> None:
-        version = fetch_version(SystemSpec.parse(self._plan.system), system)
+        version = fetch_version(self._system, system)
         self[node].plan = replace(self[node].plan, version=version)
         self._timeline.record(VersionSet(self._backend.now_s, node, version.name))
 

@@ -26,7 +26,7 @@ from bench.live.triggers import Triggers
 from bench.live.waiting import wait_until
 from bench.simulated.backend import SimulatedBackend
 from bench.systems.protocol import NodePlan
-from bench.systems.spec import SystemSpec
+from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
 from faults.active import ActiveFaults
 from faults.kinds import Trigger
 from faults.kinds.mechanisms import Hits
@@ -62,7 +62,16 @@ class OneNode:
         membership = Membership(backend.plan, backend, joins_before_start=False)
         links = MagicMock(datagram_filters=lambda _: {})
         return LiveProcesses(
-            self.nodes, {}, MagicMock(), backend.plan, self.timeline, links, membership, backend, logging.NullHandler()
+            self.nodes,
+            {},
+            MagicMock(),
+            backend.plan,
+            DEFAULT_SYSTEM,
+            self.timeline,
+            links,
+            membership,
+            backend,
+            logging.NullHandler(),
         )
 
 
