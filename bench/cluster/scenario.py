@@ -162,11 +162,7 @@ def scenario(
         )
 
     def mark(function: Body) -> Body:
-        if any(is_lazy(function) for is_lazy in LAZY_KINDS):
-            problem = "a call of an async function or a generator runs none of its body"
-            raise UserError(f"cannot declare {function.__name__}: {problem}; use a plain `def`, with asyncio.run in it")
-        if scenarios_of(function.__globals__.get(function.__name__)) or scenarios_of(function):
-            raise UserError(f"two scenarios are called {function.__name__}; rename one of them")
+        _check_declarable(function)
         parameters = each or {}
         combinations = itertools.product(*parameters.values())
         variants = [declare(function, dict(zip(parameters, values, strict=True))) for values in combinations]
@@ -174,6 +170,15 @@ def scenario(
         return function
 
     return mark
+
+
+def _check_declarable(function: Callable[..., None]) -> None:
+    """Raise UserError for an async function, a generator, or a name that a scenario of its module already has."""
+    if any(is_lazy(function) for is_lazy in LAZY_KINDS):
+        problem = "a call of an async function or a generator runs none of its body"
+        raise UserError(f"cannot declare {function.__name__}: {problem}; use a plain `def`, with asyncio.run in it")
+    if scenarios_of(function.__globals__.get(function.__name__)) or scenarios_of(function):
+        raise UserError(f"two scenarios are called {function.__name__}; rename one of them")
 
 
 def value_for(option: T | Callable[..., T], arguments: Mapping[str, Any]) -> T:
