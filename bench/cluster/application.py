@@ -106,17 +106,14 @@ class Application(str):
 
     def _wait(self, condition: Callable[[], bool], what: str, timeout_s: float | None) -> None:
         try:
-            self._wait_or_raise(condition, what, timeout_s)
+            if timeout_s is None:
+                self._waits.wait_until(condition, what)
+            elif not self._waits.wait(timeout_s, until=condition):
+                state = f"\n  {self}: {self._backend.processes.applications[self].describe()}"
+                raise WaitTimeoutError(f"timed out after {timeout_s:g} s waiting until: {what}", state)
         except WaitTimeoutError as error:
             error.application = str(self)
             raise
-
-    def _wait_or_raise(self, condition: Callable[[], bool], what: str, timeout_s: float | None) -> None:
-        if timeout_s is None:
-            self._waits.wait_until(condition, what)
-        elif not self._waits.wait(timeout_s, until=condition):
-            state = self._backend.processes.applications[self].describe()
-            raise WaitTimeoutError(f"timed out after {timeout_s:g} s waiting until: {what}", f"\n  {self}: {state}")
 
 
 def last_words(lines: Sequence[str]) -> str:
