@@ -87,7 +87,7 @@ class Recorded:
 
 @contextmanager
 def recording(backend: Backend, client: int, node: str, request: Invoke) -> Iterator[Recorded]:
-    """Do what `Cluster.record` says. Raises UserError for a result that the workload's function may not return."""
+    """Record the block as one operation, for `Cluster.record`. Raises UserError for a result of the wrong type."""
     declared = _as_workload_request(request, has_keys=backend.supports("put"))
     recorded = Recorded()
     number = backend.history.invoked(client, node, declared, backend.now_s)

@@ -33,7 +33,7 @@ LAZY_KINDS = (inspect.iscoroutinefunction, inspect.isgeneratorfunction, inspect.
 
 @dataclass(frozen=True, kw_only=True)
 class Requirements:
-    """The cluster, checks and time that a scenario, a pytest test or a command asks for. Raises UserError."""
+    """The cluster, checks and time that a scenario, a pytest test or a command requires. Raises UserError."""
 
     name: str
     nodes: int

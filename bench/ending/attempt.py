@@ -1,4 +1,4 @@
-"""One attempt to bring a healed cluster into service. It works off the open obligations, and decides nothing."""
+"""One attempt to bring a healed cluster into service. It sends the requests of the open obligations."""
 
 import itertools
 import math

@@ -166,7 +166,8 @@ class RoundRunner:
     def _within(self, search: SearchContext, body: Rounds) -> Iterator[PlannedRound]:
         """Yield rounds until the start and the ending have become a small share of the time, and then the last one.
 
-        A case goes on if the search has too little time left for another. Its end stops all rounds but the first.
+        A case continues if the search has too little time left for another case. After the search's deadline, only a
+        case's first round begins.
         """
         for name, point in search.points:
             self._experience.crash_points[name][point] += 1

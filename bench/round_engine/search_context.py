@@ -34,7 +34,10 @@ def with_events(earlier: Plays, events: Iterable[CaseEvent]) -> Plays:
 
 
 RoundOrder = Callable[[Rounds, int, Callable[[], bool], Callable[[], Plays]], Iterator[PlannedRound]]
-"""Yields a case's rounds, each once the last has ended. It gets the seed, `has_time` and the search's `plays`."""
+"""Chooses a case's rounds, each after the previous one has ended.
+
+Its arguments are the body, the seed, a test for time for another round, and `SearchContext.plays`.
+"""
 
 
 @dataclass(frozen=True)

@@ -58,7 +58,7 @@ class SystemSpec:
 
     @classmethod
     def of_command(cls, command: str, ready: str = "") -> SystemSpec:
-        """Return the system whose nodes run `command` in the current folder, and have started once they are `ready`."""
+        """Return the system whose nodes run `command` in the current folder. `ready` is as in a description."""
         options = {"command": command, "ready": ready, "folder": str(Path.cwd())}
         return cls(COMMAND, ((json.dumps(options),),))
 

@@ -154,7 +154,7 @@ def _overwrite(history: KeyHistory, value: str | None, skews: Spans) -> _Overwri
     return min(overwrites, key=lambda overwrite: overwrite.gap_s, default=None)
 
 
-class _Ending(NamedTuple):
+class _FinalState(NamedTuple):
     """The state of a key after its last write and the last fault."""
 
     history: KeyHistory
@@ -166,8 +166,8 @@ class _Ending(NamedTuple):
     """Whether the reads came late enough that the replicas should have agreed."""
 
 
-def _endings(evidence: Evidence) -> Iterator[_Ending]:
-    """Yield the ending of each key that may have been written."""
+def _final_states(evidence: Evidence) -> Iterator[_FinalState]:
+    """Yield the final state of each key that may have been written."""
     faults_ended_s = healed_s(evidence)
     wait_s = settling_s(evidence.settings)
     backoff_s = backoff_end_s(evidence.timeline)
@@ -180,7 +180,7 @@ def _endings(evidence: Evidence) -> Iterator[_Ending]:
         reads = [last[node] for node in sorted(last)]
         due_s = max(quiet_s, backoff_s) + wait_s
         is_overdue = bool(reads) and all(read.invoked_s >= due_s for read in reads)
-        yield _Ending(history, reads, quiet_s, is_overdue)
+        yield _FinalState(history, reads, quiet_s, is_overdue)
 
 
 def _last_write_s(history: KeyHistory) -> float:
@@ -192,10 +192,10 @@ def _last_write_s(history: KeyHistory) -> float:
 def replicas_agree(evidence: Evidence) -> Finding:
     """Check that all nodes come to return the same value for each key, once writes and faults have ended."""
     check = "replicas_agree"
-    endings = list(_endings(evidence))
-    nodes = {read.node for ending in endings for read in ending.reads}
+    states = list(_final_states(evidence))
+    nodes = {read.node for state in states for read in state.reads}
     undecided = 0
-    for history, reads, quiet_s, is_overdue in endings:
+    for history, reads, quiet_s, is_overdue in states:
         differ = len({read.value for read in reads}) > 1
         if differ and is_overdue:
             waited_s = min(read.invoked_s for read in reads) - quiet_s
@@ -207,8 +207,8 @@ def replicas_agree(evidence: Evidence) -> Finding:
             return first_unexpected([Outage(finding, math.inf)], evidence, Finding(check, Verdict.UNKNOWN, reason))
         if differ or not reads or len(reads) < len(nodes):
             undecided += 1
-    keys = counted(len(endings), "written key")
-    if undecided or not endings:
+    keys = counted(len(states), "written key")
+    if undecided or not states:
         return Finding(check, Verdict.UNKNOWN, f"{undecided} of {keys} not read until all nodes agreed, {NOT_READ}")
     return Finding(check, Verdict.VALID, f"{keys}, each the same on {listed(sorted(nodes))}")
 
@@ -216,17 +216,17 @@ def replicas_agree(evidence: Evidence) -> Finding:
 def writes_survive_eventually(evidence: Evidence) -> Finding:
     """Check that each key with an acknowledged write ends with a value on some node."""
     check = "writes_survive_eventually"
-    endings = [ending for ending in _endings(evidence) if ending.history.acknowledged]
-    if not endings:
+    states = [state for state in _final_states(evidence) if state.history.acknowledged]
+    if not states:
         return Finding(check, Verdict.UNKNOWN, "no write was acknowledged, so nothing was checked")
-    absent = [ending for ending in endings if _is_lost(ending.history, ending.reads)]
-    if lost := [ending for ending in absent if ending.is_overdue]:
+    absent = [state for state in states if _is_lost(state.history, state.reads)]
+    if lost := [state for state in absent if state.is_overdue]:
         history, reads, _, _ = lost[0]
         write, value, _, _ = history.acknowledged[0]
         reason = f"{history.key} = {short(value or '')!r} was acknowledged by {write.node} at {write.completed_s:.4f}, "
         reason += f"but {listed([read.node for read in reads])} still read no value at {reads[0].invoked_s:.4f}"
         return violation(check, reason, write, *reads).named(Anomaly.LOST_WRITE)
-    keys = counted(len(endings), "acknowledged key")
+    keys = counted(len(states), "acknowledged key")
     if absent:
         return Finding(check, Verdict.UNKNOWN, f"{len(absent)} of {keys} not read back, {NOT_READ}")
     return Finding(check, Verdict.VALID, f"{keys}, each read back")
@@ -238,7 +238,7 @@ def newer_writes_win(evidence: Evidence) -> Finding:
     skews = _skews(evidence)
     doubts = []
     count = 0
-    for history, reads, _, is_overdue in _endings(evidence):
+    for history, reads, _, is_overdue in _final_states(evidence):
         if reads and any(_overwrite(history, value, skews) for value in history.effects):
             count += 1
         if len({read.value for read in reads}) != 1:

@@ -227,7 +227,7 @@ class DescribedSystem(System):
         return self._diagnosis.likely_mistake() if has_timed_out else self._diagnosis.find_mistake()
 
     def form_cluster(self, stages: Collection[Stage] = get_args(Stage)) -> Iterator[str]:
-        """Do what `System.form_cluster` says, or only some `stages` of it. A later call may repeat a stage."""
+        """Run these `stages` of a first start, and yield the reason for each wait. A later call may repeat a stage."""
         for reason in self._form_cluster(stages):
             self._diagnosis.last_reason = reason
             yield reason
