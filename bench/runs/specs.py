@@ -205,7 +205,7 @@ def prepare_case(
 
 
 def _for_rounds(spec: RunSpec, body: Rounds, workload: Workload, known: Mapping[str, Round]) -> RunSpec:
-    needs = dict.fromkeys(needs_of(workload, retries=False))
+    needs = dict.fromkeys(workload.needs)
     for planned in body.rounds:
         if planned.name not in known:
             raise UserError(f"there is no round {planned.name!r}; see `list --all`, or pass its file with --rounds")

@@ -75,14 +75,9 @@ def find_workload(name: str, system: Provider) -> Workload:
     return known[require_known("workload", name, known)]
 
 
-def needs_of(workload: str | Workload, *, retries: bool = True) -> tuple[str, ...]:
-    """Return the capabilities that a workload requires in every variant. Raises UserError for an unknown name."""
-    found = WORKLOADS[require_known("workload", workload, WORKLOADS)] if isinstance(workload, str) else workload
-    variants = [variant for variant in VARIANTS if variant.name == workload]
-    needs = [need for need in found.needs if all(need in variant.needs for variant in variants)]
-    if retries:
-        needs.append("deduplication")
-    return tuple(needs)
+def needs_of(workload: Workload, *, retries: bool) -> tuple[str, ...]:
+    """Return the capabilities that the workload's clients require."""
+    return (*workload.needs, "deduplication") if retries else workload.needs
 
 
 def make_generator(workload: Workload, client: int, rng: random.Random, *, retries: bool = True) -> OpGenerator:
