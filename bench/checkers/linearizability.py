@@ -8,7 +8,7 @@ the `Budget` runs out or the history is malformed. `bench.checkers.calls` applie
 
 import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Any
 
 from bench.checkers.models import Call, Model, format_value
@@ -130,8 +130,6 @@ class Counterexample:
 class LinearizabilityResult:
     verdict: Verdict
     reason: str
-    parts: Mapping[str, int] = field(default_factory=dict)
-    """The number of calls in each part."""
     counterexample: Counterexample | None = None
     steps: int = 0
     involved: tuple[Call, ...] = ()
@@ -198,7 +196,7 @@ class _Check:
         self._steps = 0
 
     def result(self) -> LinearizabilityResult:
-        sizes = {name: len(part.calls) for name, part in self._parts.items()}
+        parts = self._parts.values()
         verdict = Verdict.UNKNOWN
         counterexample = None
         try:
@@ -206,17 +204,17 @@ class _Check:
         except ModelFailedError as error:
             reason = str(error)
         except _OverBudgetError as error:
-            reason = f"{error}, with {len(self._undecided)} of {len(sizes)} parts undecided"
+            reason = f"{error}, with {len(self._undecided)} of {len(parts)} parts undecided"
         else:
             if counterexample is not None:
                 verdict = Verdict.INVALID
                 reason = counterexample.summary
             else:
                 verdict = Verdict.VALID
-                reason = f"{counted(sum(sizes.values()), 'call has', 'calls have')} a legal order"
-                if len(sizes) > 1:
-                    reason += f", checked in {len(sizes)} parts"
-        return LinearizabilityResult(verdict, reason, sizes, counterexample, self._steps)
+                reason = f"{counted(sum(len(part.calls) for part in parts), 'call has', 'calls have')} a legal order"
+                if len(parts) > 1:
+                    reason += f", checked in {len(parts)} parts"
+        return LinearizabilityResult(verdict, reason, counterexample, self._steps)
 
     def _search(self) -> Counterexample | None:
         for name, part in self._parts.items():

@@ -189,7 +189,7 @@ def test_counterexample_names_the_key() -> None:
     calls = [call("write", 1, at=(0, 1), key=f"k{number}") for number in range(9)]
     result = check(*calls, call("read", None, 2, at=(2, 3), key="k5"))
     assert result.counterexample is not None
-    assert (result.verdict, result.counterexample.part, result.parts["k5"]) == (Verdict.INVALID, "k5", 2)
+    assert (result.verdict, result.counterexample.part, result.counterexample.completed) == (Verdict.INVALID, "k5", 2)
     assert "of k5" in result.reason
 
 

@@ -218,7 +218,8 @@ def test_keys_of_different_kinds_are_different_keys() -> None:
     calls = "\n".join(STORED.format(number, number).replace(":f", f":key {key} :f") for number, key in enumerate(keys))
     for model, text in itertools.product((register, kv), (calls, calls.replace(" :key", ", :key"))):
         checked = check_linearizable(parse(text), model)
-        assert (checked.verdict, len(checked.parts)) == (Verdict.VALID, len(keys))
+        assert checked.verdict is Verdict.VALID
+        assert f"in {len(keys)} parts" in checked.reason
 
 
 def test_round_trip_keeps_every_kind_of_call() -> None:
