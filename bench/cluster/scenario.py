@@ -12,10 +12,9 @@ from types import ModuleType
 from typing import Any, TypeVar
 
 from bench import PROGRAM
-from bench.core import case
-from bench.core.body import MAX_NODES
+from bench.core.body import MAX_NODES, NodeNames
 from bench.core.capabilities import CAPABILITIES
-from bench.core.case import Plan, Settings
+from bench.core.case import PROFILES, Plan, Settings
 from bench.core.verdict import Check, Finding
 from bench.workloads import FUNCTIONS
 from faults.arguments import convert, convert_fields, converts_arguments
@@ -60,7 +59,7 @@ class Requirements:
             raise UserError(f"{self.name}: limit_s must be more than 0, not {self.limit_s:g}")
         if self.settings.node.timings != Settings().node.timings:
             problem = "the profile would replace the heartbeat, election and lease timeouts of its settings"
-            raise UserError(f"{self.name}: {problem}; leave them out, and choose a profile: {', '.join(case.PROFILES)}")
+            raise UserError(f"{self.name}: {problem}; leave them out, and choose a profile: {', '.join(PROFILES)}")
         known = (*CAPABILITIES, *FUNCTIONS)
         if unknown := [need for need in self.needs if need not in known]:
             raise UserError(f"{self.name}: unknown capability {', '.join(unknown)}; choose from {', '.join(known)}")
@@ -75,15 +74,9 @@ class Requirements:
         flaw: str | None = None,
     ) -> Plan:
         """Return the cluster plan. `nodes` overrides the default size."""
-        return case.plan(
-            nodes or self.nodes,
-            spare=self.spare,
-            seed=seed,
-            profile=profile,
-            settings=self.settings,
-            system=system,
-            flaw=flaw,
-        )
+        names = NodeNames.numbered(nodes or self.nodes, self.spare)
+        settings = self.settings.with_profile(profile)
+        return Plan(nodes=names.nodes, members=names.members, settings=settings, seed=seed, system=system, flaw=flaw)
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -217,28 +217,6 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
         return tuple(node for node in self.nodes if node not in self.members)
 
 
-def plan(
-    nodes: int,
-    *,
-    spare: int = 0,
-    seed: int = 0,
-    profile: str = "default",
-    settings: Settings | None = None,
-    system: str = "konsul",
-    flaw: str | None = None,
-) -> Plan:
-    """Return a plan with `nodes` members and `spare` non-members, named n1, n2 and so on."""
-    names = NodeNames.numbered(nodes, spare)
-    return Plan(
-        nodes=names.nodes,
-        members=names.members,
-        settings=(settings or Settings()).with_profile(profile),
-        seed=seed,
-        system=system,
-        flaw=flaw,
-    )
-
-
 class PlannedRound(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     """A round as a case lists it, with the seed of its random choices."""
 

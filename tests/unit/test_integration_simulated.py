@@ -10,13 +10,13 @@ import pytest
 
 from bench.api import Cluster, Operation, Outcome, Put, Verdict
 from bench.checkers.traces.elections import no_disruptive_elections
-from bench.core.case import plan
 from bench.core.operations import Request, Response
 from bench.simulated.backend import SimulatedBackend, SimulatedCluster
 from node import flaws
 from tests.docs import ROOT
 from tests.integration import test_elections, test_membership
 from tests.live.clusters import run_pytest
+from tests.plans import plan
 
 WITHOUT_HTTP = ["test_elections.py", "test_membership.py", "test_requests.py", "test_snapshots.py"]
 

@@ -17,7 +17,6 @@ import psutil
 import pytest
 import requests
 
-from bench.core.case import plan
 from bench.live.backend import LiveCluster
 from bench.live.monitoring.files import CONFIGURATION, FILES, faster, write_configuration
 from bench.live.monitoring.prometheus import Prometheus, find_prometheus
@@ -27,6 +26,7 @@ from faults.errors import UserError
 from faults.links import CLIENT, Address, Link
 from tests.docs import ROOT
 from tests.live.clusters import unopened
+from tests.plans import plan
 
 ALERTS = FILES / "konsul-alerts.yml"
 CASES = ROOT / "tests/unit/testdata/konsul-alerts.test.yml"

@@ -9,13 +9,13 @@ import pytest
 
 from bench.api import CLIENT, Cluster, Finding, Link, Mode, Verdict, cuts
 from bench.cluster.scenario import Scenario
-from bench.core.case import plan
 from bench.core.errors import WaitTimeoutError
 from bench.report.terminal import explain
 from bench.runs.runner import Run, run_scenario
 from faults.errors import UserError
 from tests.live.clusters import TOYS, time_out_when, unopened
 from tests.live.network.messenger import MESSENGER, SILENCE_S, Session, call
+from tests.plans import plan
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
 drops_packets = pytest.mark.usefixtures("packet_drops")

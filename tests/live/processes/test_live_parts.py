@@ -11,7 +11,6 @@ from unittest.mock import MagicMock
 import pytest
 
 from bench.backend.protocol import Lifecycle, Watch
-from bench.core.case import plan
 from bench.core.errors import NodeCrashedError
 from bench.core.history import History
 from bench.core.timeline import Exited, FileDamaged, Killed, Started, Timeline, Triggered, select
@@ -32,6 +31,7 @@ from faults.kinds import Trigger
 from faults.kinds.mechanisms import Hits
 from faults.links import UP, Link, LinkState, Mode
 from faults.nodes import HEALTHY, Damage
+from tests.plans import plan
 
 DESCRIPTION = """
 command = "sh -c 'test -e {folder}/fail && exit 7; exec sleep 600'"

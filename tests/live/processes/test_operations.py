@@ -11,12 +11,12 @@ import requests
 
 from bench.cluster import Cluster
 from bench.cluster.scenario import Scenario
-from bench.core.case import plan
 from bench.runs.runner import run_scenario
 from faults.errors import UserError
 from faults.kinds import ClockJump, Shutdown
 from faults.processes import wall_clock
 from tests.live.clusters import unopened
+from tests.plans import plan
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
 

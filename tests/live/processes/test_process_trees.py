@@ -14,7 +14,6 @@ from pathlib import Path
 import psutil
 import pytest
 
-from bench.core.case import plan
 from bench.core.timeline import ShutDown, select
 from bench.live import rlimits
 from bench.live.bypasses import Bypasses
@@ -26,6 +25,7 @@ from faults.processes import proc, supervisor
 from faults.processes.managed import ManagedProcess, launch_program, run_program
 from tests.docs import ROOT
 from tests.live.clusters import find_by_env, has_exited, unopened
+from tests.plans import plan
 
 DATABASE = """
     import os, signal, socket, sys, time

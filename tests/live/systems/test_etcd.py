@@ -12,7 +12,7 @@ import pytest
 
 from bench.cluster import Cluster
 from bench.control.commands import Commands
-from bench.core.case import Case, Settings, plan
+from bench.core.case import Case, Settings
 from bench.core.operations import Outcome
 from bench.core.schedule import AnyAction, Clients, Schedule
 from bench.core.timeline import StateDigest, select
@@ -28,6 +28,7 @@ from faults.errors import UserError
 from faults.kinds import Crash, Cut, FullDisk, Pause, SlowDisk
 from faults.links import Mode
 from tests.live.clusters import count_resources, leadership_of, under_one_leader, unopened
+from tests.plans import plan
 
 SYSTEM = "etcd"
 NODES = ("n1", "n2", "n3")

@@ -7,7 +7,6 @@ from pathlib import Path
 
 import pytest
 
-from bench.core.case import plan
 from bench.core.operations import Outcome
 from bench.core.verdict import Verdict
 from bench.live.backend import LiveCluster
@@ -18,6 +17,7 @@ from bench.systems.spec import SystemSpec
 from bench.workloads.key_value.requests import Freshness, Get
 from faults.errors import UserError
 from tests.live.clusters import leadership_of, under_one_leader, unopened
+from tests.plans import plan
 
 
 @pytest.fixture(scope="module")

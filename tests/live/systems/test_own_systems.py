@@ -19,7 +19,7 @@ from bench.cluster import Cluster
 from bench.cluster.scenario import Scenario
 from bench.commands.ci_output import reasons
 from bench.control.commands import Commands
-from bench.core.case import Case, plan
+from bench.core.case import Case
 from bench.core.errors import DidNotStartError, NodeCrashedError, WaitTimeoutError
 from bench.core.operations import Operation, Outcome
 from bench.core.schedule import Clients, Schedule
@@ -36,6 +36,7 @@ from faults.errors import UserError
 from faults.kinds import Crash, FullDisk
 from faults.links import Mode
 from tests.live.clusters import TOYS, time_out_when, unopened
+from tests.plans import plan
 
 
 def _cut_off(found: Cluster) -> None:

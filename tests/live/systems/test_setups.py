@@ -11,13 +11,13 @@ from pathlib import Path
 
 import pytest
 
-from bench.core.case import plan
 from bench.core.errors import DidNotStartError, WaitTimeoutError
 from bench.live.backend import LiveCluster
 from bench.systems.spec import SystemSpec
 from faults.errors import UserError
 from faults.install.download import find_server
 from tests.live.clusters import TOYS, time_out_when, unopened
+from tests.plans import plan
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
 

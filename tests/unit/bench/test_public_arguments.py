@@ -15,7 +15,6 @@ from bench import api
 from bench.backend.protocol import ClientGroup
 from bench.cluster import Client
 from bench.cluster.network import Network
-from bench.core.case import plan
 from bench.core.operations import Request
 from bench.round_engine.load import Load
 from bench.simulated.backend import SimulatedCluster
@@ -23,6 +22,7 @@ from bench.workloads.key_value.generators import distinct_writes
 from bench.workloads.key_value.requests import Item
 from faults.errors import UserError
 from faults.kinds import NodeFault
+from tests.plans import plan
 
 WITH_METHODS = (api.Cluster, Network, Client, api.RoundContext, Load)
 NOT_CONSTRUCTED = (

@@ -9,11 +9,11 @@ from contextlib import contextmanager
 import pytest
 
 from bench.cluster import Cluster
-from bench.core.case import plan
 from bench.core.timeline import FaultBegan, FaultEnded, ScenarioFailed, select
 from bench.simulated.backend import SimulatedCluster
 from faults.kinds import Delay, Pause
 from faults.links import UP, Link
+from tests.plans import plan
 
 LINK, OTHER = Link("n1", "n2"), Link("n2", "n1")
 DELAY = Delay(links=(OTHER,), latency_ms=5)

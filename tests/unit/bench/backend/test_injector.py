@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from bench.analysis.periods import fault_periods
 from bench.cluster.cluster import Cluster
-from bench.core.case import Case, NodeSettings, Settings, plan
+from bench.core.case import Case, NodeSettings, Settings
 from bench.core.errors import NoSuchNodeError
 from bench.core.operations import Leave
 from bench.core.schedule import AnyAction, Clients, Schedule
@@ -35,6 +35,7 @@ from faults.kinds import (
 )
 from faults.kinds.mechanisms import Hits
 from faults.links import CLIENT, UP, Link, LinkState, Mode
+from tests.plans import plan
 from tests.unit.bench.cases import assert_recovered, play_with_ending
 
 LINK, BACK = Link("n1", "n2"), Link("n2", "n1")

@@ -10,9 +10,9 @@ from bench.api import Crash, Cut, Delay, Link, Mode, Pause, PowerLoss, Shutdown,
 from bench.by_hand.as_test import write_steps
 from bench.by_hand.player import play_steps
 from bench.core import steps
-from bench.core.case import plan
 from bench.core.operations import Access, Invoke, Join, Leave, TakeSnapshot
 from bench.simulated.backend import SimulatedCluster
+from tests.plans import plan
 
 PUT = Invoke("put", ("leader", "follower"))
 GET = Invoke("get", ("x", "linearizable"), Access.FRESH_READ)

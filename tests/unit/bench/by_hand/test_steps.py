@@ -16,13 +16,14 @@ from bench.by_hand.derivation import derive_steps
 from bench.by_hand.player import play_steps
 from bench.control.command_log import recording_commands
 from bench.core import steps
-from bench.core.case import Case, plan
+from bench.core.case import Case
 from bench.core.operations import Invoke, Request, TakeSnapshot, Transfer
 from bench.core.steps import Steps
 from bench.runs import case_file
 from bench.simulated.backend import SimulatedCluster
 from bench.workloads.key_value.requests import Freshness
 from faults.errors import UserError
+from tests.plans import plan
 
 
 class Person:

@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 
 from bench.checkers.fault_coverage import faults_hit, some_fault_hit
-from bench.core.case import plan
 from bench.core.evidence import Evidence
 from bench.core.verdict import Verdict
 from bench.simulated.backend import SimulatedCluster
 from faults.kinds import AnyFault, ClockDrift, Crash, Pause, Shutdown
+from tests.plans import plan
 
 
 @pytest.mark.parametrize(

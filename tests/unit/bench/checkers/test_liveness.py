@@ -12,7 +12,7 @@ import pytest
 from bench.checkers.circumstances import with_notes
 from bench.checkers.liveness import healthy_majority_is_available, service_recovers
 from bench.checkers.majorities import majorities
-from bench.core.case import Case, Settings, plan
+from bench.core.case import Case, Settings
 from bench.core.errors import ViolationError
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.expected import Expected
@@ -64,6 +64,7 @@ from faults.kinds import (
 from faults.links import CLIENT, Link, Mode, peer_links
 from node.flaws import Parts, load
 from node.raft import Raft
+from tests.plans import plan
 from tests.unit.bench.cases import play_with_ending
 from tests.unit.bench.checkers.expectations import entries, suggested
 from tests.unit.bench.records import active, in_order, links

@@ -4,7 +4,6 @@ from dataclasses import replace
 
 import pytest
 
-from bench.core.case import plan
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome, Response
 from bench.core.timeline import Record, UnrecordedRequest, UnrecordedResponse
@@ -16,6 +15,7 @@ from bench.workloads.key_value import CLIENTS
 from bench.workloads.key_value.requests import Cas, Delete, Freshness, Get, GetAll, Put
 from bench.workloads.log import LOG_WORKLOAD
 from bench.workloads.log.requests import Append, Read
+from tests.plans import plan
 from tests.unit.bench.operations import as_evidence
 from tests.unit.bench.workloads.key_value.test_durability import MISMATCH, at, done, fresh_read, stale_read
 

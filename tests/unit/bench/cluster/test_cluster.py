@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from bench.cluster import Cluster
-from bench.core.case import NodeSettings, Settings, plan
+from bench.core.case import NodeSettings, Settings
 from bench.core.errors import NoSuchNodeError, ViolationError, WaitTimeoutError
 from bench.core.status import NodeStatus, leader_among, members_of
 from bench.core.timeline import Killed, Remark, Started, select
@@ -19,6 +19,7 @@ from faults.cuts import between
 from faults.errors import UserError
 from faults.kinds import ClockDrift, Crash
 from faults.links import CLIENT, Link
+from tests.plans import plan
 
 FAULTS_OF_PROCESSES = ["kill", "shut_down", "power_off", "pause", "resume", "start", "restart"]
 

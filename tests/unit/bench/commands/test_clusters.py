@@ -14,10 +14,10 @@ from click.testing import CliRunner, Result
 from bench.commands import check
 from bench.commands.main import cli
 from bench.control import registry
-from bench.core.case import plan
 from bench.runs import store
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.store import Recording
+from tests.plans import plan
 
 LONG_NAME = "a" * 32
 ROOT = Path(__file__).parents[4]

@@ -13,7 +13,7 @@ from click.testing import CliRunner, Result
 from bench.cluster import Cluster
 from bench.commands import output
 from bench.commands.main import cli
-from bench.core.case import Case, plan
+from bench.core.case import Case
 from bench.core.evidence import Evidence
 from bench.core.steps import Steps, Wait
 from bench.core.timeline import Killed
@@ -24,6 +24,7 @@ from bench.runs.manifest import Manifest, RunKind
 from bench.runs.runner import run_scenario
 from bench.runs.store import Findings
 from bench.scenarios import SCENARIOS
+from tests.plans import plan
 
 LONG = "split_brain[leader_with_minority-nothing_out-blackhole]"
 

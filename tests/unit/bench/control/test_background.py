@@ -8,11 +8,11 @@ import pytest
 
 from bench.cluster import Cluster
 from bench.control.background import BackgroundWorkload
-from bench.core.case import plan
 from bench.core.operations import Outcome
 from bench.core.timeline import Remark, select
 from bench.simulated.backend import SimulatedCluster
 from faults.errors import UserError
+from tests.plans import plan
 
 
 @pytest.fixture

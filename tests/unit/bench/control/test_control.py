@@ -23,7 +23,6 @@ from bench.control import handover, registry
 from bench.control.api import ControlServer, control_app
 from bench.control.client import send_command
 from bench.control.commands import CommandHandler, Commands
-from bench.core.case import plan
 from bench.core.timeline import FaultBegan, select
 from bench.simulated.backend import SimulatedCluster
 from faults.errors import UserError
@@ -31,6 +30,7 @@ from faults.kinds import Cut, Delay
 from faults.links import Link, Mode
 from faults.network.http_client import HttpClient, HttpResponse
 from faults.processes.managed import allow_open_files
+from tests.plans import plan
 
 ByHand = tuple[Callable[[str], str], SimulatedCluster]
 TOKEN = {"Authorization": "Bearer secret"}

@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from bench.core.case import PROFILES, Case, LoadSize, NodeSettings, PlannedRound, Rounds, Settings, plan
+from bench.core.case import PROFILES, Case, LoadSize, NodeSettings, PlannedRound, Rounds, Settings
 from bench.core.operations import Leave
 from bench.core.schedule import Admin, Clients, Schedule
 from bench.core.steps import Steps, Wait
@@ -17,6 +17,7 @@ from bench.search.cases import case_of
 from faults.errors import UserError
 from faults.kinds import Crash, MessageFaults, SlowDisk
 from node.raft import FlowLimits, Timing
+from tests.plans import plan
 
 FAULTS = (
     Clients(at_s=0, for_s=5, number=2),

@@ -12,7 +12,6 @@ import msgspec
 import pytest
 
 from bench.cluster import Client
-from bench.core.case import plan
 from bench.core.history import History, merge_attempts
 from bench.core.operations import (
     Join,
@@ -32,6 +31,7 @@ from bench.workloads.key_value import KEY_VALUE
 from bench.workloads.key_value.generators import COUNTER, LIST
 from bench.workloads.key_value.requests import Cas, Delete, Get, Item, Put, SetAll, split_by_key
 from faults.errors import UserError
+from tests.plans import plan
 
 DONE = Response(Outcome.OK, modify_index=7)
 LOST = Response(Outcome.UNKNOWN, "ReadTimeout")

@@ -7,7 +7,6 @@ from dataclasses import replace
 import msgspec
 import pytest
 
-from bench.core.case import plan
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Outcome, Request, Response
 from bench.core.timeline import BareMajority, Converged, DigestFailed, Record, RoundsPlanned, Stopped, select
@@ -18,6 +17,7 @@ from bench.ending.obligations import Duty, State, obligations, obligations_are_m
 from bench.simulated.backend import SimulatedCluster
 from bench.workloads import WORKLOADS
 from bench.workloads.key_value.requests import Cas, Get
+from tests.plans import plan
 
 REFUSED = Response(Outcome.FAILED, "bad checksum")
 Selector = Callable[[Operation], bool]

@@ -1,11 +1,11 @@
 """Joins and evictions of third-party nodes."""
 
-from bench.core.case import plan
 from bench.core.operations import Join, Leave, Outcome, Request, Response
 from bench.core.status import NodeStatus
 from bench.core.timeline import Evicted, select
 from bench.live.membership import Membership
 from bench.simulated.backend import SimulatedBackend
+from tests.plans import plan
 
 
 def test_a_spare_may_start_only_after_a_leave_and_a_join_that_succeeds() -> None:

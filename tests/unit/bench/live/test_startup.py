@@ -4,10 +4,10 @@ from pathlib import Path
 
 import pytest
 
-from bench.core.case import plan
 from bench.core.errors import WaitTimeoutError
 from bench.live.startup import form_cluster
 from bench.simulated.backend import SimulatedCluster
+from tests.plans import plan
 
 
 def test_a_cluster_that_never_forms_gives_its_last_reason() -> None:

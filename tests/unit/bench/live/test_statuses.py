@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from bench.core.case import plan
 from bench.core.timeline import StateDigest, Status, select
 from bench.live.statuses import StatusLog
 from bench.simulated.backend import SimulatedCluster
+from tests.plans import plan
 
 
 def status(at_s: float, node: str = "n1", role: str = "Leader", term: int = 2, digest: str = "") -> Status:

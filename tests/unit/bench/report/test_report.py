@@ -15,7 +15,7 @@ from click.testing import CliRunner, Result
 
 from bench.cluster import Cluster
 from bench.commands.main import cli
-from bench.core.case import Case, plan
+from bench.core.case import Case
 from bench.core.timeline import (
     Killed,
 )
@@ -28,6 +28,7 @@ from bench.runs.runner import Run, run_case, run_scenario
 from bench.scenarios import SCENARIOS
 from bench.scenarios.known_bugs import BUGS
 from bench.workloads.key_value.requests import Put
+from tests.plans import plan
 
 
 @pytest.fixture(autouse=True)

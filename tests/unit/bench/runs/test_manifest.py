@@ -7,11 +7,11 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from bench.core.case import plan
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.specs import spec_of
 from bench.scenarios import SCENARIOS
 from bench.systems.spec import SystemSpec
+from tests.plans import plan
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from bench.cluster.scenario import Scenario
-from bench.core.case import Case, plan
+from bench.core.case import Case
 from bench.core.errors import ViolationError
 from bench.core.schedule import Clients, Schedule
 from bench.core.verdict import Verdict
@@ -26,6 +26,7 @@ from bench.simulated.invariants import Invariants
 from faults.kinds import ClockDrift, Cut, MessageFaults
 from node.machine.kv import KeyValueStore, Result
 from node.raft import Entry
+from tests.plans import plan
 
 SEED = 1
 """One seed per scenario keeps the suite fast; `python -m bench run --world simulated --seeds 0-99` tries more."""

@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from bench.core.case import plan
 from bench.runs.store import runs_in
 from bench.scenarios import SCENARIOS
 from bench.simulated.backend import SimulatedCluster
+from tests.plans import plan
 
 ROOT = Path(__file__).parents[4]
 

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from bench.core.case import plan
 from bench.simulated.backend import SimulatedCluster
 from bench.simulated.invariants import Invariants
 from faults.kinds import (
     FailedFsync,
 )
+from tests.plans import plan
 
 
 def make_cluster() -> SimulatedCluster:

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import msgspec
 
-from bench.core.case import plan
 from bench.simulated.backend import SimulatedCluster
 from node.raft.transitions import Transition
 from node.trace import Trace
+from tests.plans import plan
 
 
 def kinds(of: type[Transition] = Transition) -> list[type[Transition]]:

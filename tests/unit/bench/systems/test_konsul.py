@@ -15,7 +15,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from bench.core.case import NodeSettings, Plan, Settings, plan
+from bench.core.case import NodeSettings, Plan, Settings
 from bench.core.operations import Join, Leave, Operation, Outcome, Request, Response, TakeSnapshot, Transfer
 from bench.systems.http_request import HttpRequest
 from bench.systems.konsul import environment
@@ -42,6 +42,7 @@ from node.config import RaftConfig, TransportLimits, read_config
 from node.raft import FlowLimits, Timing
 from node.snapshots import SnapshotPolicy
 from node.web.bodies import BATCH_GET, BATCHES, PUT
+from tests.plans import plan
 
 # Systems
 

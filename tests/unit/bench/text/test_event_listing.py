@@ -8,7 +8,6 @@ import msgspec
 import pytest
 
 from bench.analysis.periods import active_faults
-from bench.core.case import plan
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.operations import Operation, Outcome, Response
 from bench.core.timeline import (
@@ -37,6 +36,7 @@ from faults.kinds import (
 )
 from faults.kinds.mechanisms import Hits
 from faults.links import Link, Mode
+from tests.plans import plan
 from tests.unit.bench.records import active, in_order, links
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from bench.core.case import plan
 from bench.core.errors import NoSuchNodeError, WaitTimeoutError
 from bench.core.operations import Operation, Outcome, Request, Response
 from bench.simulated.backend import SimulatedCluster
@@ -12,6 +11,7 @@ from bench.text.phrases import Blockers, describe_blockers, no_node_has_role
 from bench.workloads.key_value.requests import Delete, Freshness, Get, Put, not_served
 from faults.cuts import between, isolate, split
 from faults.links import Link
+from tests.plans import plan
 
 NODES = ("n1", "n2", "n3", "n4", "n5")
 

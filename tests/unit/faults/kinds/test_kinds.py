@@ -10,13 +10,13 @@ import msgspec
 import pytest
 
 from bench.analysis.periods import fault_periods
-from bench.core.case import plan
 from bench.core.errors import UnsupportedError
 from bench.simulated.backend import SimulatedCluster
 from faults import kinds
 from faults.kinds import AnyFault, Fault
 from faults.links import UP, Link
 from faults.nodes import HEALTHY
+from tests.plans import plan
 from tests.unit.bench.cases import assert_recovered
 
 EXAMPLES: list[AnyFault] = [

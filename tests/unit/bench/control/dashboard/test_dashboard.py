@@ -13,9 +13,9 @@ from bench.checkers.availability import gaps_of
 from bench.control.api import control_app
 from bench.control.dashboard.pages import cluster_blueprint, shared
 from bench.control.dashboard.recent import TAIL_BYTES, WINDOW_S, RecentActivity
-from bench.core.case import plan
 from bench.simulated.backend import SimulatedCluster
 from bench.workloads.key_value.requests import Put
+from tests.plans import plan
 
 TOKEN = {"Authorization": "Bearer secret"}
 DAY_S = 86_400.0

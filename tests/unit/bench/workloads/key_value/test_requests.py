@@ -6,7 +6,6 @@ import random
 
 import pytest
 
-from bench.core.case import plan
 from bench.core.history import History
 from bench.core.operations import Operation, Request, Response
 from bench.core.workload import FULL_SPEED, ClientState, OpGenerator
@@ -20,6 +19,7 @@ from node.machine.kv import KeyValueStore
 from node.standalone import Standalone
 from node.web.client_api import client_app
 from node.web.wsgi import RequestReader, call_application
+from tests.plans import plan
 
 KEYS = ["/", "/etc/hosts", "a//b", "a/", "a/../b", "a%2Fb", "a b", "ä", "\U0001f600" * 1024, "?", "#", "+", "%", "&=;"]
 VALUES = ["", "\n", "\0", "%", "ä" * 100_000, "\0" * 40_000]
