@@ -77,9 +77,9 @@ def test_a_family_has_a_member_for_every_combination() -> None:
     ("wrong", "message"),
     [
         ({"needs": ["slow_disc"]}, f"unknown capability slow_disc; choose from {', '.join(CAPABILITIES)}"),
-        ({"nodes": 0}, "1 <= minimum <= nodes <= 9"),
-        ({"nodes": 10}, "1 <= minimum <= nodes <= 9"),
-        ({"minimum": 4}, "1 <= minimum <= nodes <= 9"),
+        ({"nodes": 0}, "1 <= nodes <= 9"),
+        ({"nodes": 10}, "1 <= nodes <= 9"),
+        ({"minimum": 4}, "1 <= minimum <= nodes"),
         ({"spare": -1}, "spare must be at least 0, not -1"),
         ({"limit_s": 0}, "must be more than 0"),
         ({"limit_s": math.nan}, "must be more than 0"),
