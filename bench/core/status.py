@@ -44,6 +44,11 @@ class NodeStatus:
     inferred: tuple[str, ...] = ()
     """The fields that the adapter filled in without a report from the node. They are never shown."""
 
+    def __post_init__(self) -> None:
+        """Treat an empty role, and a missing or negative term, as unknown."""
+        object.__setattr__(self, "role", self.role or UNKNOWN_ROLE)
+        object.__setattr__(self, "term", max(self.term or 0, 0))
+
     @property
     def has_log(self) -> bool:
         """Whether the node has an applied index. False for a role that is never queried, such as a Redis Sentinel."""

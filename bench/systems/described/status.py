@@ -65,7 +65,6 @@ class StatusReader:
             return None
         if reported.get("own_id") is not None:
             self._names_by_id[str(reported["own_id"])] = node
-        numbers["term"] = max(numbers["term"], 0)  # A negative term means an unknown one.
         leader = self._leader_in(reported.get("leader"), node)
         members = sorted(set(self.nodes_in(reported["members"]))) if "members" in reported else default_members
         return NodeStatus(
