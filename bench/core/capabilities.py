@@ -26,7 +26,6 @@ CAPABILITIES = {
     "after_file_calls": "a fault begins right after such a call",
     "log_lines": "a fault begins at a line in a node's log",
     "bootstrap_faults": "faults begin while a new cluster is still forming",
-    "snapshot_files": "a node's snapshots are listed",
     "flaws": "a node has a seeded bug",
     "running_spares": "a node runs while it is not a member, so joining takes no restart",
     "strong_consistency": "reads can be linearizable, and only a majority acknowledges writes",
@@ -44,8 +43,6 @@ CAPABILITIES = {
     "applied_index": "a node reports its applied index",
     "traces": "a node traces its state transitions",
     "snapshot_index": "a node reports its snapshot index",
-    "redirects": "a follower redirects clients to the leader",
-    "candidates": "a node reports that it is a candidate",
     "lease": "a leader steps down before another can be elected",
 }
 """`Cluster.supports` tests for one."""
@@ -66,7 +63,6 @@ NOT_SIMULATED = {
     **{name: kind.why_not_simulated for name, kind in KINDS.items() if kind.why_not_simulated},
     "packet_drops": NO_TCP,
     "port_cuts": "simulated nodes have no ports",
-    "snapshot_files": NO_FILES,
     "file_calls": NO_FILES,
     "after_file_calls": NO_FILES,
     "log_lines": "simulated nodes write no log",

@@ -76,10 +76,6 @@ class LiveDisks(Disks):
         files = walk(self._nodes[node].plan.data).items()
         return {path: (file.st_size, file.st_mtime_ns) for path, file in files if stat.S_ISREG(file.st_mode)}
 
-    def snapshots(self, node: str) -> list[str]:
-        plan = self._nodes[node].plan
-        return [str(path.relative_to(plan.data)) for path in self._system.snapshot_files(plan)]
-
     def hits(self, node: str) -> Mapping[str, int]:
         return self._nodes[node].disk_hits.copy()
 

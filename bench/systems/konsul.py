@@ -127,9 +127,6 @@ class KonsulSystem(System):
         paths_by_kind = {"log": node.data.glob("*"), "snapshots": (node.data / "snapshots").rglob("*")}
         return {kind: [path for path in paths if path.is_file()] for kind, paths in paths_by_kind.items()}
 
-    def snapshot_files(self, node: NodePlan) -> list[Path]:
-        return sorted((node.data / "snapshots").glob("*.snap"), key=lambda path: int(path.stem.partition("-")[2]))
-
 
 # Environment
 

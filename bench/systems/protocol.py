@@ -324,9 +324,5 @@ class System(abc.ABC):
     # Data files
 
     @abc.abstractmethod
-    def snapshot_files(self, node: NodePlan) -> list[Path]:
-        """Return the snapshot files, oldest first, except those that the node has marked as corrupt."""
-
-    @abc.abstractmethod
     def data_files(self, node: NodePlan) -> Mapping[str, list[Path]]:
         """Return the data files by kind, such as ``log`` and ``snapshots``."""

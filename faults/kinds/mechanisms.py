@@ -205,10 +205,6 @@ class Disks(abc.ABC):
         """Damage a matching file, record that, and return the number of bytes."""
         raise NotImplementedError
 
-    def snapshots(self, node: str) -> list[str]:
-        """Return the paths of the node's snapshot files within its data folder, oldest first."""
-        raise NotImplementedError
-
 
 class Links(abc.ABC):
     """The directed links between a cluster's nodes, and from its clients."""

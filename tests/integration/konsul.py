@@ -7,6 +7,7 @@ import requests
 from prometheus_client.parser import text_string_to_metric_families
 
 from bench.api import Cluster
+from bench.live.backend import LiveCluster
 
 IS_LEADER = "konsul_raft_is_leader"
 LEADER_CHANGES = "konsul_raft_leader_changes_total"
@@ -40,6 +41,14 @@ def snapshot_index(cluster: Cluster, node: str) -> int:
     """Return the last index in the node's latest snapshot, or 0 if it has none or does not respond."""
     status = cluster.status(node)
     return status.snapshot_index if status else 0
+
+
+def snapshot_files(cluster: Cluster, node: str) -> list[str]:
+    """Return the paths of the node's intact snapshots within its data folder, oldest first."""
+    assert isinstance(cluster, LiveCluster)
+    data = cluster.backend.processes[node].plan.data
+    files = sorted(data.glob("snapshots/*.snap"), key=lambda file: int(file.stem.partition("-")[2]))
+    return [str(file.relative_to(data)) for file in files]
 
 
 def _get(cluster: Cluster, node: str, path: str) -> requests.Response:

@@ -7,7 +7,7 @@ import pytest
 from bench.api import Cluster, DamagedFile, NodeSettings, Settings
 from bench.core.workload import OpGenerator
 from bench.workloads.key_value.requests import Item, SetAll
-from tests.integration.konsul import snapshot_index
+from tests.integration.konsul import snapshot_files, snapshot_index
 
 pytestmark = pytest.mark.cluster(settings=Settings(node=NodeSettings(trailing_logs=1)))
 
@@ -37,22 +37,21 @@ def test_a_follower_with_an_empty_disk_receives_a_snapshot(cluster: Cluster) -> 
     wait_until_restored(cluster, follower)
 
 
-@pytest.mark.cluster(needs=["damaged_files", "snapshot_files"])
+@pytest.mark.cluster(needs=["damaged_files"])
 def test_a_node_whose_latest_snapshot_is_damaged_restarts_from_the_previous_one(cluster: Cluster) -> None:
     follower = cluster.followers(cluster.wait_for_leader())[0]
-    snapshot_files = cluster.backend.disks.snapshots
     for _ in range(2 * RETAINED):
         with cluster.run_clients():
             cluster.wait_for_writes(30)
         take_snapshot(cluster, follower)
-    assert len(snapshot_files(follower)) == RETAINED
+    assert len(snapshot_files(cluster, follower)) == RETAINED
 
     cluster.kill(follower)
-    cluster.begin(DamagedFile(follower, file=snapshot_files(follower)[-1]))
+    cluster.begin(DamagedFile(follower, file=snapshot_files(cluster, follower)[-1]))
     cluster.start(follower)
 
     cluster.wait_until(lambda: cluster.caught_up(follower), f"{follower} has caught up")
-    assert len(snapshot_files(follower)) == RETAINED - 1
+    assert len(snapshot_files(cluster, follower)) == RETAINED - 1
 
 
 def compact_logs(cluster: Cluster, nodes: list[str]) -> None:

@@ -153,14 +153,13 @@ REQUIREMENTS = (
     ),
     Requirement(
         'no `unsupported = ["leader"]`',
-        ("terms", "candidates", "join", "leave", "transfer"),
+        ("terms", "join", "leave", "transfer"),
         "the description lists leader as unsupported",
         lambda definition: "leader" not in definition.description.unsupported,
     ),
     *map(_request, FUNCTIONS),
     _LEADER._replace(advice=f'{_LEADER.advice}, or unsupported = ["leader"] if there is none'),
     _keys("term", "terms", "terms", "add term to [leader]"),
-    _keys("role", "candidates", "the candidate role", "add role to [status]"),
     _keys(
         "last_index commit_index applied_index get_all",
         "applied_index",
@@ -173,7 +172,6 @@ REQUIREMENTS = (
     *_actions("transfer leader", "transfer", "leadership transfer"),
     _keys("operations", "perform", "operators' actions, such as a compaction", "add [operations.NAME]"),
     _keys("snapshot", "snapshot", "taking snapshots", "add [snapshot] or a function snapshot"),
-    _keys("snapshot_files", "snapshot_files", "snapshot files", "add snapshot_files"),
     _keys("konsul_metrics", "prometheus", "Konsul's metrics, which the alerts need"),
     _keys("data_files", "lost_files", "data files", "add data_files"),
     COMPACTIONS,
@@ -181,7 +179,6 @@ REQUIREMENTS = (
     Requirement("", ("traces",), "it writes no trace, so only black-box checks apply"),
     Requirement("", ("flaws",), "it has no seeded bugs"),
     Requirement("", ("deduplication",), "the description does not cover idempotent retries"),
-    Requirement("", ("redirects",), "the description does not cover redirects to the leader"),
 )
 """A capability needs every row that names it. The first unmet row gives the advice."""
 

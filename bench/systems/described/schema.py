@@ -365,9 +365,6 @@ class Description(_Table, frozen=True, kw_only=True):
     data_files: dict[Word, str] = {}
     """A wildcard in `{data}` for each kind of file, as in `{ log = "wal/*" }`. `restart --without log` then deletes
     those files."""
-    snapshot_files: str = ""
-    """A wildcard for the snapshots in `{data}`, so that the bench can damage one. A newer snapshot must have higher
-    numbers in its path."""
     checksummed_files: str = ""
     """A wildcard for the files in which the system claims to notice damage, as in `"*.wal"`. A search then damages
     these files. Without this key, it damages files only on request."""
@@ -563,8 +560,7 @@ class Description(_Table, frozen=True, kw_only=True):
                 except jmespath.exceptions.JMESPathError:
                     yield name, f'`{path}` is not a JMESPath expression; write a[0].b, and quote odd names: a."b-c"'
         roles = {f"roles.{name}": role.files for name, role in self.roles.items()}
-        patterns = {"data_files": self.data_files.values(), "snapshot_files": [self.snapshot_files]}
-        for key, paths in {"files": self.files, **patterns, **roles}.items():
+        for key, paths in {"files": self.files, "data_files": self.data_files.values(), **roles}.items():
             for file in map(Path, paths):
                 if file.is_absolute() or ".." in file.parts:
                     yield key, f"`{file}` is outside the node's folder; use a relative path"

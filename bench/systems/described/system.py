@@ -9,7 +9,6 @@ from __future__ import annotations
 import contextlib
 import itertools
 import logging
-import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from functools import cached_property, partial
@@ -363,10 +362,6 @@ class DescribedSystem(System):
         return None if digest is None else str(digest)
 
     # Data files
-
-    def snapshot_files(self, node: NodePlan) -> list[Path]:
-        files = node.data.glob(self._description.snapshot_files)
-        return sorted(files, key=lambda file: [int(number) for number in re.findall(r"\d+", str(file))])
 
     def data_files(self, node: NodePlan) -> Mapping[str, list[Path]]:
         patterns = self._description.data_files.items()

@@ -28,7 +28,6 @@ from bench.workloads.key_value.requests import Cas, Delete, Get, Put
 from faults.errors import UserError
 from faults.links import Address
 from faults.network.http_client import HttpClient, HttpResponse
-from tests.unit.bench.systems.test_konsul import node_plan
 
 CONSUL_LIKE = """
 command = "./mydb --id {node} --peers {peers}"
@@ -94,7 +93,7 @@ def load_description(tmp_path: Path, text: str = CONSUL_LIKE) -> Description:
         ("command = 'mydb'\n[get]\npath = '/'\nabsent = [4]", "at get.absent.*Expected `int` >= 100"),
         ("command = 'mydb'\n[leader]\npath = '/'\nname = 'a[0'", r"at leader: `a\[0` is not a JMESPath expression"),
         ("command = 'mydb'\njoin_arguments = '--join'", r"at join_arguments: .* needs \[join\] and \[leave\]"),
-        ("command = 'mydb'\nsnapshot_files = '../*'", "at snapshot_files: .* is outside"),
+        ("command = 'mydb'\ndata_files = {log = '../*'}", "at data_files: .* is outside"),
         ("command = 'mydb'\n[leader]\nname = 'x'", "at leader: set one of path, command"),
         ("command = 'mydb'\n[leader]\npath = '/'\ncommand = 'x'", "at leader: set one of path, command"),
     ],
@@ -317,14 +316,6 @@ def test_status_fields_and_functions_give_capabilities(tmp_path: Path) -> None:
     needs = ("leader", "snapshot_index", "terms", "applied_index", "set_all")
     assert [need for need in needs if system.why_unsupported(need) is None] == ["leader", "snapshot_index"]
     assert "a function get_all" in str(system.why_unsupported("applied_index"))
-
-
-def test_snapshot_files_are_sorted_by_their_numbers(tmp_path: Path) -> None:
-    node, names = node_plan(tmp_path), ["2-900-1766079000000", "2-1000-1766079100000", "10-1200-1766079200000"]
-    for name in (*reversed(names), "10-1300-1766079300000.tmp"):
-        (node.data / "snapshots" / name).mkdir(parents=True)
-        (node.data / "snapshots" / name / "state.bin").touch()
-    assert [path.parent.name for path in SystemSpec.parse("konsul-go").create_adapter().snapshot_files(node)] == names
 
 
 def exchange(tmp_path: Path, request: Request, sent: bytes) -> tuple[bytes, Response]:
