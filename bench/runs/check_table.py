@@ -45,8 +45,6 @@ def table(of_workload: Iterable[Check], of_test: Iterable[Check]) -> list[CheckR
         CheckRow(liveness.service_recovers),
         CheckRow(liveness.healthy_majority_is_available),
         *map(CheckRow, of_test),
-        CheckRow(elections.leadership_transfer_is_prompt, Use.ON_REQUEST, Visibility.TRACES),
-        CheckRow(elections.no_disruptive_elections, Use.ON_REQUEST, Visibility.TRACES),
         CheckRow(fault_coverage.some_fault_hit, Use.ON_REQUEST),
         CheckRow(fault_coverage.faults_hit),
         CheckRow(fault_coverage.no_bench_failure),

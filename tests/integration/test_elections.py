@@ -5,7 +5,7 @@ from functools import partial
 import pytest
 
 from bench.api import Access, Cluster
-from bench.checkers.traces.elections import leadership_transfer_is_prompt, no_disruptive_elections
+from tests.integration.node_checks import leadership_transfer_is_prompt, no_disruptive_elections
 
 
 @pytest.mark.cluster(nodes=5, checks=[no_disruptive_elections])

@@ -3,8 +3,8 @@
 import pytest
 
 from bench.api import Cluster, Join, Leave
-from bench.checkers.traces.elections import no_disruptive_elections
 from bench.core.workload import OpGenerator
+from tests.integration.node_checks import no_disruptive_elections
 
 
 @pytest.mark.cluster(nodes=3, spare=1)

@@ -9,12 +9,12 @@ from pathlib import Path
 import pytest
 
 from bench.api import Cluster, Operation, Outcome, Put, Verdict
-from bench.checkers.traces.elections import no_disruptive_elections
 from bench.core.operations import Request, Response
 from bench.simulated.backend import SimulatedBackend, SimulatedCluster
 from node import flaws
 from tests.docs import ROOT
 from tests.integration import test_elections, test_membership
+from tests.integration.node_checks import no_disruptive_elections
 from tests.live.clusters import run_pytest
 from tests.plans import plan
 

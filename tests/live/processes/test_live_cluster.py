@@ -18,7 +18,6 @@ import pytest
 from bench.api import SlowDisk
 from bench.checkers.crashes import no_node_crashes
 from bench.checkers.fault_coverage import no_bench_failure
-from bench.checkers.traces.elections import leadership_transfer_is_prompt
 from bench.core.case import Plan
 from bench.core.errors import (
     ClusterStoppedError,
@@ -43,6 +42,7 @@ from faults.network.toxiproxy import ToxiproxyError
 from faults.nodes import NodeState
 from faults.processes import syscall_probe
 from faults.processes.managed import launch
+from tests.integration.node_checks import leadership_transfer_is_prompt
 from tests.live.clusters import leadership_of, under_one_leader, unopened
 from tests.plans import plan
 

@@ -1,7 +1,6 @@
 """The selection, the order and the stored names of the checks follow from one table."""
 
 from bench.checkers.fault_coverage import some_fault_hit
-from bench.checkers.traces.elections import no_disruptive_elections
 from bench.core.evidence import Evidence
 from bench.core.timeline import Exited, NoPacketDrops
 from bench.core.verdict import Check, Finding, Verdict, Visibility
@@ -19,17 +18,17 @@ def selected(visibility: Visibility, *own: Check) -> list[str]:
 
 
 def test_a_run_has_the_checks_of_every_run_around_those_of_its_workload_and_its_test() -> None:
-    names = selected(Visibility.TRACES, mine, no_disruptive_elections)
-    landmarks = ["no_node_crashes", "entries_were_appended", "service_recovers", "own:mine", "no_disruptive_elections"]
+    names = selected(Visibility.TRACES, mine)
+    landmarks = ["no_node_crashes", "entries_were_appended", "service_recovers", "own:mine"]
     landmarks += ["faults_hit", "obligations_are_met"]
     assert [name for name in names if name in landmarks] == landmarks
-    assert {"leadership_transfer_is_prompt", "some_fault_hit", "linearizable"}.isdisjoint(names)
+    assert {"some_fault_hit", "linearizable"}.isdisjoint(names)
 
 
 def test_a_black_box_run_omits_exactly_the_checks_of_traces() -> None:
-    with_traces = set(selected(Visibility.TRACES, mine, no_disruptive_elections))
-    without = set(selected(Visibility.BLACK_BOX, mine, no_disruptive_elections))
-    assert with_traces - without == {"one_leader_at_a_time", "traces_follow_raft", "no_disruptive_elections"}
+    with_traces = set(selected(Visibility.TRACES, mine))
+    without = set(selected(Visibility.BLACK_BOX, mine))
+    assert with_traces - without == {"one_leader_at_a_time", "traces_follow_raft"}
 
 
 def test_the_weaker_check_of_hits_replaces_the_stronger_one() -> None:

@@ -7,7 +7,7 @@ import pytest
 
 from bench.checkers.fault_coverage import faults_hit, some_fault_hit
 from bench.checkers.traces.clocks import MAX_RATIO, drift_bounded_until_s, drift_is_bounded
-from bench.checkers.traces.elections import leadership_transfer_is_prompt, no_disruptive_elections, one_leader_at_a_time
+from bench.checkers.traces.elections import one_leader_at_a_time
 from bench.core.case import NodeSettings, Settings
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.operations import Operation, Outcome, Request, Response, Try
@@ -31,6 +31,7 @@ from faults.kinds import (
 )
 from faults.kinds.mechanisms import Hits
 from node.raft.settings import CLOCK_RATIO
+from tests.integration.node_checks import leadership_transfer_is_prompt, no_disruptive_elections
 from tests.unit.bench.records import active, in_order, links
 
 
