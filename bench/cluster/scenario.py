@@ -12,9 +12,9 @@ from types import ModuleType
 from typing import Any, TypeVar
 
 from bench import PROGRAM
-from bench.core.body import MAX_NODES, NodeNames
+from bench.core.body import MAX_NODES
 from bench.core.capabilities import CAPABILITIES
-from bench.core.case import PROFILES, Plan, Settings
+from bench.core.case import PROFILES, Settings
 from bench.core.verdict import Check, Finding
 from bench.workloads import FUNCTIONS
 from faults.arguments import convert, convert_fields, converts_arguments
@@ -63,20 +63,6 @@ class Requirements:
         known = (*CAPABILITIES, *FUNCTIONS)
         if unknown := [need for need in self.needs if need not in known]:
             raise UserError(f"{self.name}: unknown capability {', '.join(unknown)}; choose from {', '.join(known)}")
-
-    def plan(
-        self,
-        nodes: int | None = None,
-        *,
-        profile: str = "low-latency",
-        seed: int = 0,
-        system: str = "konsul",
-        flaw: str | None = None,
-    ) -> Plan:
-        """Return the cluster plan. `nodes` overrides the default size."""
-        names = NodeNames.numbered(nodes or self.nodes, self.spare)
-        settings = self.settings.with_profile(profile)
-        return Plan(nodes=names.nodes, members=names.members, settings=settings, seed=seed, system=system, flaw=flaw)
 
 
 @dataclass(frozen=True, kw_only=True)

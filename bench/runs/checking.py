@@ -24,7 +24,7 @@ from bench.runs.store import Findings, RunState, StoredRun
 from bench.user_code.timeouts import TimeLimitError, time_limit
 from bench.user_code.tracebacks import line_of, user_traceback
 from bench.workloads import WORKLOADS, Provider, default_workload, supported_workloads
-from bench.workloads.key_value import CLIENTS, CONSISTENCY, PLAIN
+from bench.workloads.key_value import CLIENTS
 from bench.workloads.key_value.unrecorded import without_foreign_reads
 from bench.workloads.own import OWN_CHECK
 
@@ -71,26 +71,10 @@ def _visibility_of(check: AnyCheck) -> Visibility | None:
     return row.visibility if row else None
 
 
-def applicable(checks: tuple[Check, ...], system: Provider) -> tuple[Check, ...]:
-    """Return a test's checks, without the groups for linearizable keys if the system has another workload."""
-    has_other_workload = supported_workloads(system) and any(system.why_unsupported(need) for need in PLAIN)
-    if has_other_workload and set(CONSISTENCY) <= set(checks):
-        return tuple(check for check in checks if check not in CLIENTS)
-    return checks
-
-
-def workload_of(checks: Collection[AnyCheck], system: Provider) -> Workload | None:
-    """Return the workload that has one of these checks, or else the system's first.
-
-    Returns None if the system serves no workload, and only the user's checks apply to the history.
-    """
-    default = default_workload(system)
-    supported = supported_workloads(system)
-    for workload in (default, *supported, *WORKLOADS.values()):
-        if set(checks) & set(workload.all_checks):
-            return workload
-    has_user_check = any(name_of(check).startswith(USER_PREFIX) for check in checks)
-    return None if has_user_check and not supported else default
+def workload_of(own: Collection[Check], system: Provider) -> Workload | None:
+    """Return the system's first workload, or None if it has none and only the test's `own` checks apply."""
+    has_user_check = any(name_of(check).startswith(USER_PREFIX) for check in own)
+    return None if has_user_check and not supported_workloads(system) else default_workload(system)
 
 
 def check_all(checks: Iterable[AnyCheck], evidence: Evidence, run: RunCheck | None = None) -> tuple[Finding, ...]:

@@ -13,7 +13,7 @@ from bench.checkers.fault_coverage import some_fault_hit
 from bench.cluster import Cluster
 from bench.cluster.nemesis import Nemesis
 from bench.cluster.scenario import LIMIT_S, Requirements
-from bench.core.case import Case, Rounds
+from bench.core.case import Case, Rounds, plan
 from bench.core.schedule import Admin, Schedule
 from bench.core.steps import Steps, Wait
 from bench.core.verdict import Check, Finding, Verdict, Visibility, first_violation
@@ -105,7 +105,6 @@ def spec_of(
     # A profile must not change the deadlines of a system whose timeouts it does not set.
     followed = profile if definition.follows("heartbeat_timeout_s") else "default"
     size = nodes or len(definition.roles) or max(required.nodes, definition.nodes)
-    plan = replace(required, settings=settings).plan(size, profile=followed, seed=seed, system=str(system), flaw=flaw)
 
     manifest = Manifest(
         kind=kind,
@@ -113,16 +112,17 @@ def spec_of(
         file=str(required.file.absolute()) if required.file else None,
         command=command,
         world=world,
-        plan=plan,
+        plan=plan(
+            size, spare=required.spare, seed=seed, profile=followed, settings=settings, system=str(system), flaw=flaw
+        ),
         profile=profile,
         nodes=nodes,
         limit_s=limit_s,
         patience=patience,
     )
-    own_checks = checking.applicable(required.checks, definition)
-    workload = checking.workload_of(own_checks, definition)
-    spec = _new_spec(manifest, definition, own_checks, workload)
-    wanted = checking.checks_of_run(own_checks, Visibility.WHITE_BOX, workload)
+    workload = checking.workload_of(required.checks, definition)
+    spec = _new_spec(manifest, definition, required.checks, workload)
+    wanted = checking.checks_of_run(required.checks, Visibility.WHITE_BOX, workload)
     dropped = [checking.name_of(check) for check in wanted if check not in spec.checks]
     skipped = tuple(Finding(name, Verdict.SKIPPED, str(definition.why_unsupported("traces"))) for name in dropped)
     return replace(

@@ -13,7 +13,6 @@ from bench.core.verdict import Verdict
 from bench.core.workload import Rate
 from bench.report.terminal import explain
 from bench.runs.runner import Run, run_scenario
-from bench.workloads.key_value import CLIENTS
 from bench.workloads.log.requests import Append
 from bench.workloads.queue import Enqueue, Take
 from tests.live.clusters import TOYS
@@ -59,7 +58,7 @@ def play(workload: str, bug: str, folder: Path) -> Run:
         delivery = "exactly-once"
         patience = {1 if bug == "none" or workload == "log" else 0.25}  # A loss shows only after all waits.
     """)
-    scenario = Scenario(name=bug, family=bug, description="", play=PLAYS[workload], nodes=2, checks=CLIENTS)
+    scenario = Scenario(name=bug, family=bug, description="", play=PLAYS[workload], nodes=2)
     return run_scenario(scenario, runs=folder / "runs", world="live", system=f"{folder}@workload={workload}")
 
 

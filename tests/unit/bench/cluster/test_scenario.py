@@ -14,6 +14,8 @@ from bench.cluster import Cluster
 from bench.cluster.scenario import Scenario, find, gather, scenarios_of
 from bench.core.capabilities import CAPABILITIES
 from bench.core.case import NodeSettings, Settings
+from bench.runs.manifest import RunKind
+from bench.runs.specs import spec_of
 from bench.scenarios import SCENARIOS
 from faults.errors import UserError
 
@@ -46,12 +48,12 @@ def test_description_is_the_first_docstring_line() -> None:
 
 def test_scenario_builds_its_cluster_plan() -> None:
     (member,) = declare(spare=1, settings=Settings(node=NodeSettings(trailing_logs=1)))
-    plan = member.plan(profile="tight", seed=7)
+    plan = spec_of(member, RunKind.SCENARIO, profile="tight", seed=7).manifest.plan
     assert (plan.nodes, plan.members, plan.seed) == (("n1", "n2", "n3", "n4"), ("n1", "n2", "n3"), 7)
     assert (plan.settings.node.trailing_logs, plan.settings.node.heartbeat_timeout_s) == (1, 0.1), (
         "timings are the profile's"
     )
-    assert len(member.plan(5).members) == 5
+    assert len(spec_of(member, RunKind.SCENARIO, nodes=5).manifest.plan.members) == 5
 
 
 def test_timeouts_that_the_profile_would_replace_are_refused() -> None:

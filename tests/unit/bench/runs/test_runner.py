@@ -21,7 +21,7 @@ from bench.cluster.nemesis import Nemesis
 from bench.cluster.scenario import Scenario
 from bench.commands.ci_output import reasons
 from bench.core.capabilities import NOT_SIMULATED
-from bench.core.case import Case, Settings
+from bench.core.case import Case, Settings, plan
 from bench.core.errors import DidNotStartError, ViolationError
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Outcome
@@ -86,7 +86,7 @@ def test_manifest_records_parameters(tmp_path: Path) -> None:
     result = run_scenario(scenario, runs=tmp_path, world="simulated", nodes=5, profile="default", seed=9)
     manifest = store.read(result.folder).manifest
     assert (manifest.name, manifest.file, manifest.world) == ("three_nodes", str(scenario.file), "simulated")
-    assert (manifest.profile, manifest.plan) == ("default", scenario.plan(5, profile="default", seed=9))
+    assert (manifest.profile, manifest.plan) == ("default", plan(5, profile="default", seed=9))
     assert manifest.checks == tuple(
         check.__name__ for check in checking.checks_of_run(scenario.checks, Visibility.WHITE_BOX, WORKLOADS["keys"])
     )

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from bench.cluster import Cluster
+from bench.core.case import plan
 from bench.core.status import NodeStatus
 from bench.rounds import ROUNDS
 from bench.scenarios import SCENARIOS
@@ -40,7 +41,7 @@ class WithoutLeases(SimulatedBackend):
 @pytest.mark.parametrize("name", names("split_brain", "conflicting_tails"))
 def test_correct_system_without_leases_passes(name: str) -> None:
     scenario = (SCENARIOS | ROUNDS)[name]
-    with Cluster(WithoutLeases(scenario.plan(seed=1))) as cluster:
+    with Cluster(WithoutLeases(plan(scenario.nodes, seed=1, profile="low-latency"))) as cluster:
         scenario.play(cluster)
 
 
@@ -56,5 +57,5 @@ def test_round_that_does_not_declare_a_leader_runs_without_one(name: str) -> Non
             lacks = need in ("leader", "terms", "applied_index", "lease", "join", "leave", "transfer")
             return "it reports no leader" if lacks else super().why_unsupported(need)
 
-    with Cluster(WithoutLeader(scenario.plan(3, seed=1))) as cluster:
+    with Cluster(WithoutLeader(plan(3, seed=1, profile="low-latency"))) as cluster:
         scenario.play(cluster)

@@ -15,6 +15,8 @@ from bench.core.timeline import (
     Record,
 )
 from bench.core.verdict import Finding, Verdict
+from bench.runs.manifest import RunKind
+from bench.runs.specs import spec_of
 from bench.scenarios import SCENARIOS
 from bench.search.cases import case_of
 from bench.simulated.backend import SimulatedCluster
@@ -371,7 +373,7 @@ def test_correct_nodes_follow_raft(seed: int) -> None:
 @pytest.mark.parametrize("name", ["kill_leader", "older_disk"])
 def test_scenarios_follow_raft(name: str) -> None:
     scenario = SCENARIOS[name]
-    cluster = SimulatedCluster(scenario.plan(seed=1))
+    cluster = SimulatedCluster(spec_of(scenario, RunKind.SCENARIO, seed=1).manifest.plan)
     with cluster:
         scenario.play(cluster)
     assert traces_follow_raft(cluster.backend.evidence()).verdict is Verdict.VALID
