@@ -319,7 +319,7 @@ def test_bench_exception_is_not_a_verdict(monkeypatch: pytest.MonkeyPatch) -> No
         raise ZeroDivisionError
 
     monkeypatch.setattr(VirtualWorld, "reset_connections", fail)
-    with pytest.raises(ZeroDivisionError):
+    with pytest.raises(RuntimeError, match="ZeroDivisionError"):
         explore(range(8), SearchSpace())
 
 
