@@ -13,7 +13,8 @@ from bench.checkers.fault_coverage import some_fault_hit
 from bench.cluster import Cluster
 from bench.cluster.nemesis import Nemesis
 from bench.cluster.scenario import LIMIT_S, Requirements
-from bench.core.case import Case, Rounds, plan
+from bench.core.body import NodeNames
+from bench.core.case import Case, Plan, Rounds
 from bench.core.schedule import Admin, Schedule
 from bench.core.steps import Steps, Wait
 from bench.core.verdict import Check, Finding, Verdict, Visibility, first_violation
@@ -102,19 +103,17 @@ def spec_of(
     default_patience = definition.patience if required.settings.patience == 1 else None
     settings = definition.followed_settings(required.settings)
     settings = settings.with_patience(patience or default_patience).with_disk(disk)
-    # A profile must not change the deadlines of a system whose timeouts it does not set.
-    followed = profile if definition.follows("heartbeat_timeout_s") else "default"
-    size = nodes or len(definition.roles) or max(required.nodes, definition.nodes)
-
+    if definition.follows("heartbeat_timeout_s"):  # A profile must not change the deadlines of any other system.
+        settings = settings.with_profile(profile)
+    names = NodeNames.numbered(nodes or len(definition.roles) or max(required.nodes, definition.nodes), required.spare)
+    plan = Plan(nodes=names.nodes, members=names.members, settings=settings, seed=seed, system=str(system), flaw=flaw)
     manifest = Manifest(
         kind=kind,
         name=required.name,
         file=str(required.file.absolute()) if required.file else None,
         command=command,
         world=world,
-        plan=plan(
-            size, spare=required.spare, seed=seed, profile=followed, settings=settings, system=str(system), flaw=flaw
-        ),
+        plan=plan,
         profile=profile,
         nodes=nodes,
         limit_s=limit_s,

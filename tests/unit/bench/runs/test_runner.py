@@ -21,7 +21,7 @@ from bench.cluster.nemesis import Nemesis
 from bench.cluster.scenario import Scenario
 from bench.commands.ci_output import reasons
 from bench.core.capabilities import NOT_SIMULATED
-from bench.core.case import Case, Settings, plan
+from bench.core.case import Case, Settings
 from bench.core.errors import DidNotStartError, ViolationError
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Outcome
@@ -48,6 +48,7 @@ from bench.workloads import WORKLOADS
 from faults.errors import UserError
 from faults.kinds import Cut, Delay, JoinAtWrongAddress, MessageFaults, SlowDisk
 from faults.links import CLIENT, Link
+from tests.plans import plan
 
 NAMES = ["three_nodes", "kill_leader", "full_disk[leader]", "lost_log"]
 THREE = ("n1", "n2", "n3")

@@ -8,11 +8,11 @@ from typing import Any
 import pytest
 
 from bench.cluster import Cluster
-from bench.core.case import plan
 from bench.core.status import NodeStatus
 from bench.rounds import ROUNDS
 from bench.scenarios import SCENARIOS
 from bench.simulated.backend import SimulatedBackend
+from tests.plans import plan
 
 
 def names(*families: str) -> list[str]:
