@@ -117,7 +117,7 @@ def test_peers_that_reject_each_other_end_the_start(tmp_path: Path, line: str, m
 
 
 def test_a_timeout_names_a_single_failed_handshake(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    time_out_when(lambda: any("tls:" in log.read_text() for log in tmp_path.rglob("cluster.log")), monkeypatch)
+    time_out_when(lambda: any("log: tls:" in log.read_text() for log in tmp_path.rglob("cluster.log")), monkeypatch)
     description = '''command = "sh -c 'echo tls: bad certificate; exec sleep 60'"'''
     assert "the TLS handshakes of n1 fail" in why_no_start(tmp_path, description + TABLES, WaitTimeoutError)
 
