@@ -14,7 +14,6 @@ from bench.cluster import Cluster
 from bench.cluster.scenario import Requirements
 from bench.commands.keep import keep_cluster
 from bench.commands.prerequisites import fetch_programs
-from bench.core.capabilities import CAPABILITIES
 from bench.core.case import PROFILES, Case, Rounds, Settings
 from bench.core.errors import UnsupportedError
 from bench.core.steps import Steps
@@ -24,7 +23,7 @@ from bench.pytest_plugin.options import NO_FLAW, OPTIONS
 from bench.report.writer import try_write_report
 from bench.runs import case_file, checking, store
 from bench.runs.manifest import RunKind
-from bench.runs.runner import Run, open_run, run_case, unmet_needs
+from bench.runs.runner import Run, open_run, run_case
 from bench.runs.specs import LEFT_OUT, spec_of
 from bench.scenarios.known_bugs import BUGS
 from bench.systems import forkserver
@@ -132,20 +131,15 @@ class ClusterRun:
         if violation and not self._has_failed:
             pytest.fail(f"{violation.check}: {violation.reason}; see {run.folder}", pytrace=False)
 
-    def _require(self, needs: Sequence[str]) -> None:
-        known = [require_known("capability", need, CAPABILITIES) for need in needs]
-        if unmet := unmet_needs(self.cluster, known):
-            raise UnsupportedError("; ".join(unmet.values()))
-
     def before_test(self, item: pytest.Item) -> None:
         """Skip a test that cannot use the shared cluster."""
         with as_test_outcome():
             if self._result is not None:
                 raise UnsupportedError(f"the shared cluster failed in an earlier test: {self._result.decisive.reason}")
-            needs = []
             for marker in item.iter_markers("cluster"):
-                needs += _as_list(marker.kwargs.get("needs", ()))
-            self._require(needs)
+                needs = _as_list(marker.kwargs.get("needs", ()))
+                if not self.cluster.supports(*needs):  # It refuses an unknown name.
+                    self.cluster.backend.require(*needs)
         instance = getattr(item, "instance", None)
         if self._is_shared and instance is not None:
             instance.shared_cluster = self.cluster

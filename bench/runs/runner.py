@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
@@ -72,7 +72,8 @@ def open_run(spec: RunSpec, runs: Path | None, on_failure: OnFailure | None = No
 
     If the run fails, `on_failure` is called while the cluster is still up. A failed test then keeps its faults.
     """
-    with closing(Session(spec, runs, keeps_faults=on_failure is not None)) as session:
+    with Recording(runs, spec.manifest, spec.case) if runs else nullcontext() as recording:
+        session = Session(spec, recording, keeps_faults=on_failure is not None)
         try:
             with preserving_interrupt(), ExitStack() as running:
                 running.callback(session.stop)
@@ -185,7 +186,7 @@ class Session:
     run: Run
     """The result of a stored run, once the block of `open_run` has ended."""
 
-    def __init__(self, spec: RunSpec, runs: Path | None, *, keeps_faults: bool) -> None:
+    def __init__(self, spec: RunSpec, recording: Recording | None, *, keeps_faults: bool) -> None:
         self._spec = spec
         self._keeps_faults = keeps_faults
         self.findings: tuple[Finding, ...] = ()
@@ -193,16 +194,13 @@ class Session:
         self._outcomes: list[Finding] = []
         """The outcome of each test, and of each error in another phase. Tests can share a cluster."""
         self._start_error: BaseException | None = None
+        self._unmet: Findings | None = None
+        """The capabilities for whose lack the run is skipped."""
         self._is_ending_due = False
         self._running = ExitStack()
-        self._recording = Recording(runs, spec.manifest, spec.case) if runs else None
-        try:
-            self._cluster = self._new_cluster()
-        except BaseException:
-            self.close()
-            raise
+        self._recording = recording
+        self._cluster = self._new_cluster()
         self._backend = self._cluster.backend
-        self._unmet = unmet_needs(self._cluster, (*spec.needs, "flaws") if spec.manifest.plan.flaw else spec.needs)
 
     def _new_cluster(self) -> Cluster:
         spec = self._spec
@@ -214,10 +212,6 @@ class Session:
         assert self._recording is not None
         server = find_server(lambda _: None)
         return LiveCluster(plan, self._recording, server=server, **options)
-
-    def close(self) -> None:
-        if self._recording:
-            self._recording.close()
 
     @property
     def folder(self) -> Path:
@@ -256,8 +250,10 @@ class Session:
 
     def start(self) -> None:
         """Start the cluster, unless it lacks a capability that the run needs."""
-        if self._unmet:
-            self._start_error = UnsupportedError("; ".join(self._unmet.values()))
+        needs = (*self._spec.needs, "flaws") if self._cluster.plan.flaw else self._spec.needs
+        if unmet := {need: reason for need in needs if (reason := self._backend.why_unsupported(need))}:
+            self._unmet = Findings(online=tuple(Finding(need, Verdict.SKIPPED, why) for need, why in unmet.items()))
+            self._start_error = UnsupportedError("; ".join(unmet.values()))
             return
         self._cluster.timeline.listeners.append(self._report_slow_start)
         with self._phase(Phase.START):
@@ -382,14 +378,12 @@ class Session:
         """
         recording = self._recording
         if recording is None:
-            self.findings = self._check_in_memory().all
+            self.findings = (self._unmet or self._check_in_memory()).all
             return
         digest = _collect(self._cluster, recording)
-        findings = Findings()
+        findings = self._unmet or Findings()
         coverage = Coverage()
-        if self._unmet:
-            findings = Findings(online=self._unmet_findings())
-        elif recording.evidence_bytes <= self._spec.max_checked_bytes:
+        if not self._unmet and recording.evidence_bytes <= self._spec.max_checked_bytes:
             evidence = recording.evidence()
             findings = self._check(self._spec.checks, evidence)
             coverage = _coverage(self._spec, findings, evidence)
@@ -398,15 +392,10 @@ class Session:
         seconds = recording.manifest.seconds or 0.0
         self.run = Run(recording.manifest.name, recording.folder, findings.all, seconds, digest, coverage)
 
-    def _unmet_findings(self) -> tuple[Finding, ...]:
-        return tuple(Finding(need, Verdict.SKIPPED, reason) for need, reason in self._unmet.items())
-
     def _check_in_memory(self) -> Findings:
         backend = self.simulated_cluster.backend
         checks = list(self._spec.checks)
         visibility = self._spec.manifest.visibility
-        if self._unmet:
-            return Findings(online=self._unmet_findings())
         if visibility is Visibility.WHITE_BOX:
             checks.remove(traces_follow_raft)  # Its rules were checked during the run.
         evidence = backend.black_box_evidence() if visibility is Visibility.BLACK_BOX else backend.evidence()
@@ -429,12 +418,6 @@ class Session:
         if outcome.verdict is Verdict.VALID and self._spec.ending and not finished_ending(evidence):
             return [UNFINISHED_ENDING]
         return [outcome]
-
-
-def unmet_needs(cluster: Cluster, needs: Iterable[str]) -> dict[str, str]:
-    """Return each capability among `needs` that the cluster lacks, with the reason."""
-    reasons = {need: cluster.backend.why_unsupported(need) for need in needs}
-    return {need: reason for need, reason in reasons.items() if reason is not None}
 
 
 def _is_disk_full(error: BaseException) -> bool:

@@ -137,9 +137,6 @@ class Recording:
         return self
 
     def __exit__(self, *_: object) -> None:
-        self.close()
-
-    def close(self) -> None:
         self._history.close()
         self._timeline.close()
 
