@@ -81,13 +81,11 @@ class _Attempt(NamedTuple):
     operation: Operation
 
 
-def healthy_majority_is_available(evidence: Evidence) -> Finding:
-    """Check that a healthy majority has a leader, and serves some writes and fresh reads, within the deadline."""
-    return outages_by_kind(evidence)[0]
+def healthy_majority_is_available(evidence: Evidence) -> list[Finding]:
+    """Check that a healthy majority has a leader, and serves some writes and fresh reads, within the deadline.
 
-
-def outages_by_kind(evidence: Evidence) -> list[Finding]:
-    """Return a finding for each kind of outage, or else one that passes. The first has the matches of `expected`."""
+    Return a finding for each kind of outage, or else one that passes. The first has the matches of `expected`.
+    """
     deadline_s = liveness_deadline_s(evidence.settings)
     is_traced = any(record["event"] == "membership" for trace in evidence.traces.values() for record in trace)
     suspected, examined_s = _examine(evidence, is_traced=is_traced)

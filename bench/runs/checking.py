@@ -11,7 +11,6 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from bench.analysis.periods import fault_periods
-from bench.checkers import liveness
 from bench.checkers.circumstances import with_consequences, with_notes
 from bench.checkers.fault_coverage import bypass_reason, faults_hit, some_fault_hit
 from bench.checkers.unrecorded import unless_explained
@@ -87,9 +86,6 @@ def check_all(checks: Iterable[AnyCheck], evidence: Evidence, run: RunCheck | No
         *_other_workloads(evidence, checks),
         *_findings_of(not_tested, evidence, run),
     ]
-    if any(finding.check == liveness.CHECK and finding.verdict is Verdict.OUTAGE for finding in findings):
-        _, *other_kinds = liveness.outages_by_kind(evidence)  # The check has reported the first kind.
-        findings += [replace(finding, detected_by=Visibility.BLACK_BOX) for finding in other_kinds]
     return tuple(with_notes(finding, evidence) for finding in with_consequences(findings, evidence))
 
 

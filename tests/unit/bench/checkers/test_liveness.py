@@ -79,6 +79,11 @@ END_S = 30.0
 OVER = ScenarioEnded(END_S)
 
 
+def availability(evidence: Evidence) -> Finding:
+    """Return the finding for the first kind of outage, or the one that passes."""
+    return healthy_majority_is_available(evidence)[0]
+
+
 def event_at(at_s: float, event: str, **fields: object) -> TraceRecord:
     return {"at_s": at_s, "event": event, **fields}
 
@@ -124,7 +129,7 @@ def check(
 ) -> Finding:
     evidence = evidence_of(up() if traces is None else traces, *timeline, history=history)
     evidence = replace(evidence, settings=settings or Settings())
-    return with_notes(healthy_majority_is_available(evidence), evidence)
+    return with_notes(availability(evidence), evidence)
 
 
 LED = up(n1=leads(1.0, None))
@@ -307,7 +312,7 @@ def test_bypassed_faulty_link_hides_no_outage() -> None:
 
 def test_time_after_the_scenario_is_ignored() -> None:
     ended = [ScenarioEnded(20.0), Killed(90.0, "n1"), Killed(90.0, "n2")]
-    finding = healthy_majority_is_available(evidence_of(up(n1=leads(1.0, 20.5)), *ended))
+    finding = availability(evidence_of(up(n1=leads(1.0, 20.5)), *ended))
     assert finding.verdict is Verdict.VALID
 
 
@@ -324,7 +329,7 @@ def requests(
 def check_history(history: Iterable[Operation], *timeline: Record, expected: tuple[Expected, ...] = ()) -> Finding:
     """Check a system that has no traces."""
     records = in_order(*(Started(0.0, node) for node in THREE), *timeline, OVER)
-    return healthy_majority_is_available(Evidence(tuple(history), {}, records, expected=expected))
+    return availability(Evidence(tuple(history), {}, records, expected=expected))
 
 
 @pytest.mark.parametrize(("request_", "name"), [(PUT, "writes"), (FRESH, "fresh reads")])
@@ -575,7 +580,7 @@ def check_core(core: type[Raft], disturb: Callable[[SimulatedCluster, str], None
         workers.start()
         cluster.backend.pass_time(cluster.now_s + 25)
     cluster.backend.timeline.record(ScenarioEnded(cluster.now_s))
-    return healthy_majority_is_available(cluster.backend.evidence())
+    return availability(cluster.backend.evidence())
 
 
 def kill_leader(cluster: SimulatedCluster, leader: str) -> None:
@@ -615,7 +620,7 @@ def test_outer_cut_stays_active_after_a_nested_one_ends() -> None:
                 cluster.backend.pass_time(cluster.now_s + 1)
             cluster.backend.pass_time(cluster.now_s + 20)
     cluster.backend.timeline.record(ScenarioEnded(cluster.now_s))
-    assert healthy_majority_is_available(cluster.backend.evidence()).verdict is Verdict.SKIPPED
+    assert availability(cluster.backend.evidence()).verdict is Verdict.SKIPPED
 
 
 def test_cluster_that_never_elects_is_detected() -> None:
@@ -632,7 +637,7 @@ def check_case(seed: int, flaw: str | None = None) -> Finding:
     cluster = SimulatedCluster(case.plan, observer=Observer())
     with contextlib.suppress(ViolationError), cluster.backend.opened():
         play_with_ending(cluster, case)
-    return healthy_majority_is_available(cluster.backend.evidence())
+    return availability(cluster.backend.evidence())
 
 
 def test_gap_between_leases_of_one_term_is_leaderless() -> None:
@@ -661,7 +666,7 @@ def test_node_killed_in_the_instant_of_its_start_is_down(
     starts = [event_at(at_s, "start") for kind, at_s in steps if kind is Started]
     restarts = [kind(at_s, node) for kind, at_s in steps for node in ("n2", "n3")]
     timeline = (*(Started(0.0, node) for node in THREE), *restarts, OVER)
-    assert healthy_majority_is_available(Evidence((), up(n2=starts, n3=starts), timeline)).verdict is verdict
+    assert availability(Evidence((), up(n2=starts, n3=starts), timeline)).verdict is verdict
 
 
 # TCP's backoff
