@@ -14,6 +14,7 @@ from bench.cluster import Cluster
 from bench.cluster.scenario import Requirements
 from bench.commands.keep import keep_cluster
 from bench.commands.prerequisites import fetch_programs
+from bench.core.capabilities import CAPABILITIES
 from bench.core.case import PROFILES, Case, Rounds, Settings
 from bench.core.errors import UnsupportedError
 from bench.core.steps import Steps
@@ -138,8 +139,7 @@ class ClusterRun:
                 raise UnsupportedError(f"the shared cluster failed in an earlier test: {self._result.decisive.reason}")
             for marker in item.iter_markers("cluster"):
                 needs = _as_list(marker.kwargs.get("needs", ()))
-                if not self.cluster.supports(*needs):  # It refuses an unknown name.
-                    self.cluster.backend.require(*needs)
+                self.cluster.backend.require(*(require_known("capability", need, CAPABILITIES) for need in needs))
         instance = getattr(item, "instance", None)
         if self._is_shared and instance is not None:
             instance.shared_cluster = self.cluster

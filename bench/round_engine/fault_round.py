@@ -1,8 +1,7 @@
 """The `@fault_round` decorator."""
 
 import inspect
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Literal, overload
@@ -15,7 +14,6 @@ from bench.core.case import NodeSettings, Settings
 from bench.core.timeline import FaultArmed, FaultBegan
 from bench.round_engine.context import RoundContext
 from bench.round_engine.runner import RoundFunction, play_alone
-from bench.user_code.asserts import without_pytest
 from faults.arguments import converts_arguments
 from faults.errors import UserError
 
@@ -132,19 +130,6 @@ def _as_round(
     )
 
 
-@contextmanager
-def _translating_pytest_outcomes() -> Iterator[None]:
-    """Raise pytest's outcomes as ordinary exceptions, which the runner of rounds handles."""
-    try:
-        yield
-    except BaseException as error:
-        translated = without_pytest(error)
-        if translated is error:
-            raise
-        raise translated from None
-
-
-@_translating_pytest_outcomes()
 def _call(body: Callable[..., None], cluster: Cluster, context: RoundContext) -> None:
     if "context" in inspect.signature(body).parameters:
         body(cluster, context=context)

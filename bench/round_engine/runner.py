@@ -26,6 +26,7 @@ from bench.round_engine.cluster import RoundCluster
 from bench.round_engine.context import Experience, RoundContext, usual_election_s
 from bench.round_engine.load import BackgroundClients, Load
 from bench.round_engine.search_context import CaseEvent, SearchContext
+from bench.user_code.asserts import without_pytest
 from bench.workloads import default_workload
 from faults.disk.file_calls import FileCall
 from faults.errors import UserError
@@ -221,10 +222,11 @@ class RoundRunner:
             try:
                 with self._collecting_file_calls(context):
                     function.call(cluster, context)
-            except ViolationError:
-                raise
-            except Exception as error:
-                if failed := _assertion_before(error):
+            except BaseException as raised:
+                error = without_pytest(raised)
+                if isinstance(error, ViolationError) or not isinstance(error, Exception):
+                    raise
+                if failed := _assertion_before(raised):
                     self._record_failure(planned, context, failed)
                     raise failed from None
                 missed = self._why_missed(error)
