@@ -40,7 +40,6 @@ from bench.control import registry
 from bench.control.client import send_command
 from bench.control.command_log import record_last_state
 from bench.core.errors import WaitTimeoutError
-from bench.core.operations import Outcome
 from bench.core.timeline import Bypassed, NoPacketDrops, select
 from bench.live.backend import LiveCluster
 from bench.live.capabilities import why_no_prometheus
@@ -264,7 +263,7 @@ def _serve(cluster: LiveCluster, options: UpOptions, stop_requests: StopRequests
     """Show the cluster until shutdown, and return the reason. The startup duration shown excludes `fetch_s`."""
     from bench.control.serving import serving
 
-    leader = cluster.wait_until(lambda: _first_write(cluster), "a first write") or ""
+    leader = cluster.put(FIRST_WRITE_KEY, "write") if cluster.supports("put") else cluster.nodes[0]
     seconds = time.time() - psutil.Process().create_time() - fetch_s
     with out.status("checking replication"):
         problems = list(_setup_problems(cluster, leader))
@@ -293,26 +292,6 @@ def _serve(cluster: LiveCluster, options: UpOptions, stop_requests: StopRequests
             if error.errno != errno.EIO:  # The terminal is gone.
                 raise
             return OUTPUT_CLOSED
-
-
-def _first_write(cluster: LiveCluster) -> str | None:
-    """Try a write, and return the node that acknowledged it, or None.
-
-    On a busy machine the write can fail because the leader has lost its lease. If the system cannot report its leader,
-    every node is tried. If it supports no writes, the first node is returned.
-    """
-    if cluster.backend.why_unsupported("put") is not None:
-        return cluster.nodes[0]
-    backend = cluster.backend
-    candidates = (
-        [cluster.wait_for_leader(key=FIRST_WRITE_KEY)]
-        if backend.supports("leader")
-        else backend.with_clients(cluster.nodes)
-    )
-    for node in candidates:
-        if cluster.client(node).put(FIRST_WRITE_KEY, "write").outcome is Outcome.OK:
-            return node
-    return None
 
 
 def _setup_problems(cluster: LiveCluster, writer: str) -> Iterator[str]:

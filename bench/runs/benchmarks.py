@@ -20,7 +20,6 @@ from bench.runs.runner import open_run
 from bench.runs.specs import spec_of
 from bench.runs.store import require_local_disk
 from bench.systems.spec import SystemSpec
-from bench.workloads import default_workload
 from faults.errors import UserError
 from faults.kinds import Crash, Pause
 from faults.links import Mode
@@ -182,14 +181,12 @@ def _writing(
 ) -> Iterator[list[Operation]]:
     """Run writers during the block, and yield the growing list of their operations."""
     cluster.backend.require("single_writes")
-    write = default_workload(cluster.backend).write
     numbers = itertools.count()
     done: list[Operation] = []
 
     def writer() -> OpGenerator:
-        assert write is not None  # The workload has `single_writes`.
         while True:
-            operation = yield write(f"k{next(numbers) % KEY_COUNT}", VALUE)
+            operation = yield cluster.new_write(f"k{next(numbers) % KEY_COUNT}", VALUE)
             done.append(operation)
 
     workers = cluster.backend.client_group([writer() for _ in range(clients)], nodes, rate, timeout_s)
