@@ -15,7 +15,7 @@ from bench import PROGRAM
 from bench.core.body import MAX_NODES
 from bench.core.capabilities import CAPABILITIES
 from bench.core.case import PROFILES, Settings
-from bench.core.verdict import Check, Finding
+from bench.core.verdict import Check
 from bench.workloads import FUNCTIONS
 from faults.arguments import convert, convert_fields, converts_arguments
 from faults.errors import UserError
@@ -87,7 +87,7 @@ class Scenario(Requirements):
 def scenario(
     *,
     nodes: int | Callable[..., int],
-    checks: Callable[..., Sequence[Check] | Finding] | Sequence[Check] = (),
+    checks: Check | Sequence[Check] = (),
     minimum: int | None = None,
     spare: int = 0,
     needs: Sequence[str] | Callable[..., Sequence[str]] = (),
@@ -115,8 +115,8 @@ def scenario(
         needs: Capabilities, such as "power_loss". The run is SKIPPED if one is missing.
         settings: Those of the nodes and clients. The timeouts of elections come from the profile.
         limit_s: The limit in real seconds, for simulated runs too.
-        each: Values by the name of a parameter. Each combination is one scenario, and `nodes`, `checks` and `needs` may
-            be functions of these parameters.
+        each: Values by the name of a parameter. Each combination is one scenario, and `nodes` and `needs` may be
+            functions of these parameters.
 
     Raises:
         UserError: The name is taken, a size is impossible, or a capability is unknown.
@@ -134,7 +134,7 @@ def scenario(
             nodes=size,
             minimum=size if minimum is None else minimum,
             spare=spare,
-            checks=_checks_of(checks, arguments),
+            checks=(checks,) if callable(checks) else tuple(checks),
             needs=convert(value_for(needs, arguments), Sequence[str], "needs", family),
             settings=settings or Settings(),
             limit_s=limit_s,
@@ -173,17 +173,6 @@ def _description_of(function: Callable[..., None]) -> str:
     if name.startswith("test_"):
         return name.removeprefix("test_").replace("_", " ")
     raise UserError(f"{name} has no docstring; add one that states the property under test")
-
-
-def _checks_of(checks: Callable[..., Any] | Sequence[Check], arguments: Mapping[str, Any]) -> Any:
-    """Return the checks of one variant. A function that does not take the variant's `arguments` is itself a check."""
-    if not callable(checks):
-        return checks
-    try:
-        inspect.signature(checks).bind(**arguments)
-    except TypeError:
-        return [checks]
-    return checks(**arguments)
 
 
 def scenarios_of(function: object) -> tuple[Scenario, ...]:
