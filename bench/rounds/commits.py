@@ -188,8 +188,7 @@ def empty_voter(cluster: Cluster, context: RoundContext) -> None:
     sides = context.divide()
     context.partition(sides.far)
     cluster.wait_for_writes()
-    for node in sides.shared:
-        cluster.begin(DiskLoss(node))
+    cluster.begin(DiskLoss(tuple(sides.shared)))
     context.partition(sides.near)
     cluster.start(sides.shared, wait=False)
     # A correct node does not vote, so these writes need not come.

@@ -44,11 +44,6 @@ def cut_at_vote(cluster: Cluster, candidates: list[str], voters: list[str]) -> N
         cluster.begin(Cut(sources=tuple(candidates), targets=tuple(voters), both_ways=False, on=vote))
 
 
-def pause_all(cluster: Cluster, nodes: Sequence[str]) -> None:
-    for node in nodes:
-        cluster.begin(Pause(node))
-
-
 @fault_round(needs=[*ELECTS, "pause", "crash"], sources="raft-java#57, PySyncObj#84, CCF#8094", weight=3)
 def two_votes(cluster: Cluster, context: RoundContext, *, loses_power: bool = False) -> None:
     """Let a node vote, restart it, and let a rival request its vote in the same term.
@@ -72,8 +67,7 @@ def two_votes(cluster: Cluster, context: RoundContext, *, loses_power: bool = Fa
         cut_at_vote(cluster, near, voters)
     context.partition(far)
     cluster.wait(context.election_s / 2)  # The request for a vote should come before the voter's own timeout.
-    for voter in voters:
-        cluster.resume(voter)
+    cluster.resume(voters)
     if loses_power:
         cluster.wait_until(lambda: not cluster.armed(), "the trigger fires", 3 * context.election_s)
     else:
@@ -115,10 +109,10 @@ def late_vote(cluster: Cluster, context: RoundContext) -> None:
     old_term = highest_term(cluster, near)
     votes = cuts.one_way(voters, far)
     cluster.network.cut(cuts.split(near, voters))  # With the shorter log, they can only vote.
-    pause_all(cluster, voters)
+    cluster.begin(Pause(tuple(voters)))
     cluster.network.cut(votes, Mode.HOLD)
     cluster.network.cut(cuts.split(near, far))
-    pause_all(cluster, near)
+    cluster.begin(Pause(tuple(near)))
     cluster.wait(context.election_s)
     cluster.start(voters, wait=False)
     cluster.wait(1.5 * context.election_s)

@@ -301,9 +301,7 @@ class _Steps:
         cluster = self._cluster
         self._backend.stop_recording()  # The checks would blame the system for this loss.
         self._keys.write("newer than the copy")
-        cluster.begin(Crash(cluster.nodes))
-        for node in cluster.nodes:
-            cluster.begin(DiskLoss(node, older=True))
+        cluster.begin(DiskLoss(cluster.nodes, older=True))
         advice = self._at("command", f"{KEEP_DATA}, because faults of disks reach no other folder")
         preface = "every node got an older copy of its {data}, but"
         try:
