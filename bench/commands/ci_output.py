@@ -177,7 +177,7 @@ def writing_junit(
 def as_json(run: Run) -> dict[str, Any]:
     return {
         "verdict": run.verdict,
-        "fingerprint": str(run.fingerprint) if run.fingerprint else None,
+        "fingerprint": str(run.decisive.fingerprint) if run.verdict.is_violation else None,
         "seconds": round(run.seconds, 3),
         "digest": run.digest,
         "folder": str(run.folder),

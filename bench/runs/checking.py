@@ -226,10 +226,9 @@ def _run_without_ending(check: AnyCheck, evidence: Evidence, *, is_running: bool
 
 def _take(name: str, unused: list[AnyCheck]) -> AnyCheck:
     """Return the named check, and remove it from `unused` if it is there. A missing check reports UNKNOWN."""
-    check = find(name, unused)
-    if check in unused:
-        unused.remove(check)
-    if check is not None:
+    if check := find(name, unused):
+        if check in unused:
+            unused.remove(check)
         return check
     if name.startswith(USER_PREFIX):
         hint = "pass its file with --scenarios, or its description with --system"

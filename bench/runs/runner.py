@@ -24,7 +24,6 @@ from bench.core.evidence import Evidence
 from bench.core.timeline import Record, Remark
 from bench.core.verdict import (
     Finding,
-    Fingerprint,
     Verdict,
     Visibility,
     combined,
@@ -53,7 +52,6 @@ from faults.processes.signals import preserving_interrupt
 
 LIMITS_S = {Phase.START: 120.0, Phase.ENDING: LIMIT_S, Phase.STOP: 120.0}
 """The time limit of each phase around the test, at a patience of 1."""
-UNFINISHED_TEST = Finding(OUTCOME, Verdict.UNKNOWN, "the test did not finish")
 UNFINISHED_ENDING = Finding(OUTCOME, Verdict.UNKNOWN, "the ending did not finish; please report this bug")
 
 OnFailure = Callable[[Cluster, Finding], None]
@@ -163,11 +161,6 @@ class Run:
         if leading is decisive:
             return leading.reason
         return f"{leading.reason}; then {decisive.verdict}: {decisive.reason}"
-
-    @property
-    def fingerprint(self) -> Fingerprint | None:
-        violation = first_violation(self.findings)
-        return None if violation is None else violation.fingerprint
 
     def as_played(self, case: Case) -> Case:
         """Return the case with the rounds of this run, and the crash points that they chose."""
@@ -413,7 +406,7 @@ class Session:
         if failures := self._failures():
             return failures
         if not self._outcomes:
-            return [UNFINISHED_TEST]
+            return [checking.DID_NOT_END]
         outcome = min(self._outcomes, key=lambda outcome: outcome.verdict.rank)
         if outcome.verdict is Verdict.VALID and self._spec.ending and not finished_ending(evidence):
             return [UNFINISHED_ENDING]

@@ -73,12 +73,7 @@ def _user_frames(error: BaseException) -> list[traceback.FrameSummary]:
 
 
 def _frames_outside_libraries(error: BaseException) -> list[traceback.FrameSummary]:
-    def is_in_library(filename: str) -> bool:
-        folders = Path(filename).resolve().parents
-        is_installed_bench = any(folder in folders for folder in (*OWN_PACKAGES, INSTALLED_FINDINGS))
-        return _is_glue(filename) or not (is_installed_bench or LIBRARIES.isdisjoint(folders))
-
-    return [frame for frame in traceback.extract_tb(error.__traceback__) if not is_in_library(frame.filename)]
+    return [frame for frame in traceback.extract_tb(error.__traceback__) if not _is_library(frame.filename)]
 
 
 def user_traceback(error: BaseException) -> str:
@@ -104,6 +99,12 @@ def drop_own_frames(error: BaseException) -> None:
         entry = entry.tb_next
     if last_user_entry is not None and isinstance(error, UserError):
         last_user_entry.tb_next = None
+
+
+def _is_library(filename: str) -> bool:
+    """Return whether the file is neither the bench's nor the user's. An installed bench lies among the libraries."""
+    folders = set(Path(filename).resolve().parents)
+    return _is_glue(filename) or (bool(folders & LIBRARIES) and folders.isdisjoint((*OWN_PACKAGES, INSTALLED_FINDINGS)))
 
 
 def _is_glue(filename: str) -> bool:

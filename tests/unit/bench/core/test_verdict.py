@@ -39,7 +39,7 @@ def test_headline_explanation_and_shrinking_take_the_divergence_and_not_its_time
     explanation = view_of(run.stored).explanation
     assert explanation is not None
     assert run.decisive.check == explanation.finding.check == "traces_follow_raft"
-    assert simulate(case, Visibility.TRACES).fingerprint == run.fingerprint
+    assert simulate(case, Visibility.TRACES).fingerprint == run.decisive.fingerprint
 
 
 def test_verdicts_from_worst_to_best_have_their_exit_statuses() -> None:
