@@ -58,7 +58,7 @@ def two_votes(cluster: Cluster, context: RoundContext, *, loses_power: bool = Fa
     cluster.wait(context.election_s, until=cluster.writes_condition(2))
     cluster.wait(context.election_s / 6)  # A voter's background sync would fire the trigger.
     context.partition(voters, far)
-    pause_all(cluster, voters + far)  # They stay in the old term.
+    cluster.begin(Pause((*voters, *far)))  # They stay in the old term.
     depose(cluster, context, leader)
 
     if loses_power:
