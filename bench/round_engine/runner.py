@@ -26,7 +26,7 @@ from bench.round_engine.cluster import RoundCluster
 from bench.round_engine.context import Experience, RoundContext, usual_election_s
 from bench.round_engine.load import BackgroundClients, Load
 from bench.round_engine.search_context import CaseEvent, SearchContext
-from bench.user_code.asserts import without_pytest
+from bench.user_code.tracebacks import without_pytest
 from bench.workloads import default_workload
 from faults.disk.file_calls import FileCall
 from faults.errors import UserError

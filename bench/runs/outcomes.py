@@ -14,9 +14,15 @@ from bench.round_engine.runner import NeverServedError
 from bench.runs.checking import CRASHED, OUTCOME
 from bench.runs.manifest import Manifest, RunKind
 from bench.text import event_listing
-from bench.user_code.asserts import without_pytest
 from bench.user_code.timeouts import TimeLimitError
-from bench.user_code.tracebacks import error_details, headline, is_raised_by_user, line_of, user_traceback
+from bench.user_code.tracebacks import (
+    error_details,
+    headline,
+    is_raised_by_user,
+    line_of,
+    user_traceback,
+    without_pytest,
+)
 
 MAX_PENDING_SHOWN = 5
 """The number of pending operations that the finding for a violated invariant cites."""

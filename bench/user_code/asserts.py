@@ -4,12 +4,9 @@ The values cannot be recomputed after the failure, because the cluster's state h
 """
 
 import ast
-import sys
 from types import CodeType
 
 from _pytest.assertion.rewrite import rewrite_asserts
-
-from bench.core.errors import UnsupportedError
 
 
 def compile_with_asserts(source: bytes, path: str) -> CodeType:
@@ -21,13 +18,3 @@ def compile_with_asserts(source: bytes, path: str) -> CodeType:
     assert isinstance(tree, ast.Module)
     rewrite_asserts(tree, source, path)
     return compile(tree, path, "exec", dont_inherit=True)
-
-
-def without_pytest(error: BaseException) -> BaseException:
-    """Return `pytest.fail` and a failed `pytest.raises` as an assertion, and `pytest.skip` as a missing capability."""
-    pytest = sys.modules.get("pytest")  # It takes long to import, and code that raises these has done so.
-    if pytest and isinstance(error, pytest.skip.Exception):
-        return UnsupportedError(str(error))
-    if pytest and isinstance(error, pytest.fail.Exception):
-        return AssertionError(str(error)).with_traceback(error.__traceback__)
-    return error

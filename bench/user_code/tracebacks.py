@@ -1,13 +1,14 @@
-"""Tracebacks that show the user's frames and hide the bench's."""
+"""The errors of a user's code, with tracebacks that show the user's frames and hide the bench's."""
 
 import contextlib
 import linecache
+import sys
 import sysconfig
 import textwrap
 import traceback
 from pathlib import Path
 
-from bench.core.errors import WaitTimeoutError
+from bench.core.errors import UnsupportedError, WaitTimeoutError
 from faults.errors import UserError
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -19,6 +20,16 @@ INSTALLED_FINDINGS = ROOT / "raft_bench" / "findings"
 GLUE_FILES = (contextlib.__file__, "<string>")
 """Frames of context managers and generated dataclass methods."""
 LIBRARIES = {Path(sysconfig.get_path(name)).resolve() for name in ("stdlib", "platstdlib", "purelib", "platlib")}
+
+
+def without_pytest(error: BaseException) -> BaseException:
+    """Return `pytest.fail` and a failed `pytest.raises` as an assertion, and `pytest.skip` as a missing capability."""
+    pytest = sys.modules.get("pytest")  # It takes long to import, and code that raises these has done so.
+    if pytest and isinstance(error, pytest.skip.Exception):
+        return UnsupportedError(str(error))
+    if pytest and isinstance(error, pytest.fail.Exception):
+        return AssertionError(str(error)).with_traceback(error.__traceback__)
+    return error
 
 
 def line_of(error: BaseException) -> str:
