@@ -333,7 +333,8 @@ def result_by_hand(run: StoredRun) -> list[str]:
     else:
         lines = findings(notable(stored.all), system=system_of(run.manifest))
     fallback = [found for found in stored.offline if found.check == REAL_PARTITIONS]
-    lines += findings([*stored.online, *fallback])
+    untested = [found for found in stored.online if found.verdict is Verdict.SKIPPED]
+    lines += findings([*untested, *fallback])
     lines += _failed_applications(run)
     if (run.folder / CASE).exists():
         lines += ["to keep these steps as a test:", f"  {PROGRAM} show {run.id} --as-test > test_by_hand.py"]
