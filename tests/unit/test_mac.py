@@ -62,7 +62,7 @@ def test_a_simulated_run_can_be_listed_checked_and_shown(python: Python) -> None
 
 
 def test_a_simulated_search_has_worker_processes(python: Python) -> None:
-    done = bench(python, "explore --world simulated --nodes 1 --seeds 0-1 --jobs 2")
+    done = bench(python, "explore --world simulated --nodes 2 --seeds 0-1 --jobs 2")
     assert (done.returncode, "Traceback" in done.stderr) == (0, False), done.stderr
 
 

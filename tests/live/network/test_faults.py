@@ -61,7 +61,7 @@ class ProxiedNetwork(Network):
             nodes=("a", "b"),
             now_s=0.0,
             processes=SimpleNamespace(applications={}),
-            disks=None,
+            mechanisms=SimpleNamespace(links=links),
             links=links,
             timeline=SimpleNamespace(record=self.timeline.append),
             require=lambda *needs: None,

@@ -294,7 +294,7 @@ def test_a_failed_start_gives_the_reason_and_leaves_no_process(
 def test_nothing_starts_without_the_syscall_interceptor(
     here: Path, toxiproxy: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("bench.systems.described.system.why_unavailable", lambda: "a container forbids it")
+    monkeypatch.setattr("bench.systems.described.definition.why_unavailable", lambda: "a container forbids it")
     planned = plan(2, system=str(SystemSpec.of_command("sh silent.sh")))
     with (
         unopened(planned, here, toxiproxy) as found,
