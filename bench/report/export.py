@@ -19,8 +19,8 @@ from bench.report.run_view import RunView, view_of
 from bench.rounds import ROUNDS
 from bench.runs import case_file, store
 from bench.runs.manifest import Manifest, RunKind
+from bench.runs.scenario_files import SCENARIOS
 from bench.runs.store import StoredRun
-from bench.scenarios import SCENARIOS
 from bench.systems.bundle import Bundle, contents_of
 from bench.systems.described import schema
 from bench.systems.described.templates import fields_in, settings_fields

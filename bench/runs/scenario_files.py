@@ -8,11 +8,13 @@ from bench import PROGRAM
 from bench.cluster.scenario import Scenario, find, gather
 from bench.core.capabilities import CAPABILITIES
 from bench.rounds import ROUNDS, Round
-from bench.scenarios import SCENARIOS
+from bench.scenarios import built_in
 from bench.systems.protocol import SystemDefinition
 from bench.user_code.loading import execute_file
 from bench.workloads import FUNCTIONS
 from faults.errors import UserError
+
+SCENARIOS = gather(built_in)
 
 
 def select_scenarios(arguments: Iterable[str]) -> list[Scenario]:
@@ -63,5 +65,5 @@ def known_rounds(file: Path | None) -> dict[str, Round]:
 
 def check_unsupported(system: SystemDefinition) -> None:
     """Raise UserError if the description's `unsupported` has a name that is neither a capability nor a round."""
-    families = (built_in.family for built_in in ROUNDS.values())
+    families = (round_.family for round_ in ROUNDS.values())
     system.check_unsupported(dict.fromkeys((*CAPABILITIES, *FUNCTIONS, *families, *ROUNDS)))

@@ -8,8 +8,3 @@ and ``split_brain`` selects all.
 * `random_schedules`: the generator of the simulator's cases.
 * `known_bugs`: the cases of seeded bugs, and the index of findings/.
 """
-
-from bench.cluster.scenario import gather
-from bench.scenarios import built_in
-
-SCENARIOS = gather(built_in)

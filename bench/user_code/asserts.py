@@ -6,14 +6,14 @@ The values cannot be recomputed after the failure, because the cluster's state h
 import ast
 from types import CodeType
 
-from _pytest.assertion.rewrite import rewrite_asserts
-
 
 def compile_with_asserts(source: bytes, path: str) -> CodeType:
     """Compile source with rewritten assertions. Raises SyntaxError, and ValueError for a null byte.
 
     Written for pytest 9.2, whose private `rewrite_asserts` has not changed since 5.0.
     """
+    from _pytest.assertion.rewrite import rewrite_asserts  # Slow to import, and most commands load no user's file.
+
     tree = compile(source, path, "exec", ast.PyCF_ONLY_AST, dont_inherit=True)
     assert isinstance(tree, ast.Module)
     rewrite_asserts(tree, source, path)

@@ -15,7 +15,7 @@ from bench.rounds import ROUNDS
 from bench.runs import store
 from bench.runs.checking import recheck
 from bench.runs.runner import run_scenario
-from bench.scenarios import SCENARIOS
+from bench.runs.scenario_files import SCENARIOS
 from tests.marks import long_except
 
 ALL = SCENARIOS | {name: it for name, it in ROUNDS.items() if name != "empty_voter"}

@@ -22,7 +22,7 @@ from bench.core.verdict import Finding, Verdict, Visibility
 from bench.report.writer import write
 from bench.runs import case_file
 from bench.runs.runner import run_case, run_scenario
-from bench.scenarios import SCENARIOS
+from bench.runs.scenario_files import SCENARIOS
 from bench.scenarios.known_bugs import BUGS
 from bench.workloads.key_value.requests import Put
 from faults.kinds import ClockJump

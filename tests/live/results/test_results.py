@@ -35,7 +35,7 @@ from bench.live.waiting import wait_until
 from bench.report.terminal import explain
 from bench.runs import store
 from bench.runs.runner import Run, run_case, run_scenario
-from bench.scenarios import SCENARIOS
+from bench.runs.scenario_files import SCENARIOS
 from bench.user_code.timeouts import TimeLimitError
 from faults.kinds import DamagedFile, FullDisk
 from faults.phrases import times

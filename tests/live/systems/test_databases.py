@@ -14,7 +14,7 @@ from bench.core.verdict import Verdict
 from bench.report.terminal import explain
 from bench.rounds import ROUNDS
 from bench.runs.runner import run_scenario
-from bench.scenarios import SCENARIOS
+from bench.runs.scenario_files import SCENARIOS
 from bench.scenarios.known_bugs import THIRD_PARTY_BUGS
 from bench.search.worlds import REPRODUCTION_TRIES
 from bench.systems.spec import SHIPPED, SystemSpec

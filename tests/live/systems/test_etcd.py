@@ -21,7 +21,7 @@ from bench.live.backend import LiveCluster
 from bench.live.waiting import wait_until
 from bench.report.terminal import explain
 from bench.runs.runner import run_case, run_scenario
-from bench.scenarios import SCENARIOS
+from bench.runs.scenario_files import SCENARIOS
 from bench.systems.spec import SystemSpec
 from bench.workloads.key_value.requests import Freshness, Get, WriteRequest
 from faults.errors import UserError

@@ -12,7 +12,7 @@ from bench.core.verdict import Verdict
 from bench.live.backend import LiveCluster
 from bench.report.terminal import explain
 from bench.runs.runner import run_scenario
-from bench.scenarios import SCENARIOS
+from bench.runs.scenario_files import SCENARIOS
 from bench.systems.spec import SystemSpec
 from bench.workloads.key_value.requests import Freshness, Get
 from faults.errors import UserError

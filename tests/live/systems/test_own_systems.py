@@ -30,7 +30,7 @@ from bench.report.terminal import explain
 from bench.rounds import ROUNDS
 from bench.runs import case_file, store
 from bench.runs.runner import Run, run_case, run_scenario
-from bench.scenarios import SCENARIOS
+from bench.runs.scenario_files import SCENARIOS
 from bench.systems.spec import SystemSpec
 from faults.errors import UserError
 from faults.kinds import Crash, FullDisk

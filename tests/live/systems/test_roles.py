@@ -11,7 +11,7 @@ from bench.cluster.scenario import Scenario
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
 from bench.runs.runner import run_scenario
-from bench.scenarios import SCENARIOS
+from bench.runs.scenario_files import SCENARIOS
 from bench.systems.spec import SystemSpec
 from faults.errors import UserError
 from faults.kinds import PowerLoss

@@ -16,7 +16,7 @@ from bench.core.timeline import Bypassed, Status, select
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
 from bench.runs.runner import Run, run_scenario
-from bench.scenarios import SCENARIOS
+from bench.runs.scenario_files import SCENARIOS
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
 

@@ -28,7 +28,7 @@ from bench.core.timeline import (
 from bench.core.verdict import Check, Cited, Finding, Verdict
 from bench.runs.checking import check_all
 from bench.runs.runner import run_scenario
-from bench.scenarios import SCENARIOS
+from bench.runs.scenario_files import SCENARIOS
 from bench.workloads.key_value.durability import acknowledged_writes_survive
 from bench.workloads.key_value.requests import Freshness, Get, Put
 from faults.kinds import (

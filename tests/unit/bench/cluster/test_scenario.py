@@ -15,8 +15,8 @@ from bench.cluster.scenario import Scenario, find, gather, scenarios_of
 from bench.core.capabilities import CAPABILITIES
 from bench.core.case import NodeSettings, Settings
 from bench.runs.manifest import RunKind
+from bench.runs.scenario_files import SCENARIOS
 from bench.runs.specs import spec_of
-from bench.scenarios import SCENARIOS
 from faults.errors import UserError
 
 HEADING = "from bench.api import scenario\n"

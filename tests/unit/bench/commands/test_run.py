@@ -19,7 +19,7 @@ from bench.core.case import Case
 from bench.rounds import ROUNDS
 from bench.runs import store
 from bench.runs.runner import Run
-from bench.scenarios import SCENARIOS
+from bench.runs.scenario_files import SCENARIOS
 from bench.search.case_result import CaseResult
 from tests.unit.bench.cases import PASSED
 

@@ -22,8 +22,8 @@ from bench.runs import store
 from bench.runs.check_table import BUILT_IN_CHECKS, CheckRow
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.runner import run_scenario
+from bench.runs.scenario_files import SCENARIOS
 from bench.runs.store import Findings
-from bench.scenarios import SCENARIOS
 from tests.plans import plan
 
 LONG = "split_brain[leader_with_minority-nothing_out-blackhole]"

@@ -20,7 +20,7 @@ from bench.core.timeline import Bypassed, Record
 from bench.core.verdict import Check, Verdict
 from bench.live.bypasses import Bypasses
 from bench.runs.runner import run_scenario
-from bench.scenarios import SCENARIOS
+from bench.runs.scenario_files import SCENARIOS
 from faults.kinds import Cut
 from faults.kinds.mechanisms import Hits
 from faults.links import CLIENT, Address, Link, Route, client_links, peer_links

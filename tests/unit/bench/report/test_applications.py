@@ -19,8 +19,8 @@ from bench.report.link_matrix import summarize_links
 from bench.report.log_excerpts import log_excerpts
 from bench.report.shapes import Group
 from bench.runs.runner import run_scenario
+from bench.runs.scenario_files import SCENARIOS
 from bench.runs.store import LOG
-from bench.scenarios import SCENARIOS
 from faults import cuts
 from faults.kinds import Crash, Cut, Pause
 from faults.links import CLIENT, Link

@@ -9,8 +9,8 @@ from bench.core.timeline import ScenarioEnded, Started
 from bench.core.verdict import Finding, Verdict
 from bench.report.log_excerpts import log_excerpts
 from bench.runs.runner import run_scenario
+from bench.runs.scenario_files import SCENARIOS
 from bench.runs.store import LOG, StoredRun
-from bench.scenarios import SCENARIOS
 
 LINES = [
     ("n1", 1, r'{"level":"panic","ts":"12:00","msg":"out of range","stacktrace":"raft.commitTo\n\tlog.go:326"}'),

@@ -25,7 +25,7 @@ from bench.report.writer import try_write_report, write
 from bench.runs import case_file, store
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.runner import Run, run_case, run_scenario
-from bench.scenarios import SCENARIOS
+from bench.runs.scenario_files import SCENARIOS
 from bench.scenarios.known_bugs import BUGS
 from bench.workloads.key_value.requests import Put
 from tests.plans import plan

@@ -8,8 +8,8 @@ import msgspec
 import pytest
 
 from bench.runs.manifest import Manifest, RunKind
+from bench.runs.scenario_files import SCENARIOS
 from bench.runs.specs import spec_of
-from bench.scenarios import SCENARIOS
 from bench.systems.spec import SystemSpec
 from tests.plans import plan
 

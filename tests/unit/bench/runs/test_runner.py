@@ -36,9 +36,9 @@ from bench.runs import checking, runner, store
 from bench.runs.checking import recheck
 from bench.runs.outcomes import Phase
 from bench.runs.runner import Run, run_case, run_scenario
+from bench.runs.scenario_files import SCENARIOS
 from bench.runs.specs import LEFT_OUT
 from bench.runs.store import RunOverError, RunState
-from bench.scenarios import SCENARIOS
 from bench.search.case_result import simulate
 from bench.search.cases import case_of
 from bench.simulated import backend as simulated

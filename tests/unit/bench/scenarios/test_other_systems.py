@@ -10,7 +10,7 @@ import pytest
 from bench.cluster import Cluster
 from bench.core.status import NodeStatus
 from bench.rounds import ROUNDS
-from bench.scenarios import SCENARIOS
+from bench.runs.scenario_files import SCENARIOS
 from bench.simulated.backend import SimulatedBackend
 from tests.plans import plan
 

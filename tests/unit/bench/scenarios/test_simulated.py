@@ -18,8 +18,8 @@ from bench.report.terminal import explain
 from bench.rounds import ROUNDS
 from bench.runs.checking import recheck
 from bench.runs.runner import run_case, run_scenario
+from bench.runs.scenario_files import SCENARIOS
 from bench.runs.store import read
-from bench.scenarios import SCENARIOS
 from bench.simulated import backend as simulated
 from bench.simulated.backend import SimulatedCluster
 from bench.simulated.invariants import Invariants

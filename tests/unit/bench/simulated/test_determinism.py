@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
+from bench.runs.scenario_files import SCENARIOS
 from bench.runs.store import runs_in
-from bench.scenarios import SCENARIOS
 from bench.simulated.backend import SimulatedCluster
 from tests.plans import plan
 

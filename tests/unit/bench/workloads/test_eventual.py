@@ -10,7 +10,7 @@ from bench.core.operations import Leave, Operation, Outcome, Response
 from bench.core.timeline import FaultBegan, FaultEnded, Started
 from bench.core.verdict import Verdict
 from bench.live.capabilities import unsupported_here
-from bench.scenarios import SCENARIOS
+from bench.runs.scenario_files import SCENARIOS
 from bench.systems.spec import SystemSpec
 from bench.workloads import supported_workloads
 from bench.workloads.eventual import EVENTUAL, newer_writes_win

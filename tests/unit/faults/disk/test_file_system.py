@@ -13,7 +13,7 @@ from click.testing import CliRunner
 
 from bench.commands.main import cli
 from bench.runs.runner import run_scenario
-from bench.scenarios import SCENARIOS
+from bench.runs.scenario_files import SCENARIOS
 from faults.disk.file_system import why_unsuitable
 from faults.errors import UserError
 

@@ -16,8 +16,8 @@ from bench.core.timeline import (
 )
 from bench.core.verdict import Finding, Verdict
 from bench.runs.manifest import RunKind
+from bench.runs.scenario_files import SCENARIOS
 from bench.runs.specs import spec_of
-from bench.scenarios import SCENARIOS
 from bench.search.cases import case_of
 from bench.simulated.backend import SimulatedCluster
 from faults.kinds import (

@@ -16,8 +16,8 @@ from bench.core.errors import UnsupportedError
 from bench.core.operations import Outcome, Request, Response
 from bench.runs.case_file import load
 from bench.runs.manifest import RunKind
+from bench.runs.scenario_files import SCENARIOS
 from bench.runs.specs import spec_of
-from bench.scenarios import SCENARIOS
 from bench.systems.described.http import DescribedConnection, build_request, parse_response
 from bench.systems.described.node import follow_version
 from bench.systems.described.releases import Release
