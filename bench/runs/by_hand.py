@@ -15,9 +15,7 @@ from bench.runs import checking, store
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.store import StoredRun
 from bench.systems.spec import DEFAULT_SYSTEM
-from bench.workloads import WORKLOADS
 from bench.workloads.key_value.linearizability import linearizable
-from bench.workloads.own import OWN
 from faults.errors import UserError
 
 CHECKED = "When the test ends, the cluster is healed and its whole history is checked."
@@ -63,17 +61,9 @@ def _derive_case(run: StoredRun, findings: store.Findings) -> Case | None:
         system=plan.system,
         flaw=plan.flaw,
         settings=plan.settings,
-        workload=_workload_name(manifest),
+        workload=manifest.workload,
         body=Steps(nodes=len(plan.members), spare=len(plan.spares), steps=steps),
     )
-
-
-def _workload_name(manifest: Manifest) -> str:
-    """Return the name of the first workload whose checks the run has."""
-    for name, workload in WORKLOADS.items():
-        if all(checking.name_of(check) in manifest.checks for check in workload.checks):
-            return name
-    return OWN
 
 
 def as_test(run: StoredRun) -> str:

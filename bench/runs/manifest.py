@@ -78,6 +78,7 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     """The time limit, if overridden."""
     patience: float | None = None
     """The patience, if overridden."""
+    workload: str = "keys"
     checks: tuple[str, ...] = ()
     """The names of the offline checks (`bench.runs.checking`)."""
     visibility: Visibility = Visibility.WHITE_BOX

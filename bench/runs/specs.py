@@ -32,7 +32,7 @@ from bench.simulated.backend import why_not_simulated
 from bench.simulated.observer import Observer
 from bench.systems.protocol import SystemDefinition
 from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
-from bench.workloads import find_workload, needs_of
+from bench.workloads import default_workload, find_workload, needs_of
 from faults.disk.data_loss import DiskModel
 from faults.errors import UserError
 from faults.kinds import Fault
@@ -142,6 +142,7 @@ def _new_spec(
     checks = checking.checks_of_run(own_checks, visibility, workload)
     manifest = msgspec.structs.replace(
         manifest,
+        workload=(workload or default_workload(definition)).name,
         checks=tuple(map(checking.name_of, checks)),
         visibility=visibility,
         version=definition.find_version(),
