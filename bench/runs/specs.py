@@ -181,7 +181,7 @@ def prepare_case(
     workload = find_workload(case.workload, definition)
     file = str(round_file) if round_file else None
     manifest = Manifest(kind=RunKind.CASE, name=name, file=file, world=world, plan=case.plan, visibility=visibility)
-    spec = _new_spec(manifest, definition, [some_fault_hit], workload)
+    spec = replace(_new_spec(manifest, definition, [some_fault_hit], workload), success="the whole case was played")
     limit_s = LIMIT_S * case.settings.wait_factor
     spec = replace(spec, case=case, skipped=tuple(skipped), limit_s=limit_s, ending=ending)
     match case.body:
@@ -198,8 +198,7 @@ def prepare_case(
             return _for_rounds(spec, body, workload, known), test
         case Steps() as body:
             limit_s += sum(step.seconds for step in body.steps if isinstance(step, Wait))
-            spec = replace(spec, success="all steps were played", needs=body.needs, limit_s=limit_s)
-            return spec, partial(play_steps, all_steps=body.steps)
+            return replace(spec, needs=body.needs, limit_s=limit_s), partial(play_steps, all_steps=body.steps)
         case Schedule() as body:
             return _for_schedule(spec, body, workload), lambda cluster: Nemesis(cluster, case).play()
 
@@ -212,7 +211,6 @@ def _for_rounds(spec: RunSpec, body: Rounds, workload: Workload, known: Mapping[
         needs |= dict.fromkeys(known[planned.name].needs)
     return replace(
         spec,
-        success="the rounds were played",
         needs=tuple(needs),
         # Intercepting every write is slow and needs a restart, so only a case that asks for it fills a disk.
         left_out={*body.left_out, "full_disk"} - needs.keys(),
@@ -223,7 +221,6 @@ def _for_rounds(spec: RunSpec, body: Rounds, workload: Workload, known: Mapping[
 def _for_schedule(spec: RunSpec, schedule: Schedule, workload: Workload) -> RunSpec:
     return replace(
         spec,
-        success="the whole schedule was played",
         needs=(*needs_of(workload, retries=schedule.retries), *schedule.needs),
         limit_s=spec.limit_s + SCHEDULE_SLACK * schedule.length_s,
         starts_nodes=False,
