@@ -1,4 +1,4 @@
-"""The outcome of a test: the one place that turns an exception into a finding."""
+"""The outcome of a run: the one place that turns an exception of a test or of its cluster into a finding."""
 
 import math
 import traceback
@@ -46,8 +46,8 @@ class Phase(StrEnum):
 def classify(error: BaseException, phase: Phase, cluster: Cluster, manifest: Manifest) -> Finding:
     """Return the outcome of a run in whose `phase` this error was raised. It is never VALID.
 
-    A violated invariant is INVALID. A failed assertion of the user is FAILED, and so is a failed wait of a scenario or
-    pytest test. A capability that the test lacks is SKIPPED. Everything else is UNKNOWN.
+    A violated invariant is INVALID. A failed assertion of the user is FAILED, and so is a timeout or a crash
+    during a wait of the user's test. A capability that the test lacks is SKIPPED. Everything else is UNKNOWN.
     """
     error = without_pytest(error)
     is_test = phase is Phase.TEST
@@ -75,8 +75,8 @@ def classify(error: BaseException, phase: Phase, cluster: Cluster, manifest: Man
     return unknown
 
 
-def waits_can_fail(manifest: Manifest) -> bool:
-    """Return whether the test's waits assert a property. Those of a case only lead the cluster into a state."""
+def timeout_fails_test(manifest: Manifest) -> bool:
+    """Return whether a wait that times out makes the run FAILED. The waits of a case only lead into a state."""
     return manifest.kind in (RunKind.SCENARIO, RunKind.TEST)
 
 
@@ -94,7 +94,7 @@ def _failed_wait(cluster: Cluster, error: WaitTimeoutError | NodeCrashedError, m
         failure = replace(failure, rule=FAILED_WAIT, nodes=(error.application,) if error.application else ())
     elif manifest.file:  # Also in the user's rounds, an application must not crash.
         return failure
-    if waits_can_fail(manifest):
+    if timeout_fails_test(manifest):
         return failure
     return replace(failure, verdict=Verdict.UNKNOWN, reason=f"did not reach its state: {failure.reason}")
 

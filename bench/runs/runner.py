@@ -38,7 +38,7 @@ from bench.runs import checking, store
 from bench.runs.check_table import AnyCheck
 from bench.runs.checking import OUTCOME
 from bench.runs.manifest import RunKind
-from bench.runs.outcomes import FAILED_WAIT, NEVER_SERVED, TIME_LIMIT, Phase, classify, waits_can_fail
+from bench.runs.outcomes import FAILED_WAIT, NEVER_SERVED, TIME_LIMIT, Phase, classify, timeout_fails_test
 from bench.runs.specs import RunSpec, Test, prepare_case, spec_of
 from bench.runs.store import Findings, Recording, StoredRun
 from bench.simulated.backend import SimulatedCluster, observer_for
@@ -65,8 +65,8 @@ def open_run(spec: RunSpec, runs: Path | None, on_failure: OnFailure | None = No
             session.play(test)
         print(session.run.verdict)
 
-    An error of any step becomes a finding, so that later runs continue. Only Ctrl-C, a full disk and an exception of
-    the block itself are raised. No process is left running. Without `runs`, a simulated run stays in memory.
+    An error while the cluster starts, plays, ends or stops becomes a finding, so that later runs continue. Ctrl-C, a
+    full disk and the block's own exception are raised. Without `runs`, a simulated run stays in memory.
 
     If the run fails, `on_failure` is called while the cluster is still up. A failed test then keeps its faults.
     """
@@ -174,7 +174,7 @@ class Run:
 
 
 class Session:
-    """A run in progress. Its methods are the steps of `open_run`, and each does nothing if it does not apply."""
+    """A run in progress. `open_run` calls its steps in order. Without a started cluster, no test or ending plays."""
 
     run: Run
     """The result of a stored run, once the block of `open_run` has ended."""
@@ -187,8 +187,8 @@ class Session:
         self._outcomes: list[Finding] = []
         """The outcome of each test, and of each error in another phase. Tests can share a cluster."""
         self._start_error: BaseException | None = None
-        self._unmet: Findings | None = None
-        """The capabilities for whose lack the run is skipped."""
+        self._skipped: Findings | None = None
+        """The result of a run whose cluster lacks a capability that it needs."""
         self._is_ending_due = False
         self._running = ExitStack()
         self._recording = recording
@@ -245,7 +245,7 @@ class Session:
         """Start the cluster, unless it lacks a capability that the run needs."""
         needs = (*self._spec.needs, "flaws") if self._cluster.plan.flaw else self._spec.needs
         if unmet := {need: reason for need in needs if (reason := self._backend.why_unsupported(need))}:
-            self._unmet = Findings(online=tuple(Finding(need, Verdict.SKIPPED, why) for need, why in unmet.items()))
+            self._skipped = Findings(online=tuple(Finding(need, Verdict.SKIPPED, why) for need, why in unmet.items()))
             self._start_error = UnsupportedError("; ".join(unmet.values()))
             return
         self._cluster.timeline.listeners.append(self._report_slow_start)
@@ -277,7 +277,7 @@ class Session:
         self._is_ending_due = True
         with self._phase(Phase.TEST):
             test(self._cluster)
-            self._pass_test()
+            self._confirm_success()
 
     def end_test(self, error: BaseException | None = None) -> Finding:
         """Return the outcome of a test that the caller has played itself, and that has raised `error`, if any."""
@@ -285,10 +285,10 @@ class Session:
         if error is not None:
             return self._add_error(error, Phase.TEST)
         with self._phase(Phase.TEST):
-            self._pass_test()
+            self._confirm_success()
         return self._outcomes[-1]
 
-    def _pass_test(self) -> None:
+    def _confirm_success(self) -> None:
         """Add the outcome VALID, or raise an error that the test has caught or has not noticed."""
         if self._backend.violation:
             raise self._backend.violation
@@ -297,8 +297,8 @@ class Session:
         self._outcomes.append(Finding(OUTCOME, Verdict.VALID, self._spec.success))
 
     def _on_error_in_fault(self, error: BaseException) -> bool:
-        """Return whether the faults of the `with` blocks that this error ends stay active."""
-        if isinstance(error, WaitTimeoutError) and waits_can_fail(self._spec.manifest):
+        """Probe for an outage after a failed wait, and return whether the faults of the open blocks stay active."""
+        if isinstance(error, WaitTimeoutError) and timeout_fails_test(self._spec.manifest):
             self._new_ending().probe_majority()
         return self._keeps_faults
 
@@ -307,7 +307,7 @@ class Session:
     def play_ending(self) -> Finding | None:
         """Play the ending once after each test, whatever its outcome. Return the outcome of the ending's error, if any.
 
-        Nothing is left to end if the cluster never served, or if an invariant or the time limit broke into a step.
+        There is none if the cluster never served, an invariant failed, time ran out, or a failed test keeps its faults.
         """
         if not (self._is_ending_due and self._spec.ending):
             return None
@@ -371,12 +371,12 @@ class Session:
         """
         recording = self._recording
         if recording is None:
-            self.findings = (self._unmet or self._check_in_memory()).all
+            self.findings = (self._skipped or self._check_in_memory()).all
             return
         digest = _collect(self._cluster, recording)
-        findings = self._unmet or Findings()
+        findings = self._skipped or Findings()
         coverage = Coverage()
-        if not self._unmet and recording.evidence_bytes <= self._spec.max_checked_bytes:
+        if not self._skipped and recording.evidence_bytes <= self._spec.max_checked_bytes:
             evidence = recording.evidence()
             findings = self._check(self._spec.checks, evidence)
             coverage = _coverage(self._spec, findings, evidence)

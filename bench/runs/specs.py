@@ -40,7 +40,7 @@ from faults.kinds import Fault
 SCHEDULE_SLACK = 3
 """A case may take this many times the length of its schedule, because real processes can fall behind."""
 ROUNDS_PER_LIMIT = 10
-"""A case gets its time limit once more for this many rounds."""
+"""The number of rounds that add `LIMIT_S` to the time limit of a case."""
 LEFT_OUT = "left out"
 """The `rule` of the finding for the faults of a case that the cluster cannot inject."""
 
@@ -95,9 +95,9 @@ def spec_of(
     limit_s: float | None = None,
     command: str | None = None,
 ) -> RunSpec:
-    """Return the specification of a run on `system`. The options replace what is `required`. Raises UserError.
+    """Return the specification of a run on `system`. Raises UserError.
 
-    `command` is the pytest command that repeats the run.
+    `nodes`, `patience`, `disk` and `limit_s` override what is `required`. The pytest `command` repeats the run.
     """
     definition = system.definition
     default_patience = definition.patience if required.settings.patience == 1 else None

@@ -20,11 +20,13 @@ Adding a fault
            effect = NodeState(memory_full=True)
 
    A fault that does more than change the state overrides `inject`, as `DamagedFile` does, or `begin`, as `Reset` does.
+   A fault that freezes or stops a node extends `Pause` or `Stop`, so that reports treat it as one.
 2. In this file, add a row for its `kind` to `KINDS`, and the class to `AnyFault` and `__all__`. `Cluster.inject`,
    cases, ``--faults``, descriptions, the control API, reports and shrinking then accept it.
 3. Export the class from `bench.api`.
-4. Inject it in a round in `bench.rounds`, whose `needs` name the kind. A search then plays it, and reports if it
-   never hits.
+4. Inject it in a round in `bench.rounds`, whose `needs` name the kind. A live search then plays it, and reports
+   if it never hits. For the simulator's search, add a pattern to `bench.scenarios.random_schedules` instead, which
+   changes the schedules of existing seeds.
 
 If no mechanism has the effect yet, add a field to `faults.nodes.NodeState` or `faults.links.LinkState`, or a method in
 `mechanisms`. Implement that in `bench.live`, `bench.simulated` or both.
