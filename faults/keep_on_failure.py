@@ -32,16 +32,14 @@ class KeepOnFailure:
         try:
             yield
         except BaseException as error:
-            try:
-                if error is not self.last:
-                    self.last = error
-                    self._keeps_faults = self._on_error(error)
-            finally:
-                if self._keeps_faults:
-                    self._thread = threading.get_ident()
-                    self._deferred.append((error, end))
-                else:
-                    end()
+            if error is not self.last:
+                self.last = error
+                self._keeps_faults = self._on_error(error)
+            if self._keeps_faults:
+                self._thread = threading.get_ident()
+                self._deferred.append((error, end))
+            else:
+                end()
             raise
         else:
             end()

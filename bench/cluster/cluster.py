@@ -166,6 +166,7 @@ class Cluster:
 
         In a sharded system, `key` selects the shard.
         """
+        self.injector.keep_on_failure.run_deferred()
         return self.backend.resolve(node, key)
 
     def others(self, *nodes: str) -> list[str]:

@@ -115,4 +115,5 @@ class Network:
 
     def state(self) -> Mapping[Link, LinkState]:
         """Return the combined effect of the active faults on each link."""
+        self._injector.keep_on_failure.run_deferred()
         return self._backend.links.faults.states

@@ -198,7 +198,7 @@ class Session:
     def _new_cluster(self) -> Cluster:
         spec = self._spec
         plan = spec.manifest.plan
-        options: dict[str, Any] = {"needs": spec.needs, "left_out": spec.left_out, "on_error": self._on_error_in_fault}
+        options: dict[str, Any] = {"needs": spec.needs, "left_out": spec.left_out, "on_error": self._keeps_faults_after}
         if spec.manifest.world != "live":
             observer = spec.observer or observer_for(spec.manifest.visibility)
             return SimulatedCluster(plan, self._recording, observer=observer, **options)
@@ -296,11 +296,9 @@ class Session:
         self._cluster.injector.check_blocks()
         self._outcomes.append(Finding(OUTCOME, Verdict.VALID, self._spec.success))
 
-    def _on_error_in_fault(self, error: BaseException) -> bool:
-        """Probe for an outage after a failed wait, and return whether the faults of the open blocks stay active."""
-        if isinstance(error, WaitTimeoutError) and timeout_fails_test(self._spec.manifest):
-            self._new_ending().probe_majority()
-        return self._keeps_faults
+    def _keeps_faults_after(self, error: BaseException) -> bool:
+        """Return whether faults outlast the blocks that this error ends. After a timeout, `play_ending` needs them."""
+        return self._keeps_faults or (isinstance(error, WaitTimeoutError) and timeout_fails_test(self._spec.manifest))
 
     # The end
 
@@ -320,16 +318,13 @@ class Session:
         if not has_run or is_broken or (has_failed and self._keeps_faults):
             return None
         with self._phase(Phase.ENDING):
-            ending = self._new_ending()
+            ending = Ending(backend, self._cluster.injector, self._spec.workload)
             if outcome.rule == FAILED_WAIT:
                 ending.probe_majority()
             if not ending.is_done():
                 ending.run(self._spec.ending)
             backend.check_clients()
         return None if self._outcomes[-1] is outcome else self._outcomes[-1]
-
-    def _new_ending(self) -> Ending:
-        return Ending(self._backend, self._cluster.injector, self._spec.workload)
 
     def mark_end(self) -> None:
         """Record the time at which the run ends, and the hits of the faults that are still active."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 
 import pytest
@@ -12,7 +12,7 @@ from bench.cluster import Cluster
 from bench.core.timeline import FaultBegan, FaultEnded, ScenarioFailed, select
 from bench.simulated.backend import SimulatedCluster
 from faults.kinds import Delay, Pause
-from faults.links import UP, Link
+from faults.links import UP, Link, LinkState
 from tests.plans import plan
 
 LINK, OTHER = Link("n1", "n2"), Link("n2", "n1")
@@ -25,6 +25,11 @@ def cluster() -> Iterator[Cluster]:
         yield started
 
 
+def links_of(cluster: Cluster) -> Mapping[Link, LinkState]:
+    """Return the states of the links, without the call on the cluster that would end the deferred faults."""
+    return cluster.backend.links.faults.states
+
+
 @contextmanager
 def expect_failure() -> Iterator[None]:
     with pytest.raises(AssertionError):
@@ -35,20 +40,20 @@ def test_error_heals_fault_by_default() -> None:
     cluster = SimulatedCluster(plan(3, seed=1))
     with expect_failure(), cluster.network.cutting([LINK]):
         raise AssertionError
-    assert cluster.network.state()[LINK] == UP
+    assert links_of(cluster)[LINK] == UP
     assert [type(record) for record in cluster.timeline] == [FaultBegan, ScenarioFailed, FaultEnded]
 
 
 def test_normal_exit_heals_fault(cluster: Cluster) -> None:
     with cluster.network.cutting([LINK]):
         pass
-    assert cluster.network.state()[LINK] == UP
+    assert links_of(cluster)[LINK] == UP
 
 
 def test_error_keeps_link_faults_without_recording_their_end(cluster: Cluster) -> None:
     with expect_failure(), cluster.network.cutting([LINK]), cluster.network.delayed([LINK, OTHER], 5):
         raise AssertionError
-    assert (cluster.network.state()[LINK].cut is not None, cluster.network.state()[OTHER].latency_ms) == (True, 5)
+    assert (links_of(cluster)[LINK].cut is not None, links_of(cluster)[OTHER].latency_ms) == (True, 5)
     assert not list(select(cluster.timeline, FaultEnded))
     assert len(list(select(cluster.timeline, ScenarioFailed))) == 1
 
@@ -66,7 +71,7 @@ def test_handled_error_heals_fault_before_next_action(cluster: Cluster) -> None:
     with expect_failure(), cluster.network.cutting([LINK]):
         raise AssertionError
     with cluster.network.cutting([OTHER]):
-        assert (cluster.network.state()[LINK], cluster.network.state()[OTHER].cut is not None) == (UP, True)
+        assert (links_of(cluster)[LINK], links_of(cluster)[OTHER].cut is not None) == (UP, True)
 
 
 def test_action_during_unwinding_keeps_fault(cluster: Cluster) -> None:
@@ -76,7 +81,7 @@ def test_action_during_unwinding_keeps_fault(cluster: Cluster) -> None:
                 raise AssertionError
         finally:
             cluster.begin(DELAY)
-            assert cluster.network.state()[LINK].cut is not None
+            assert links_of(cluster)[LINK].cut is not None
 
 
 def test_action_on_another_thread_keeps_fault(cluster: Cluster) -> None:
@@ -85,7 +90,7 @@ def test_action_on_another_thread_keeps_fault(cluster: Cluster) -> None:
     thread = threading.Thread(target=cluster.injector.keep_on_failure.run_deferred)
     thread.start()
     thread.join()
-    assert cluster.network.state()[LINK].cut is not None
+    assert links_of(cluster)[LINK].cut is not None
 
 
 def test_kept_fault_outlives_scenario_until_healed(cluster: Cluster) -> None:
@@ -93,6 +98,6 @@ def test_kept_fault_outlives_scenario_until_healed(cluster: Cluster) -> None:
         raise AssertionError
     cluster.injector.keep_on_failure.keep_faults()
     cluster.begin(DELAY)
-    assert cluster.network.state()[LINK].cut is not None
+    assert links_of(cluster)[LINK].cut is not None
     cluster.network.heal()
-    assert cluster.network.state()[LINK] == UP
+    assert links_of(cluster)[LINK] == UP

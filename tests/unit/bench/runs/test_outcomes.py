@@ -53,11 +53,11 @@ ERRORS: list[tuple[Callable[[], BaseException], Verdict | None]] = [
 """Each kind of error, with the verdict if the test itself raises it."""
 
 
-def run(play: Callable[[Cluster], object], runs: Path, name: str = "mine", flaw: str | None = None) -> Run:
+def run(play: Callable[[Cluster], object], runs: Path, flaw: str | None = None) -> Run:
     def test(cluster: Cluster) -> None:
         play(cluster)
 
-    scenario = Scenario(name=name, family=name, description="it works", play=test, nodes=3)
+    scenario = Scenario(name="mine", family="mine", description="it works", play=test, nodes=3)
     return run_scenario(scenario, runs=runs, world="simulated", flaw=flaw)
 
 
@@ -142,16 +142,16 @@ def wait_for_a_deaf_leader_to_be_replaced(cluster: Cluster) -> None:
         cluster.wait_for_leader(other_than=old, timeout_s=3)
 
 
-@pytest.mark.parametrize("name", ["kill_leader", "my_test"])
-def test_a_failed_wait_shows_the_outage_under_its_faults_whatever_the_name(name: str, tmp_path: Path) -> None:
-    assert run(wait_for_a_deaf_leader_to_be_replaced, tmp_path, name, flaw="deaf_leader").verdict is Verdict.OUTAGE
+def test_a_failed_wait_shows_the_outage_under_its_faults_in_a_users_scenario_too(tmp_path: Path) -> None:
+    assert run(wait_for_a_deaf_leader_to_be_replaced, tmp_path, flaw="deaf_leader").verdict is Verdict.OUTAGE
 
 
-def test_a_fault_ends_with_its_block_if_the_test_expects_the_failed_wait(tmp_path: Path) -> None:
+def test_a_timeout_that_the_test_expects_leaves_no_fault_and_no_write(tmp_path: Path) -> None:
     def play(cluster: Cluster) -> None:
         cluster.put("x", "1")
         with pytest.raises(WaitTimeoutError), cluster.network.isolated("n1"):
             cluster.wait_until(lambda: False, "it rains", timeout_s=1)
         assert set(cluster.network.state().values()) == {UP}
+        assert len(cluster.history.writes) == 1
 
     assert run(play, tmp_path).verdict is Verdict.VALID
