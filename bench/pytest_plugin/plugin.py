@@ -219,7 +219,9 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
     for run in _runs_of(item):
         check = partial(run.after_test, item, error)
         checked = pytest.CallInfo.from_call(check, call.when, reraise=(KeyboardInterrupt, pytest.exit.Exception))
-        call.excinfo = checked.excinfo or call.excinfo
+        has_failed = call.excinfo is not None and call.excinfo.value is not error
+        if checked.excinfo and not (has_failed and checked.excinfo.errisinstance(pytest.skip.Exception)):
+            call.excinfo = checked.excinfo
     if error and _runs_of(item):
         from bench.user_code.tracebacks import drop_own_frames
 

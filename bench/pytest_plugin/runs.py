@@ -18,7 +18,7 @@ from bench.core.capabilities import CAPABILITIES
 from bench.core.case import PROFILES, Case, Rounds, Settings
 from bench.core.errors import UnsupportedError
 from bench.core.steps import Steps
-from bench.core.verdict import Check, Finding, Verdict, first_violation
+from bench.core.verdict import Check, Finding, Verdict
 from bench.pytest_plugin import reporting
 from bench.pytest_plugin.options import NO_FLAW, OPTIONS
 from bench.report.writer import try_write_report
@@ -75,6 +75,7 @@ class ClusterRun:
         self._is_shared = isinstance(owner, pytest.Module)
         self._life = contextlib.ExitStack()
         self._result: Run | None = None
+        self._is_in_test = True
         self._has_failed = False
         """Whether a test has failed on this cluster."""
         self._exit_signal: int | None = None
@@ -124,16 +125,17 @@ class ClusterRun:
                 self._finish_at_teardown()
 
     def _finish_at_teardown(self) -> None:
+        if self._is_in_test:
+            self._session.abort(KeyboardInterrupt())
         run = self._finish()
         _warn_if_unknown(run)
         _report_or_discard(self._config, run)
-        # Each test was checked when it ended, so this violation arose in a fixture's teardown.
-        violation = first_violation(run.findings)
-        if violation and not self._has_failed:
-            pytest.fail(f"{violation.check}: {violation.reason}; see {run.folder}", pytrace=False)
+        if _is_failure(run) and not (self._has_failed or self._is_in_test):  # No test has reported it.
+            pytest.fail(f"{run.decisive.check}: {run.decisive.reason}; see {run.folder}", pytrace=False)
 
     def before_test(self, item: pytest.Item) -> None:
         """Skip a test that cannot use the shared cluster."""
+        self._is_in_test = True
         with as_test_outcome():
             if self._result is not None:
                 raise UnsupportedError(f"the shared cluster failed in an earlier test: {self._result.decisive.reason}")
@@ -147,12 +149,12 @@ class ClusterRun:
     @existing_folder()
     def after_test(self, item: pytest.Item, error: BaseException | None) -> None:
         """Check the cluster. Raises pytest's skip or failure if that changes the test's result."""
+        self._is_in_test = False
         if self._result is None:
             outcome = self._session.end_test(error)
             may_fail = error is None or outcome.verdict is Verdict.SKIPPED
-            failed_ending = self._session.play_ending()
             self._has_failed |= bool(outcome.verdict.exit_status)
-            if self._is_shared and not failed_ending and self._can_go_on(outcome, error):
+            if self._is_shared and not self._session.play_ending() and self._can_go_on(outcome, error):
                 reporting.attach(item, self._session.folder, outcome, outcome.verdict, outcome.reason)
             else:
                 _report(item, self._finish(), may_fail=may_fail)
@@ -244,11 +246,15 @@ def _fetch(config: pytest.Config, system: SystemSpec, world: str) -> None:
             fetch_programs(system, spinner=False)
 
 
-def _report(item: pytest.Item, run: Run, *, may_fail: bool) -> None:
-    """Fail the test on a violation, or if a part of the run crashed. A check that cannot decide only warns."""
+def _is_failure(run: Run) -> bool:
+    """Return whether the run has a violation, or a part of it has crashed. A check that cannot decide only warns."""
     unknown = (found for found in run.findings if found.verdict is Verdict.UNKNOWN)
     unfinished = any(found.check == checking.OUTCOME or found.rule == checking.CRASHED for found in unknown)
-    fails = may_fail and (run.verdict.is_violation or unfinished)
+    return run.verdict.is_violation or unfinished
+
+
+def _report(item: pytest.Item, run: Run, *, may_fail: bool) -> None:
+    fails = may_fail and _is_failure(run)
     reporting.attach(item, run.folder, run.leading, run.verdict, run.reason, has_headline=not fails)
     _report_or_discard(item.config, run)
     for finding in run.findings:

@@ -303,13 +303,12 @@ class Session:
     # The end
 
     def play_ending(self) -> Finding | None:
-        """Play the ending once after each test, whatever its outcome. Return the outcome of the ending's error, if any.
+        """Play the ending whatever the test's outcome, unless it is done. Return the outcome of its error, if any.
 
         There is none if the cluster never served, an invariant failed, time ran out, or a failed test keeps its faults.
         """
         if not (self._is_ending_due and self._spec.ending):
             return None
-        self._is_ending_due = False
         backend = self._backend
         outcome = self._outcomes[-1]
         has_failed = outcome.verdict.exit_status != 0
@@ -319,12 +318,13 @@ class Session:
             return None
         with self._phase(Phase.ENDING):
             ending = Ending(backend, self._cluster.injector, self._spec.workload)
-            if outcome.rule == FAILED_WAIT:
-                ending.probe_majority()
             if not ending.is_done():
+                if outcome.rule == FAILED_WAIT:
+                    ending.probe_majority()
                 ending.run(self._spec.ending)
             backend.check_clients()
-        return None if self._outcomes[-1] is outcome else self._outcomes[-1]
+        self._is_ending_due = self._outcomes[-1] is outcome  # An ending that has raised an error is not tried again.
+        return None if self._is_ending_due else self._outcomes[-1]
 
     def mark_end(self) -> None:
         """Record the time at which the run ends, and the hits of the faults that are still active."""
@@ -353,7 +353,8 @@ class Session:
             self._running.close()
 
     def abort(self, error: BaseException) -> None:
-        """Add the outcome of an exception that has cut the run short."""
+        """Add the outcome of an exception that has cut the run short. No ending follows."""
+        self._is_ending_due = False
         if error is not self._start_error:
             self._add_error(error, Phase.TEST)
 

@@ -10,6 +10,7 @@ import pytest
 
 import bench.pytest_plugin.runs  # noqa: F401  Pytester unloads the modules that a session imports.
 from bench.core.case import Case
+from bench.runs import store
 from bench.scenarios.known_bugs import BUGS
 from bench.search import search_result
 from tests.docs import PAGES, differences, write_files
@@ -75,6 +76,7 @@ def test_a_violation_fails_the_test_with_evidence_and_a_command_that_repeats_it(
         ("cluster(node=5)", "pass", "errors", "has no argument node"),
         ("xfail(strict=True)", "cluster.put('bad', '1')", "xfailed", ""),
         ("cluster()", "cluster_factory(nodes=1).put('bad', '1')", "failed", "no_bad_key"),
+        ("cluster()", "cluster.put('bad', '1'); cluster_factory(nodes=1).monitor()", "failed", "no_bad_key"),
         ("cluster()", "cluster.network.cut([Link('n1', 'n2')])", "passed", "UNKNOWN faults_hit"),
     ],
 )
@@ -154,6 +156,35 @@ def test_comes_too_late(shared_cluster): pass
     result = run(pytester, tests, "-v")
     result.assert_outcomes(failed=2, passed=1, skipped=1)
     result.stdout.fnmatch_lines(["*healed_and_idle PASSED*", "*failed in an earlier test*"])
+
+
+def test_a_shared_cluster_gets_an_ending_after_the_teardown_of_fixtures(pytester: pytest.Pytester) -> None:
+    tests = """
+@pytest.fixture
+def tidy(shared_cluster):
+    yield
+    shared_cluster.put("z", "1")
+def test_it(tidy): pass
+"""
+    run(pytester, tests, "-W", "error:UNKNOWN").assert_outcomes(passed=1)
+
+
+def test_a_check_that_crashes_is_an_error_of_a_shared_cluster(pytester: pytest.Pytester) -> None:
+    tests = "pytestmark = pytest.mark.cluster(checks=[lambda _: 1 / 0])\ndef test_it(shared_cluster): pass"
+    run(pytester, tests).assert_outcomes(passed=1, errors=1)
+
+
+def test_an_interrupted_test_leaves_its_shared_cluster_unknown(pytester: pytest.Pytester) -> None:
+    tests = """
+def test_passes(shared_cluster): shared_cluster.put("x", "1")
+def test_is_interrupted(shared_cluster):
+    shared_cluster.wait(0.1)
+    shared_cluster.kill("leader")
+    pytest.exit("interrupted")
+"""
+    run(pytester, tests)
+    (stored,) = store.runs_in(pytester.path / "runs").runs
+    assert stored.manifest.verdict == "UNKNOWN"
 
 
 def test_case_files_are_regression_tests(pytester: pytest.Pytester) -> None:
