@@ -196,3 +196,8 @@ def test_spare_nodes_are_not_members() -> None:
     assert cluster_plan.nodes == ("n1", "n2", "n3", "n4", "n5")
     assert cluster_plan.members == ("n1", "n2", "n3")
     assert (cluster_plan.seed, cluster_plan.settings.node.election_timeout_s) == (4, 0.1)
+
+
+def test_a_deadline_for_outages_that_leaves_no_time_for_an_election_is_refused() -> None:
+    with pytest.raises(UserError, match="outage_after_s must be at least 5 election timeouts"):
+        Settings(node=NodeSettings(heartbeat_timeout_s=25, election_timeout_s=25))
