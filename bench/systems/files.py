@@ -15,8 +15,10 @@ def with_mentioned(first: Path) -> list[Path]:
     files = [first]
     for source in files:  # The list grows during the loop.
         if source.suffix in SOURCES:
-            mentioned = {first.parent / name for name in _possible_file_names(source)} - set(files)
-            files += sorted(filter(os.path.isfile, mentioned))  # Path.is_file raises for a name that is too long.
+            mentioned = {first.parent / name for name in _possible_file_names(source)}
+            if source.name == "__init__.py":
+                mentioned.update(source.parent.rglob("*.py"))
+            files += sorted(filter(os.path.isfile, mentioned - set(files)))  # Path.is_file raises for a long name.
     return files
 
 
@@ -30,10 +32,11 @@ def digest_of(files: Iterable[Path], texts: Iterable[str] = ()) -> str:
 
 
 def _possible_file_names(source: Path) -> set[str]:
-    """Return each word of a file that could be a relative path, also with ".py" for a module that it imports."""
+    """Return each word of a file that could be a relative path, also as a module or package that it imports."""
     names = set()
     for word in re.findall(r"[\w.-]+(?:/[\w.-]+)*", source.read_text(errors="replace")):
         if ".." not in word:
-            names.add(os.path.normpath(word))
-            names.add(os.path.normpath(f"{word}.py"))
+            package = word.partition(".")[0]
+            module = word.replace(".", "/").lstrip("/")
+            names.update(map(os.path.normpath, (word, f"{module}.py", f"./{package}/__init__.py")))
     return names
