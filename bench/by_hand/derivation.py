@@ -15,7 +15,7 @@ from bench.core.operations import Access
 from bench.core.steps import Command, Step
 from bench.core.timeline import Commanded, FaultArmed, FaultEnded, Started, Status, Stopped
 from faults import cuts
-from faults.kinds import Cut, Pause, Target
+from faults.kinds import Cut, Pause, Stop, Target
 from faults.kinds.links import OnLinks
 from faults.links import CLIENT, Link
 
@@ -232,7 +232,8 @@ class _Derivation:
                     fault = replace(fault, links=(), sources=side, both_ways=True)
                 if not (isinstance(fault, OnLinks) and fault.links):
                     self._singled_out.update(fault.named())
-                if self._leader in set(fault.named()):  # No fault can be between a node and itself.
+                # No fault can be between a node and itself, and a later one may need the leader to be running.
+                if self._leader in set(fault.named()) or isinstance(fault, Stop):
                     self._parts.release(self._rivals.intersection(fault.named()))
                     self._rivals.difference_update(fault.named())
                 return steps.Inject(fault)

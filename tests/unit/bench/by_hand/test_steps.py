@@ -255,3 +255,20 @@ def test_no_word_of_a_command_becomes_code(text: str) -> None:
     cluster.wait_for_leader.return_value = "n2"
     exec("\n".join(write_steps([steps.AwaitLeader("leader"), spawn], 3)), {"cluster": cluster})
     cluster.spawn.assert_called_once_with("alice", [f"{text}{{client:n2}}{text}"])
+
+
+def test_a_follower_that_is_stopped_after_an_election_is_never_the_leader_of_a_replay() -> None:
+    def script(person: Person) -> None:
+        cluster = person.cluster
+        person.do(steps.Inject(Crash(cluster.nodes)))
+        person.do(steps.Heal())
+        leader = cluster.wait_for_leader()
+        person.pause(1)
+        person.do(steps.Inject(Crash(cluster.others(leader)[0])))
+        person.do(steps.Inject(Crash(leader)))
+
+    recorded = steps_of(script)
+    for seed in range(6):
+        with SimulatedCluster(plan(3, seed=seed)) as cluster:
+            play_steps(cluster, recorded)
+            assert sum(map(cluster.is_running, cluster.nodes)) == 1
