@@ -9,10 +9,12 @@ from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from types import ModuleType
-from typing import Any, TypeVar
+from typing import Annotated, Any, TypeVar
+
+from msgspec import Meta
 
 from bench import PROGRAM
-from bench.core.body import MAX_NODES
+from bench.core.body import ClusterSize
 from bench.core.capabilities import CAPABILITIES
 from bench.core.case import PROFILES, Settings
 from bench.core.verdict import Check
@@ -35,8 +37,8 @@ class Requirements:
     """The cluster, checks and time that a scenario, a pytest test or a command requires. Raises UserError."""
 
     name: str
-    nodes: int
-    spare: int = 0
+    nodes: ClusterSize
+    spare: Annotated[int, Meta(ge=0)] = 0
     """Number of extra nodes that run outside the cluster until they join."""
     checks: tuple[Check, ...] = ()
     """Checks besides those of every run."""
@@ -44,19 +46,13 @@ class Requirements:
     """Required capabilities (`bench.core.capabilities`). The run is SKIPPED if one is missing."""
     settings: Settings = field(default_factory=Settings)
     """Node and client settings. Timeouts come from the profile."""
-    limit_s: float = LIMIT_S
+    limit_s: Annotated[float, Meta(gt=0)] = LIMIT_S
     """Wall-clock time limit, for simulated runs too."""
     file: Path | None = None
     """The user's file, or None for built-in code."""
 
     def __post_init__(self) -> None:
         convert_fields(self)
-        if not 1 <= self.nodes <= MAX_NODES:
-            raise UserError(f"{self.name}: 1 <= nodes <= {MAX_NODES} must hold")
-        if self.spare < 0:
-            raise UserError(f"{self.name}: spare must be at least 0, not {self.spare}")
-        if not self.limit_s > 0:
-            raise UserError(f"{self.name}: limit_s must be more than 0, not {self.limit_s:g}")
         if self.settings.node.timings != Settings().node.timings:
             problem = "the profile would replace the heartbeat, election and lease timeouts of its settings"
             raise UserError(f"{self.name}: {problem}; leave them out, and choose a profile: {', '.join(PROFILES)}")

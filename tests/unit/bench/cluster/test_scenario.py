@@ -58,7 +58,7 @@ def test_scenario_builds_its_cluster_plan() -> None:
 
 def test_timeouts_that_the_profile_would_replace_are_refused() -> None:
     with pytest.raises(UserError, match="choose a profile"):
-        declare(settings=Settings(node=NodeSettings(election_timeout_s=3)))
+        declare(settings=Settings(node=NodeSettings(election_timeout_s=2)))
 
 
 def test_one_check_and_one_need_stand_for_lists() -> None:
@@ -79,12 +79,12 @@ def test_a_family_has_a_member_for_every_combination() -> None:
     ("wrong", "message"),
     [
         ({"needs": ["slow_disc"]}, f"unknown capability slow_disc; choose from {', '.join(CAPABILITIES)}"),
-        ({"nodes": 0}, "1 <= nodes <= 9"),
-        ({"nodes": 10}, "1 <= nodes <= 9"),
+        ({"nodes": 0}, "invalid nodes"),
+        ({"nodes": 10}, "invalid nodes"),
         ({"minimum": 4}, "1 <= minimum <= nodes"),
-        ({"spare": -1}, "spare must be at least 0, not -1"),
-        ({"limit_s": 0}, "must be more than 0"),
-        ({"limit_s": math.nan}, "must be more than 0"),
+        ({"spare": -1}, "invalid spare"),
+        ({"limit_s": 0}, "invalid limit_s"),
+        ({"limit_s": math.nan}, "invalid limit_s"),
         ({"each": {"size": [3, "3"]}}, r"two scenarios are called body\[3\]"),
     ],
 )
