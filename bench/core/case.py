@@ -162,7 +162,7 @@ class Settings(msgspec.Struct, omit_defaults=True, frozen=True, kw_only=True, fo
     def __post_init__(self) -> None:
         convert_fields(self)
         if self.outage_after_s < 5 * self.node.timings.election_timeout_s:
-            raise UserError("outage_after_s must be at least 5 election timeouts, or an election is an outage")
+            raise UserError("outage_after_s is too short: an election would be an outage; allow 5 election timeouts")
 
     @property
     def wait_factor(self) -> float:

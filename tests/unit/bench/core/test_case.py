@@ -199,5 +199,5 @@ def test_spare_nodes_are_not_members() -> None:
 
 
 def test_a_deadline_for_outages_that_leaves_no_time_for_an_election_is_refused() -> None:
-    with pytest.raises(UserError, match="outage_after_s must be at least 5 election timeouts"):
+    with pytest.raises(UserError, match="outage_after_s is too short"):
         Settings(node=NodeSettings(heartbeat_timeout_s=25, election_timeout_s=25))
