@@ -56,7 +56,7 @@ class RunSpec:
     checks: tuple[AnyCheck, ...]
     workload: Workload | None
     """The source of the ending's requests. None stands for the system's first workload."""
-    success: str = "the test passed"
+    success: str = "no step raised an error"
     """The reason in the outcome of a test that has raised no error."""
     case: Case | None = None
     """The case to store with the run."""
@@ -181,7 +181,7 @@ def prepare_case(
     workload = find_workload(case.workload, definition)
     file = str(round_file) if round_file else None
     manifest = Manifest(kind=RunKind.CASE, name=name, file=file, world=world, plan=case.plan, visibility=visibility)
-    spec = replace(_new_spec(manifest, definition, [some_fault_hit], workload), success="the whole case was played")
+    spec = _new_spec(manifest, definition, [some_fault_hit], workload)
     limit_s = LIMIT_S * case.settings.wait_factor
     spec = replace(spec, case=case, skipped=tuple(skipped), limit_s=limit_s, ending=ending)
     match case.body:
