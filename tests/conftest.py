@@ -21,7 +21,7 @@ from faults.processes.linux import why_not_linux
 
 MAX_WORKERS = 8
 WORKERS_PER_CORE = {"tests/unit": 1, "tests/integration": 2, "": 3}
-"""By the folder of all selected tests. Unit tests compute, and most other tests mostly wait."""
+"""The number for the folder of the selected tests. Unit tests compute, and most other tests mostly wait."""
 TESTS = Path(__file__).parent
 FIRST_NAMES = ("three_nodes", "kill_leader", "split_brain", "latency")
 FIRST_FILES = [TESTS / f"integration/test_{name}.py" for name in FIRST_NAMES]

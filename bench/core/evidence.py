@@ -41,7 +41,7 @@ class Evidence:
     """The bench's actions and observations, such as faults, kills and status reports."""
     settings: Settings = field(default_factory=Settings)
     guarantees: Mapping[str, str] = field(default_factory=dict)
-    """What the system claims, such as ``{"isolation": "serializable"}``. docs/reference/contract.md has all claims."""
+    """The system's claims, such as ``{"isolation": "serializable"}``. docs/reference/contract.md has all claims."""
     expected: tuple[Expected, ...] = ()
     """The exits, log lines and outages that are by design."""
     spares: tuple[str, ...] = ()

@@ -38,7 +38,7 @@ WRITE_RATE = Rate(0.05)
 
 
 class EndingMode(Enum):
-    """What an ending does if the cluster stalls."""
+    """The reaction of an ending to a cluster that stalls."""
 
     FULL = auto()
     """It waits longer and then restarts all nodes, to find out what ends the outage."""

@@ -151,7 +151,7 @@ class SystemDefinition(abc.ABC):
     nodes = 1
     """The size of the smallest cluster."""
     guarantees: Mapping[str, str] = {}
-    """What the system claims, such as ``{"isolation": "serializable"}``. docs/reference/contract.md has all claims."""
+    """The system's claims, such as ``{"isolation": "serializable"}``. docs/reference/contract.md has all claims."""
     checksummed_files = "*"
     log_patterns = LogPatterns()
     expected: tuple[Expected, ...] = ()

@@ -31,7 +31,7 @@ from faults.processes.syscall_probe import why_unavailable
 LAUNCHER = re.compile(r"(ba|da|z)?sh|env|python[\d.]*|java|node|ruby|perl|erl|dotnet")
 """Programs whose presence says nothing about the system that they run."""
 SEPARATORS = re.compile(r"""[\s:;,="'`()]+""")
-"""What may surround a path in an argument or a shell script, as in ``-cp a.jar:b.jar``."""
+"""The characters that may surround a path in an argument or a shell script, as in ``-cp a.jar:b.jar``."""
 
 
 class Definition(SystemDefinition):

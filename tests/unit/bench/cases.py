@@ -39,7 +39,7 @@ def play_with_ending(cluster: Cluster, case: Case) -> None:
 
 
 def assert_recovered(cluster: Cluster) -> None:
-    """Assert that no node has crashed and that the recovery ended in time. Neither raises an error by itself."""
+    """Assert that no node has crashed and that the ending finished in time. Neither raises an error by itself."""
     evidence = cluster.backend.evidence()
     for finding in (*no_node_crashes(evidence), service_recovers(evidence)):
         assert finding.verdict is Verdict.VALID, finding.reason

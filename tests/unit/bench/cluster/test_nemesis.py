@@ -125,7 +125,7 @@ def test_unexpected_exit_is_a_crash() -> None:
 
 
 class LostMajority(SimulatedBackend):
-    """A cluster in which two nodes exit during recovery."""
+    """A cluster in which two nodes exit during the ending."""
 
     def pass_time(self, until_s: float) -> None:
         super().pass_time(until_s)
