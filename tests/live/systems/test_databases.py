@@ -9,6 +9,8 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
+from bench.api import Cluster
+from bench.cluster.scenario import Scenario
 from bench.commands.main import cli
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
@@ -53,13 +55,26 @@ def test_a_shipped_system_serves_clients(system: str, tmp_path: Path) -> None:
     assert run.verdict is Verdict.VALID, explain(run.stored)
 
 
+def leader_leaves_and_joins(cluster: Cluster) -> None:
+    with cluster.run_clients():
+        cluster.wait_for_writes(30)
+        old = cluster.wait_for_leader()
+        cluster.remove_member(old)
+        cluster.wait_for_leader(other_than=old)
+        assert old not in cluster.members()
+        cluster.wait_for_writes(30)
+        cluster.add_member(old)
+        cluster.wait_for_writes(30)
+    cluster.wait_until_converged()
+
+
 @pytest.mark.long
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("name", ["replaced_member[follower]", "replaced_member[leader]"])
 @pytest.mark.parametrize("system", ["consul", "etcd", "mongodb", RELEASES["nats"], "zookeeper"])
-def test_a_shipped_system_serves_while_nodes_join_and_leave(system: str, name: str, tmp_path: Path) -> None:
+def test_a_shipped_system_serves_while_its_leader_leaves_and_joins(system: str, tmp_path: Path) -> None:
     require(system)
-    run = run_scenario(ROUNDS[name], runs=tmp_path, world="live", system=system)
+    scenario = Scenario(name="members", family="members", description="", play=leader_leaves_and_joins, nodes=3)
+    run = run_scenario(scenario, runs=tmp_path, world="live", system=system)
     if run.verdict is Verdict.CRASH and "failed to find local ID in cluster members" in run.decisive.reason:
         pytest.xfail("a member of etcd 3.4 panics if a request reaches it just after its removal")
     assert run.verdict is Verdict.VALID, explain(run.stored)
