@@ -130,7 +130,7 @@ def kept(tmp_path: Path, toxiproxy: Path) -> Iterator[Kept]:
 @pytest.mark.long
 def test_keep_leaves_failed_cluster_running_until_down(kept: Kept) -> None:
     output = kept.read_until("records nothing from here on")
-    assert "mine.py:15 cut off is n" in output
+    assert "mine.py:14 cut off is n" in output
     assert f"python -m bench status --name kept-{kept.program.pid}" in output
     old, second = output.partition("cut off is ")[2].partition("\n")[0].split(", and paused ")
     status = kept.status()

@@ -110,13 +110,14 @@ def test_each_try_reports_why_its_cluster_did_not_start(bench: Start, tmp_path: 
     ],
 )
 @pytest.mark.long
+@pytest.mark.timeout(300)  # A node that keeps panicking stalls the ending of both cases.
 def test_live_search_stops_only_at_invalid_unless_it_keeps_going(
     mode: str, options: tuple[str, ...], status: int, cases: int, bench: Start, tmp_path: Path
 ) -> None:
     rounds = f"{write_rounds(tmp_path)},once"
     search = f"explore --nodes 3 --seeds 1-2 --rounds {rounds} --faults pause --jobs 1 --no-shrink --json"
     explore = bench(*search.split(), "--system", describe(tmp_path, mode, DIGESTS), *options)
-    output, _ = explore.communicate(timeout=100)
+    output, _ = explore.communicate()
     assert (explore.returncode, len(json.loads(output.splitlines()[-1])["failed"])) == (status, cases), output
 
 
