@@ -99,7 +99,8 @@ def test_every_node_setting_affects_config(field: str, tmp_path: Path) -> None:
     defaults = NodeSettings(election_timeout_s=3, leader_lease_timeout_s=0.5)
     value = getattr(defaults, field)
     halved = msgspec.structs.replace(defaults, **{field: type(value)(value / 2)})
-    plans = [Plan(nodes=("n1",), members=("n1",), settings=Settings(node=node)) for node in (defaults, halved)]
+    both = [Settings(node=node, outage_after_s=20) for node in (defaults, halved)]
+    plans = [Plan(nodes=("n1",), members=("n1",), settings=settings) for settings in both]
     assert config_of(plans[0], tmp_path) != config_of(plans[1], tmp_path)
 
 
@@ -122,7 +123,8 @@ def test_settings_map_to_matching_config_fields(tmp_path: Path) -> None:
             snapshot_interval_s=86_400,
             snapshot_threshold=21,
             trailing_logs=0,
-        )
+        ),
+        outage_after_s=400,
     )
     config = config_of(Plan(nodes=("n1",), members=("n1",), settings=settings), tmp_path)
     assert config.timing == Timing(0.4, 61.5, 0.3, 0.000125)
