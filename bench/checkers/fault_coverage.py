@@ -29,7 +29,7 @@ from bench.core.timeline import (
     VersionRan,
     VersionSet,
 )
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import Finding, Verdict, amiss
 from faults.kinds import Cut, Fault, LinkFault, MessageFaults, Reset, Target
 from faults.kinds.base import NODE, combined_hits
 from faults.kinds.mechanisms import Hits
@@ -59,7 +59,7 @@ def some_fault_hit(evidence: Evidence) -> Finding:
 
 def _check_hits(check: str, evidence: Evidence, *, allows_chance: bool) -> Finding:
     if bypass := bypass_reason(evidence):
-        return Finding(check, Verdict.UNKNOWN, bypass)
+        return amiss(check, bypass)
     if missed := _missed_upgrade(evidence, allows_chance=allows_chance):
         return Finding(check, Verdict.UNKNOWN, missed)
     # A round without a fault is no evidence.
@@ -214,12 +214,12 @@ def no_bench_failure(evidence: Evidence) -> Finding:
     """Check that the bench caused no fault that the run did not ask for."""
     for record in evidence.timeline:
         if isinstance(record, BenchFailed):
-            return Finding("no_bench_failure", Verdict.UNKNOWN, f"at {record.at_s:.4f} {record.detail}")
+            return amiss("no_bench_failure", f"at {record.at_s:.4f} {record.detail}")
         if isinstance(record, PortTaken):
             reason = f"{record.node} started at {record.at_s:.4f}, but its port {record.address} was in use by "
             reason += f"{record.program}; stop that program, and run this again"
             printed = next((exited.printed for exited in evidence.records(Exited) if exited.node == record.node), "")
-            return Finding("no_bench_failure", Verdict.UNKNOWN, reason, details=tuple(printed.splitlines()))
+            return amiss("no_bench_failure", reason, details=tuple(printed.splitlines()))
     return Finding("no_bench_failure", Verdict.VALID, "the bench caused no unintended faults")
 
 
@@ -235,7 +235,7 @@ def bypass_reason(evidence: Evidence) -> str | None:
     if not faulty:
         return None
     bypass = next((record for record in bypasses if record.link in faulty), bypasses[0])
-    return f"the link faults may have had no effect, because {bypass.link} was bypassed through {bypass.detail}"
+    return f"traffic got past the link faults: {bypass.link} was bypassed through {bypass.detail}"
 
 
 def _link_periods(evidence: Evidence, kind: type[LinkFault]) -> list[Period]:

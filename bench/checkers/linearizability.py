@@ -134,6 +134,8 @@ class LinearizabilityResult:
     steps: int = 0
     involved: tuple[Call, ...] = ()
     """The calls that contradict each other, for a violation that was found without a search."""
+    is_amiss: bool = False
+    """Whether the verdict is UNKNOWN because the model has failed or does not fit the calls."""
 
 
 def check_linearizable(calls: Sequence[Call], model: Model, budget: Budget | None = None) -> LinearizabilityResult:
@@ -144,13 +146,14 @@ def check_linearizable(calls: Sequence[Call], model: Model, budget: Budget | Non
     """
     problem = why_malformed(calls, model)
     if problem:
-        return LinearizabilityResult(Verdict.UNKNOWN, problem)
+        return LinearizabilityResult(Verdict.UNKNOWN, problem, is_amiss=True)
     try:
         by_object = model.partition(model.resolve_unknown(calls))
         parts = {name: ObjectHistory(model, own_calls) for name, own_calls in by_object.items()}
         return _Check(parts, budget or Budget()).result()
     except Exception as error:  # noqa: BLE001  A user's model, or a comparison of its states, can raise anything.
-        return LinearizabilityResult(Verdict.UNKNOWN, f"the model {model.name} failed: {type(error).__name__}: {error}")
+        reason = f"the model {model.name} failed: {type(error).__name__}: {error}"
+        return LinearizabilityResult(Verdict.UNKNOWN, reason, is_amiss=True)
 
 
 def why_malformed(calls: Sequence[Call], model: Model) -> str:

@@ -11,7 +11,7 @@ from dataclasses import replace
 
 from bench.core.evidence import Evidence
 from bench.core.timeline import UnrecordedRequest, UnrecordedResponse
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import Finding, amiss
 from faults.phrases import counted
 
 ADVICE = "write with `put`, or in a test inside `cluster.record`; leave the keys of an application to it alone"
@@ -53,4 +53,4 @@ def unless_explained(violation: Finding, evidence: Evidence, find_proof: Callabl
     last = earlier[-1]
     reason = f"no proof: another client sent {requests} (the last to {last.node} at {last.at_s:.4f}); {ADVICE}"
     details = (f"its writes could explain this: {violation.reason}", *violation.details)
-    return Finding(violation.check, Verdict.UNKNOWN, reason, details=details, advice=(IF_RECORDED,))
+    return amiss(violation.check, reason, details=details, advice=(IF_RECORDED,))

@@ -6,7 +6,7 @@ import math
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation
@@ -28,7 +28,7 @@ class Verdict(StrEnum):
     FAILED = "FAILED"
     """An assertion or a wait failed in a scenario or test that the user ran by name."""
     UNKNOWN = "UNKNOWN"
-    """Too little was checked, or the bench itself failed."""
+    """Too little was checked, or something was wrong that the bench cannot attribute: see `Finding.is_amiss`."""
     VALID = "VALID"
     """The check examined the run and found no violation."""
     SKIPPED = "SKIPPED"
@@ -161,6 +161,11 @@ class Finding:
     """None if `check` and `rule` are the violation's only name."""
     advice: tuple[str, ...] = ()
     """Next steps for the user of the bench. A report for the system's maintainers omits them."""
+    is_amiss: bool = False
+    """For UNKNOWN: whether something was wrong, and the bench cannot prove whose fault it is. That fails a pytest test.
+
+    Otherwise too little happened, and the test passes with a warning. If set, `reason` begins with what was seen.
+    """
 
     # The subject of the violation. An explanation selects its events by these fields, never by the text above.
     nodes: tuple[str, ...] = field(default=(), compare=False)
@@ -208,12 +213,17 @@ def passed(check: str, examined: int, reason: str, why_not_tested: str) -> Findi
     return Finding(check, Verdict.VALID, reason) if examined else Finding(check, Verdict.SKIPPED, why_not_tested)
 
 
-def by_precedence(findings: Iterable[Finding]) -> list[Finding]:
-    """Sort the findings from the worst verdict to the best, and then by time."""
+def amiss(check: str, reason: str, **fields: Any) -> Finding:
+    """Return an UNKNOWN finding that `is_amiss`. `reason` begins with what was seen."""
+    return Finding(check, Verdict.UNKNOWN, reason, is_amiss=True, **fields)
 
-    def precedence(finding: Finding) -> tuple[int, bool, float]:
+
+def by_precedence(findings: Iterable[Finding]) -> list[Finding]:
+    """Sort the findings from the worst verdict to the best, and then by time. What is amiss leads the UNKNOWN ones."""
+
+    def precedence(finding: Finding) -> tuple[int, bool, bool, float]:
         at_s = math.inf if finding.at_s is None else finding.at_s
-        return finding.verdict.rank, finding.is_secondary, at_s
+        return finding.verdict.rank, not finding.is_amiss, finding.is_secondary, at_s
 
     return sorted(findings, key=precedence)
 

@@ -23,7 +23,7 @@ from bench.core import timeline
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Request
 from bench.core.timeline import EndingBegan, EndingFinished
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import Finding, Verdict, amiss
 from bench.core.workload import Workload, each_served
 from bench.workloads import WORKLOADS
 from bench.workloads.key_value import KEY_VALUE
@@ -420,11 +420,12 @@ def obligations_are_met(evidence: Evidence) -> list[Finding]:
         if service_recovers(evidence).verdict is Verdict.OUTAGE:  # That finding has the row, and the outage's length.
             return list(_not_tested(untested))
         reason = f"{summarize(refused or untried)}; even if that is by design, it has left members unchecked"
-        finding = Finding(CHECK, Verdict.UNKNOWN, reason)
+        finding = amiss(CHECK, reason)
     elif refused:
         finding = Finding(CHECK, Verdict.OUTAGE, summarize(refused), ended.at_s, since_s=ended.since_s)
     elif untried:
-        finding = Finding(CHECK, Verdict.UNKNOWN, f"{summarize(untried)}; {ADVICE.get(untried[0].duty, REPORT_IT)}")
+        reason = f"{summarize(untried)}; {ADVICE.get(untried[0].duty, REPORT_IT)}"
+        finding = Finding(CHECK, Verdict.UNKNOWN, reason, is_amiss=any(row.duty is not Duty.ROUNDS for row in untried))
     else:
         members = sorted(row.subject for row in rows if row.duty is Duty.RESTART)
         counts = f"{len(rows) - len(untested)} met"

@@ -22,7 +22,7 @@ from bench.core.verdict import Check, Finding, Verdict
 from bench.pytest_plugin import reporting
 from bench.pytest_plugin.options import NO_FLAW, OPTIONS
 from bench.report.writer import try_write_report
-from bench.runs import case_file, checking, store
+from bench.runs import case_file, store
 from bench.runs.manifest import RunKind
 from bench.runs.runner import Run, open_run, run_case
 from bench.runs.specs import LEFT_OUT, spec_of
@@ -247,10 +247,8 @@ def _fetch(config: pytest.Config, system: SystemSpec, world: str) -> None:
 
 
 def _is_failure(run: Run) -> bool:
-    """Return whether the run has a violation, or a part of it has crashed. A check that cannot decide only warns."""
-    unknown = (found for found in run.findings if found.verdict is Verdict.UNKNOWN)
-    unfinished = any(found.check == checking.OUTCOME or found.rule == checking.CRASHED for found in unknown)
-    return run.verdict.is_violation or unfinished
+    """Return whether the run has a violation, or something else was amiss. A run that checked too little only warns."""
+    return run.verdict.is_violation or any(finding.is_amiss for finding in run.findings)
 
 
 def _report(item: pytest.Item, run: Run, *, may_fail: bool) -> None:

@@ -12,10 +12,10 @@ from functools import partial
 
 from bench.analysis.periods import fault_periods
 from bench.checkers.circumstances import with_consequences, with_notes
-from bench.checkers.fault_coverage import bypass_reason, faults_hit, some_fault_hit
+from bench.checkers.fault_coverage import faults_hit, some_fault_hit
 from bench.checkers.unrecorded import unless_explained
 from bench.core.evidence import Evidence
-from bench.core.verdict import Check, Finding, Verdict, Visibility, combined
+from bench.core.verdict import Check, Finding, Verdict, Visibility, amiss, combined
 from bench.core.workload import Workload
 from bench.runs.check_table import BUILT_IN_CHECKS, AnyCheck, Use, table
 from bench.runs.manifest import RunKind
@@ -34,7 +34,7 @@ OUTCOME = "outcome"
 """The name of the finding for the scenario's own result."""
 CRASHED = "crashed"
 """The `rule` of the finding for a check that has a bug."""
-DID_NOT_END = Finding(OUTCOME, Verdict.UNKNOWN, "the run did not end")
+DID_NOT_END = amiss(OUTCOME, "the run did not end")
 NO_ENDING = Finding(
     "ending",
     Verdict.SKIPPED,
@@ -148,13 +148,13 @@ def run_check(check: AnyCheck, evidence: Evidence) -> list[Finding]:
         with time_limit(LIMIT_S):
             return run_unguarded(check, evidence)
     except TimeLimitError:
-        return [Finding(name, Verdict.UNKNOWN, f"the check did not end within {LIMIT_S:g} s")]
+        return [amiss(name, f"the check did not end within {LIMIT_S:g} s")]
     except KeyboardInterrupt:
         raise
     except BaseException as error:  # noqa: BLE001
         *traceback, last = user_traceback(error).splitlines()
         reason = f"the check failed: {line_of(error)} {last}".replace(":  ", ": ")
-        return [Finding(name, Verdict.UNKNOWN, reason, details=tuple(traceback), rule=CRASHED)]
+        return [amiss(name, reason, details=tuple(traceback), rule=CRASHED)]
 
 
 def run_unguarded(check: AnyCheck, evidence: Evidence) -> list[Finding]:
@@ -166,7 +166,7 @@ def run_unguarded(check: AnyCheck, evidence: Evidence) -> list[Finding]:
     if name in BUILT_IN_CHECKS:
         return result
     reason = f"the check returned {result!r}, which is not a Finding"
-    return [Finding(name.removeprefix(USER_PREFIX), Verdict.UNKNOWN, reason, rule=CRASHED)]
+    return [amiss(name.removeprefix(USER_PREFIX), reason, rule=CRASHED)]
 
 
 @dataclass(frozen=True)
@@ -214,12 +214,12 @@ def check_run(
 def _run_without_ending(check: AnyCheck, evidence: Evidence, *, is_running: bool) -> list[Finding]:
     """Run a check on a run by hand. A check that cannot decide for lack of an ending counts as not tested."""
     findings = run_check(check, evidence)
-    if not any(finding.verdict is Verdict.UNKNOWN and finding.rule != CRASHED for finding in findings):
+    if not any(finding.verdict is Verdict.UNKNOWN and not finding.is_amiss for finding in findings):
         return findings
     if any(check in workload.final_checks for workload in WORKLOADS.values()):
         return [Finding(name_of(check), Verdict.SKIPPED, "not every acknowledged write was read back")]
     has_active_fault = any(math.isinf(period.until_s) for period in fault_periods(evidence.timeline))
-    if check is faults_hit and is_running and has_active_fault and not bypass_reason(evidence):
+    if check is faults_hit and is_running and has_active_fault:
         return [Finding(name_of(check), Verdict.SKIPPED, "the hits of a fault are counted when it ends, or at `down`")]
     return findings
 

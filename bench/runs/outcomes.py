@@ -9,7 +9,7 @@ from bench.cluster import Cluster
 from bench.core.errors import DidNotStartError, NodeCrashedError, UnsupportedError, ViolationError, WaitTimeoutError
 from bench.core.operations import Outcome
 from bench.core.timeline import PortTaken, ScenarioFailed, select
-from bench.core.verdict import Finding, Verdict, Visibility, cite
+from bench.core.verdict import Finding, Verdict, Visibility, amiss, cite
 from bench.round_engine.runner import NeverServedError
 from bench.runs.checking import CRASHED, OUTCOME
 from bench.runs.manifest import Manifest, RunKind
@@ -53,14 +53,14 @@ def classify(error: BaseException, phase: Phase, cluster: Cluster, manifest: Man
     is_test = phase is Phase.TEST
     match error:
         case KeyboardInterrupt():
-            return Finding(OUTCOME, Verdict.UNKNOWN, "interrupted")
+            return amiss(OUTCOME, "interrupted")
         case ViolationError():
             return _violation(cluster, error)
         case TimeLimitError():
             reason = f"{line_of(error)} {phase} did not finish within {error.seconds:.4g} s".strip()
-            return Finding(OUTCOME, Verdict.UNKNOWN, reason, cluster.now_s, error_details(error), rule=TIME_LIMIT)
+            return amiss(OUTCOME, reason, at_s=cluster.now_s, details=error_details(error), rule=TIME_LIMIT)
         case NeverServedError():
-            return Finding(OUTCOME, Verdict.UNKNOWN, str(error), cluster.now_s, rule=NEVER_SERVED)
+            return amiss(OUTCOME, str(error), at_s=cluster.now_s, rule=NEVER_SERVED)
         case UnsupportedError() if is_test:
             return Finding(OUTCOME, Verdict.SKIPPED, str(error))
         case AssertionError() if phase in (Phase.TEST, Phase.ENDING) and is_raised_by_user(error):
@@ -96,13 +96,13 @@ def _failed_wait(cluster: Cluster, error: WaitTimeoutError | NodeCrashedError, m
         return failure
     if timeout_fails_test(manifest):
         return failure
-    return replace(failure, verdict=Verdict.UNKNOWN, reason=f"did not reach its state: {failure.reason}")
+    return replace(failure, verdict=Verdict.UNKNOWN, reason=f"did not reach its state: {failure.reason}", is_amiss=True)
 
 
 def _unknown(cluster: Cluster, error: BaseException) -> Finding:
     """Return the message of an error that the bench has raised on purpose, and the traceback of any other."""
     if type(error).__module__.startswith(("bench.", "faults.")):
-        return Finding(OUTCOME, Verdict.UNKNOWN, headline(error), cluster.now_s, error_details(error))
+        return amiss(OUTCOME, headline(error), at_s=cluster.now_s, details=error_details(error))
     location = line_of(error)
     is_own_assertion = isinstance(error, AssertionError) and not is_raised_by_user(error)
     is_bug_of_bench = is_own_assertion or not location
@@ -111,7 +111,7 @@ def _unknown(cluster: Cluster, error: BaseException) -> Finding:
     reason = f"{location} {last}".strip()
     if is_own_assertion:
         reason = f"an assertion of the bench failed: {reason}; please report this bug"
-    return Finding(OUTCOME, Verdict.UNKNOWN, reason, cluster.now_s, tuple(frames), rule=CRASHED)
+    return amiss(OUTCOME, reason, at_s=cluster.now_s, details=tuple(frames), rule=CRASHED)
 
 
 def _violation(cluster: Cluster, error: ViolationError) -> Finding:

@@ -26,6 +26,7 @@ from bench.core.verdict import (
     Finding,
     Verdict,
     Visibility,
+    amiss,
     combined,
     first_violation,
     leading_violation,
@@ -52,7 +53,7 @@ from faults.processes.signals import preserving_interrupt
 
 LIMITS_S = {Phase.START: 120.0, Phase.ENDING: LIMIT_S, Phase.STOP: 120.0}
 """The time limit of each phase around the test, at a patience of 1."""
-UNFINISHED_ENDING = Finding(OUTCOME, Verdict.UNKNOWN, "the ending did not finish; please report this bug")
+UNFINISHED_ENDING = amiss(OUTCOME, "the ending did not finish; please report this bug")
 
 OnFailure = Callable[[Cluster, Finding], None]
 
@@ -146,7 +147,7 @@ class Run:
             return violation
         candidates = [finding for finding in self.findings if finding.verdict is self.verdict]
         bench_failures = [finding for finding in candidates if finding.check == no_bench_failure.__name__]
-        return (bench_failures or candidates)[0]
+        return (bench_failures or [finding for finding in candidates if finding.is_amiss] or candidates)[0]
 
     @property
     def leading(self) -> Finding:
