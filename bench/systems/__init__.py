@@ -6,5 +6,5 @@
 * `shipped`: such descriptions of etcd, ZooKeeper, Redis and others, a folder each.
 * `files`: the files that a description mentions. `bundle`: their content, for another machine.
 * `program`, `module`, `forkserver`: node processes. `http_request`, `sessions`: shared HTTP code.
-* `direct_traffic`: clients that bypass their link.
+* `direct_traffic`: clients that bypass their link. `wire`: what the requests of other clients write.
 """

@@ -1,0 +1,8 @@
+"""Decoders of client protocols, which tell from a connection's bytes what its requests write.
+
+* `connection`: picks the decoder from the first bytes. It is the only module that other packages need.
+* `decoder`: what all decoders share.
+* `resp`, `http`, `grpc`, `zookeeper`: one protocol each. `etcd` has the requests that two of them carry.
+
+A request that no decoder knows may write anything, so a gap in these tables never causes a false proof.
+"""

@@ -1,0 +1,77 @@
+"""The decoding of one connection, in whichever protocol it speaks."""
+
+import threading
+from typing import NoReturn
+
+from bench.systems.wire import grpc, http, resp, zookeeper
+from bench.systems.wire.decoder import Decoder, Parser, Report, Stream, Write
+
+
+class DecodedConnection:
+    """Passes each write in a connection's bytes to `report`. `put_path` is that of `HttpDecoder`. Thread-safe.
+
+    In an unknown protocol, and after bytes that do not fit a known one, every request may write anything.
+    """
+
+    def __init__(self, report: Report, put_path: str) -> None:
+        self._report = report
+        self._put_path = put_path
+        self._lock = threading.Lock()
+        self._has_begun = False
+        self._use(_Opaque(report))
+
+    def on_request(self, chunk: bytes) -> None:
+        with self._lock:
+            if not self._has_begun:
+                self._has_begun = True
+                if zookeeper.FOUR_LETTER_READ.match(chunk):
+                    return
+                self._use(self._decoder_for(chunk))
+            self._feed(self._requests, chunk)
+
+    def on_response(self, chunk: bytes) -> None:
+        with self._lock:
+            self._has_begun = True  # In all known protocols, the client speaks first.
+            self._feed(self._responses, chunk)
+
+    def _decoder_for(self, first: bytes) -> Decoder:
+        if grpc.BEGINNING.match(first):
+            return grpc.GrpcDecoder(self._report)
+        if http.BEGINNING.match(first):
+            return http.HttpDecoder(self._report, self._put_path)
+        if resp.BEGINNING.match(first):
+            return resp.RespDecoder(self._report)
+        if zookeeper.BEGINNING.match(first):
+            return zookeeper.ZooKeeperDecoder(self._report)
+        return _Opaque(self._report)
+
+    def _use(self, decoder: Decoder) -> None:
+        self._requests = Stream(decoder.parse_requests)
+        self._responses = Stream(decoder.parse_responses)
+
+    def _feed(self, stream: Stream, chunk: bytes) -> None:
+        try:
+            stream.feed(chunk)
+        except Exception:  # noqa: BLE001  Arbitrary bytes can make a parser raise anything.
+            self._use(_Opaque(self._report))
+            self._report(Write())
+
+
+class _Opaque:
+    """The decoder of an unknown protocol. All bytes between two responses are one write, which never completes."""
+
+    def __init__(self, report: Report) -> None:
+        self._report = report
+        self._awaits_response = False
+
+    def parse_requests(self, stream: Stream) -> Parser[NoReturn]:
+        while True:
+            yield from stream.take_some()
+            if not self._awaits_response:
+                self._awaits_response = True
+                self._report(Write())
+
+    def parse_responses(self, stream: Stream) -> Parser[NoReturn]:
+        while True:
+            yield from stream.take_some()
+            self._awaits_response = False

@@ -1,0 +1,79 @@
+"""The interface of a decoder, and the stream of bytes that it reads."""
+
+from collections.abc import Callable, Generator
+from typing import NamedTuple, NoReturn, Protocol, TypeVar
+
+from bench.core.operations import Outcome
+
+T = TypeVar("T")
+Parser = Generator[None, None, T]
+"""A generator that yields whenever it needs more bytes, and returns what it has parsed."""
+
+
+class Write(NamedTuple):
+    """A request that is more than a read. ``Write()`` may write anything."""
+
+    command: str = ""
+    """Its name in the protocol, such as INCR."""
+    keys: tuple[str, ...] = ()
+    ranges: tuple[tuple[str, str], ...] = ()
+    """Further keys, from the first of each pair up to the second. An empty second one means no end."""
+    is_understood: bool = False
+    """Whether it changes nothing but `keys` and `ranges`."""
+    is_plain: bool = False
+    """Whether it only sets or deletes its keys, without a condition or a time to live."""
+
+
+Complete = Callable[[Outcome], None]
+"""Takes the outcome of a write, OK or FAILED. Until then, the write may still take effect."""
+Report = Callable[[Write], Complete]
+"""Takes a write before the node receives its last byte."""
+
+
+def ignore(outcome: Outcome) -> None:
+    """Complete a read."""
+
+
+class Stream:
+    """One direction of a connection, with the parser that consumes it."""
+
+    def __init__(self, parse: Callable[["Stream"], Parser[NoReturn]]) -> None:
+        self._buffer = bytearray()
+        self._parser = parse(self)
+
+    def feed(self, chunk: bytes) -> None:
+        """Run the parser until it needs more than this chunk. Raises the parser's error."""
+        self._buffer += chunk
+        next(self._parser)
+
+    def take(self, size: int) -> Parser[bytes]:
+        while len(self._buffer) < size:
+            yield
+        taken = bytes(self._buffer[:size])
+        del self._buffer[:size]
+        return taken
+
+    def take_some(self) -> Parser[bytes]:
+        """Take all bytes that have arrived, and at least one."""
+        while not self._buffer:
+            yield
+        return (yield from self.take(len(self._buffer)))
+
+    def take_line(self) -> Parser[bytes]:
+        """Take a line, and return it without its end."""
+        while (end := self._buffer.find(b"\n")) < 0:
+            yield
+        line = yield from self.take(end + 1)
+        return line.rstrip(b"\r\n")
+
+
+class Decoder(Protocol):
+    """The decoder of one connection. Its parsers raise an exception at bytes that do not fit the protocol."""
+
+    def parse_requests(self, stream: Stream) -> Parser[NoReturn]: ...
+
+    def parse_responses(self, stream: Stream) -> Parser[NoReturn]: ...
+
+
+def as_key(name: bytes) -> str:
+    return name.decode(errors="replace")

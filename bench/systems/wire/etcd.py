@@ -1,0 +1,111 @@
+"""The requests of etcd's API v3, as JSON for its HTTP gateway or as protocol buffers for gRPC (etcd's rpc.proto)."""
+
+import base64
+import json
+import re
+from collections.abc import Iterator
+from typing import Any
+
+from bench.systems.wire.decoder import Write, as_key
+
+READS = re.compile(
+    r"/v3\w*/(kv/range|watch|(kv/)?lease/\w+|cluster/member/list|maintenance/(status|hash\w*)|auth/authenticate)"
+    r"|/etcdserverpb\.(KV/Range|Watch/Watch|Lease/\w+|Cluster/MemberList|Maintenance/(Status|Hash\w*)|Auth/Authenticate)"
+)
+"""The paths of requests that name no key to write. A lease deletes only keys that a write has attached to it."""
+WRITES = re.compile(r"(?:/v3\w*/kv|/etcdserverpb\.KV)/(put|deleterange|txn)", re.IGNORECASE)
+
+Message = dict[str, Any]
+"""The fields of a request, by their names in lower case without underscores."""
+FIELDS = {
+    "put": {1: "key", 3: "lease", 5: "ignorevalue", 6: "ignorelease"},
+    "deleterange": {1: "key", 2: "rangeend"},
+    "txn": {2: "success", 3: "failure"},
+    "operation": {2: "requestput", 3: "requestdeleterange", 4: "requesttxn"},
+}
+"""The fields of each message that decide what it writes, by their numbers."""
+VARINT, LENGTH_DELIMITED = 0, 2
+"""The only wire types in these messages."""
+
+
+def write_in_json(method: str, body: bytes) -> Write:
+    """Return the write of a request to the gateway. `method` is the group of `WRITES`."""
+    return _write_of(method.lower(), json.loads(body, object_hook=_from_json))
+
+
+def write_in_protobuf(method: str, body: bytes) -> Write:
+    """Return the write of a request over gRPC. `method` is the group of `WRITES`."""
+    return _write_of(method.lower(), _from_protobuf(method.lower(), body))
+
+
+def _write_of(method: str, request: Message) -> Write:
+    changes = list(_changes(method, request))
+    keys = tuple(as_key(change.get("key", b"")) for change in changes if not change.get("rangeend"))
+    ranges = tuple(_range_of(change) for change in changes if change.get("rangeend"))
+    has_option = any(request.get(name) not in (None, 0, "0") for name in ("lease", "ignorevalue", "ignorelease"))
+    return Write(method, keys, ranges, is_understood=True, is_plain=method != "txn" and not ranges and not has_option)
+
+
+def _changes(method: str, request: Message) -> Iterator[Message]:
+    """Yield the puts and deletions of a request, from both branches of a transaction."""
+    if method != "txn":
+        yield request
+        return
+    for operation in (*request.get("success", ()), *request.get("failure", ())):
+        for name in FIELDS["operation"].values():
+            if name in operation:
+                yield from _changes(name.removeprefix("request"), operation[name])
+
+
+def _range_of(deletion: Message) -> tuple[str, str]:
+    end = deletion["rangeend"]
+    return as_key(deletion.get("key", b"")), "" if end == b"\0" else as_key(end)
+
+
+def _from_json(fields: dict[str, Any]) -> Message:
+    message = {name.replace("_", "").lower(): value for name, value in fields.items() if value is not None}
+    for name in message.keys() & {"key", "rangeend"}:
+        message[name] = base64.urlsafe_b64decode(f"{message[name]}==")  # The gateway accepts every variant.
+    return message
+
+
+def _from_protobuf(kind: str, encoded: bytes) -> Message:
+    message: Message = {}
+    for number, value in _protobuf_fields(encoded):
+        name = FIELDS[kind].get(number)
+        if name is None:
+            continue
+        if kind == "txn":
+            message.setdefault(name, []).append(_from_protobuf("operation", value))
+        elif kind == "operation":
+            message[name] = _from_protobuf(name.removeprefix("request"), value)
+        else:
+            message[name] = value
+    return message
+
+
+def _protobuf_fields(encoded: bytes) -> Iterator[tuple[int, Any]]:
+    """Yield the number of each field, with its integer or its bytes."""
+    position = 0
+    while position < len(encoded):
+        tag, position = _varint(encoded, position)
+        number, wire_type = divmod(tag, 8)
+        value, position = _varint(encoded, position)
+        if wire_type == VARINT:
+            yield number, value
+        elif wire_type == LENGTH_DELIMITED:
+            yield number, encoded[position : position + value]
+            position += value
+        else:
+            raise ValueError(f"field {number} has the wire type {wire_type}")
+
+
+def _varint(encoded: bytes, start: int) -> tuple[int, int]:
+    """Return the integer at `start`, and the position after it."""
+    value = 0
+    for position in range(start, len(encoded)):
+        has_more, bits = divmod(encoded[position], 128)
+        value |= bits << 7 * (position - start)
+        if not has_more:
+            return value, position + 1
+    raise ValueError("the message ends inside an integer")

@@ -1,0 +1,91 @@
+"""gRPC without TLS: the frames of HTTP/2 (RFC 9113), as far as they name a method and carry its request."""
+
+import re
+import struct
+from typing import NamedTuple, NoReturn
+
+import hpack
+
+from bench.core.operations import Outcome
+from bench.systems.wire import etcd
+from bench.systems.wire.decoder import Complete, Parser, Report, Stream, Write
+
+PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
+BEGINNING = re.compile(rb"PRI \* HTTP/2")
+DATA, HEADERS, CONTINUATION = 0, 1, 9
+"""Types of frames."""
+END_HEADERS, PADDED, PRIORITY = 0x4, 0x8, 0x20
+"""Flags of frames."""
+PRIORITY_BYTES = 5
+FRAME_HEADER = struct.Struct("!3sBBI")
+"""The length of the payload, the type, the flags and the stream."""
+MESSAGE_HEADER = struct.Struct("!?I")
+"""Whether a message is compressed, and its length."""
+
+
+class Frame(NamedTuple):
+    type: int
+    flags: int
+    call: int
+    """The number of its stream, which carries one call."""
+    payload: bytes
+
+
+class GrpcDecoder:
+    """Knows the methods of etcd. A call is complete once the server sends a message, which it does not for an error."""
+
+    def __init__(self, report: Report) -> None:
+        self._report = report
+        self._headers = hpack.Decoder()
+        self._incomplete: dict[int, tuple[str, bytearray]] = {}
+        """The method and the bytes so far of each write whose request is still arriving."""
+        self._pending: dict[int, Complete] = {}
+
+    def parse_requests(self, stream: Stream) -> Parser[NoReturn]:
+        yield from stream.take(len(PREFACE))
+        header_block = b""
+        while True:
+            frame = yield from _take_frame(stream)
+            if frame.type in (HEADERS, CONTINUATION):
+                header_block += frame.payload
+                if frame.flags & END_HEADERS:
+                    self._on_call(frame.call, dict(self._headers.decode(header_block, raw=True))[b":path"].decode())
+                    header_block = b""
+            elif frame.type == DATA and frame.call in self._incomplete:
+                self._on_data(frame)
+
+    def parse_responses(self, stream: Stream) -> Parser[NoReturn]:
+        while True:
+            frame = yield from _take_frame(stream)
+            if frame.type == DATA and frame.call in self._pending:
+                self._pending.pop(frame.call)(Outcome.OK)
+
+    def _on_call(self, call: int, path: str) -> None:
+        if write := etcd.WRITES.fullmatch(path):
+            self._incomplete[call] = write[1], bytearray()
+        elif not etcd.READS.fullmatch(path):
+            self._report(Write(path))  # It may be a stream of requests, so no response completes it.
+
+    def _on_data(self, frame: Frame) -> None:
+        method, received = self._incomplete[frame.call]
+        received += frame.payload
+        if len(received) < MESSAGE_HEADER.size:
+            return
+        is_compressed, length = MESSAGE_HEADER.unpack_from(received)
+        if len(received) >= MESSAGE_HEADER.size + length:
+            del self._incomplete[frame.call]
+            message = bytes(received[MESSAGE_HEADER.size :])
+            write = Write(method) if is_compressed else etcd.write_in_protobuf(method, message)
+            self._pending[frame.call] = self._report(write)
+
+
+def _take_frame(stream: Stream) -> Parser[Frame]:
+    """Take a frame, and return it without padding and priority."""
+    header = yield from stream.take(FRAME_HEADER.size)
+    length, kind, flags, call = FRAME_HEADER.unpack(header)
+    payload = yield from stream.take(int.from_bytes(length))
+    if kind in (DATA, HEADERS) and flags & PADDED:
+        payload = payload[1 : len(payload) - payload[0]]
+    if kind == HEADERS and flags & PRIORITY:
+        payload = payload[PRIORITY_BYTES:]
+    return Frame(kind, flags, call, payload)

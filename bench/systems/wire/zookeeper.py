@@ -1,0 +1,73 @@
+"""The protocol of ZooKeeper's clients (zookeeper.jute and ZooDefs.OpCode in its source)."""
+
+import re
+import struct
+from typing import NoReturn
+
+from bench.core.operations import Outcome
+from bench.systems.wire.decoder import Complete, Parser, Report, Stream, Write, as_key
+
+BEGINNING = re.compile(rb"\0\0\0[\x2c\x2d]\0\0\0\0")
+"""The length of a request for a session, and the protocol's version."""
+FOUR_LETTER_READ = re.compile(rb"(conf|cons|envi|isro|mntr|ruok|srvr|stat)\s*$")
+"""A command that is the only request of its connection."""
+READS = frozenset((-11, 3, 4, 6, 8, 9, 11, 12, 13, 17, 18, 22, *range(100, 108)))
+"""The operations that name no znode to write. The end of a session deletes only what it has created as ephemeral."""
+WRITES = {1: "create", 15: "create", 2: "delete", 5: "setData"}
+REFUSALS = frozenset((-101, -102, -103, -108, -110, -111))
+"""No such znode, not authorized, wrong version, ephemeral parent, znode exists, and znode not empty."""
+ANY_VERSION = -1
+PERSISTENT, EPHEMERAL = 0, 1
+"""Modes of a creation. The others add a number to the name, or a time to live."""
+INT = struct.Struct("!i")
+REQUEST_HEADER = struct.Struct("!ii")
+"""The number of the request, and its operation."""
+REPLY_HEADER = struct.Struct("!iqi")
+"""The number of the request, the last transaction, and the error."""
+
+
+class ZooKeeperDecoder:
+    """The key of a znode is its path, with or without the first slash."""
+
+    def __init__(self, report: Report) -> None:
+        self._report = report
+        self._pending: dict[int, Complete] = {}
+
+    def parse_requests(self, stream: Stream) -> Parser[NoReturn]:
+        yield from _take_packet(stream)  # The request for a session has no header.
+        while True:
+            packet = yield from _take_packet(stream)
+            number, operation = REQUEST_HEADER.unpack_from(packet)
+            if operation in WRITES:
+                self._on_write(number, WRITES[operation], packet[REQUEST_HEADER.size :])
+            elif operation not in READS:
+                self._pending[number] = self._report(Write(f"operation {operation}"))
+
+    def parse_responses(self, stream: Stream) -> Parser[NoReturn]:
+        yield from _take_packet(stream)
+        while True:
+            packet = yield from _take_packet(stream)
+            number, _, error = REPLY_HEADER.unpack_from(packet)
+            complete = self._pending.pop(number, None)
+            if complete and (not error or error in REFUSALS):
+                complete(Outcome.FAILED if error else Outcome.OK)
+
+    def _on_write(self, number: int, command: str, arguments: bytes) -> None:
+        """Report a write, whose first argument is the path. The last one is the mode of a creation, or a version."""
+        (length,) = INT.unpack_from(arguments)
+        path = as_key(arguments[INT.size : INT.size + length])
+        (last,) = INT.unpack(arguments[-INT.size :])
+        keys = (path.removeprefix("/"), path)
+        if command != "create" or last == PERSISTENT:
+            is_plain = command == "create" or last == ANY_VERSION
+            self._pending[number] = self._report(Write(command, keys, is_understood=True, is_plain=is_plain))
+        elif last == EPHEMERAL:  # It never completes, because the znode can vanish at any time.
+            self._report(Write(command, keys, is_understood=True))
+        else:
+            numbered = tuple((f"{key}0", f"{key}:") for key in keys)  # The colon follows the digits.
+            self._report(Write(command, keys, numbered, is_understood=True))
+
+
+def _take_packet(stream: Stream) -> Parser[bytes]:
+    length = yield from stream.take(INT.size)
+    return (yield from stream.take(int.from_bytes(length)))

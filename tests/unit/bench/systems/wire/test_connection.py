@@ -1,0 +1,159 @@
+"""The bytes of a connection tell which keys it writes. Whatever they do not tell may write anything."""
+
+import base64
+import json
+import struct
+
+import hpack
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+from kazoo.protocol.serialization import Connect, Create, Delete, GetData, SetData, Transaction
+from redis import Connection
+
+from bench.core.operations import Outcome
+from bench.systems.wire.connection import DecodedConnection
+from bench.systems.wire.decoder import Complete, Write
+
+
+class Tap:
+    """A connection whose requests arrive in pieces, with its writes and their outcomes."""
+
+    def __init__(self, *requests: bytes, put_path: str = "/kv/{key}") -> None:
+        self.writes: list[Write] = []
+        self.outcomes: dict[int, Outcome] = {}
+        self.connection = DecodedConnection(self._report, put_path)
+        self.connection.on_request(requests[0][:60])
+        for byte in b"".join(requests)[min(60, len(requests[0])) :]:
+            self.connection.on_request(bytes([byte]))
+
+    def _report(self, write: Write) -> Complete:
+        number = len(self.writes)
+        self.writes.append(write)
+        return lambda outcome: self.outcomes.update({number: outcome})
+
+    @property
+    def reach(self) -> str:
+        """The written keys and ranges as words. "=" marks a plain write, and "?" one that may write anything."""
+        words = []
+        for write in self.writes:
+            words += [f"{key}{'=' if write.is_plain else ''}" for key in write.keys]
+            words += [f"{first}..{end}" for first, end in write.ranges]
+            if not write.is_understood:
+                words.append("?")
+        return " ".join(words)
+
+
+def resp(*commands: str) -> bytes:
+    return b"".join(Connection().pack_commands([command.split() for command in commands]))
+
+
+def http(request_line: str, **fields: object) -> bytes:
+    body = json.dumps(fields).encode()
+    return f"{request_line} HTTP/1.1\r\nContent-Length: {len(body)}\r\n\r\n".encode() + body
+
+
+def b64(text: str) -> str:
+    return base64.b64encode(text.encode()).decode()
+
+
+def frame(kind: int, flags: int, call: int, payload: bytes) -> bytes:
+    return len(payload).to_bytes(3) + struct.pack("!BBI", kind, flags, call) + payload
+
+
+def grpc(*calls: tuple[str, bytes]) -> bytes:
+    encoder = hpack.Encoder()
+    frames = [b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", frame(4, 0, 0, b"")]
+    for number, (method, message) in enumerate(calls):
+        frames.append(frame(1, 4, 2 * number + 1, encoder.encode({":path": f"/etcdserverpb.{method}"})))
+        frames.append(frame(0, 1, 2 * number + 1, struct.pack("!?I", False, len(message)) + message))
+    return b"".join(frames)
+
+
+def field(number: int, content: bytes) -> bytes:
+    return bytes([number << 3 | 2, len(content)]) + content
+
+
+def packet(content: bytes) -> bytes:
+    return len(content).to_bytes(4) + content
+
+
+def zookeeper(*requests: Create | Delete | GetData | SetData | Transaction) -> bytes:
+    packets = [bytes(Connect(0, 0, 1000, 0, bytes(16), False).serialize())]
+    packets += [struct.pack("!ii", number, each.type) + each.serialize() for number, each in enumerate(requests)]
+    return b"".join(map(packet, packets))
+
+
+@pytest.mark.parametrize(
+    ("requests", "reach"),
+    [
+        (b"PING\r\n", ""),
+        (resp("HELLO 3", "CLIENT SETINFO LIB-NAME x", "GET a", "GETEX a", "SENTINEL masters", "CONFIG GET dir"), ""),
+        (resp("SET a b", "incr b", "SET c d PX 200", "GETEX d PERSIST"), "a= b c d"),
+        (resp("MSET a 1 b 2", "DEL c d", "RENAME e f", "BLPOP g 5"), "a= b= c= d= e f g"),
+        (resp("FLUSHALL"), ".."),
+        (resp("SELECT 1", "SET a 1", "FLUSHDB"), "1/a= ?"),
+        (resp("EVAL script 1 a b"), "a ?"),
+        (resp("CONFIG SET appendonly no", "REPLICAOF NO ONE", "JSON.SET a . 1"), "? ? ?"),
+        (http("GET /kv/a"), ""),
+        (http("PUT /kv/a%20b") + http("DELETE /kv/c"), "a b= c="),
+        (http("DELETE /kv/a?recurse"), "a ?"),
+        (http("POST /batch/set"), "?"),
+        (http("POST /v3/kv/range", key=b64("a")) + http("POST /v3/lease/grant"), ""),
+        (http("POST /v3/kv/put", key=b64("a")) + http("POST /v3/kv/put", key=b64("b"), lease="7"), "a= b"),
+        (http("POST /v3/kv/deleterange", key=b64("a"), range_end=b64("b")), "a..b"),
+        (http("POST /v3/kv/txn", compare=[{"key": b64("a")}], failure=[{"requestPut": {"key": b64("b")}}]), "b"),
+        (http("POST /v3/cluster/member/remove"), "?"),
+        (grpc(("KV/Range", field(1, b"a")), ("Watch/Watch", b"")), ""),
+        (grpc(("KV/Put", field(1, b"a") + field(2, b"1")), ("KV/Put", field(1, b"b") + b"\x18\x81\x01")), "a= b"),
+        (grpc(("KV/DeleteRange", field(1, b"a") + field(2, b"\0"))), "a.."),
+        (grpc(("KV/Txn", field(1, field(3, b"a")) + field(2, field(2, field(1, b"b"))))), "b"),
+        (grpc(("Cluster/MemberRemove", b"")), "?"),
+        (b"srvr", ""),
+        (zookeeper(GetData("/a", None)), ""),
+        (zookeeper(SetData("/a", b"1", -1), Delete("/b", 4)), "a= /a= b /b"),
+        (zookeeper(Create("/a", b"", [], 2)), "a /a a0..a: /a0../a:"),
+        (zookeeper(Transaction([Delete("/a", -1)])), "?"),
+        (b"\x16\x03\x01 the first bytes of TLS", "?"),
+        (resp("GET a") + b"*x\r\n", "?"),
+    ],
+)
+def test_the_requests_tell_what_they_write(requests: bytes, reach: str) -> None:
+    assert Tap(requests).reach == reach
+
+
+def test_a_get_may_write_unless_the_system_writes_with_another_method() -> None:
+    assert Tap(http("GET /set?key=a"), put_path="").reach == "?"
+
+
+@pytest.mark.parametrize(
+    ("requests", "responses", "outcomes"),
+    [
+        (resp("MGET a b", "SET a 1"), b"*2\r\n$3\r\n+OK\r\n$-1\r\n", {}),
+        (resp("MGET a b", "SET a 1"), b"*2\r\n$3\r\n+OK\r\n$-1\r\n+OK\r\n", {0: Outcome.OK}),
+        (resp("SET a 1", "SET b 1"), b"-READONLY a replica\r\n-TIMEOUT not yet\r\n", {0: Outcome.FAILED}),
+        (resp("SET a 1"), b">2\r\n+message\r\n+1\r\n", {}),
+        (resp("MULTI", "INCR a", "EXEC"), b"+OK\r\n+QUEUED\r\n", {}),
+        (resp("MULTI", "INCR a", "EXEC"), b"+OK\r\n+QUEUED\r\n*1\r\n:1\r\n", {0: Outcome.OK}),
+        (http("PUT /kv/a"), b"HTTP/1.1 200 OK\r\n\r\n", {0: Outcome.OK}),
+        (http("PUT /kv/a"), b"HTTP/1.1 307 Temporary Redirect\r\n\r\n", {0: Outcome.FAILED}),
+        (http("PUT /kv/a"), b"HTTP/1.1 503 Service Unavailable\r\n\r\n", {}),
+        (grpc(("KV/Put", field(1, b"a")), ("KV/Put", field(1, b"b"))), frame(0, 0, 3, bytes(5)), {1: Outcome.OK}),
+        (zookeeper(Delete("/a", -1)), packet(b"") + packet(struct.pack("!iqi", 0, 9, -101)), {0: Outcome.FAILED}),
+        (zookeeper(Create("/a", b"", [], 0)), packet(b"") + packet(bytes(16)), {0: Outcome.OK}),
+        (zookeeper(Create("/ephemeral", b"", [], 1)), packet(b"") + packet(bytes(16)), {}),
+    ],
+)
+def test_only_a_final_response_completes_a_write(
+    requests: bytes, responses: bytes, outcomes: dict[int, Outcome]
+) -> None:
+    tap = Tap(requests)
+    tap.connection.on_response(responses)
+    assert tap.outcomes == outcomes
+
+
+@given(st.sampled_from([resp("GET a"), http("GET /"), grpc(), zookeeper()]), st.binary(), st.binary())
+def test_no_bytes_break_the_connection(beginning: bytes, request: bytes, response: bytes) -> None:
+    tap = Tap(beginning, request)
+    tap.connection.on_response(response)
+    tap.connection.on_request(request)
