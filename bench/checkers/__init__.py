@@ -14,7 +14,7 @@ incomplete is UNKNOWN.
 * `crashes`, `logs`: CRASH, if a node exits by itself, hangs at a stop, or logs a panic.
 * `circumstances`: the other events around a finding, for its notes and for the description's `expected`.
 * `availability`, `fault_coverage`: UNKNOWN, if too few operations succeeded, the faults missed or the bench failed.
-* `unrecorded`: UNKNOWN in place of a violation that the writes of another client could explain.
+* `unrecorded`: how far the writes of other clients cast doubt on a violation.
 
 The checks of what clients read and write belong to their workload: see `bench.workloads`.
 `bench.runs.check_table` lists all checks.

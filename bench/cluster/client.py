@@ -1,9 +1,9 @@
 """The synchronous client of scenarios and tests."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, get_type_hints
 
 from msgspec.structs import replace
 
@@ -23,10 +23,10 @@ from bench.core.operations import (
     Transfer,
 )
 from bench.text.phrases import without_middle
-from bench.workloads import request_types
+from bench.workloads import request_types, supported_workloads
 from bench.workloads.key_value.client import KeyValueClient
-from bench.workloads.key_value.requests import DeleteAll, Freshness, Get, Item
-from faults.arguments import converts_method_arguments
+from bench.workloads.key_value.requests import DeleteAll, Freshness, Get, Item, Put
+from faults.arguments import convert, converts_method_arguments
 from faults.errors import UserError
 
 
@@ -87,11 +87,11 @@ class Recorded:
 
 @contextmanager
 def recording(backend: Backend, client: int, node: str, request: Invoke) -> Iterator[Recorded]:
-    """Record the block as one operation, for `Cluster.record`. Raises UserError for a result of the wrong type."""
-    declared = _as_workload_request(request, has_keys=backend.supports("put"))
+    """Record the block as one operation, for `Cluster.record`. Raises UserError for a value of the wrong type."""
+    declared = _as_workload_request(request, backend)
     recorded = Recorded()
     number = backend.history.invoked(client, node, declared, backend.now_s)
-    backend.history.open_blocks.add(number)
+    backend.history.open_blocks[number] = declared
     response = Response(Outcome.UNKNOWN, "the result is invalid")
     try:
         try:
@@ -102,28 +102,42 @@ def recording(backend: Backend, client: int, node: str, request: Invoke) -> Iter
         try:
             if isinstance(declared, DeleteAll) and request.function == "delete":
                 response = Response(Outcome.OK)
+            elif isinstance(declared, Put) and recorded.result is False and recorded.failure is None:
+                raise ValueError('no result, and call operation.fail("why") if the write had no effect')
             elif recorded.failure is None:
                 response = declared.response_to(recorded.result, ())
         except ValueError as error:
             raise UserError(f"cannot record {recorded.result!r:.40} for {request.function}; set {error}") from None
     finally:
-        backend.history.open_blocks.remove(number)
+        del backend.history.open_blocks[number]
         if recorded.failure is not None:
             response = Response(Outcome.FAILED, recorded.failure)
         backend.history.completed(number, response, backend.now_s)
 
 
-def _as_workload_request(request: Invoke, *, has_keys: bool) -> Request:
-    """Return the request of a built-in workload that has this function and these arguments, if there is one."""
-    match request.function, request.arguments, request.access:
-        case "get", (str(key),), Access.FRESH_READ if has_keys:
-            return Get(key, Freshness.LINEARIZABLE)
-        case "get", (str(key),), Access.STALE_READ if has_keys:
-            return Get(key, Freshness.STALE)
-        case "delete", (str(key),), _ if has_keys:
+def _as_workload_request(request: Invoke, backend: Backend) -> Request:
+    """Return the request of a built-in workload that has this function and these arguments, if there is one.
+
+    Raises UserError if it differs from one of the system's requests only in the type of an argument.
+    """
+    has_keys = backend.supports("put")
+    match request.function, request.arguments:
+        case "get", (key,) if has_keys:
+            return Get(key, Freshness.LINEARIZABLE if request.access is Access.FRESH_READ else Freshness.STALE)
+        case "delete", (key,) if has_keys:
             return DeleteAll((Item(key),))  # A `Delete` would also claim that the key existed.
     for access in (request.access, *Access):
         declared = as_declared(replace(request, access=access), request_types())
         if not isinstance(declared, Invoke):
             return declared
+    for workload in supported_workloads(backend):
+        for kind in workload.request_types:
+            if vars(kind).get("function") == request.function and len(kind.__match_args__) == len(request.arguments):
+                _require_types(kind, request.arguments)
     return request
+
+
+def _require_types(kind: type[Request], arguments: Sequence[Any]) -> None:
+    types = get_type_hints(kind)
+    for name, argument in zip(kind.__match_args__, arguments, strict=True):
+        convert(argument, types[name], name, f"record({vars(kind)['function']!r})")

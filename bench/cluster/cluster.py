@@ -22,7 +22,7 @@ from bench.core.capabilities import CAPABILITIES
 from bench.core.errors import NoSuchNodeError, WaitTimeoutError
 from bench.core.operations import Access, Invoke, Operation, Request
 from bench.core.status import NodeStatus, elected_leader
-from bench.core.timeline import Remark
+from bench.core.timeline import KeysShared, RecordingBegan, Remark
 from bench.core.workload import FULL_SPEED, OpGenerator, Rate
 from bench.ending.attempt import Attempt, has_converged, new_ending
 from bench.ending.ending import Ending
@@ -614,8 +614,8 @@ class Cluster:
         `port` names another of the description's ports, as in ``cluster.client_address("n1", "sentinel")``. A port that
         is not for clients has no client link, so its own address is returned. Raises UserError for an unknown one.
 
-        Whatever that client sends outside `record` may be a write, so a violation that it could explain is UNKNOWN.
-        With `recorded`, you vouch that every write is inside `record`, and handshakes or heartbeats raise no doubt.
+        The keys that your client writes outside `record` are not tested; see `share_keys`. With `recorded`, you vouch
+        that every write is inside `record`, and the bench does not look at the bytes.
         """
         routes = self.backend.links.client_routes(self.resolve(node), recorded=recorded)
         _, address = routes[require_known("port", port or next(iter(routes)), routes)]
@@ -664,12 +664,26 @@ class Cluster:
 
         ``operation.fail("why")`` records that it had no effect, and an exception leaves its outcome unknown. `access`
         states whether the operation writes or reads. Each thread counts as one client.
+
+        For the built-in checks, a write counts as unrecorded if no workload has its function, or if its bytes show more
+        than the block says, such as a "put" with a time to live. Raises UserError for an argument of the wrong type.
         """
         thread = threading.get_ident()
         if thread not in self._client_by_thread:
             self._client_by_thread[thread] = next(self.backend.client_numbers)
+            self.timeline.record(RecordingBegan(self.now_s, self._client_by_thread[thread]))
         request = Invoke(function, arguments, access)
         return recording(self.backend, self._client_by_thread[thread], self.resolve(node), request)
+
+    def share_keys(self, *keys: str) -> None:
+        """Declare that your own clients and applications write these keys, and none of the test's others.
+
+            cluster.share_keys("visits", "session:*")
+
+        These keys are not tested, for the whole run. A ``*`` matches any text. The call is needed only where the bench
+        cannot decode the requests, as under TLS. Without arguments, it declares that they write none of the keys.
+        """
+        self.timeline.record(KeysShared(self.now_s, keys))
 
     # Reading everything
 

@@ -2,10 +2,10 @@
 
 import itertools
 import math
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from functools import cached_property
-from typing import Any, Self
+from typing import Any, Self, TypeVar, cast
 
 import msgspec
 
@@ -14,6 +14,7 @@ from bench.core.expected import Expected
 from bench.core.operations import NO_RESPONSE, Operation
 from bench.core.timeline import ApplicationStarted, R, Ready, Record, ScenarioEnded, select
 
+T = TypeVar("T")
 TraceRecord = Mapping[str, Any]
 """One line of the trace that a node writes itself: `at_s`, `event` and the event's own fields."""
 
@@ -50,6 +51,16 @@ class Evidence:
     def records(self, kind: type[R]) -> Iterator[R]:
         """Yield the timeline's records that are instances of `kind`, a class of `bench.core.timeline`, in order."""
         return select(self.timeline, kind)
+
+    def derive(self, function: Callable[[Self], T]) -> T:
+        """Return `function` of this evidence, which is computed only once."""
+        if function not in self._derived:
+            self._derived[function] = function(self)
+        return cast(T, self._derived[function])
+
+    @cached_property
+    def _derived(self) -> dict[object, object]:
+        return {}
 
     def until(self, at_s: float) -> Self:
         """Return the evidence of a run that ends at `at_s`.

@@ -380,17 +380,37 @@ class Logged(NodeRecord, frozen=True):
 
 
 class UnrecordedRequest(NodeRecord, frozen=True):
-    """The arrival of another client's request, which the history lacks and which may be a write."""
+    """The arrival of another client's request, which the history lacks and which is not known to be a mere read."""
 
     number: int
+    command: str = ""
+    """Its name in its protocol, such as INCR, or "" if the bench cannot decode it."""
+    keys: tuple[str, ...] = ()
+    ranges: tuple[tuple[str, str], ...] = ()
+    """Further keys that it writes, from the first of each pair up to the second. An empty second one means no end."""
+    is_understood: bool = False
+    """Whether it changes nothing but `keys` and `ranges`."""
+    is_in_block: bool = False
+    """Whether it came inside `Cluster.record`, for a function that only the user's own checks can know."""
 
 
 class UnrecordedResponse(Record, frozen=True):
-    """A part of the response to the `UnrecordedRequest` with this number."""
+    """The final response to the `UnrecordedRequest` with this number. Without one, that may still take effect."""
 
     number: int
-    is_conclusive: bool = True
-    """False if the request may yet take effect, or if the response sends its client to an unwatched address."""
+    is_refusal: bool = False
+
+
+class KeysShared(Record, frozen=True):
+    """The test's declaration that requests which the bench cannot decode write only these keys, or patterns of keys."""
+
+    patterns: tuple[str, ...]
+
+
+class RecordingBegan(Record, frozen=True):
+    """The first use of `Cluster.record` by a thread, whose operations have this `client` in the history."""
+
+    client: int
 
 
 class EndingBegan(Record, frozen=True):

@@ -34,6 +34,8 @@ request, so other clients must not wait for it. Example::
 NextRead = Callable[[Operation], Request | None]
 Unread = Callable[[Evidence, Collection[str], float], Sequence[Request]]
 """A pure function of the evidence, some nodes and a time: see `Workload.unread`."""
+WasWritten = Callable[[str, float, float], bool]
+"""Whether another client may have written a key between two times, in seconds."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -92,8 +94,8 @@ class Workload:
     """Returns a fresh read, given the name of a `write`. Its result is the text."""
     read_copy: Callable[[Sequence[str]], Request] | None = None
     """Returns a read of one or several names from the node's own copy, which may be stale."""
-    despite_other_clients: Callable[[Check, Evidence], Finding | None] = lambda *_: None
-    """Runs one of the checks so that it reports only a violation that no unrecorded write can explain."""
+    despite_other_clients: Callable[[Check, Evidence, WasWritten], Finding | None] = lambda *_: None
+    """Runs one of the checks without what other clients' writes can explain, or returns None if it cannot tell."""
     request_types: tuple[type[Request], ...] = ()
     """The classes of its requests, which a stored history is read back into. `Invoke` needs no entry."""
 

@@ -1,8 +1,8 @@
 """The traffic of clients other than the bench's, such as `curl`, a test's own library or an application.
 
 Each client link has a second proxy for them, at the address that users see. A relay behind that proxy notes in the
-timeline when their requests reach the node, and when it responds. It stores none of their bytes.
-`bench.checkers.unrecorded` decides what that means for a finding.
+timeline which keys their requests write, as far as `bench.systems.wire` can tell, and when the node responds. It stores
+no values. `bench.checkers.unrecorded` decides what that means for a finding.
 """
 
 import contextlib
@@ -13,27 +13,31 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from functools import partial
 
+from bench.checkers.unrecorded import names_without_prefixes
 from bench.core.history import History
+from bench.core.operations import Invoke, Outcome, Request
 from bench.core.timeline import Timeline, UnrecordedRequest, UnrecordedResponse
 from bench.systems.protocol import NodePlan
+from bench.systems.wire.connection import DecodedConnection
+from bench.systems.wire.decoder import Complete, Write, ignore
+from bench.workloads.key_value.requests import REQUEST_TYPES, WriteRequest
 from faults.links import CLIENT, Link, Route
 from faults.network.relay import Relay
 
-HTTP_READ = re.compile(rb"(GET|HEAD) \S+ HTTP/1\.[01]\r\n([^\r\n]+\r\n)*\r\n")
-FINAL_RESPONSE = re.compile(rb"HTTP/1\.[01] (?!202|408)[234]|(\+\w+|[:$*%]-?\d+)\r\n")
-"""The beginning of an HTTP/1 or RESP response that ends its request. In any other protocol, it may report a timeout."""
+DISCOVERY = Write("a request whose response names an address that the bench does not watch")
+"""Stands for all that the client may send to that address."""
 
 
 class ExternalClients:
-    """The relays in front of the nodes. With `get_only_reads`, an HTTP GET is known to change nothing."""
+    """The relays in front of the nodes. `put_path` is that of the system's definition."""
 
-    def __init__(self, history: History, timeline: Timeline, *, get_only_reads: bool) -> None:
-        self.timeline = timeline
-        self.numbers = itertools.count()
+    def __init__(self, history: History, timeline: Timeline, put_path: str) -> None:
+        self.put_path = put_path
         self.messages = Counter[Link]()
         """The chunks that have passed each link. Unlike the kernel's counters, they outlast a close."""
         self._history = history
-        self._get_only_reads = get_only_reads
+        self._timeline = timeline
+        self._numbers = itertools.count()
         self._relays: list[Relay] = []
         self._unwatched_port: re.Pattern[bytes] | None = None
         """Matches the client ports that have no relay. None until `relayed` gets the ports."""
@@ -66,45 +70,53 @@ class ExternalClients:
         """Return the sockets from the relays to the nodes."""
         return set[int]().union(*(relay.inodes for relay in self._relays))
 
-    def may_be_unrecorded_write(self, link: Link, request: bytes) -> bool:
-        is_read = self._get_only_reads and HTTP_READ.fullmatch(request)
-        is_recorded = link.source == CLIENT and self._history.open_blocks
-        return not is_read and not is_recorded
+    def report(self, link: Link, write: Write) -> Complete:
+        """Record a write that has arrived over `link`, unless an open block of `Cluster.record` describes it."""
+        blocks = list(self._history.open_blocks.values()) if link.source == CLIENT else []
+        if any(_describes(request, write) for request in blocks):
+            return ignore
+        number = next(self._numbers)
+        is_in_block = any(isinstance(request, Invoke) for request in blocks)
+        reach = (write.command, write.keys, write.ranges, write.is_understood)
+        self._timeline.record(UnrecordedRequest(self._timeline.clock(), link.target, number, *reach, is_in_block))
+        return partial(self._complete, number)
 
-    def is_conclusive(self, link: Link, first_chunk: bytes, chunk: bytes) -> bool:
-        """Return False if the request may still take effect, or if its client may continue where no relay sees it."""
-        if not FINAL_RESPONSE.match(first_chunk):
-            return False
-        if link.source != CLIENT:  # All connections of an application pass a relay.
-            return True
-        return self._unwatched_port is None or not self._unwatched_port.search(chunk)
+    def _complete(self, number: int, outcome: Outcome) -> None:
+        self._timeline.record(UnrecordedResponse(self._timeline.clock(), number, outcome is Outcome.FAILED))
+
+    def names_unwatched_port(self, response: bytes) -> bool:
+        return self._unwatched_port is not None and self._unwatched_port.search(response) is not None
+
+
+def _describes(recorded: Request, write: Write) -> bool:
+    """Return whether the checks of the built-in workloads see the write as this recorded request."""
+    if not isinstance(recorded, REQUEST_TYPES):
+        return not isinstance(recorded, Invoke)
+    if not write.keys and not write.ranges:
+        return True  # The bytes cannot tell, so the user's word counts.
+    if not isinstance(recorded, WriteRequest):
+        return False
+    is_conditional = any(item.expected_index is not None for item in recorded.items)
+    has_same_keys = all(set(recorded.objects) & set(names_without_prefixes(key)) for key in write.keys)
+    return has_same_keys and (write.is_plain or is_conditional)
 
 
 class _Connection:
-    """The observer of one connection. All bytes between two responses count as one request."""
+    """The observer of one connection."""
 
     def __init__(self, clients: ExternalClients, link: Link) -> None:
         self._clients = clients
-        self._timeline = clients.timeline
         self._link = link
-        self._request: int | None = None
-        """The number of the last request, if it may have been an unrecorded write."""
-        self._response = b""
-        """The first chunk of the response to the last request."""
+        self._decoded = DecodedConnection(partial(clients.report, link), clients.put_path)
+        self._looks_for_addresses = link.source == CLIENT  # All connections of an application pass a relay.
 
     def on_request(self, chunk: bytes) -> None:
         self._clients.messages[self._link] += 1
-        if self._response:
-            self._request = None
-            self._response = b""
-        if self._request is None and self._clients.may_be_unrecorded_write(self._link, chunk):
-            self._request = next(self._clients.numbers)
-            self._timeline.record(UnrecordedRequest(self._timeline.clock(), self._link.target, self._request))
+        self._decoded.on_request(chunk)
 
     def on_response(self, chunk: bytes) -> None:
         self._clients.messages[self._link.reverse] += 1
-        request = self._request
-        self._response = self._response or chunk
-        if request is not None:
-            is_conclusive = self._clients.is_conclusive(self._link, self._response, chunk)
-            self._timeline.record(UnrecordedResponse(self._timeline.clock(), request, is_conclusive))
+        self._decoded.on_response(chunk)
+        if self._looks_for_addresses and self._clients.names_unwatched_port(chunk):
+            self._looks_for_addresses = False
+            self._clients.report(self._link, DISCOVERY)

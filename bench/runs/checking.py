@@ -13,7 +13,7 @@ from functools import partial
 from bench.analysis.periods import fault_periods
 from bench.checkers.circumstances import with_consequences, with_notes
 from bench.checkers.fault_coverage import faults_hit, some_fault_hit
-from bench.checkers.unrecorded import unless_explained
+from bench.checkers.unrecorded import UnrecordedWrites, unless_explained, unrecorded_writes, with_note_on_blocks
 from bench.core.evidence import Evidence
 from bench.core.verdict import Check, Finding, Verdict, Visibility, amiss, combined
 from bench.core.workload import Workload
@@ -102,11 +102,13 @@ def _despite_other_clients(violation: Finding, check: AnyCheck, evidence: Eviden
     """If the check reads the history, allow for the writes of clients that the history lacks."""
     workload = next((workload for workload in WORKLOADS.values() if check in workload.all_checks), None)
     if workload is not None:
-        find_proof = partial(workload.despite_other_clients, lambda part: run(check, part)[0], evidence)
-        return unless_explained(violation, evidence, find_proof)
-    if name_of(check).startswith(USER_PREFIX) and (violation.operations or violation.check == OWN_CHECK):
-        return unless_explained(violation, evidence, lambda: None)
-    return violation
+        check_again = partial(workload.despite_other_clients, lambda part: run(check, part)[0], evidence)
+        finding = unless_explained(violation, unrecorded_writes(evidence), check_again)
+    elif name_of(check).startswith(USER_PREFIX) and (violation.operations or violation.check == OWN_CHECK):
+        finding = unless_explained(violation, UnrecordedWrites(evidence, for_own_check=True), lambda _: None)
+    else:
+        return violation
+    return with_note_on_blocks(finding, evidence)
 
 
 def name_of(check: AnyCheck) -> str:

@@ -27,6 +27,7 @@ from bench.core.verdict import (
     Verdict,
     Visibility,
     amiss,
+    by_precedence,
     combined,
     first_violation,
     leading_violation,
@@ -147,7 +148,8 @@ class Run:
             return violation
         candidates = [finding for finding in self.findings if finding.verdict is self.verdict]
         bench_failures = [finding for finding in candidates if finding.check == no_bench_failure.__name__]
-        return (bench_failures or [finding for finding in candidates if finding.is_amiss] or candidates)[0]
+        amiss_findings = [finding for finding in by_precedence(candidates) if finding.is_amiss]
+        return (bench_failures or amiss_findings or candidates)[0]
 
     @property
     def leading(self) -> Finding:

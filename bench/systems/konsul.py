@@ -35,7 +35,7 @@ class KonsulDefinition(SystemDefinition):
 
     both_ways = False
     http_scheme = "http"
-    get_only_reads = True
+    put_path = "/kv/{key}"
     guarantees: Mapping[str, str] = {
         "deletes": "strict",
         "monotonic_reads": "all",

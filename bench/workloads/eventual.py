@@ -18,8 +18,8 @@ from bench.checkers.calls import violation
 from bench.checkers.liveness import Outage, first_unexpected, healed_s, settling_s
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Request
-from bench.core.verdict import Anomaly, Finding, Verdict, passed
-from bench.core.workload import OpGenerator, Workload
+from bench.core.verdict import Anomaly, Check, Finding, Verdict, passed
+from bench.core.workload import OpGenerator, WasWritten, Workload
 from bench.text.phrases import short
 from bench.workloads.key_value.anomalies import shown_value
 from bench.workloads.key_value.histories import KeyHistory, key_histories
@@ -262,6 +262,13 @@ def newer_writes_win(evidence: Evidence) -> Finding:
     return passed(check, count, reason, "no node overwrote a key while clocks were true")
 
 
+def _despite_other_clients(check: Check, evidence: Evidence, was_written: WasWritten) -> Finding:
+    """Leave out the keys that others have written. Even an older write of theirs may win."""
+    theirs = {key for key in key_histories(evidence) if was_written(key, -math.inf, math.inf)}
+    history = tuple(op for op in evidence.history if theirs.isdisjoint(op.request.objects))
+    return check(replace(evidence, history=history))
+
+
 EVENTUAL = Workload(
     name="eventual",
     generator=_generator,
@@ -270,6 +277,7 @@ EVENTUAL = Workload(
     write=Put,
     checks=(stale_reads_were_written,),
     final_checks=(writes_survive_eventually, newer_writes_win, replicas_agree),
+    despite_other_clients=_despite_other_clients,
     request_types=(Put, Get, Delete),
 )
 EVENTUAL_WITH_DELETES = replace(EVENTUAL, generator=partial(_generator, deletes=0.5), needs=(*EVENTUAL.needs, "delete"))

@@ -55,7 +55,7 @@ class Definition(SystemDefinition):
         self.expected = description.expected
         self.nodes = len(self.roles) or description.nodes
         self.http_scheme = "" if description.put is None else description.scheme
-        self.get_only_reads = description.put is not None and description.put.method.upper() != "GET"
+        self.put_path = _put_path(description)
         self.checksummed_files = description.checksummed_files
         self.joins_before_start = description.join_arguments is not None
         self.description = description
@@ -293,3 +293,13 @@ def _functions_of_closest_workload(served: set[str]) -> list[str]:
     for workload in (*WORKLOADS.values(), *VARIANTS):
         candidates.append([need for need in workload.needs if need in FUNCTIONS])
     return max(candidates, key=lambda functions: len(served.intersection(functions)) / len(functions))
+
+
+def _put_path(description: Description) -> str:
+    """Return the path of `put`, unless a request to it may also be a read."""
+    put = description.put
+    get = description.get
+    if put is None or put.method.upper() == "GET":
+        return ""
+    is_shared = get is not None and get.path == put.path and get.method.upper() != "GET"
+    return "" if is_shared else put.path

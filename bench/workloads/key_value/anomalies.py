@@ -14,9 +14,10 @@ from dataclasses import replace
 
 from bench.analysis.periods import cluster_fault_periods
 from bench.checkers.calls import violation
+from bench.checkers.unrecorded import unrecorded_writes
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation
-from bench.core.timeline import Status, Stopped, UnrecordedRequest
+from bench.core.timeline import Status, Stopped
 from bench.core.verdict import Anomaly, Finding
 from bench.text.phrases import short
 from bench.workloads.key_value.histories import Effect, KeyHistory, KeyRead
@@ -44,8 +45,7 @@ def name_wrong_read(
         if finding := wrong.as_failed_write():
             return finding
         # Another client may have written the value. The read has then still missed the acknowledged write.
-        unrecorded = evidence.records(UnrecordedRequest)
-        has_other_writer = any(request.at_s < read.operation.completed_s for request in unrecorded)
+        has_other_writer = unrecorded_writes(evidence).first_s < read.operation.completed_s
         if missed is None or not has_other_writer:
             return wrong.as_corrupt_read()
     overwrite = missed or wrong.overwrite()

@@ -64,11 +64,7 @@ class KeyHistory:
 
 def key_histories(evidence: Evidence) -> Mapping[str, KeyHistory]:
     """Return each key's history. Cached on the evidence, because splitting costs as much as most checks."""
-    cache = vars(evidence)  # The evidence is frozen, so this writes to it as `cached_property` does.
-    if __name__ not in cache:
-        cache[__name__] = _split_history(evidence)
-    histories: Mapping[str, KeyHistory] = cache[__name__]
-    return histories
+    return evidence.derive(_split_history)
 
 
 def _split_history(evidence: Evidence) -> dict[str, KeyHistory]:

@@ -13,14 +13,13 @@ import math
 
 from msgspec.structs import replace
 
-from bench.checkers.unrecorded import UnrecordedWrites
+from bench.checkers.unrecorded import unrecorded_writes
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome
-from bench.core.timeline import UnrecordedRequest
 from bench.core.verdict import Check, Finding, Verdict
+from bench.core.workload import WasWritten
 from bench.workloads.key_value.histories import Replicas, fresh_reads, key_histories
 from bench.workloads.key_value.requests import Delete, DeleteAll, Get, GetAll, Item, SetAll, WriteRequest
-from faults.phrases import counted
 
 MAX_KEYS_NAMED = 3
 
@@ -39,23 +38,29 @@ def without_foreign_reads(evidence: Evidence) -> Evidence:
     return dataclasses.replace(evidence, history=tuple(history))
 
 
-def unchecked_reads(evidence: Evidence) -> list[Finding]:
-    """Return a SKIPPED finding that names the keys of the foreign reads, if there are any."""
-    foreign = _foreign_reads(evidence)
-    if not foreign:
+def keys_of_other_clients(evidence: Evidence) -> list[Finding]:
+    """Return a SKIPPED finding that names the keys which the checks have left to other clients, if there are any."""
+    unrecorded = unrecorded_writes(evidence)
+    if unrecorded.first_s == math.inf:
         return []
-    keys = sorted(set[str]().union(*foreign.values()))
-    names = ", ".join(map(repr, keys[:MAX_KEYS_NAMED]))
+    keys = set[str]().union(*_foreign_reads(evidence).values())
+    for key, history in key_histories(evidence).items():
+        first_s = min((write.invoked_s for write, _ in history.writes), default=math.inf)
+        if history.writes and unrecorded.have_named(key, first_s, math.inf):
+            keys.add(key)
+    if not keys:
+        return []
+    names = ", ".join(map(repr, sorted(keys)[:MAX_KEYS_NAMED]))
     if len(keys) > MAX_KEYS_NAMED:
         names += f" and {len(keys) - MAX_KEYS_NAMED} more"
-    reason = f"{counted(len(foreign), 'read')} of {names}, which only an application or another client may have written"
-    return [Finding("keys_of_other_clients", Verdict.SKIPPED, reason)]
+    reason = f"the reads of {names} after a write of an application or another client"
+    return [Finding(keys_of_other_clients.__name__, Verdict.SKIPPED, reason)]
 
 
 def _foreign_reads(evidence: Evidence) -> dict[int, set[str]]:
     """Return the keys of the foreign reads, by the position of their operation in the history."""
-    first_s = min((request.at_s for request in evidence.records(UnrecordedRequest)), default=None)
-    if first_s is None:
+    first_s = unrecorded_writes(evidence).first_s
+    if first_s == math.inf:
         return {}
     written = {key for op in evidence.history if isinstance(op.request, WriteRequest) for key in op.request.objects}
     foreign = {}
@@ -67,17 +72,17 @@ def _foreign_reads(evidence: Evidence) -> dict[int, set[str]]:
     return foreign
 
 
-def check_certain_part(check: Check, evidence: Evidence) -> Finding:
+def check_certain_part(check: Check, evidence: Evidence, was_written: WasWritten) -> Finding:
     """Run the check without the observations that an unrecorded write can explain."""
-    observations = _Observations(evidence)
+    observations = _Observations(evidence, was_written)
     parts = [observations.certain_part(op) for op in evidence.history]
     history = tuple(part for part in parts if part is not None)
     return check(dataclasses.replace(evidence, history=history))
 
 
 class _Observations:
-    def __init__(self, evidence: Evidence) -> None:
-        self._unrecorded = UnrecordedWrites(evidence)
+    def __init__(self, evidence: Evidence, was_written: WasWritten) -> None:
+        self._was_written = was_written
         self._replicas = Replicas(evidence)
         self._is_fresh = fresh_reads(evidence)
         self._acknowledged = {
@@ -112,7 +117,7 @@ class _Observations:
                 return True
         since_s = last.invoked_s if last else -math.inf
         until_s = math.inf if op.outcome is Outcome.UNKNOWN else op.completed_s
-        return not self._unrecorded.overlap(since_s, until_s)
+        return not self._was_written(key, since_s, until_s)
 
     def _last_due_write(self, op: Operation, key: str) -> Operation | None:
         """Return the last acknowledged write of the key that the operation must reflect."""

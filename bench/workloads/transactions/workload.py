@@ -15,7 +15,7 @@ from bench.checkers.liveness import healed_s
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Outcome, Request, Response
 from bench.core.verdict import Anomaly, Check, Finding, Verdict
-from bench.core.workload import OpGenerator, Workload
+from bench.core.workload import OpGenerator, WasWritten, Workload
 from bench.workloads.transactions.checker import (
     LEVELS,
     Atom,
@@ -222,7 +222,7 @@ def committed_appends_survive(evidence: Evidence) -> Finding:
     return Finding(check, Verdict.VALID, f"the final reads show all of {counted(len(appends), 'committed append')}")
 
 
-def _despite_other_clients(check: Check, evidence: Evidence) -> Finding | None:
+def _despite_other_clients(check: Check, evidence: Evidence, _: WasWritten) -> Finding | None:
     """Further appends break no cycle, but other clients can also shorten a list, which looks like a missed append."""
     finding = check(evidence)
     return finding if finding.cycle and all(edge.kind != "rw" for edge in finding.cycle) else None

@@ -27,6 +27,20 @@ def deletes(cluster: Cluster) -> None:
     requests.delete(url(cluster), timeout=10)
 
 
+def deletes_in_a_way_that_the_bench_cannot_decode(cluster: Cluster) -> None:
+    requests.post(f"http://{cluster.client_address('n1')}/batch/kv/delete", json={"keys": ["order"]}, timeout=10)
+
+
+def declares_the_key_of_that_deletion(cluster: Cluster) -> None:
+    cluster.share_keys("order")
+    deletes_in_a_way_that_the_bench_cannot_decode(cluster)
+
+
+def records_a_function_that_no_check_knows(cluster: Cluster) -> None:
+    with cluster.record("pay", "order", node="n1"):
+        writes(cluster)
+
+
 def writes_its_own_key(cluster: Cluster) -> None:
     requests.put(f"{url(cluster)}-2", json={"value": "paid"}, timeout=10)
 
@@ -40,10 +54,11 @@ def records_its_requests(cluster: Cluster) -> None:
         requests.delete(url(cluster), timeout=10)
 
 
-def records_a_write_that_is_lost_and_then_reads(cluster: Cluster) -> None:
+def records_a_write_that_is_lost_and_then_goes_on(cluster: Cluster) -> None:
     with cluster.record("put", "order", "paid", node="n1"):
         requests.put(url(cluster), data="a request that the node rejects", timeout=10)
     requests.get(url(cluster), timeout=10)
+    writes_its_own_key(cluster)
 
 
 def vouches_for_a_write_that_it_does_not_record(cluster: Cluster) -> None:
@@ -53,11 +68,12 @@ def vouches_for_a_write_that_it_does_not_record(cluster: Cluster) -> None:
 @pytest.mark.parametrize(
     ("application", "verdict"),
     [
-        (writes, Verdict.UNKNOWN),
-        (deletes, Verdict.UNKNOWN),
-        (writes_its_own_key, Verdict.VALID),
+        (deletes, Verdict.VALID),
+        (deletes_in_a_way_that_the_bench_cannot_decode, Verdict.UNKNOWN),
+        (declares_the_key_of_that_deletion, Verdict.VALID),
+        (records_a_function_that_no_check_knows, Verdict.VALID),
         (records_its_requests, Verdict.VALID),
-        (records_a_write_that_is_lost_and_then_reads, Verdict.INVALID),
+        (records_a_write_that_is_lost_and_then_goes_on, Verdict.INVALID),
         (vouches_for_a_write_that_it_does_not_record, Verdict.INVALID),
     ],
 )
@@ -69,4 +85,8 @@ def test_the_verdict(application: Callable[[Cluster], None], verdict: Verdict, t
     scenario = Scenario(name="application", family="application", description="", play=play, nodes=1)
     run = run_scenario(scenario, runs=tmp_path, world="live")
     assert run.verdict is verdict, explain(run.stored)
-    assert verdict is not Verdict.UNKNOWN or "cluster.record" in run.decisive.reason
+    assert (
+        run.decisive.is_amiss == ("cluster.share_keys('order')" in run.decisive.reason) == (verdict is Verdict.UNKNOWN)
+    )
+    rests_on_block = any("rests on 1 `record` block" in note for note in run.decisive.notes)
+    assert rests_on_block == (application is records_a_write_that_is_lost_and_then_goes_on)

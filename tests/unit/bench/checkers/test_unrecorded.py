@@ -1,16 +1,17 @@
-"""A violation is UNKNOWN if another client's writes could explain it, and stays if they could not."""
+"""The doubt that another client casts on a violation reaches as far as its writes did, and no further."""
 
 from dataclasses import replace
 
 import pytest
 
 from bench.core.evidence import Evidence
-from bench.core.operations import Operation, Outcome, Response
-from bench.core.timeline import Record, UnrecordedRequest, UnrecordedResponse
+from bench.core.operations import Invoke, Operation, Outcome, Response
+from bench.core.timeline import KeysShared, Record, UnrecordedRequest, UnrecordedResponse
 from bench.core.verdict import Finding, Verdict, by_precedence
 from bench.core.workload import Rate
 from bench.runs.checking import check_all
 from bench.simulated.backend import SimulatedCluster
+from bench.workloads.eventual import EVENTUAL
 from bench.workloads.key_value import CLIENTS
 from bench.workloads.key_value.requests import Cas, Delete, Freshness, Get, GetAll, Put
 from bench.workloads.log import LOG_WORKLOAD
@@ -23,8 +24,14 @@ OLD = done(10, Put("k", "old"), 4)
 NEW = done(20, Put("k", "new"), 6)
 
 
-def other_client(at_s: float, *, is_conclusive: bool = True) -> list[Record]:
-    return [UnrecordedRequest(at_s, "n1", 0), UnrecordedResponse(at_s + 0.1, 0, is_conclusive)]
+def other_client(at_s: float) -> list[Record]:
+    """Return the records of a request that may write anything."""
+    return [UnrecordedRequest(at_s, "n1", 0), UnrecordedResponse(at_s + 0.1, 0)]
+
+
+def writes(at_s: float, *keys: str, ranges: tuple[tuple[str, str], ...] = (), is_refused: bool = False) -> list[Record]:
+    request = UnrecordedRequest(at_s, "n1", 0, "DEL", keys, ranges, is_understood=True)
+    return [request, UnrecordedResponse(at_s + 0.1, 0, is_refused)]
 
 
 def read_with_index(at_s: float, value: str, index: int) -> Operation:
@@ -45,16 +52,65 @@ def worst_finding(history: list[Operation], timeline: list[Record]) -> Finding:
         pytest.param(fresh_read(30, None), other_client(25), id="their deletion"),
         pytest.param(read_with_index(30, "old", 7), other_client(25), id="the old value, written again"),
         pytest.param(fresh_read(30, None), other_client(5)[:1], id="a request without a response"),
-        pytest.param(fresh_read(30, None), other_client(5, is_conclusive=False), id="a request that timed out"),
+        pytest.param(fresh_read(30, None), writes(25, "prefix:k"), id="a key that our client may have prefixed"),
         pytest.param(at(30, Cas("k", "newer", 6), MISMATCH), other_client(25), id="a refused compare-and-set"),
         pytest.param(done(30, Delete("theirs"), 9), other_client(5), id="the deletion of their key"),
     ],
 )
-def test_a_violation_that_they_could_explain_is_unknown(last: Operation, timeline: list[Record]) -> None:
+def test_a_violation_that_they_could_explain_is_amiss(last: Operation, timeline: list[Record]) -> None:
     assert worst_finding([OLD, NEW, last], []).verdict is Verdict.INVALID
     finding = worst_finding([OLD, NEW, last], timeline)
     assert finding.verdict is Verdict.UNKNOWN
-    assert "cluster.record" in finding.reason
+    assert finding.is_amiss
+    assert "cluster.share_keys(" in finding.reason
+
+
+@pytest.mark.parametrize(
+    "timeline",
+    [
+        pytest.param(writes(25, "k"), id="they wrote the key"),
+        pytest.param(writes(25, ranges=(("", ""),)), id="they deleted everything"),
+        pytest.param(writes(25, ranges=(("k", "l"),)), id="they deleted a prefix"),
+        pytest.param(writes(5, "k")[:1], id="their write may come late"),
+        pytest.param([*other_client(25), KeysShared(26, ("k*",))], id="the test has declared the key"),
+    ],
+)
+def test_a_key_that_they_have_written_is_not_tested(timeline: list[Record]) -> None:
+    findings = check_all(CLIENTS, Evidence((OLD, NEW, fresh_read(30, None)), {}, tuple(timeline)))
+    assert {finding.verdict for finding in findings} <= {Verdict.VALID, Verdict.SKIPPED}
+    assert "'k'" in next(finding.reason for finding in findings if finding.check == "keys_of_other_clients")
+
+
+@pytest.mark.parametrize(
+    "timeline",
+    [
+        pytest.param(writes(25, "k2", "ok"), id="they wrote other keys"),
+        pytest.param(writes(25, ranges=(("a", "k"),)), id="they deleted other keys"),
+        pytest.param(writes(5, ranges=(("", ""),)), id="they deleted everything before"),
+        pytest.param(writes(25, "k", is_refused=True), id="their write was refused"),
+        pytest.param([*other_client(25), KeysShared(26, ("theirs",))], id="the test has declared other keys"),
+    ],
+)
+def test_writes_that_cannot_reach_the_key_cast_no_doubt(timeline: list[Record]) -> None:
+    assert worst_finding([OLD, NEW, fresh_read(30, "old")], timeline).verdict is Verdict.INVALID
+
+
+def test_the_doubt_begins_with_what_was_seen() -> None:
+    history = [OLD, NEW, fresh_read(30, "old")]
+    assert worst_finding(history, other_client(25)).reason.startswith(worst_finding(history, []).reason)
+
+
+def test_a_call_that_no_workload_knows_may_write_anything() -> None:
+    increment = at(25, Invoke("incr", ("k",)), Response(Outcome.OK, result=1))
+    finding = worst_finding([OLD, NEW, increment, fresh_read(30, "1")], [])
+    assert finding.is_amiss
+    assert "such as incr" in finding.reason
+
+
+@pytest.mark.parametrize(("key", "verdict"), [("k", Verdict.SKIPPED), ("other", Verdict.INVALID)])
+def test_an_eventual_store_leaves_them_only_their_keys(key: str, verdict: Verdict) -> None:
+    evidence = Evidence((OLD, stale_read(30, "theirs")), {}, tuple(writes(5, key)))
+    assert by_precedence(check_all(EVENTUAL.checks, evidence))[0].verdict is verdict
 
 
 @pytest.mark.parametrize(
@@ -88,7 +144,7 @@ def test_a_key_that_only_they_write_is_left_out_with_a_record(read: Operation) -
     assert {findings[check.__name__].verdict for check in CLIENTS} <= {Verdict.VALID, Verdict.SKIPPED}
     assert findings["linearizable"].verdict is Verdict.VALID
     assert findings["keys_of_other_clients"].verdict is Verdict.SKIPPED
-    assert "1 read of 'counter'" in findings["keys_of_other_clients"].reason
+    assert "reads of 'counter'" in findings["keys_of_other_clients"].reason
 
 
 @pytest.mark.parametrize(
@@ -105,7 +161,7 @@ def test_a_key_that_only_they_write_hides_no_violation(reads: list[Operation], o
 def test_a_batch_read_is_still_checked_for_the_keys_of_the_bench() -> None:
     evidence = Evidence((OLD, NEW, read_of_both_keys(30, "theirs")), {}, tuple(other_client(25)))
     findings = check_all(CLIENTS, evidence)
-    assert any(finding.reason.startswith("no proof") for finding in findings)
+    assert any(finding.is_amiss for finding in findings)
 
 
 @pytest.mark.parametrize(("position", "verdict"), [(1, Verdict.INVALID), (2, Verdict.UNKNOWN)])
@@ -117,8 +173,10 @@ def test_they_can_add_an_entry_to_a_log_but_not_replace_one(position: int, verdi
 
 
 @pytest.mark.parametrize("workload", ["mixed", "register", "batches", "append"])
-@pytest.mark.parametrize("seed", range(3))
-def test_a_correct_cluster_is_not_invalid_if_one_of_its_clients_goes_unrecorded(workload: str, seed: int) -> None:
+@pytest.mark.parametrize(("seed", "is_decoded"), [(0, False), (1, True), (2, True)])
+def test_a_correct_cluster_is_not_invalid_if_one_of_its_clients_goes_unrecorded(
+    workload: str, seed: int, is_decoded: bool
+) -> None:
     with SimulatedCluster(plan(3, seed=seed)) as cluster:
         with cluster.run_clients(workload, rate=Rate(0.05)):
             cluster.wait(1)
@@ -128,10 +186,12 @@ def test_a_correct_cluster_is_not_invalid_if_one_of_its_clients_goes_unrecorded(
     evidence = cluster.backend.evidence()
     timeline = list(evidence.timeline)
     for number, op in enumerate(op for op in evidence.history if op.client == 0):
-        timeline.append(UnrecordedRequest(op.invoked_s, op.node, number))
-        timeline.append(UnrecordedResponse(op.completed_s, number, op.outcome is not Outcome.UNKNOWN))
+        keys = op.request.objects if is_decoded else ()
+        timeline.append(UnrecordedRequest(op.invoked_s, op.node, number, keys=keys, is_understood=is_decoded))
+        if op.outcome is not Outcome.UNKNOWN:
+            timeline.append(UnrecordedResponse(op.completed_s, number))
     history = tuple(op for op in evidence.history if op.client != 0)
 
     findings = check_all(CLIENTS, replace(evidence, history=history, timeline=tuple(timeline)))
 
-    assert by_precedence(findings)[0].verdict is Verdict.UNKNOWN
+    assert by_precedence(findings)[0].verdict is (Verdict.VALID if is_decoded else Verdict.UNKNOWN)

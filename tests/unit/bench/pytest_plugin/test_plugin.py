@@ -20,6 +20,7 @@ PLUGIN = ("-p", "bench.pytest_plugin")
 PREAMBLE = """
 import pytest, unittest
 from bench.api import *
+from bench.core.timeline import BenchFailed
 from bench.workloads.key_value import CLIENTS
 
 def no_bad_key(evidence):
@@ -78,6 +79,7 @@ def test_a_violation_fails_the_test_with_evidence_and_a_command_that_repeats_it(
         ("cluster()", "cluster_factory(nodes=1).put('bad', '1')", "failed", "no_bad_key"),
         ("cluster()", "cluster.put('bad', '1'); cluster_factory(nodes=1).monitor()", "failed", "no_bad_key"),
         ("cluster()", "cluster.network.cut([Link('n1', 'n2')])", "passed", "UNKNOWN faults_hit"),
+        ("cluster()", "cluster.timeline.record(BenchFailed(0, 'a proxy died'))", "failed", "a proxy died"),
     ],
 )
 def test_outcomes(pytester: pytest.Pytester, marker: str, body: str, outcome: str, text: str) -> None:
