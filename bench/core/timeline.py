@@ -82,11 +82,13 @@ class RoundsPlanned(Record, frozen=True):
 
 
 class RoundsStopped(Record, frozen=True):
-    """The decision to play no further round, although the case has more."""
+    """The decision to end a case before it has played all its rounds, or the restart that follows them."""
 
     why: str
     by_error: bool = False
     """Whether a round has raised an error, which is then the run's outcome."""
+    by_proof: bool = False
+    """Whether the run is already INVALID, so that the ending skips its restart of all nodes."""
 
     @property
     def phrase(self) -> str:

@@ -273,8 +273,8 @@ class Obligations:
             return State.NOT_TESTED, "only a run of rounds ends with that restart"
         if set(RESTART_OF_ALL).intersection(self._began.lacks):
             return State.NOT_TESTED, "the description or --faults leaves that restart out"
-        if _has_round_failed(self._evidence):
-            return State.NOT_TESTED, "the error of a round has ended the run before that restart"
+        if cause := _cause_of_early_end(self._evidence):
+            return State.NOT_TESTED, f"{cause} has ended the run before that restart"
         if self._began.precedes_restart:
             return State.NOT_TRIED, "did not get past the ending before that restart"
         announced = (began.at_s for began in self._evidence.records(EndingBegan) if began.precedes_restart)
@@ -358,15 +358,21 @@ def _is_broken(failures: Sequence[Operation], evidence: Evidence) -> bool:
     return len(unexplained) + sum(op.is_final for op in failures) >= FAILURES_OF_A_BROKEN_FUNCTION
 
 
-def _has_round_failed(evidence: Evidence) -> bool:
-    return any(stopped.by_error for stopped in evidence.records(timeline.RoundsStopped))
+def _cause_of_early_end(evidence: Evidence) -> str:
+    """Return the failure that has decided the run, so that the bench has skipped the rest on purpose, or ""."""
+    for stopped in evidence.records(timeline.RoundsStopped):
+        if stopped.by_error:
+            return "the error of a round"
+        if stopped.by_proof:
+            return "an INVALID"
+    return ""
 
 
 def _round_rows(evidence: Evidence) -> Iterator[Row]:
     played = len(list(evidence.records(timeline.RoundEnded)))
     why = next((stopped.why for stopped in evidence.records(timeline.RoundsStopped)), "")
     for planned in evidence.records(timeline.RoundsPlanned):
-        if played < planned.count and not _has_round_failed(evidence):
+        if played < planned.count and not _cause_of_early_end(evidence):
             yield Row(CLUSTER, Duty.ROUNDS, State.NOT_TRIED, f"played only {played} of {planned.count} rounds: {why}")
         elif why:
             yield Row(CLUSTER, Duty.ROUNDS, State.NOT_TESTED, f"stopped early: {why}")

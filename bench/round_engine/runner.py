@@ -132,10 +132,11 @@ class RoundRunner:
         timeline.record(RoundsPlanned(self._cluster.now_s, 1 if search else len(body.rounds)))
         to_play = self._within(search, body) if search else body.rounds * body.repeat
         why_stop = ""
+        why_skipped = ""
         worst = None
         for planned in to_play:
             if why_stop:
-                timeline.record(RoundsStopped(self._cluster.now_s, why_stop))
+                why_skipped = why_stop
                 break
             self._report(search, planned.name, worst)
             since_s = self._cluster.now_s
@@ -153,10 +154,13 @@ class RoundRunner:
         found = check()
         self._report(search, "the ending", found)
         if found and found.verdict is Verdict.INVALID:
+            timeline.record(RoundsStopped(self._cluster.now_s, f"the run was already {found.verdict}", by_proof=True))
             # The reads tell a stale read from a lost write. A diverged cluster would stall every further step.
             Ending(self._backend, self._cluster.injector, self._workload).run(EndingMode.QUICK)
-        else:
-            self.end(mode)
+            return
+        if why_skipped:
+            timeline.record(RoundsStopped(self._cluster.now_s, why_skipped))
+        self.end(mode)
 
     def _report(
         self, search: SearchContext | None, activity: str, found: Finding | None, seconds: float | None = None

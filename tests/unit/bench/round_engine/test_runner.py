@@ -185,6 +185,15 @@ def test_the_first_violation_ends_the_repetitions(tmp_path: Path) -> None:
     assert (run.verdict, [it.round.name for it in run.coverage.rounds]) == (Verdict.INVALID, ["harmless", FAILING])
 
 
+@pytest.mark.parametrize("later", [(), ("harmless",)])
+def test_what_is_skipped_after_a_proof_is_not_tested(later: tuple[str, ...], tmp_path: Path) -> None:
+    run = play(case_of(FAILING, *later, flaw="ack_on_append"), tmp_path)
+
+    assert run.verdict is Verdict.INVALID
+    assert any("an INVALID has ended the run before that restart" in it.reason for it in run.findings)
+    assert [it.reason for it in run.findings if it.check == "obligations_are_met" and it.verdict == "UNKNOWN"] == []
+
+
 @pytest.mark.parametrize("name", long_except(["conflicting_tails"], ROUNDS))
 def test_a_round_injects_no_fault_that_is_left_out(name: str, tmp_path: Path) -> None:
     left_out = {*FAULT_NAMES} - {"cut", *ROUNDS[name].needs}
