@@ -184,8 +184,11 @@ def transact(http: HttpClient, steps: list[tuple[str, str, int]]) -> object:
 
 
 def status(http: HttpClient, fields: Fields) -> dict[str, object]:
-    reported = send(http, "/v3/maintenance/status")
     members = send_to(fields["peer"], "/members")
+    # A removed member runs on for a second, and a status request makes etcd 3.4 panic then.
+    if not any(f"http://{fields['peer']}" in member["peerURLs"] for member in members):
+        raise RejectedError("it is no member")
+    reported = send(http, "/v3/maintenance/status")
     leader, term = leader_and_term(reported)
     role = "Follower"
     if leader == int(reported["header"]["member_id"]):
