@@ -87,8 +87,10 @@ def show_command(name: str, in_browser: bool, svg: Path | None, folder: Path | N
             runs = store.runs_in(runs_path()).runs
             run = next((other for other in runs if other.manifest.kind is RunKind.UP), run)
         with console(stderr=True).status("reading"):
-            source = by_hand.as_test(run)
-        click.echo(source, nl=False)
+            test = by_hand.as_test(run)
+        click.echo(test.source, nl=False)
+        for warning in test.warnings:
+            click.echo(f"bench: warning: {printable(warning)}", err=True)
         return
     if folder is not None:
         refuse("conflicts with --export; use one of them", "--open", "--svg")
