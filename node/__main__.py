@@ -176,7 +176,9 @@ def _run_member(config: Config, raft: RaftConfig, stop_signals: set[signal.Signa
         server.start()
     driver.start()
     _print_addresses(raft, servers)
-    signal.sigwait(stop_signals)
+    received = signal.Signals(signal.sigwait(stop_signals))
+    if not driver.failed:
+        print(f"konsul: received {received.name}, stopping", flush=True)
     driver.stop()
     for server in servers:
         server.stop()

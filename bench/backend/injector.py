@@ -20,7 +20,21 @@ from bench.core.timeline import FaultArmed, FaultBegan, FaultEnded, ScenarioEnde
 from faults.disk.file_calls import FileCall
 from faults.errors import UserError
 from faults.keep_on_failure import KeepOnFailure
-from faults.kinds import KINDS, AnyFault, ClockJump, Cut, DamagedFile, Fault, LinkFault, Stop, Target, Trigger
+from faults.kinds import (
+    KINDS,
+    AnyFault,
+    ClockJump,
+    Crash,
+    Cut,
+    DamagedFile,
+    Fault,
+    LinkFault,
+    Pause,
+    Shutdown,
+    Stop,
+    Target,
+    Trigger,
+)
 from faults.kinds.base import ANY, ROLES, Handle, combined_hits
 from faults.kinds.mechanisms import Hits, Launch
 from faults.links import CLIENT, Link
@@ -128,14 +142,29 @@ class Injector:
                 with contextlib.suppress(WaitTimeoutError):  # The fault has then missed.
                     self._backend.wait_until(partial(_has_hit, injection), f"{fault.phrase} {fault.on}", wait_s)
 
-    def begin(self, fault: AnyFault) -> tuple[Target, ...]:
-        """Inject a fault until `heal`, and return its targets. There it replaces earlier such faults of its class."""
+    def begin(self, fault: AnyFault, *, must_hit: bool = True) -> tuple[Target, ...]:
+        """Inject a fault until `heal`, and return its targets. There it replaces earlier such faults of its class.
+
+        Without `must_hit`, the fault counts no hits, so that it cannot miss.
+        """
         injection = self._begin(fault, self.resolve)
+        if not must_hit:
+            injection.handle = Handle(injection.handle.end, lambda _: None)
         for earlier in self.active():
             if earlier.by_command and not fault.on and fault.replaces(earlier.fault):
                 self._end(earlier, injection.targets)
         injection.by_command = True
         return injection.targets
+
+    def adopt(self, fault: Crash | Shutdown | Pause, since_s: float) -> None:
+        """Keep a fault that the user has begun without the bench active until `heal`."""
+        number = next(self._numbers)
+        nodes = tuple(fault.named())
+        faults = self._backend.processes.faults
+        self._backend.timeline.record(FaultBegan(since_s, number, fault, nodes))
+        faults.add(nodes, fault.effect)
+        handle = Handle(partial(faults.remove, effect=fault.effect), lambda _: None)
+        self._add(Injection(number, fault, nodes, handle, by_command=True))
 
     def heal(self, targets: Collection[Target], selects: Callable[[Fault], bool]) -> None:
         """End the selected faults on these nodes and links, even those of open ``with`` blocks."""

@@ -7,15 +7,16 @@ from collections.abc import Collection, Sequence
 from msgspec.structs import replace
 
 from bench.analysis.periods import Period, disturbances
+from bench.analysis.roster import Roster
 from bench.by_hand.parts import Parts, renamed
 from bench.core import steps
 from bench.core.case import Plan
 from bench.core.evidence import Evidence
 from bench.core.operations import Access
 from bench.core.steps import Command, Step
-from bench.core.timeline import Commanded, FaultArmed, FaultEnded, Started, Status, Stopped
+from bench.core.timeline import Commanded, FaultArmed, FaultEnded, Signalled, Started, Status, Stopped
 from faults import cuts
-from faults.kinds import Cut, Pause, Stop, Target
+from faults.kinds import Cut, Pause, Shutdown, Stop, Target
 from faults.kinds.links import OnLinks
 from faults.links import CLIENT, Link
 
@@ -27,6 +28,8 @@ MAX_WAIT_S = 30.0
 """A longer pause is more likely a break than a part of the bug. The test says that it was shortened."""
 MIN_ELECTION_S = 5.0
 """The least wait for an election that need not come. The next one may be slower than the one that was seen."""
+HANDOVER_S = 5.0
+"""A leader that gets SIGTERM may transfer its leadership this long before it exits."""
 
 
 def derive_steps(evidence: Evidence, plan: Plan, shown_s: float = math.inf) -> tuple[Step, ...]:
@@ -34,7 +37,8 @@ def derive_steps(evidence: Evidence, plan: Plan, shown_s: float = math.inf) -> t
 
     `shown_s` is the time of its violation. The pause after the last command is left out if it began later.
     """
-    records = sorted(evidence.records(Commanded), key=lambda record: record.since_s)
+    signals = [_as_command(signalled, evidence) for signalled in evidence.records(Signalled)]
+    records = sorted([*evidence.records(Commanded), *signals], key=lambda record: record.since_s)
     records = [record for record in records if not _never_fired(record, evidence)]
     if not any(record.commands for record in records):
         return ()
@@ -46,6 +50,23 @@ def derive_steps(evidence: Evidence, plan: Plan, shown_s: float = math.inf) -> t
     for record, following in itertools.zip_longest(records, records[1:]):
         derivation.add(record, following.since_s if following else math.inf)
     return derivation.finish()
+
+
+def _as_command(signalled: Signalled, evidence: Evidence) -> Commanded:
+    """Return a signal from outside as the command with the same effect, and with the last leader before it."""
+    command = steps.command_of_signal(signalled.node, signalled.signal)
+    commanded = list(evidence.records(Commanded))
+    sent_s = signalled.at_s
+    if isinstance(command, steps.Inject) and isinstance(command.fault, Shutdown):
+        earlier_s = [record.at_s for record in commanded if record.at_s < sent_s]
+        sent_s = max([sent_s - HANDOVER_S, *earlier_s])
+    roster = Roster.of(evidence.until(sent_s))
+    faults = _Faults(disturbances(evidence), signalled.at_s, roster.members)
+    leader = None
+    has_one_leader = any(record.leader for record in commanded)
+    if has_one_leader and roster.leader and faults.may_lead(roster.leader.node):
+        leader = roster.leader.node
+    return Commanded(signalled.at_s, signalled.at_s, (command,), leader, claimants=tuple(roster))
 
 
 def _never_fired(record: Commanded, evidence: Evidence) -> bool:

@@ -275,6 +275,7 @@ class Cluster:
         else:
             nodes = [self.injector.resolve(node)]
             links = [link for link in links if nodes[0] in link]
+        self.backend.processes.settle(nodes)
         down = [name for name in nodes if self.injector.active(name) and not self.backend.processes.exists(name)]
         self.injector.heal([*nodes, *links], lambda fault: isinstance(fault, only))
         await_restarted(self.backend, down)
@@ -354,6 +355,7 @@ class Cluster:
         """
         names = self._resolve_programs(nodes)
         processes = self.backend.processes
+        processes.settle(names)
         self.injector.heal(names, _ends_at_start)
         for name in itertools.filterfalse(processes.exists, names):  # It may have exited without a fault.
             processes.start(name)
@@ -376,7 +378,7 @@ class Cluster:
         if wipe or older or without:
             self.begin(DiskLoss(names, older, without))
         elif alive := tuple(filter(self.backend.processes.exists, names)):
-            self.begin(Crash(alive))
+            self.injector.begin(Crash(alive), must_hit=False)  # A node may exit by itself just before the kill.
         self.start(names)
         return _in_form_of(nodes, names)
 

@@ -12,7 +12,7 @@ import msgspec
 from bench.core.body import MAX_NODES, Body, ClusterSize, NodeNames
 from bench.core.operations import AdminRequest, Invoke
 from faults.errors import UserError, require_known
-from faults.kinds import FAULT_CLASSES, AnyFault
+from faults.kinds import FAULT_CLASSES, AnyFault, Crash, Pause, Shutdown
 from faults.kinds.base import Name, Names, Seconds
 from faults.links import Link
 
@@ -102,6 +102,18 @@ class Spawn(_Step, frozen=True):
 
 
 Command = Inject | Heal | Restart | SetVersion | CopyDisk | Send | Administer | StartClients | StopClients | Spawn
+
+
+def command_of_signal(node: str, signal: str) -> Inject | Heal:
+    """Return the command that has the effect of SIGKILL, SIGTERM, SIGINT, SIGSTOP or SIGCONT."""
+    match signal:
+        case "SIGKILL":
+            return Inject(Crash(node))
+        case "SIGSTOP":
+            return Inject(Pause(node))
+        case "SIGCONT":
+            return Heal(node, only=Pause.__name__)
+    return Inject(Shutdown(node))
 
 
 # Waits and parts

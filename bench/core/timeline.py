@@ -229,6 +229,16 @@ class Killed(Stopped, frozen=True):
         return "was killed during an fsync" if self.during_fsync else "was killed"
 
 
+class Signalled(NodeRecord, frozen=True):
+    """A signal that the user has sent to a node, such as "SIGKILL". It counts as a fault that the user has injected."""
+
+    signal: str
+
+    @property
+    def phrase(self) -> str:
+        return f"got {self.signal} from outside the bench"
+
+
 class HeldBack(NodeRecord, frozen=True):
     """The bench's decision not to start a node, which holds until the node's next `Started`."""
 
@@ -258,8 +268,8 @@ class ShutDown(Exit, frozen=True):
 
     @property
     def is_clean(self) -> bool:
-        """Whether the status is 0 or that of SIGTERM. A JVM, like a shell, exits with 128 plus the signal."""
-        return not self.forced and self.exit_code in (None, 0, -15, 128 + 15)
+        """Whether the status is 0, or that of SIGTERM or SIGINT. A JVM or a shell exits with 128 plus the signal."""
+        return not self.forced and self.exit_code in (None, 0, -15, 128 + 15, -2, 128 + 2)
 
     @property
     def phrase(self) -> str:

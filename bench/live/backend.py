@@ -294,6 +294,7 @@ class LiveBackend(Backend):
     def _maintain(self) -> Iterator[str]:
         for program in (*self._nodes.values(), *self.processes.applications.values()):
             program.watch()
+        self.processes.adopt_signals()
         self.disks.maintain()
         load = os.getloadavg()[0] / (os.cpu_count() or 1)
         if load > MAX_LOAD_PER_CORE and self.now_s > self._load_noted_s + LOAD_INTERVAL_S:
@@ -437,3 +438,4 @@ class LiveCluster(Cluster):
     def __init__(self, plan: Plan, recording: RunFiles, *, on_error: OnError | None = None, **options: Any) -> None:
         self.backend: LiveBackend = LiveBackend(plan, recording, **options)
         super().__init__(self.backend, Injector(self.backend, on_error))
+        self.backend.processes.injector = self.injector

@@ -7,14 +7,15 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 
 from bench.backend.protocol import Lifecycle
+from bench.checkers.majorities import DYING_S
 from bench.core.case import Plan
 from bench.core.errors import DidNotStartError
-from bench.core.timeline import Exited, Killed, PortTaken, ShutDown, Started, Timeline, VersionRan
+from bench.core.timeline import Exited, Killed, PortTaken, ShutDown, Signalled, Started, Timeline, VersionRan
 from bench.live.log import EXIT_LINES, last_lines
 from bench.live.ports import listening_program
 from bench.live.program import LiveProgram
 from bench.live.versions import Footprint
-from bench.systems.protocol import NodePlan, System
+from bench.systems.protocol import NodePlan, RunningNode, System
 from faults.active import ActiveFaults
 from faults.disk.power_loss import SyncTracker
 from faults.nodes import HEALTHY, NodeState
@@ -55,6 +56,10 @@ class LiveNode(LiveProgram):
         self._old_footprint: Footprint | None = None
         """The footprint of the previous version, until the node is ready with the present one."""
         self._exited_s: float | None = None
+        self._ending_signal: signal.Signals | None = None
+        """The signal from outside that has ended the process, once `_exited_s` is set."""
+        self._pausing_signal: signal.Signals | None = None
+        """The last result of `ManagedProcess.pausing_signal`."""
 
     # State
 
@@ -68,10 +73,29 @@ class LiveNode(LiveProgram):
         if not self._faults.lock.acquire(blocking=False):
             return
         try:
-            if self.has_exited:  # It may just have been restarted.
-                self._note_exit()
+            if self.incarnation and self.has_exited:  # It may just have been restarted.
+                self._note_own_exit(self.incarnation)
         finally:
             self._faults.lock.release()
+
+    def signal_from_outside(self) -> Signalled | None:
+        """Return a signal of the user's that has changed the node's state. Needs the lock of `faults`.
+
+        A pause or its end counts at the second call in a row that sees it, because a signal takes time to arrive.
+        """
+        incarnation = self.incarnation
+        if incarnation is None:
+            return None
+        if self.has_exited:
+            exited_s = self._note_own_exit(incarnation)
+            return Signalled(exited_s, self.name, self._ending_signal.name) if self._ending_signal else None
+        previous = self._pausing_signal
+        self._pausing_signal = incarnation.process.pausing_signal()
+        if previous is None or previous is not self._pausing_signal:
+            return None
+        if previous is signal.SIGSTOP:
+            incarnation.process.assume_paused()
+        return Signalled(self._timeline.clock(), self.name, previous.name)
 
     def is_ready(self) -> bool:
         """Return whether the node responds. Raises DidNotStartError if it has exited."""
@@ -123,6 +147,7 @@ class LiveNode(LiveProgram):
         """Start a process. With `bootstrap`, a node without data takes part in bootstrapping the cluster."""
         self._is_port_taken = False
         self._exited_s = None
+        self._ending_signal = None
         self._check_ports()
         has_clients = self.name not in self._system.definition.without_clients
         self._timeline.record(Started(self._timeline.clock(), self.name, self.plan.role, has_clients))
@@ -163,7 +188,7 @@ class LiveNode(LiveProgram):
         self._timeline.record(ShutDown(exited_s, self.name, code, printed, self._is_first_start, forced, since_s))
 
     def kill_or_reap(self) -> Exited | None:
-        """Kill the node. If it has exited by itself, record and return that instead."""
+        """Kill the node. If it has exited, record that instead, and return the record unless the user has caused it."""
         incarnation = self.incarnation
         if incarnation is None:
             return None
@@ -176,11 +201,29 @@ class LiveNode(LiveProgram):
         if code == -signal.SIGKILL and not has_exited:
             self._timeline.record(Killed(self._timeline.clock(), self.name))
             return None
-        exited_s = self._note_exit()
+        exited_s = self._note_own_exit(incarnation)
         printed = last_lines(incarnation.printed(), EXIT_LINES)
+        if self._ending_signal:
+            self._record_signal(self._ending_signal, exited_s, code, printed)
+            return None
         exited = Exited(exited_s, self.name, code, printed, self._is_first_start)
         self._timeline.record(exited)
         return exited
+
+    def _record_signal(self, number: signal.Signals, exited_s: float, code: int | None, printed: str) -> None:
+        """Record a stop by a signal from outside like one by the bench."""
+        self._timeline.record(Signalled(exited_s, self.name, number.name))
+        if number is signal.SIGKILL:
+            self._timeline.record(Killed(exited_s, self.name))
+        else:
+            since_s = max(0.0, exited_s - DYING_S * self._cluster_plan.settings.wait_factor)
+            self._timeline.record(ShutDown(exited_s, self.name, code, printed, since_s=since_s))
+
+    def _note_own_exit(self, incarnation: RunningNode) -> float:
+        """Return `_note_exit` for an exit that the bench did not request, and note the signal that has caused it."""
+        if self._exited_s is None and self._lifecycle().has_been_ready:
+            self._ending_signal = incarnation.process.ending_signal(incarnation.printed())
+        return self._note_exit()
 
     def _note_exit(self) -> float:
         """Return the time at which the exit was first seen."""

@@ -11,11 +11,13 @@ from typing import Literal, TypeVar
 
 import psutil
 
+from bench.backend.injector import Injector
 from bench.backend.protocol import Backend, Watch
 from bench.checkers.crashes import is_crash
 from bench.core.case import Plan
 from bench.core.errors import NodeCrashedError
-from bench.core.timeline import Exited, HeldBack, ResourcesCounted, Timeline, VersionSet
+from bench.core.steps import Inject, command_of_signal
+from bench.core.timeline import Exited, HeldBack, ResourcesCounted, Signalled, Timeline, VersionSet
 from bench.live.application import LiveApplication
 from bench.live.links import LiveLinks
 from bench.live.log import last_lines
@@ -27,10 +29,11 @@ from bench.live.versions import fetch_version
 from bench.systems.protocol import NodePlan, RunningNode
 from bench.systems.spec import SystemSpec
 from faults.disk import sparse_files
+from faults.kinds import Crash, Pause, Shutdown
 from faults.kinds.base import Trigger
 from faults.kinds.mechanisms import Launch, Processes
 from faults.nodes import DOWN, NodeState
-from faults.processes.managed import pause_all, pause_all_but_helpers
+from faults.processes.managed import STOP_DEADLINE_S, pause_all, pause_all_but_helpers
 
 T = TypeVar("T")
 OnCrash = Literal["raise", "restart", "ignore"]
@@ -45,6 +48,9 @@ class LiveProcesses(Processes):
     The `backend` has the capabilities and the evidence. `new_application` creates an application and its links.
     A node is restarted after an expected exit. A crash ends one wait, except while `supervised` or `unsupervised`.
     """
+
+    injector: Injector
+    """The cluster's, which gets the faults that the user begins with signals."""
 
     def __init__(
         self,
@@ -74,6 +80,7 @@ class LiveProcesses(Processes):
         self._unraised: list[Exited] = []
         self._restarts = Counter[str]()
         self._announced: dict[str, RunningNode] = {}
+        self._unannounced: list[Signalled] = []
 
     def __getitem__(self, node: str) -> LiveNode:
         return self._nodes[node]
@@ -259,6 +266,51 @@ class LiveProcesses(Processes):
         self[node].plan = replace(self[node].plan, version=version)
         self._timeline.record(VersionSet(self._backend.now_s, node, version.name))
 
+    # Signals from outside
+
+    def adopt_signals(self) -> None:
+        """Turn the user's signals into faults, unless a fault is just changing. Call this periodically."""
+        if not self.faults.lock.acquire(blocking=False):
+            return
+        try:
+            for node in self._nodes:
+                self._adopt_signal(node)
+        finally:
+            self.faults.lock.release()
+
+    def settle(self, nodes: Iterable[str]) -> None:
+        for node in filter(self._nodes.__contains__, nodes):
+            incarnation = self[node].incarnation
+            if incarnation and self[node].state == "running" and incarnation.process.is_exiting:
+                incarnation.process.wait(STOP_DEADLINE_S)
+            with self.faults.lock:
+                self._adopt_signal(node)
+
+    def _adopt_signal(self, node: str) -> None:
+        """Begin or end the fault that a signal of the user's stands for. While `supervised`, none lasts."""
+        lifecycle = self._backend.lifecycle
+        signalled = self[node].signal_from_outside() if lifecycle.is_open and lifecycle.has_been_ready else None
+        if signalled is None:
+            return
+        match command_of_signal(node, signalled.signal):
+            case Inject(Crash() | Shutdown() as stop):  # The node records the signal with its exit.
+                self.injector.adopt(stop, signalled.at_s)
+                self._end_unless_wanted(node, type(stop))
+            case Inject(Pause() as pause):
+                self._timeline.record(signalled)
+                self.injector.adopt(pause, signalled.at_s)
+                self._end_unless_wanted(node, Pause)
+            case _:
+                if not any(isinstance(injection.fault, Pause) for injection in self.injector.active(node)):
+                    return  # The ending has paused it, and ends that by itself.
+                self._timeline.record(signalled)
+                self.injector.heal([node], lambda fault: isinstance(fault, Pause))
+        self._unannounced.append(signalled)
+
+    def _end_unless_wanted(self, node: str, kind: type[Crash | Shutdown | Pause]) -> None:
+        if self._on_crash == "restart":  # Rounds and endings expect that only their own faults are active.
+            self.injector.heal([node], lambda fault: isinstance(fault, kind))
+
     # Exits
 
     def supervised(self) -> contextlib.AbstractContextManager[None]:
@@ -310,6 +362,7 @@ class LiveProcesses(Processes):
         """Record the exits of these nodes, and restart those that should run."""
         for node in nodes:
             with self.faults.lock:
+                self._adopt_signal(node)
                 exited = self._kill_or_reap(node) if self[node].has_exited else None
                 if exited is None:
                     continue
@@ -324,9 +377,13 @@ class LiveProcesses(Processes):
                     self._restarts[node] = restarts + 1
 
     def announcements(self) -> Iterator[str]:
-        """Describe each exit since the last call that the bench did not cause. Reaps nothing."""
+        """Describe each signal from outside, and each exit that the bench did not cause, since the last call."""
         with self.faults.lock:  # The bench holds it from its own kill until it has reaped the node.
+            for name in [name for name, node in self._nodes.items() if node.has_exited]:
+                self._adopt_signal(name)
+            signals, self._unannounced = self._unannounced, []
             exited = {name: node.incarnation for name, node in self._nodes.items() if node.has_exited}
+        yield from (f"{signalled.node} {signalled.phrase}" for signalled in signals)
         for name, incarnation in exited.items():
             if incarnation is not None and self._announced.get(name) is not incarnation:
                 self._announced[name] = incarnation

@@ -15,7 +15,7 @@ from bench.core.case import Case, Rounds
 from bench.core.evidence import Evidence
 from bench.core.schedule import Schedule
 from bench.core.steps import Steps
-from bench.core.timeline import ApplicationStopped, RoundEnded
+from bench.core.timeline import ApplicationStopped, RoundEnded, Signalled
 from bench.core.verdict import (
     Finding,
     Verdict,
@@ -335,18 +335,22 @@ def result_by_hand(run: StoredRun) -> list[str]:
     fallback = [found for found in stored.offline if found.check == REAL_PARTITIONS]
     untested = [found for found in stored.online if found.verdict is Verdict.SKIPPED]
     lines += findings([*untested, *fallback])
-    lines += _failed_applications(run)
+    lines += _notes_by_hand(run)
     if (run.folder / CASE).exists():
         lines += ["to keep these steps as a test:", f"  {PROGRAM} show {run.id} --as-test > test_by_hand.py"]
     return lines
 
 
-def _failed_applications(run: StoredRun) -> list[str]:
-    """Return a line for each application's last exit with an error. No check covers that, but a test fails."""
-    case = run.case()
-    stops = run.evidence().records(ApplicationStopped) if case and case.applications else ()
-    failures = {stop.node: stop for stop in stops if stop.by_itself and stop.exit_code}
-    return [f"note: {name} {stop.phrase} at {stop.at_s:.1f} s, which fails a test" for name, stop in failures.items()]
+def _notes_by_hand(run: StoredRun) -> Iterator[str]:
+    """Yield a line for each signal from outside, and for each application's last exit with an error."""
+    if run.case() is None:
+        return
+    evidence = run.evidence()
+    for signalled in evidence.records(Signalled):
+        yield f"note: {signalled.node} {signalled.phrase} at {signalled.at_s:.1f} s, which counts as one of your steps"
+    failures = {stop.node: stop for stop in evidence.records(ApplicationStopped) if stop.by_itself and stop.exit_code}
+    for name, stop in failures.items():
+        yield f"note: {name} {stop.phrase} at {stop.at_s:.1f} s, which fails a test"
 
 
 def storage_summary(run: StoredRun) -> str:

@@ -121,6 +121,9 @@ class Processes(abc.ABC):
     def reap(self) -> list[str]:
         """Record the exits so far, and return the nodes that are down and will not be restarted automatically."""
 
+    def settle(self, nodes: Iterable[str]) -> None:  # noqa: B027
+        """Wait for those of the nodes that are just exiting, and adopt the faults that the user has signalled."""
+
     def supervised(self) -> AbstractContextManager[None]:
         """Restart live nodes that crash during the block. Outside it, a crash ends a wait with NodeCrashedError."""
         return nullcontext()

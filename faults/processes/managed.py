@@ -35,6 +35,7 @@ import psutil
 from faults.processes import keeper, proc
 from faults.processes.linux import why_not_linux
 from faults.processes.private_api import replace
+from faults.processes.senders import Senders
 from faults.processes.signals import TERMINATION_SIGNALS, postponed
 from faults.syscalls import seccomp
 from faults.syscalls.interceptor import SyscallInterceptor
@@ -149,6 +150,10 @@ class ManagedProcess:
         self._pid_lock = threading.Lock()
         self._pid: int | None = None
         self._is_paused = False
+        self._is_paused_by_user = False
+        self.is_halted = False
+        """Whether the bench has sent SIGSTOP, and has not resumed the program since."""
+        self._senders = Senders()
         self._exit_code: int | None = None
         self._exit = select.poll()
         """Ready once the keeper has exited. Asking `multiprocessing` each time costs ten times as much."""
@@ -185,6 +190,34 @@ class ManagedProcess:
         # A program that was paused during an fsync first finishes that call, and runs in the kernel to do so.
         return state == proc.STOPPED or (self._is_paused and state in (proc.DISK_SLEEP, proc.RUNNABLE))
 
+    @property
+    def is_exiting(self) -> bool:
+        """Whether the program has begun to exit, or this process has sent it a signal to that end."""
+        return proc.is_exiting(self.pid) or self._sent_from_here() is not None
+
+    def _sent_from_here(self) -> signal.Signals | None:
+        return self._senders.sent_from_here((self.pid, self._keeper.pid))
+
+    def ending_signal(self, output: str) -> signal.Signals | None:
+        """Return the signal from outside that has ended the program, or None unless there is evidence of one."""
+        code = self.exit_code
+        assert code is not None
+        sent = self._sent_from_here()
+        if sent and (code == -sent or (code >= 0 and sent is not signal.SIGKILL)):
+            return sent
+        if self.interceptor is None:
+            return None
+        return self._senders.infer(code, output, self.interceptor.own_signals)
+
+    def pausing_signal(self) -> signal.Signals | None:
+        """Return SIGSTOP or SIGCONT if the program's state differs from the one in which the bench has left it."""
+        if self._is_paused:
+            # A thread that finishes an fsync runs in the kernel, while the others have stopped.
+            states = set(map(proc.state, proc.threads(self.pid)))
+            return signal.SIGCONT if proc.SLEEPING in states and states.isdisjoint(proc.HALTED) else None
+        may_be_own = self.is_halted or self.interceptor is None or signal.SIGSTOP in self.interceptor.own_signals
+        return signal.SIGSTOP if not may_be_own and proc.state(self.pid) == proc.STOPPED else None
+
     def pids(self) -> list[int]:
         """Return the program and all its descendants, parents first."""
         _ = self.pid  # This waits until the keeper has forked.
@@ -198,6 +231,8 @@ class ManagedProcess:
 
     def pause(self) -> None:
         """Send SIGSTOP and wait until no process runs any more of its code. Raises ProcessLookupError."""
+        if self._is_paused_by_user:
+            return
         deadline = time.monotonic() + STOP_DEADLINE_S
         halted: list[int] = []
         while True:
@@ -212,8 +247,17 @@ class ManagedProcess:
             halted = list(filter(_is_halted, pids))
         self._is_paused = True
 
+    def assume_paused(self) -> None:
+        """Take a pause by the user for one by `pause`. Another SIGSTOP could arrive just after the user's SIGCONT."""
+        self._is_paused_by_user = True
+        self._is_paused = True
+
     def resume(self) -> None:
         self._is_paused = False
+        self._is_paused_by_user = False
+        self.is_halted = False
+        if self.interceptor:
+            self.interceptor.own_signals.discard(signal.SIGSTOP)
         # Children go first: a parent with job control would notice a stopped child.
         keeper.send_signal(reversed(self.pids()), signal.SIGCONT)
 
@@ -234,21 +278,21 @@ class ManagedProcess:
             if left_s <= 0:
                 break
             self.resume()
-            self._wait(min(left_s, RESUME_EVERY_S))
+            self.wait(min(left_s, RESUME_EVERY_S))
         forced = self.alive
         self.kill()
         return forced
 
     def join(self, timeout_s: float | None = None) -> None:
         """Wait until all processes are gone, and then close the interceptor."""
-        self._wait(timeout_s)
+        self.wait(timeout_s)
         if not self.alive and self._close_control.still_active():
             _ = self.pid  # It cannot be read from a closed socket.
             self._close_control()
             if self.interceptor is not None:
                 self.interceptor.close()
 
-    def _wait(self, timeout_s: float | None) -> None:
+    def wait(self, timeout_s: float | None) -> None:
         """Wait for the keeper to exit, without reading its status."""
         if self.alive:
             wait([self._keeper.sentinel], timeout_s)
@@ -257,6 +301,8 @@ class ManagedProcess:
 def pause_all(programs: Sequence[ManagedProcess]) -> None:
     """Pause several programs as nearly at once as possible. Skips those that are dead or dying."""
     pids = [pid for program in programs for pid in program.pids()]
+    for program in programs:
+        program.is_halted = True
     keeper.send_signal(pids, signal.SIGSTOP)
     for program in programs:
         with contextlib.suppress(ProcessLookupError):
@@ -267,6 +313,7 @@ def pause_all_but_helpers(programs: Sequence[ManagedProcess]) -> None:
     """Send SIGSTOP to the programs and to their descendants that are older than `HELPER_AGE_S`."""
     pids = []
     for program in programs:
+        program.is_halted = True
         for pid in program.pids():
             with contextlib.suppress(psutil.NoSuchProcess):
                 if pid == program.pid or time.time() - psutil.Process(pid).create_time() > HELPER_AGE_S:

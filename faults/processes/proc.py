@@ -2,9 +2,11 @@
 
 import io
 import os
+import re
 
 # The letters of `state`
 RUNNABLE = "R"
+SLEEPING = "S"
 DISK_SLEEP = "D"
 STOPPED = "T"
 STOPPED_BY_TRACER = "t"
@@ -12,6 +14,10 @@ ZOMBIE = "Z"
 GONE = "X"
 DEAD = (ZOMBIE, GONE)
 HALTED = (STOPPED, STOPPED_BY_TRACER, *DEAD)
+
+FLAGS_FIELD = 6
+"""The position of the kernel's flags in `stat`, counted from the state."""
+PF_EXITING = 4
 
 
 def read(name: str) -> bytes:
@@ -35,3 +41,18 @@ def state(process: int | str) -> str:
     """Return the state of a process or of one of its `threads`, as the letter that `ps` shows."""
     _, _, after_name = read(f"{process}/stat").rpartition(b") ")
     return after_name[:1].decode() or GONE
+
+
+def is_exiting(pid: int) -> bool:
+    """Return whether all threads of a process have begun to exit. Its connections close only after that."""
+    for thread in threads(pid):
+        _, _, after_name = read(f"{thread}/stat").rpartition(b") ")
+        if after_name and not int(after_name.split()[FLAGS_FIELD]) & PF_EXITING:
+            return False
+    return True
+
+
+def oom_kills() -> int:
+    """Return the number of processes that the kernel has killed for lack of memory, on the whole machine."""
+    counter = re.search(rb"^oom_kill (\d+)", read("vmstat"), re.MULTILINE)
+    return int(counter[1]) if counter else 0

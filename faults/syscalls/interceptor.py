@@ -9,6 +9,7 @@ Selected system calls block (`faults.syscalls.seccomp`) until a bench thread, on
 * The destinations of all connections and datagrams are noted, because these may bypass the links.
 * `fsync`, `fdatasync` and `msync` with MS_SYNC can be delayed or failed.
 * These and all other calls that make data durable are reported to `faults.disk.power_loss`.
+* The signals by which the program stops itself are noted, which tells them from those of its user.
 * A process can be stopped at a call that changes its files (`breakpoints`).
 * On request, calls that need disk space fail with ENOSPC (`full_disk`).
 * On request, a process stops before the first instruction of each program that it executes.
@@ -31,6 +32,7 @@ import contextlib
 import errno
 import os
 import select
+import signal
 import socket
 import struct
 import sys
@@ -43,6 +45,7 @@ from ipaddress import ip_address
 from faults.disk.power_loss import SyncTracker
 from faults.links import LOCALHOST, Address
 from faults.network.sockets import HOST_SLICE, Endpoint, parse_sockaddr, protocol_of
+from faults.processes.keeper import descendants
 from faults.syscalls import seccomp
 from faults.syscalls.breakpoints import Breakpoint, FileWatcher
 from faults.syscalls.full_disk import DiskSpace
@@ -111,6 +114,8 @@ class SyscallInterceptor:
         self.install_error: str | None = None
         self.destinations: set[Endpoint] = set()
         """The destinations of connections and datagrams, after redirection. Another thread may remove them."""
+        self.own_signals: set[int] = set()
+        """The `seccomp.STOP_SIGNALS` that may have reached the program from its own processes, or from a breakpoint."""
         self._dial = dict(dial)
         self._synced = synced
         self._recorder: SyncRecorder | None = None
@@ -178,6 +183,9 @@ class SyscallInterceptor:
                 if self.stops_after_exec:
                     seccomp.stop_thread(call.thread)
                 seccomp.respond(listener, call)
+            elif call is not None and call.name in seccomp.SIGNAL_CALLS:
+                self._note_signal(call)
+                seccomp.respond(listener, call)
             elif call is not None:
                 point = self._breakpoint_of(call)
                 if point is not None:
@@ -185,6 +193,11 @@ class SyscallInterceptor:
                 else:
                     self._handle(listener, call)
             self._release_due(listener)
+
+    def _note_signal(self, call: Syscall) -> None:
+        """Note a signal, unless it goes to a descendant of its sender. Many servers stop their workers that way."""
+        if call.name != "kill" or call.arguments[0] not in descendants(call.thread):
+            self.own_signals.add(call.arguments[seccomp.SIGNAL_CALLS[call.name]])
 
     def _next_release_ms(self) -> float | None:
         """Return the time until the next held or delayed call is due, or None if there is none."""
@@ -323,6 +336,7 @@ class SyscallInterceptor:
                 del self._held[thread]
                 if not seccomp.is_pending(listener, call):
                     continue
+                self.own_signals.add(signal.SIGSTOP)
                 runs_now = point.stop(listener, call)
                 if runs_now:
                     self._handle(listener, call)

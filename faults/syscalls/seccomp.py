@@ -12,7 +12,7 @@ import platform
 import signal
 import socket
 import struct
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 CALLS: Mapping[str, tuple[int, int | None]] = {
@@ -52,6 +52,12 @@ CALLS: Mapping[str, tuple[int, int | None]] = {
     "io_uring_setup": (425, 425),
     "execve": (59, 221),
     "execveat": (322, 281),
+    "kill": (62, 129),
+    "tkill": (200, 130),
+    "tgkill": (234, 131),
+    "rt_sigqueueinfo": (129, 138),
+    "rt_tgsigqueueinfo": (297, 240),
+    "pidfd_send_signal": (424, 424),
 }
 """The intercepted calls, with their numbers on x86_64 and aarch64."""
 ALLOCATING_CALLS: Mapping[str, tuple[int, int | None]] = {
@@ -114,6 +120,17 @@ FLAG_CONDITIONS: Mapping[str, tuple[int, int]] = {
 """Calls that are intercepted only if a flag is set, as (argument index, flag mask)."""
 COMMAND_CONDITIONS: Mapping[str, tuple[int, ...]] = {"fcntl": (fcntl.F_SETFL,), "ioctl": (FICLONE, FICLONERANGE)}
 """Calls that are intercepted only if their second argument is one of these commands."""
+SIGNAL_CALLS: Mapping[str, int] = {
+    "kill": 1,
+    "tkill": 1,
+    "tgkill": 2,
+    "rt_sigqueueinfo": 1,
+    "rt_tgsigqueueinfo": 2,
+    "pidfd_send_signal": 1,
+}
+"""The calls that send a signal, with the index of the argument that has its number."""
+STOP_SIGNALS = (signal.SIGKILL, signal.SIGTERM, signal.SIGINT, signal.SIGSTOP)
+"""The only signals for which those calls are intercepted. Go sends itself SIGURG all the time."""
 
 PR_SET_NO_NEW_PRIVS = 38
 SECCOMP_SET_MODE_FILTER = 1
@@ -199,11 +216,15 @@ def _decision(name: str, *, allocations: bool, datagrams: bool) -> list[Instruct
         exempt = socket.MSG_EOR if datagrams else socket.MSG_NOSIGNAL
         return [_load_argument(2), (JUMP_IF_ANY, 1, 0, exempt), RETURN_NOTIFY, RETURN_ALLOW]
     if name in COMMAND_CONDITIONS:
-        decision = [_load_argument(1)]
-        for command in COMMAND_CONDITIONS[name]:
-            decision += [(JUMP_IF_EQUAL, 0, 1, command), RETURN_NOTIFY]
-        return [*decision, RETURN_ALLOW]
+        return _notify_if_among(1, COMMAND_CONDITIONS[name])
+    if name in SIGNAL_CALLS:
+        return _notify_if_among(SIGNAL_CALLS[name], STOP_SIGNALS)
     return [RETURN_NOTIFY]
+
+
+def _notify_if_among(argument: int, values: Sequence[int]) -> list[Instruction]:
+    tests = [(JUMP_IF_EQUAL, len(values) - index, 0, value) for index, value in enumerate(values)]
+    return [_load_argument(argument), *tests, RETURN_ALLOW, RETURN_NOTIFY]
 
 
 def _load_argument(index: int) -> Instruction:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shlex
 import shutil
 import signal
@@ -54,7 +55,7 @@ def wait_for_price(terminal: Terminal, node: str) -> None:
 
 
 def run_generated_test(terminal: Terminal, *options: str) -> str:
-    source = bench(terminal, f"show {min(terminal.folder.glob('runs/up-default/*'))} --as-test")
+    source = terminal.run("show", str(min(terminal.folder.glob("runs/up-default/*"))), "--as-test").stdout
     (terminal.folder / "test_by_hand.py").write_text(source)
     return run_pytest(terminal.folder, "test_by_hand.py", *options)
 
@@ -207,3 +208,32 @@ def test_commands_take_one_node_groups_and_all(terminal: Terminal) -> None:
 
     bench(terminal, "down")
     assert "1 passed" in run_generated_test(terminal)
+
+
+@pytest.mark.usefixtures("interceptor")
+def test_signals_from_outside_are_kept_and_a_test_that_cannot_fail_says_so(terminal: Terminal) -> None:
+    def send(node: str, number: int, state: str) -> None:
+        os.kill(pids[node], number)
+        wait_until(lambda: f"{node} got {signal.Signals(number).name}" in output.read_text(), f"{node} is {state}")
+
+    bench(terminal, "up 3 --detach")
+    (output,) = terminal.folder.glob("runs/up-default/*/up.log")
+    pids = {row["node"]: row["pid"] for row in terminal.status()["nodes"]}
+    bench(terminal, "put price 10")
+    old = leader_of_majority(terminal)
+    send(old, signal.SIGKILL, "killed")
+    new = leader_of_majority(terminal, other_than=old)
+    (follower,) = pids.keys() - {old, new}
+    bench(terminal, "put price 12")
+    send(follower, signal.SIGTERM, "shut down")
+    assert terminal.run("put", "price", "14", "--node", new).returncode
+
+    down = bench(terminal, "down")
+    shown = terminal.run("show", "last", "--as-test")
+
+    assert "CRASH" not in down
+    assert f"note: {old} got SIGKILL from outside the bench" in down
+    assert "cluster.kill(old_leader)" in shown.stdout
+    assert "cluster.shut_down(follower)" in shown.stdout
+    assert "so this test cannot notice what you saw" in shown.stdout
+    assert "warning: 1 request failed by hand" in shown.stderr

@@ -86,7 +86,7 @@ class Wiring:
         patch.setattr(signal, "pthread_sigmask", lambda how, signals: self.events.append(f"block {sorted(signals)}"))
         # SIGINT may be ignored when the tests run in the background.
         patch.setattr(signal, "getsignal", lambda number: signal.default_int_handler)
-        patch.setattr(signal, "sigwait", lambda signals: self.events.append("wait"))
+        patch.setattr(signal, "sigwait", self._sigwait)
         patch.setattr(os, "kill", lambda pid, number: self.events.append(f"kill {pid} {number}"))
         patch.setattr(os, "_exit", self._exit)
         # Make monkeypatch restore these after the test.
@@ -96,6 +96,10 @@ class Wiring:
 
     def run(self, **changes: str) -> int:
         return main([], {**self._environment, **changes})
+
+    def _sigwait(self, signals: object) -> signal.Signals:
+        self.events.append("wait")
+        return signal.SIGTERM
 
     def _exit(self, status: int) -> None:
         self.events.append(f"exit {status}")
@@ -168,6 +172,7 @@ def test_startup_and_shutdown_order(wiring: Wiring, capsys: pytest.CaptureFixtur
         "close storage",
     ]
     output = capsys.readouterr().out
+    assert "received SIGTERM" in output
     for place in (f"HTTP on http://10.0.0.1:{HTTP_PORT},", "Raft on 0.0.0.0:7000", f"http://10.0.0.1:{METRICS_PORT}/"):
         assert place in output
 
