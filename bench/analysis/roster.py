@@ -1,6 +1,7 @@
 """The roster: the nodes that are members, and must therefore return to service. A pure function of the evidence.
 
-Only the bench's own actions take a node off the roster. A node that the system has evicted remains a member.
+Only a request or an action of the bench takes a node off the roster. A node that the system has evicted remains a
+member.
 """
 
 import math
@@ -11,8 +12,21 @@ from msgspec.structs import replace
 
 from bench.core.evidence import Evidence
 from bench.core.operations import NO_RESPONSE, Access, Join, Leave, Operation, Outcome, removals
-from bench.core.timeline import FaultBegan, FileDamaged, HeldBack, Record, Started, Status, select
+from bench.core.timeline import (
+    Evicted,
+    FaultBegan,
+    FileDamaged,
+    HeldBack,
+    Record,
+    Started,
+    Status,
+    UnrecordedRequest,
+    select,
+)
 from faults.kinds import DiskLoss, MessageFaults
+
+OPERATOR_EFFECT_S = 15.0
+"""The time in which an operator's request shows its effect. A graceful stop or an election can come in between."""
 
 
 class Standing(StrEnum):
@@ -37,6 +51,8 @@ class Roster(dict[str, Standing]):
         """The newest status of a leader. Its members settle each request of unknown outcome."""
         self.listed = {*self.leader.voters, *self.leader.learners} if self.leader else set()
         self.damaged = _damaged(timeline)
+        self.unrecorded_removals = _unrecorded_removals(timeline)
+        """The evictions that the request of another client may have caused."""
         last_starts = {record.node: record for record in timeline if isinstance(record, Started | HeldBack)}
         for node, start in sorted(last_starts.items()):
             self[node] = self._standing(node, is_held_back=isinstance(start, HeldBack))
@@ -80,6 +96,9 @@ class Roster(dict[str, Standing]):
         if math.isfinite(left_s) and not may_be_back:
             return Standing.REMOVED
         if node not in self.listed:
+            evictions = [record for record in select(self._timeline, Evicted) if record.node == node]
+            if evictions and evictions[-1] in self.unrecorded_removals:
+                return Standing.REMOVED
             # A request without a response can take effect at any time, even after a later join.
             joined_s = max((join.invoked_s for join in joins if join.ok), default=-math.inf)
             if any(not leave.ok or leave.completed_s > joined_s for leave in leaves):
@@ -97,6 +116,17 @@ class Roster(dict[str, Standing]):
             # The network duplicates requests, and a duplicate has no response.
             changes += [replace(op, response=NO_RESPONSE) for op in changes]
         return [op for op in changes if op.outcome is not Outcome.FAILED]
+
+
+def operator_requests(timeline: Iterable[Record], at_s: float) -> list[UnrecordedRequest]:
+    """Return the requests of other clients that may have stopped or removed a node at this time. A write has not."""
+    requests = (request for request in select(timeline, UnrecordedRequest) if not request.is_understood)
+    return [request for request in requests if at_s - OPERATOR_EFFECT_S <= request.at_s <= at_s]
+
+
+def _unrecorded_removals(timeline: Sequence[Record]) -> list[Evicted]:
+    evictions = (record for record in select(timeline, Evicted) if not record.is_back)
+    return [eviction for eviction in evictions if operator_requests(timeline, eviction.at_s)]
 
 
 def _last_leader(timeline: Sequence[Record]) -> Status | None:

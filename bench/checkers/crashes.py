@@ -1,7 +1,7 @@
 """CRASH: a node exited by itself, hung at a stop, or logged a panic or a sanitizer's report.
 
 Every exit and every such line is in the timeline. Each is a crash unless an entry of the description's `expected`
-or a default rule covers it.
+or a default rule covers it. An exit that the user's own tools may have caused is UNKNOWN.
 """
 
 import re
@@ -9,7 +9,7 @@ from dataclasses import replace
 from typing import Literal, NamedTuple
 
 from bench.analysis.periods import Period, fault_periods
-from bench.analysis.roster import Roster
+from bench.analysis.roster import Roster, operator_requests
 from bench.checkers.circumstances import aftermath_s, is_announced, recent_faults, with_suggestion
 from bench.checkers.leaks import leak_notes
 from bench.checkers.logs import (
@@ -23,7 +23,7 @@ from bench.checkers.logs import (
 from bench.core.capabilities import NOT_LIVE
 from bench.core.evidence import Evidence
 from bench.core.expected import Expected
-from bench.core.timeline import Exit, Logged, PortTaken, ShutDown, Started, Stopped
+from bench.core.timeline import Commanded, Evicted, Exit, Exited, Logged, PortTaken, ShutDown, Started, Stopped
 from bench.core.verdict import Finding, Verdict, passed
 from faults.kinds import DamagedFile, DiskLoss, FailedFsync, FullDisk, NoMemory
 from faults.phrases import counted
@@ -41,6 +41,11 @@ MAX_DETAILS_OF_REPEATS = 10
 """The lines that later crashes of the same kind may add to the first one's finding."""
 LATE_LINES_S = 1.0
 """The last lines of a process may reach the bench this long after its exit."""
+LATE_STATUS_S = 1.0
+"""The polls of the statuses may show a removal this long after the exit that it causes."""
+UNSEEN_SIGNAL_STATUSES = (0, SHELL_OFFSET + 9)
+"""The statuses of a node that handles SIGTERM silently, and of a shell whose child got SIGKILL."""
+USE_THE_BENCH = "stop or remove nodes through the bench, which records that"
 
 
 class _Summary(NamedTuple):
@@ -70,7 +75,8 @@ def no_node_crashes(evidence: Evidence) -> list[Finding]:
         rules = {event: _matching_rule(event, end, panics, evidence) for event in events}
         expected += [rule for rule in dict.fromkeys(rules.values()) if rule]
         if unexpected := [event for event, rule in rules.items() if not rule]:
-            finding = _crash(unexpected, evidence)
+            doubt = _caused_by_user(end, evidence) if isinstance(end, Exited) and not panics else None
+            finding = doubt or _crash(unexpected, evidence)
             found.setdefault(finding.rule, []).append(finding)
     findings = [_with_repeats(*alike) for alike in found.values()]
     if not findings:
@@ -84,6 +90,56 @@ def no_node_crashes(evidence: Evidence) -> list[Finding]:
 def is_crash(exited: Exit, evidence: Evidence) -> bool:
     """Return whether the exit is expected neither by default nor by the description."""
     return not _matching_rule(exited, exited, [], evidence)
+
+
+def may_be_requested(exited: Exited, evidence: Evidence) -> bool:
+    """Return whether the request of another client may have caused the exit, which is then no crash."""
+    return _caused_by_request(exited, evidence) is not None
+
+
+def _caused_by_user(exited: Exited, evidence: Evidence) -> Finding | None:
+    """Return UNKNOWN for an exit that the user's request or signal may have caused, and otherwise None."""
+    if finding := _caused_by_request(exited, evidence):
+        return finding
+    is_by_hand = any(evidence.records(Commanded))
+    if is_by_hand and exited.exit_code in UNSEEN_SIGNAL_STATUSES and not exited.at_first_start:
+        return _doubt(exited, "and the bench cannot tell whether it got a signal from outside", is_amiss=True)
+    return None
+
+
+def _caused_by_request(exited: Exited, evidence: Evidence) -> Finding | None:
+    """Return UNKNOWN for the exit of a node that another client may have removed or shut down, and otherwise None.
+
+    No request justifies an error. Only a removed node may exit with a status other than 0.
+    """
+    if exited.exit_code in SIGNALS or _is_always_a_bug(exited, []):
+        return None
+    is_clean = exited.exit_code == 0
+    started_s = _started_s(exited, evidence)
+    requests = [request for request in operator_requests(evidence.timeline, exited.at_s) if request.at_s >= started_s]
+    # The polls see a removal late, and only after an election if the leader was removed.
+    noticed_by_s = exited.at_s + (aftermath_s(evidence) if is_clean and requests else LATE_STATUS_S)
+    if _was_removed_by_request(exited.node, noticed_by_s, evidence):
+        if evidence.guarantees.get("removed_nodes") == "keep-running":
+            return None
+        return _doubt(exited, "after another client's request had probably removed it", is_amiss=False)
+    if not is_clean or not requests:
+        return None
+    if own := [request for request in requests if request.node == exited.node]:
+        return _doubt(exited, f"as another client may have requested at {own[-1].at_s:.4f}", is_amiss=False)
+    last = requests[-1]
+    return _doubt(exited, f"after another client's request to {last.node} at {last.at_s:.4f}", is_amiss=True)
+
+
+def _was_removed_by_request(node: str, at_s: float, evidence: Evidence) -> bool:
+    evictions = [record for record in evidence.records(Evicted) if record.node == node and record.at_s <= at_s]
+    return bool(evictions) and evictions[-1] in Roster.of(evidence).unrecorded_removals
+
+
+def _doubt(exited: Exited, circumstance: str, *, is_amiss: bool) -> Finding:
+    reason = f"{exited.node} {exited.phrase}, {circumstance}; {USE_THE_BENCH}"
+    rule = "an unexplained exit" if is_amiss else "an exit on request"
+    return Finding(CHECK, Verdict.UNKNOWN, reason, exited.at_s, rule=rule, is_amiss=is_amiss, nodes=(exited.node,))
 
 
 def _incidents(evidence: Evidence) -> list[tuple[list[Logged], Stopped | None]]:

@@ -340,13 +340,13 @@ class Status(NodeRecord, frozen=True):
 
 
 class Evicted(NodeRecord, frozen=True):
-    """A member's removal by the cluster itself, without any request, or its return. A leader's status shows either."""
+    """A member's removal without a request of the bench, or its return. A leader's status shows either."""
 
     is_back: bool = False
 
     @property
     def phrase(self) -> str:
-        return "was a member again" if self.is_back else "had been removed by the cluster itself"
+        return "was a member again" if self.is_back else "had been removed without a request of the bench"
 
 
 class StateDigest(NodeRecord, frozen=True):

@@ -77,6 +77,7 @@ ADVICE = {
     Duty.ROUNDS: "if the system is only slow, raise --patience",
 }
 BY_DESIGN = 'if it never serves, list it in `learners` of [status], or add served_by = "leader"'
+RECORD_REMOVAL = "to show that the system has not evicted it, remove it with `cluster.remove_member`"
 REPORT_IT = "the ending should have done that, so please report this bug"
 
 
@@ -432,6 +433,9 @@ def obligations_are_met(evidence: Evidence) -> list[Finding]:
     elif untried:
         reason = f"{summarize(untried)}; {ADVICE.get(untried[0].duty, REPORT_IT)}"
         finding = Finding(CHECK, Verdict.UNKNOWN, reason, is_amiss=any(row.duty is not Duty.ROUNDS for row in untried))
+    elif removals := Roster.of(evidence).unrecorded_removals:
+        seen = f"{removals[0].node} left the cluster by {removals[0].at_s:.4f}, after a request of another client"
+        finding = Finding(CHECK, Verdict.UNKNOWN, f"{seen}; {RECORD_REMOVAL}")
     else:
         members = sorted(row.subject for row in rows if row.duty is Duty.RESTART)
         counts = f"{len(rows) - len(untested)} met"

@@ -11,9 +11,10 @@ from typing import Literal, TypeVar
 
 import psutil
 
+from bench.analysis.roster import operator_requests
 from bench.backend.injector import Injector
 from bench.backend.protocol import Backend, Watch
-from bench.checkers.crashes import is_crash
+from bench.checkers.crashes import is_crash, may_be_requested
 from bench.core.case import Plan
 from bench.core.errors import NodeCrashedError
 from bench.core.steps import Inject, command_of_signal
@@ -366,10 +367,15 @@ class LiveProcesses(Processes):
                 exited = self._kill_or_reap(node) if self[node].has_exited else None
                 if exited is None:
                     continue
+                if operator_requests(self._timeline, exited.at_s):
+                    self._backend.statuses()  # The leader's members show whether another client has removed the node.
                 roster = self._backend.roster()
                 if node not in roster.members or roster.was_asked_to_leave(node, exited.at_s):
                     continue  # The ending starts it if it turns out to be a member.
-                if self._on_crash != "restart" and is_crash(exited, self._backend.evidence()):
+                evidence = self._backend.evidence()
+                if self._on_crash != "restart" and may_be_requested(exited, evidence):
+                    continue  # It stays down, as after `shut_down`.
+                if self._on_crash != "restart" and is_crash(exited, evidence):
                     self._unraised.append(exited)
                 elif self._restarts[node] < MAX_RESTARTS:
                     restarts = self._restarts[node]  # `start` resets the count.

@@ -1,10 +1,10 @@
-"""The roster: only the bench's own actions release a member."""
+"""The roster: only a request or an action of the bench releases a member."""
 
 import pytest
 
 from bench.analysis.roster import Roster, Standing
 from bench.core.operations import Join, Leave, Operation, Outcome, Request, Response
-from bench.core.timeline import HeldBack, Started, Status
+from bench.core.timeline import Evicted, HeldBack, Started, Status, UnrecordedRequest
 
 STARTS = (Started(0, "n1"), Started(0, "n2"))
 LEFT = (Leave("n2"), Outcome.OK)
@@ -49,3 +49,11 @@ def test_a_node_that_the_bench_holds_back_is_no_member_until_it_starts() -> None
 
     assert Roster(timeline, [], spares=()).members == ["n1"]
     assert Roster([*timeline, Started(2, "n2")], [], spares=()).members == ["n1", "n2"]
+
+
+@pytest.mark.parametrize(("sent_s", "standing"), [(59, Standing.REMOVED), (1, Standing.MEMBER), (61, Standing.MEMBER)])
+def test_an_eviction_just_after_another_clients_request_is_a_removal(sent_s: float, standing: Standing) -> None:
+    status = Status(60, "n1", 60, "Leader", 1, voters=("n1",))
+    timeline = [*STARTS, UnrecordedRequest(sent_s, "n1", 0), status, Evicted(60, "n2")]
+
+    assert Roster(timeline, [], spares=())["n2"] is standing

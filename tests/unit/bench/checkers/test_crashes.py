@@ -14,6 +14,8 @@ from bench.core.operations import Invoke, Leave, Operation, Outcome, Response
 from bench.core.timeline import (
     ApplicationStarted,
     BenchFailed,
+    Commanded,
+    Evicted,
     Exited,
     Killed,
     Logged,
@@ -22,6 +24,7 @@ from bench.core.timeline import (
     ShutDown,
     Started,
     Status,
+    UnrecordedRequest,
 )
 from bench.core.verdict import Finding, Verdict
 from faults.kinds import Crash, Cut, DamagedFile, DiskLoss, FailedFsync, FullDisk, NoMemory, PowerLoss, Shutdown
@@ -231,3 +234,37 @@ def test_a_cut_of_an_application_is_not_the_fault_that_an_entry_expects(party: s
     records = [ApplicationStarted(0, "alice", "worker"), *active(Cut(sources=(party,)), 1), Exited(2, "n2", 1)]
     (finding,) = check(records, entries("expected = [{ exit = 1, fault = 'cut' }]"))
     assert finding.verdict == verdict
+
+
+CLEAN = Exited(20, "n1", 0)
+TO_N1 = UnrecordedRequest(19, "n1", 0)
+TO_N2 = UnrecordedRequest(19, "n2", 0)
+BY_HAND = Commanded(1, 1)
+
+
+@pytest.mark.parametrize(
+    ("records", "verdict", "is_amiss"),
+    [
+        pytest.param([TO_N1, CLEAN], "UNKNOWN", False, id="a shutdown"),
+        pytest.param([TO_N2, Evicted(22, "n1"), CLEAN], "UNKNOWN", False, id="a removal"),
+        pytest.param([TO_N2, Evicted(19.5, "n1"), EXIT], "UNKNOWN", False, id="a removal that ends with status 1"),
+        pytest.param([TO_N2, CLEAN], "UNKNOWN", True, id="a request to another node"),
+        pytest.param([BY_HAND, CLEAN], "UNKNOWN", True, id="a SIGTERM that the node does not report"),
+        pytest.param([BY_HAND, EXIT], "CRASH", False, id="an error in a run by hand"),
+        pytest.param([UnrecordedRequest(19, "n1", 0, is_understood=True), CLEAN], "CRASH", False, id="a plain write"),
+        pytest.param([TO_N1, EXIT], "CRASH", False, id="an error after a request"),
+        pytest.param([TO_N1, PANIC, CLEAN], "CRASH", False, id="a panic after a request"),
+        pytest.param([TO_N1, Evicted(19.5, "n1"), SEGFAULT], "CRASH", False, id="SIGSEGV after a removal"),
+        pytest.param([TO_N1, EXIT, Evicted(24, "n1")], "CRASH", False, id="an eviction after an error"),
+        pytest.param([Evicted(19.5, "n1"), CLEAN], "CRASH", False, id="an eviction without a request"),
+        pytest.param([UnrecordedRequest(1, "n1", 0), CLEAN], "CRASH", False, id="an old request"),
+        pytest.param([TO_N1, Started(19.5, "n1"), CLEAN], "CRASH", False, id="a request to an earlier process"),
+    ],
+)
+def test_only_an_exit_that_the_user_may_have_requested_is_no_crash(
+    records: list[Record], verdict: str, is_amiss: bool
+) -> None:
+    (finding,) = check(records)
+
+    assert (finding.verdict, finding.is_amiss) == (verdict, is_amiss)
+    assert finding.reason.startswith("n1 ")

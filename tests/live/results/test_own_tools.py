@@ -1,0 +1,119 @@
+"""What a test does to a node with its own tools is not held against the system."""
+
+import contextlib
+import os
+import signal
+import socket
+from pathlib import Path
+
+import pytest
+import requests
+
+from bench.analysis.periods import fault_periods
+from bench.cluster import Cluster
+from bench.cluster.scenario import Scenario
+from bench.core.timeline import Signalled, Started
+from bench.core.verdict import Verdict
+from bench.live.backend import LiveCluster
+from bench.report.terminal import explain
+from bench.runs.runner import Run, run_scenario
+from tests.live.disks.test_controls import run_store, write
+from tests.live.systems.test_databases import require
+
+pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
+
+
+def send(cluster: Cluster, number: int) -> None:
+    assert isinstance(cluster, LiveCluster)
+    pid = cluster.backend.processes["n1"].pid
+    assert pid is not None
+    os.kill(pid, number)
+
+
+def test_signals_are_faults_that_last_until_they_are_healed(tmp_path: Path) -> None:
+    def play(cluster: Cluster) -> None:
+        write(cluster, "a")
+        for number in signal.SIGKILL, signal.SIGTERM:
+            send(cluster, number)
+            cluster.start("n1")
+        send(cluster, signal.SIGSTOP)
+        cluster.wait_until(cluster.injector.active, "the pause is a fault")
+        send(cluster, signal.SIGCONT)
+        cluster.wait_until(lambda: not cluster.injector.active(), "the pause has ended")
+        send(cluster, signal.SIGKILL)
+        cluster.wait_until(cluster.injector.active, "the kill is a fault")
+        assert not cluster.is_running("n1")
+
+    run = run_store(tmp_path, play, "{data}")
+
+    assert run.verdict is Verdict.VALID, explain(run.stored)
+    evidence = run.stored.evidence()
+    assert [it.signal for it in evidence.records(Signalled)] == ["SIGKILL", "SIGTERM", "SIGSTOP", "SIGCONT", "SIGKILL"]
+    assert [period.state for period in fault_periods(evidence.timeline)] == ["killed", "shut down", "paused", "killed"]
+
+
+def test_an_error_at_the_users_sigterm_is_a_crash(tmp_path: Path) -> None:
+    def play(cluster: Cluster) -> None:
+        write(cluster, "a")
+        send(cluster, signal.SIGTERM)
+        cluster.start("n1")
+
+    run = run_store(tmp_path, play, "{data} --stop-status 1")
+
+    assert run.decisive.reason == "n1 exited with status 1 at a graceful stop"
+
+
+def test_a_node_that_exits_just_as_it_is_restarted_makes_no_fault_miss(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def play(cluster: Cluster) -> None:
+        def exit_first(*_: object, **__: object) -> None:
+            send(cluster, signal.SIGTERM)
+            cluster.wait_until(lambda: not cluster.is_running("n1"), "it has exited")
+
+        write(cluster, "a")
+        with monkeypatch.context() as patch:
+            patch.setattr(cluster.backend.processes, "halt", exit_first)
+            cluster.restart("n1")
+
+    run = run_store(tmp_path, play, "{data}")
+
+    assert run.verdict is Verdict.VALID, explain(run.stored)
+
+
+def shut_redis_down(cluster: Cluster) -> None:
+    node = cluster.others(cluster.put("x", "1"))[0]
+    with socket.create_connection(cluster.client_address(node)) as connection, contextlib.suppress(ConnectionError):
+        connection.sendall(b"*1\r\n$8\r\nSHUTDOWN\r\n")
+        connection.recv(1)
+    cluster.wait_until(lambda: not cluster.is_running(node), "it has exited")
+    cluster.start(node)
+
+
+def remove_etcd_member(cluster: Cluster) -> None:
+    leader = cluster.put("x", "1")
+    node = cluster.others(leader)[0]
+    host, port = cluster.client_address(leader)
+    api = f"http://{host}:{port}/v3/cluster/member"
+    members = requests.post(f"{api}/list", json={}, timeout=5).json()["members"]
+    (member,) = (each["ID"] for each in members if each["name"] == node)
+    cluster.wait_until(lambda: requests.post(f"{api}/remove", json={"ID": member}, timeout=5).ok, "it is removed")
+    cluster.wait_until(lambda: not cluster.is_running(node), "it has exited")
+    cluster.put("y", "2", among=cluster.others(node))
+
+
+def run_on(system: str, folder: Path) -> Run:
+    require(system)
+    play = {"redis": shut_redis_down, "etcd": remove_etcd_member}[system]
+    scenario = Scenario(name="operator", family="operator", description="", play=play, nodes=3)
+    return run_scenario(scenario, runs=folder, world="live", system=system)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("system", "starts"), [("redis", 4), ("etcd", 3)])
+def test_an_exit_on_the_users_request_passes_with_a_warning(system: str, starts: int, tmp_path: Path) -> None:
+    run = run_on(system, tmp_path)
+
+    assert run.verdict is Verdict.UNKNOWN, explain(run.stored)
+    assert not any(finding.is_amiss for finding in run.findings), explain(run.stored)
+    assert len(list(run.stored.evidence().records(Started))) == starts
