@@ -77,6 +77,9 @@ def no_node_crashes(evidence: Evidence) -> list[Finding]:
         if unexpected := [event for event, rule in rules.items() if not rule]:
             doubt = _caused_by_user(end, evidence) if isinstance(end, Exited) and not panics else None
             finding = doubt or _crash(unexpected, evidence)
+            if panics and _follows_removal(panics, end, evidence):
+                reason = f"{finding.reason}; another client's request had probably removed it; {USE_THE_BENCH}"
+                finding = replace(finding, verdict=Verdict.UNKNOWN, reason=reason, is_amiss=True)
             found.setdefault(finding.rule, []).append(finding)
     findings = [_with_repeats(*alike) for alike in found.values()]
     if not findings:
@@ -129,6 +132,13 @@ def _caused_by_request(exited: Exited, evidence: Evidence) -> Finding | None:
         return _doubt(exited, f"as another client may have requested at {own[-1].at_s:.4f}", is_amiss=False)
     last = requests[-1]
     return _doubt(exited, f"after another client's request to {last.node} at {last.at_s:.4f}", is_amiss=True)
+
+
+def _follows_removal(panics: list[Logged], end: Stopped | None, evidence: Evidence) -> bool:
+    """Return whether the panics ended a node that another client may have removed. A memory error is still a crash."""
+    if not isinstance(end, Exited) or _is_always_a_bug(end, panics):
+        return False
+    return _was_removed_by_request(end.node, end.at_s + LATE_STATUS_S, evidence)
 
 
 def _was_removed_by_request(node: str, at_s: float, evidence: Evidence) -> bool:

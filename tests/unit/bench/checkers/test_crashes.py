@@ -248,6 +248,7 @@ BY_HAND = Commanded(1, 1)
         pytest.param([TO_N1, CLEAN], "UNKNOWN", False, id="a shutdown"),
         pytest.param([TO_N2, Evicted(22, "n1"), CLEAN], "UNKNOWN", False, id="a removal"),
         pytest.param([TO_N2, Evicted(19.5, "n1"), EXIT], "UNKNOWN", False, id="a removal that ends with status 1"),
+        pytest.param([TO_N2, Evicted(19.5, "n1"), PANIC, EXIT], "UNKNOWN", True, id="a panic after a removal"),
         pytest.param([TO_N2, CLEAN], "UNKNOWN", True, id="a request to another node"),
         pytest.param([BY_HAND, CLEAN], "UNKNOWN", True, id="a SIGTERM that the node does not report"),
         pytest.param([BY_HAND, EXIT], "CRASH", False, id="an error in a run by hand"),
