@@ -214,7 +214,7 @@ class LiveBackend(Backend):
 
     def _add_links_of(self, application: str) -> None:
         plans = self.processes.plans
-        dial, routes = lay_out_application(application, plans, self._ports)
+        dial, routes = lay_out_application(application, plans, self._ports, self.system.definition.fixed_ports)
         for number, route in enumerate(routes):
             if route.port_name in plans[route.link.target].externals:  # The history lacks these requests.
                 routes[number] = self._external.via_relay(route)

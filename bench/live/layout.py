@@ -1,11 +1,11 @@
 """The assignment of ports and folders to the nodes and links of a live cluster."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 
 from bench.live.files import RunFiles
 from bench.live.ports import Ports
 from bench.systems.protocol import NodePlan, SystemDefinition
-from faults.links import CLIENT, Address, Link, Route, peer_links
+from faults.links import CLIENT, LOCALHOST, Address, Link, Route, peer_links
 
 # The first port to try for each purpose.
 RAFT_BASE = 7001
@@ -90,7 +90,7 @@ def _client_addresses(nodes: Sequence[str], system: SystemDefinition, ports: Por
 
 
 def lay_out_application(
-    name: str, plans: Mapping[str, NodePlan], ports: Ports
+    name: str, plans: Mapping[str, NodePlan], ports: Ports, fixed_ports: Collection[str]
 ) -> tuple[dict[Address, Address], list[Route]]:
     """Return the address to which the application's connections go for each address of a node, and their routes."""
     dial = {}
@@ -99,6 +99,8 @@ def lay_out_application(
         for port, upstream in plan.ports.items():
             listen = ports.first_free(LINK_BASE)
             routes.append(Route(Link(name, node), listen, upstream, port))
+            if port not in fixed_ports:  # A node with a host of its own may still listen on all addresses.
+                dial[Address(LOCALHOST, upstream.port)] = listen
             for addresses in (plan.ports, plan.proxies, plan.externals):
                 if port in addresses:
                     dial[addresses[port]] = listen

@@ -10,7 +10,7 @@ import socket
 import struct
 import sys
 from collections.abc import Collection, Iterable, Iterator, Mapping
-from ipaddress import ip_address
+from ipaddress import IPv4Address, IPv6Address, ip_address
 from pathlib import Path
 from typing import NamedTuple
 
@@ -28,6 +28,17 @@ HEADER = struct.Struct("=IHHII")
 """A `struct nlmsghdr`: length, type, flags, sequence number and port."""
 WITH_TCP_INFO = 1 << 1
 """Request flag for each connection's `tcp_info`."""
+
+GET_ROUTE = 26
+"""The type of request RTM_GETROUTE."""
+REQUEST = 1
+"""The flag NLM_F_REQUEST."""
+ROUTE = struct.Struct("=BB5xB4x")
+"""A `struct rtmsg`: family, bits of the destination, and type of the route."""
+DESTINATION = 1
+"""The type of attribute RTA_DST."""
+LOCAL_ROUTE = 2
+"""RTN_LOCAL."""
 
 # TCP states. A request selects them by a mask with one bit for each.
 ESTABLISHED = 1
@@ -93,6 +104,21 @@ def protocol_of(pid: int, descriptor: int) -> str:
     """Return the protocol of a process's socket, without its variant. Raises OSError."""
     name = os.getxattr(f"/proc/{pid}/fd/{descriptor}", "system.sockprotoname").decode()
     return name.rstrip("\0").removesuffix("v6").removesuffix("-STREAM").removeprefix("MP")
+
+
+def is_this_machine(host: IPv4Address | IPv6Address) -> bool:
+    """Return whether the kernel delivers packets for this host to the machine itself. Raises OSError."""
+    if host.is_loopback or host.is_unspecified:
+        return True
+    family = socket.AF_INET if isinstance(host, IPv4Address) else socket.AF_INET6
+    destination = ATTRIBUTE_HEADER.pack(ATTRIBUTE_HEADER.size + len(host.packed), DESTINATION) + host.packed
+    request = ROUTE.pack(family, host.max_prefixlen, 0) + destination
+    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE) as kernel:
+        kernel.send(HEADER.pack(HEADER.size + len(request), GET_ROUTE, REQUEST, 0, 0) + request)
+        response = kernel.recv(RECV_BYTES)
+    _, kind, *_ = HEADER.unpack_from(response)
+    _, _, route_type = ROUTE.unpack_from(response, HEADER.size)
+    return kind not in END_TYPES and route_type == LOCAL_ROUTE
 
 
 def parse_sockaddr(protocol: str, sockaddr: bytes, pid: int) -> Endpoint | None:

@@ -44,7 +44,7 @@ from ipaddress import ip_address
 
 from faults.disk.power_loss import SyncTracker
 from faults.links import LOCALHOST, Address
-from faults.network.sockets import HOST_SLICE, Endpoint, parse_sockaddr, protocol_of
+from faults.network.sockets import HOST_SLICE, Endpoint, is_this_machine, parse_sockaddr, protocol_of
 from faults.processes.keeper import descendants
 from faults.syscalls import seccomp
 from faults.syscalls.breakpoints import Breakpoint, FileWatcher
@@ -371,7 +371,7 @@ def _datagram(call: Syscall) -> tuple[bytes, int]:
 def redirect_sockaddr(sockaddr: bytes, dial: Mapping[Address, Address]) -> bytes:
     """Return the sockaddr of the link if `sockaddr` is a peer's, else return it unchanged.
 
-    Any loopback or unspecified host matches a peer on 127.0.0.1.
+    Any address of this machine matches a peer on 127.0.0.1, because that peer may listen on all of them.
     """
     family = int.from_bytes(sockaddr[:2], sys.byteorder)
     if family not in HOST_SLICE or len(sockaddr) < HOST_SLICE[family].stop:
@@ -380,10 +380,10 @@ def redirect_sockaddr(sockaddr: bytes, dial: Mapping[Address, Address]) -> bytes
     host = ip_address(sockaddr[span])
     host = getattr(host, "ipv4_mapped", None) or host
     port = int.from_bytes(sockaddr[2:4])
-    is_local = host.is_loopback or host.is_unspecified
     proxy = dial.get(Address(str(host), port))
-    if proxy is None and is_local:
-        proxy = dial.get(Address(LOCALHOST, port))
+    on_localhost = dial.get(Address(LOCALHOST, port))
+    if proxy is None and on_localhost and is_this_machine(host):
+        proxy = on_localhost
     if proxy is None:
         return sockaddr
     target = ip_address(proxy.host if family == socket.AF_INET else f"::ffff:{proxy.host}")

@@ -19,7 +19,7 @@ def test_a_connection_to_the_proxy_of_another_link_takes_the_own_link(tmp_path: 
     files = cast("RunFiles", SimpleNamespace(node_folder=Path, trace_file=Path, zero_s=0))
     with closing(Ports()) as ports:
         plans, _ = lay_out(["n1", "n2", "n3"], SystemSpec.parse(str(tmp_path)).definition, ports, files)
-        application, _ = lay_out_application("alice", plans, ports)
+        application, _ = lay_out_application("alice", plans, ports, fixed_ports=())
     n1, n2, n3 = plans.values()
     for address in n2.ports["peer"], n2.ports["gossip"]:
         gossiped = n1.dial[address]
