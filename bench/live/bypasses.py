@@ -9,10 +9,8 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import NamedTuple
 
 from faults.links import CLIENT, LOCALHOST, Link, Route
-from faults.network.sockets import Endpoint, open_sockets
+from faults.network.sockets import FIRST_EPHEMERAL_PORT, Endpoint, open_sockets
 
-FIRST_EPHEMERAL_PORT = 32768
-"""The start of the range from which Linux picks the ports of outgoing traffic, by default."""
 FIXED_PORT = "; if its number cannot change, add it to fixed_ports"
 GOSSIPED_PROXY = "make the nodes pass on only the addresses that they are configured with, not those of connections"
 
@@ -88,18 +86,18 @@ class Bypasses:
 
     def _bypasses(self, node: str, to: Endpoint, receivers: Mapping[Endpoint, set[str]]) -> Iterator[Bypass]:
         name = self._assigned.get(to.port)
-        if to.protocol == "TCP":
-            # A peer's real port, or another node's link.
-            for route in self._routes:
-                source, peer = route.link
-                if source == CLIENT or peer == node:
-                    continue
-                if source == node and to.reaches(route.upstream):
-                    yield Bypass(Link(node, peer), f"{to}; give the node only the addresses in {{peers}}")
-                elif source != node and to.reaches(route.listen):
-                    yield Bypass(Link(node, peer), f"{to}, the bench's proxy for {route.link}; {GOSSIPED_PROXY}")
-            if name is not None:
-                return
+        is_tcp = to.protocol == "TCP"
+        for route in self._routes:  # A peer's real port, or another node's link.
+            source, peer = route.link
+            if source == CLIENT or peer == node:
+                continue
+            is_carried = is_tcp or route.port_name in self._udp_ports
+            if source == node and is_tcp and to.reaches(route.upstream):
+                yield Bypass(Link(node, peer), f"{to}; give the node only the addresses in {{peers}}")
+            elif source != node and is_carried and to.reaches(route.listen):
+                yield Bypass(Link(node, peer), f"{to}, the bench's proxy for {route.link}; {GOSSIPED_PROXY}")
+        if is_tcp and name is not None:
+            return
         peers = receivers.get(to._replace(host=to.host or LOCALHOST)) or receivers.get(to._replace(host=""), set())
         for peer in sorted(peers - {node}):
             if to.port >= FIRST_EPHEMERAL_PORT and (Link(peer, node), to.protocol) in self._seen:
@@ -122,7 +120,7 @@ def _advice(destination: Endpoint, name: str | None, *, is_declared: bool) -> st
         advice = 'add NAME = "peers" to [ports], and use TCP at {NAME} in place of that address'
         return advice + FIXED_PORT if destination.protocol == "TCP" else advice
     if is_declared:
-        return "cuts miss connected UDP sockets and sendmmsg; make the nodes use sendto, sendmsg or TCP"
+        return "cuts miss sendmmsg, and connected UDP sockets that bind a port; use sendto, sendmsg or TCP"
     if name:
         return f'write {name} = "peers over udp" in [ports]'
     return f'write NAME = "peers over udp" in [ports], and send only to {{NAME}}{FIXED_PORT}'

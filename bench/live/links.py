@@ -1,4 +1,4 @@
-"""The links of a live cluster: Toxiproxy for TCP, filters for datagrams, and the traffic over and past them."""
+"""The links of a live cluster: Toxiproxy for TCP, filters and a relay for UDP, and the traffic over and past them."""
 
 import contextlib
 import random
@@ -16,8 +16,9 @@ from bench.live.program import LiveProgram
 from bench.systems.protocol import System
 from faults.active import ActiveFaults
 from faults.kinds.mechanisms import Hits, Links
-from faults.links import CLIENT, UP, Address, Link, LinkState, Mode
+from faults.links import CLIENT, UP, Address, Link, LinkState, Mode, Route
 from faults.network.borrowed import why_no_packet_drops
+from faults.network.datagrams import DatagramRelay
 from faults.network.proxies import ToxiproxyNetwork
 from faults.network.toxiproxy import ToxiproxyServer
 from faults.syscalls.interceptor import DatagramFilters
@@ -57,6 +58,7 @@ class LiveLinks(Links):
         self._timeline = timeline
         self._rng = random.Random(f"{seed}/datagrams")
         self._dropped_datagrams = Counter[Link]()
+        self._datagram_relay: DatagramRelay | None = None
         self._scanner = ThreadPoolExecutor(1, "bypasses")
         self._last_scan: Future[frozenset[Link]] | None = None
         self.bypasses = Bypasses((), system.definition.udp_ports)
@@ -84,17 +86,26 @@ class LiveLinks(Links):
             both_ways=self._system.definition.both_ways,
             drops_packets=reason is None,
         )
-        self.bypasses.add_routes(self._proxies.routes)
         with self._scanner:
             try:
+                self._add_routes(self._proxies.routes)
                 yield
             finally:
+                if self._datagram_relay:
+                    self._datagram_relay.close()
                 self.wait_for_scan()
 
     def add_application(self, name: str, server: ToxiproxyServer) -> None:
         """Start the server that has the routes of a new application."""
         self.proxies.add_client(name, server)
-        self.bypasses.add_routes(server.routes)
+        self._add_routes(server.routes)
+
+    def _add_routes(self, routes: Collection[Route]) -> None:
+        self.bypasses.add_routes(routes)
+        for route in routes:
+            if route.port_name in self._system.definition.udp_ports:
+                self._datagram_relay = self._datagram_relay or DatagramRelay(self._drops)
+                self._datagram_relay.add_route(route)
 
     def _programs(self) -> dict[str, LiveProgram]:
         return {**self._nodes, **self._applications}

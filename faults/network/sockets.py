@@ -16,6 +16,9 @@ from typing import NamedTuple
 
 from faults.links import LOCALHOST, Address
 
+FIRST_EPHEMERAL_PORT = 32768
+"""The start of the range from which Linux picks the ports of outgoing traffic, by default."""
+
 SOCK_DIAG = 4
 """The netlink protocol NETLINK_SOCK_DIAG."""
 BY_FAMILY = 20
@@ -104,6 +107,17 @@ def protocol_of(pid: int, descriptor: int) -> str:
     """Return the protocol of a process's socket, without its variant. Raises OSError."""
     name = os.getxattr(f"/proc/{pid}/fd/{descriptor}", "system.sockprotoname").decode()
     return name.rstrip("\0").removesuffix("v6").removesuffix("-STREAM").removeprefix("MP")
+
+
+def inode_of(pid: int, descriptor: int) -> int:
+    """Return the inode of a process's socket. Raises OSError."""
+    return Path(f"/proc/{pid}/fd/{descriptor}").stat().st_ino
+
+
+def has_own_udp_port(pid: int, descriptor: int) -> bool:
+    """Return whether a process has bound its UDP socket to a port of its choice. Raises OSError."""
+    owners = {f"socket:[{inode_of(pid, descriptor)}]": pid}
+    return any(bound.local.port < FIRST_EPHEMERAL_PORT for bound in _ip_sockets_in_table("UDP", owners))
 
 
 def is_this_machine(host: IPv4Address | IPv6Address) -> bool:

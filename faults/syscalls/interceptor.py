@@ -5,7 +5,8 @@ Selected system calls block (`faults.syscalls.seccomp`) until a bench thread, on
 * `connect` to a peer is redirected to the link's proxy. The interceptor overwrites the address in the caller's memory
   and lets the kernel continue, so non-blocking sockets and restarted calls behave normally. (Connecting on the
   program's behalf would make a restarted call fail with EISCONN.)
-* A datagram to a declared UDP port of a peer can be dropped.
+* A datagram to a declared UDP port of a peer can be dropped. `connect` to such a port is redirected to the link's relay
+  (`faults.network.datagrams`).
 * The destinations of all connections and datagrams are noted, because these may bypass the links.
 * `fsync`, `fdatasync` and `msync` with MS_SYNC can be delayed or failed.
 * These and all other calls that make data durable are reported to `faults.disk.power_loss`.
@@ -19,8 +20,9 @@ This needs no root, container, LD_PRELOAD or ptrace, and covers the program's th
 Limits
 ------
 * io_uring would bypass the interceptor, so it is refused. Programs that require it, such as TigerBeetle, cannot run.
-* Connected UDP sockets, `sendmmsg`, Unix sockets and TCP Fast Open bypass the links. The destination of
-  `sendmsg` with MSG_NOSIGNAL is noted only if there are datagram filters.
+* `sendmmsg` with addresses, Unix sockets and TCP Fast Open bypass the links. The destination of `sendmsg` with
+  MSG_NOSIGNAL is noted only if there are datagram filters.
+* So does a connected UDP socket with a port of its own. Its peer may expect that port, which a relay would hide.
 * O_SYNC and O_DSYNC writes, `sync` and `syncfs` are never delayed or failed. `faults.disk.power_loss` does track them.
 * 32-bit programs are not intercepted.
 * setuid programs such as `sudo` and `ping` gain no privileges.
@@ -44,7 +46,7 @@ from ipaddress import ip_address
 
 from faults.disk.power_loss import SyncTracker
 from faults.links import LOCALHOST, Address
-from faults.network.sockets import HOST_SLICE, Endpoint, is_this_machine, parse_sockaddr, protocol_of
+from faults.network.sockets import HOST_SLICE, Endpoint, has_own_udp_port, is_this_machine, parse_sockaddr, protocol_of
 from faults.processes.keeper import descendants
 from faults.syscalls import seccomp
 from faults.syscalls.breakpoints import Breakpoint, FileWatcher
@@ -117,6 +119,8 @@ class SyscallInterceptor:
         self.own_signals: set[int] = set()
         """The `seccomp.STOP_SIGNALS` that may have reached the program from its own processes, or from a breakpoint."""
         self._dial = dict(dial)
+        relays = {dial[address] for address in self._datagram_filters if address in dial}
+        self._datagram_dial = {address: link for address, link in dial.items() if link in relays}
         self._synced = synced
         self._recorder: SyncRecorder | None = None
         self._bench_socket, self._child_socket = socket.socketpair()
@@ -286,18 +290,26 @@ class SyscallInterceptor:
         return 0
 
     def _route(self, call: Syscall, memory: int, pointer: int, sockaddr: bytes) -> None:
-        """Redirect a TCP connection to a peer to the link's proxy, and note the destination. Raises OSError."""
+        """Redirect a connection to a peer to its link, and note the destination. Raises OSError."""
         protocol = protocol_of(call.thread, call.arguments[0])
-        if call.name == "connect" and protocol == "TCP":
-            redirected = redirect_sockaddr(sockaddr, self._dial)
+        if call.name == "connect":
+            redirected = self._redirected(call, protocol, sockaddr)
             if redirected != sockaddr:
                 os.pwrite(memory, redirected, pointer)
                 sockaddr = redirected
             port = int.from_bytes(sockaddr[2:4])
-            if not self.admits(port):
+            if protocol == "TCP" and not self.admits(port):
                 raise ConnectionRefusedError
         if destination := parse_sockaddr(protocol, sockaddr, call.thread):
             self.destinations.add(destination)
+
+    def _redirected(self, call: Syscall, protocol: str, sockaddr: bytes) -> bytes:
+        """Return the sockaddr to which a `connect` must go. Raises OSError."""
+        if protocol == "TCP":
+            return redirect_sockaddr(sockaddr, self._dial)
+        if protocol == "UDP" and self._datagram_dial and not has_own_udp_port(call.thread, call.arguments[0]):
+            return redirect_sockaddr(sockaddr, self._datagram_dial)
+        return sockaddr
 
     # Fsync
 

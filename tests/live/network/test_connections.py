@@ -2,6 +2,7 @@
 
 import contextlib
 import socket
+import sys
 from collections.abc import Callable
 from pathlib import Path
 
@@ -141,6 +142,33 @@ def test_a_cut_of_a_udp_port_drops_only_datagrams(tmp_path: Path) -> None:
         call(n1, "healed", "gossip")
         cluster.wait_until(lambda: "healed" in call(n2), "the datagram arrives")
         assert call(n2) == "stream healed"
+
+    assert_passes(play, tmp_path)
+
+
+def test_a_cut_drops_the_datagrams_of_connected_sockets(tmp_path: Path) -> None:
+    program = """
+import socket, sys
+connected = socket.socket(type=socket.SOCK_DGRAM)
+connected.connect(("127.0.1.1", int(sys.argv[1])))
+connected.send(sys.argv[2].encode())
+"""
+
+    def play(cluster: Cluster) -> None:
+        n1 = cluster.client_address("n1")
+        n2 = cluster.client_address("n2")
+        app = cluster.spawn("app", [sys.executable, "-Sc", program, "{gossip.port:n2}", "app"])
+        cluster.wait_until(lambda: call(n2) == "app", "the application's datagram arrives")
+        with cluster.network.partitioned(["n1"], ["n2"]):
+            call(n1, "lost", "connected")
+            cluster.wait_until_faults_hit()
+        call(n1, "healed", "connected")
+        cluster.wait_until(lambda: call(n2) == "app healed", "only the later datagram arrives")
+        app.wait_for_exit()
+        with cluster.network.partitioned(["app"], ["n2"]):
+            cluster.restart("app")
+            cluster.wait_until_faults_hit([Link("app", "n2")])
+        assert call(n2) == "app healed"
 
     assert_passes(play, tmp_path)
 

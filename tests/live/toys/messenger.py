@@ -4,6 +4,7 @@ Usage: messenger.py TTL NODE DATA NODE:CLIENT_PORT:BULK_PORT:CONTROL_PORT:GOSSIP
 
 The line ``WORD`` stores that word, and its response lists all words of this node. ``WORD PORT`` passes the word to the
 other node's port of that name, without a timeout. Each client's connection has its own connections to the other node.
+The port `connected` is the UDP port, through a connected socket.
 """
 
 import socket
@@ -31,6 +32,11 @@ class Lines(socketserver.StreamRequestHandler):
     def forward(self, word: str, port: str) -> str:
         if port == UDP_PORT:
             gossip.socket.sendto(word.encode(), other[port])
+            return "sent"
+        if port == "connected":
+            with socket.socket(type=socket.SOCK_DGRAM) as connected:
+                connected.connect(other[UDP_PORT])
+                connected.send(word.encode())
             return "sent"
         if port not in self.onward:
             self.onward[port] = socket.create_connection(other[port])

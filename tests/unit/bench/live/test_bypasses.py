@@ -94,6 +94,13 @@ def test_only_datagrams_from_another_node_bypass_a_link(udp_ports: list[str], ad
     assert (advice in bypass.detail, set(tracker.links)) == (True, {Link("ada", "bo")})
 
 
+def test_a_datagram_to_the_relay_of_another_link_is_a_bypass() -> None:
+    relay = Address("127.0.0.1", 1)
+    tracker = Bypasses([Route(Link("ada", "bo"), relay, Address("127.0.0.1", 2), "serf")], ["serf"])
+    found = tracker.scan({}, {node: {Endpoint("UDP", *relay)} for node in ("ada", "cy")})
+    assert [bypass.link for bypass in found] == [Link("cy", "bo")]
+
+
 def test_exited_process_has_no_connections() -> None:
     assert Bypasses(ROUTES).scan({"ada": [2**22 + 1]}, {}) == []
 
