@@ -23,6 +23,7 @@ from bench.core.timeline import (
     EndingFinished,
     Evicted,
     Exited,
+    HalfClosed,
     Logged,
     NoPacketDrops,
     Overloaded,
@@ -279,6 +280,9 @@ def _bench_notes(finding: Finding, evidence: Evidence, at_s: float) -> Iterator[
     if bypass := bypass_reason(evidence):
         yield bypass
     yield from (record.effect for record in evidence.records(NoPacketDrops))
+    half_closes = [record for record in evidence.records(HalfClosed) if record.at_s <= at_s]
+    if half_closes and finding.verdict in (Verdict.FAILED, Verdict.OUTAGE):
+        yield half_closes[-1].effect
     if _arose_under_hold(finding, evidence, at_s):
         yield HOLD_NOTE
     if INTERRUPTED.search(" ".join((finding.reason, *finding.details))):

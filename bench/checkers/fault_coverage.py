@@ -20,6 +20,7 @@ from bench.core.timeline import (
     FaultArmed,
     FaultBegan,
     FaultEnded,
+    HalfClosed,
     NoPacketDrops,
     NotFollowed,
     PortTaken,
@@ -112,6 +113,12 @@ def unfollowed_calls(evidence: Evidence) -> list[Finding]:
 def without_packet_drops(evidence: Evidence) -> list[Finding]:
     """Return a line under "not tested" if the machine has made the bench fall back to toxics."""
     return [Finding(REAL_PARTITIONS, Verdict.SKIPPED, record.effect) for record in evidence.records(NoPacketDrops)]
+
+
+def half_closes(evidence: Evidence) -> list[Finding]:
+    """Return a line under "not tested" if a program has half-closed a connection, whose response the proxy loses."""
+    first = next(iter(evidence.records(HalfClosed)), None)
+    return [Finding("half-close", Verdict.SKIPPED, first.effect)] if first else []
 
 
 def round_results(evidence: Evidence) -> list[RoundResult]:

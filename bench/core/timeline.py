@@ -515,6 +515,17 @@ class Bypassed(Record, frozen=True):
         return f"saw traffic bypass {self.link}: {self.detail}"
 
 
+class HalfClosed(Record, frozen=True):
+    """The first `shutdown(SHUT_WR)` by a link's source. That is harmless unless it still expects a response."""
+
+    link: Link
+
+    @property
+    def effect(self) -> str:
+        limit = "the bench's proxy loses the responses after a half-close; close only after the response"
+        return f"{self.link.source} half-closed a connection to {self.link.target}, and {limit}"
+
+
 class BenchFailed(Record, frozen=True):
     detail: str
 

@@ -206,7 +206,7 @@ class LiveBackend(Backend):
 
         def new_interceptor() -> SyscallInterceptor:
             interceptor = SyscallInterceptor(self._dials[name], datagram_filters=self.links.datagram_filters(name))
-            interceptor.admits = self.links.proxies.admits
+            self.links.follow_connections(interceptor)
             return interceptor
 
         home = self.recording.node_folder(name)

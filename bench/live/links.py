@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
 
-from bench.core.timeline import BenchFailed, Bypassed, NoPacketDrops, RoundsPlanned, Timeline, select
+from bench.core.timeline import BenchFailed, Bypassed, HalfClosed, NoPacketDrops, RoundsPlanned, Timeline, select
 from bench.live.application import LiveApplication
 from bench.live.bypasses import Bypass, Bypasses
 from bench.live.external_clients import ExternalClients
@@ -21,10 +21,8 @@ from faults.network.borrowed import why_no_packet_drops
 from faults.network.datagrams import DatagramRelay
 from faults.network.proxies import ToxiproxyNetwork
 from faults.network.toxiproxy import ToxiproxyServer
-from faults.syscalls.interceptor import DatagramFilters
+from faults.syscalls.interceptor import DatagramFilters, SyscallInterceptor
 
-MANY_CONNECTIONS = 30
-"""More than nodes that keep their connections need for a start."""
 STAY_BEHIND = (
     "start it with cluster.spawn, give its library cluster.network.address_map(), "
     "or make each node advertise its proxy, whose address is {public} in the system's description"
@@ -52,6 +50,7 @@ class LiveLinks(Links):
         self._nodes = nodes
         self._applications = applications
         self._have_been_faulty: set[Link] = set()
+        self._half_closed: set[Link] = set()
         self._to_applications: list[Bypass] = []
         """The connections that an application has accepted. They matter only once their link has a fault."""
         self._system = system
@@ -107,6 +106,17 @@ class LiveLinks(Links):
                 self._datagram_relay = self._datagram_relay or DatagramRelay(self._drops)
                 self._datagram_relay.add_route(route)
 
+    def follow_connections(self, interceptor: SyscallInterceptor) -> None:
+        """Let a program's interceptor report the connections that it opens and half-closes."""
+        interceptor.admits = self.proxies.admits
+        interceptor.on_half_close = self._on_half_close
+
+    def _on_half_close(self, port: int) -> None:
+        for route in self.proxies.routes:
+            if route.listen.port == port and route.link not in self._half_closed:
+                self._half_closed.add(route.link)
+                self._timeline.record(HalfClosed(self._timeline.clock(), route.link))
+
     def _programs(self) -> dict[str, LiveProgram]:
         return {**self._nodes, **self._applications}
 
@@ -145,11 +155,7 @@ class LiveLinks(Links):
         return [route.port_name for route in self.proxies.routes if route.link in (link, link.reverse)]
 
     def startup_hint(self) -> str:
-        attempts = self.proxies.traffic(self.faults.states, "connection").total()
-        if attempts < MANY_CONNECTIONS:
-            return ""
-        limit = "a request that ends with a half-close loses its response in Toxiproxy (docs/reference/limits.md)"
-        return f"the nodes dialled each other {attempts} times, and {limit}"
+        return next((record.effect for record in select(self._timeline, HalfClosed)), "")
 
     def reset(self, links: Collection[Link]) -> int:
         return self.proxies.reset(links)

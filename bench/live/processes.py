@@ -140,7 +140,7 @@ class LiveProcesses(Processes):
             self[node].plan = replace(self[node].plan, datagram_filters=self._links.datagram_filters(node))
             self[node].start(self.plans, self._log, bootstrap=node in self.founders)
             if interceptor := self[node].interceptor:
-                interceptor.admits = self._links.proxies.admits
+                self._links.follow_connections(interceptor)
             self[node].note_version()
 
     def stop_gracefully(self, nodes: Sequence[str]) -> None:

@@ -53,6 +53,7 @@ def table(of_workload: Iterable[Check], of_test: Iterable[Check]) -> list[CheckR
         CheckRow(fault_coverage.unfollowed_calls, Use.NOT_TESTED),
         CheckRow(unrecorded.keys_of_other_clients, Use.NOT_TESTED),
         CheckRow(fault_coverage.without_packet_drops, Use.NOT_TESTED),
+        CheckRow(fault_coverage.half_closes, Use.NOT_TESTED),
         CheckRow(fault_coverage.unreached_rounds, Use.NOT_TESTED),
     ]
 

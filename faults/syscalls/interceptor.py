@@ -8,6 +8,7 @@ Selected system calls block (`faults.syscalls.seccomp`) until a bench thread, on
 * A datagram to a declared UDP port of a peer can be dropped. `connect` to such a port is redirected to the link's relay
   (`faults.network.datagrams`).
 * The destinations of all connections and datagrams are noted, because these may bypass the links.
+* A half-close of a connection that the program has opened is reported, because the proxy loses the response to it.
 * `fsync`, `fdatasync` and `msync` with MS_SYNC can be delayed or failed.
 * These and all other calls that make data durable are reported to `faults.disk.power_loss`.
 * The signals by which the program stops itself are noted, which tells them from those of its user.
@@ -46,7 +47,15 @@ from ipaddress import ip_address
 
 from faults.disk.power_loss import SyncTracker
 from faults.links import LOCALHOST, Address
-from faults.network.sockets import HOST_SLICE, Endpoint, has_own_udp_port, is_this_machine, parse_sockaddr, protocol_of
+from faults.network.sockets import (
+    HOST_SLICE,
+    Endpoint,
+    has_own_udp_port,
+    inode_of,
+    is_this_machine,
+    parse_sockaddr,
+    protocol_of,
+)
 from faults.processes.keeper import descendants
 from faults.syscalls import seccomp
 from faults.syscalls.breakpoints import Breakpoint, FileWatcher
@@ -113,6 +122,10 @@ class SyscallInterceptor:
         """Whether each exec ends with SIGSTOP. That needs `seccomp.can_stop_after_call`, and a caller that resumes."""
         self.admits: Callable[[int], bool] = lambda port: True
         """Called with the port of each TCP connection, after redirection, before it proceeds. False refuses it."""
+        self.on_half_close: Callable[[int], None] = lambda port: None
+        """Called with the same port before the program half-closes that connection."""
+        self._dialled: dict[int, tuple[int, int]] = {}
+        """The socket's inode and that port, for the latest TCP connection of each descriptor."""
         self.install_error: str | None = None
         self.destinations: set[Endpoint] = set()
         """The destinations of connections and datagrams, after redirection. Another thread may remove them."""
@@ -237,6 +250,9 @@ class SyscallInterceptor:
         elif call.name in ADDRESSED_CALLS:
             error = self._handle_addresses(listener, call)
             seccomp.respond(listener, call, error)
+        elif call.name == "shutdown":
+            self._report_half_close(call)
+            seccomp.respond(listener, call)
         elif call.name in FSYNC_CALLS:
             self._handle_fsync(listener, call)
         else:
@@ -297,9 +313,8 @@ class SyscallInterceptor:
             if redirected != sockaddr:
                 os.pwrite(memory, redirected, pointer)
                 sockaddr = redirected
-            port = int.from_bytes(sockaddr[2:4])
-            if protocol == "TCP" and not self.admits(port):
-                raise ConnectionRefusedError
+            if protocol == "TCP":
+                self._admit(call, port=int.from_bytes(sockaddr[2:4]))
         if destination := parse_sockaddr(protocol, sockaddr, call.thread):
             self.destinations.add(destination)
 
@@ -310,6 +325,22 @@ class SyscallInterceptor:
         if protocol == "UDP" and self._datagram_dial and not has_own_udp_port(call.thread, call.arguments[0]):
             return redirect_sockaddr(sockaddr, self._datagram_dial)
         return sockaddr
+
+    def _admit(self, call: Syscall, port: int) -> None:
+        """Note a TCP connection. Raises ConnectionRefusedError if it must not proceed, or another OSError."""
+        if not self.admits(port):
+            raise ConnectionRefusedError
+        descriptor = call.arguments[0]
+        self._dialled[descriptor] = (inode_of(call.thread, descriptor), port)
+
+    def _report_half_close(self, call: Syscall) -> None:
+        descriptor = call.arguments[0]
+        if descriptor not in self._dialled:
+            return
+        inode, port = self._dialled[descriptor]
+        with contextlib.suppress(OSError):  # The caller is gone, or the kernel will reject the descriptor.
+            if inode_of(call.thread, descriptor) == inode:
+                self.on_half_close(port)
 
     # Fsync
 

@@ -20,6 +20,7 @@ CALLS: Mapping[str, tuple[int, int | None]] = {
     "sendto": (44, 206),
     "sendmsg": (46, 211),
     "sendmmsg": (307, 269),
+    "shutdown": (48, 210),
     "fsync": (74, 82),
     "fdatasync": (75, 83),
     "msync": (26, 227),
@@ -118,7 +119,11 @@ FLAG_CONDITIONS: Mapping[str, tuple[int, int]] = {
     "sendto": (5, 0xFFFFFFFF),  # The length of the address, which is 0 on a connection.
 }
 """Calls that are intercepted only if a flag is set, as (argument index, flag mask)."""
-COMMAND_CONDITIONS: Mapping[str, tuple[int, ...]] = {"fcntl": (fcntl.F_SETFL,), "ioctl": (FICLONE, FICLONERANGE)}
+COMMAND_CONDITIONS: Mapping[str, tuple[int, ...]] = {
+    "fcntl": (fcntl.F_SETFL,),
+    "ioctl": (FICLONE, FICLONERANGE),
+    "shutdown": (socket.SHUT_WR,),
+}
 """Calls that are intercepted only if their second argument is one of these commands."""
 SIGNAL_CALLS: Mapping[str, int] = {
     "kill": 1,

@@ -206,8 +206,27 @@ def test_the_error_of_a_cluster_that_half_closes_names_that_limit(
 ) -> None:
     with unopened(plan(3, system=f"{TOYS / 'quorum.toml'}@bug=half_close"), tmp_path, toxiproxy) as cluster:
         time_out_when(cluster.backend.links.startup_hint, monkeypatch)
-        with pytest.raises(WaitTimeoutError, match="a request that ends with a half-close loses its response"), cluster:
+        with pytest.raises(WaitTimeoutError, match=r"n\d half-closed a connection to n\d"), cluster:
             pass
+
+
+@pytest.mark.parametrize("half_closes", [False, True])
+def test_a_failure_has_a_note_exactly_if_an_application_has_half_closed(half_closes: bool, tmp_path: Path) -> None:
+    program = f"""
+import socket, sys
+connection = socket.create_connection(("127.0.0.1", int(sys.argv[1])))
+connection.shutdown(socket.{"SHUT_WR" if half_closes else "SHUT_RDWR"})
+"""
+
+    def play(cluster: Cluster) -> None:
+        cluster.spawn("app", [sys.executable, "-Sc", program, "{client.port:n1}"]).wait_for_exit()
+        raise AssertionError("no response")
+
+    run = run_messengers(play, tmp_path)
+    assert any(finding.check == "half-close" for finding in run.findings) is half_closes
+    failure = run.decisive
+    assert failure.verdict is Verdict.FAILED
+    assert any("app half-closed a connection to n1" in note for note in failure.notes) is half_closes
 
 
 # Client links
