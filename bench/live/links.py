@@ -133,6 +133,9 @@ class LiveLinks(Links):
         self._system.traffic.sample()
         for link in sorted(self.proxies.leaks()):
             yield f"bytes crossed a cut on a connection {link}; if a node sends with a TTL of 255, cut with mode hold"
+        for link in sorted(self.proxies.overdue()):
+            problem = f"connections {link} kept an old delay or limit, because the receiver of one of them hardly reads"
+            yield f"{problem}; change that fault while it reads, or reset the link first"
         servers = self.proxies.servers
         if any(server.is_suspended() for server in servers):
             yield "links forwarded nothing: a signal suspended Toxiproxy; run this again"

@@ -19,6 +19,7 @@ from typing import TypeVar
 
 from faults.active import ActiveFaults
 from faults.links import CLIENT, UP, Link, LinkState, Mode, Route
+from faults.network.backlogs import Backlogs
 from faults.network.borrowed import reset_on_exit
 from faults.network.firewall import Firewall, Rules
 from faults.network.listening import is_listening
@@ -62,6 +63,7 @@ class ToxiproxyNetwork:
         self._toxics = Toxics(self._servers)
         self._firewall = Firewall(self._servers)
         self._bytes = ByteCounter(self._servers)
+        self._backlogs = Backlogs(self._servers)
         self._connections = Counter[Route]()
         """The attempts to connect, and the open connections that a fault has closed."""
         self._by_port = {route.listen.port: route for route in self.routes}
@@ -194,6 +196,10 @@ class ToxiproxyNetwork:
     def leaks(self) -> set[Link]:
         """Return the links on whose connections bytes have passed while their packets were to be dropped."""
         return {route.link for route in self._firewall.leaks.copy()}
+
+    def overdue(self) -> set[Link]:
+        """Return the links on whose connections bytes have kept passing under an outdated delay or limit."""
+        return {route.link for route in self._backlogs.overdue.copy()}
 
     def has_borrowed(self, inode: int) -> bool:
         """Return whether this socket is Toxiproxy's, although this process has held it open."""
@@ -338,13 +344,16 @@ class ToxiproxyNetwork:
     def _apply(self) -> None:
         """Apply the active faults, or as much of them as Toxiproxy can take now."""
         self._is_applied = False
-        self._apply_once()
+        is_complete = self._apply_once()
         if self._backed_up:  # Their sockets are no longer deaf, and most have nothing to retransmit.
-            self._apply_once()
-        self._is_applied = not self._backed_up
+            is_complete = self._apply_once()
+        self._is_applied = is_complete
 
-    def _apply_once(self) -> None:
-        """Change rules and toxics. Drops begin first and end last, so nothing leaks when one cut replaces another."""
+    def _apply_once(self) -> bool:
+        """Change rules and toxics, and return whether no change has to wait.
+
+        Drops begin first and end last, so nothing leaks when one cut replaces another.
+        """
         wanted = {route: self._streams(route) for route in self.routes}
         rules = self._rules(wanted)
         self._firewall.add_rules(rules)
@@ -360,9 +369,11 @@ class ToxiproxyNetwork:
             if not is_held(wanted[route]):
                 wanted[route] = REFUSING_STREAMS
         abandoned = [route for route in self.routes if route.link.source in self._ended]
-        self._toxics.apply(wanted, filtered=rules.keys(), closed=self._closed, abandoned=abandoned)
+        steps = self._backlogs.next_steps(self._toxics.applied, wanted)
+        self._toxics.apply(wanted | steps, filtered=rules.keys(), closed=self._closed, abandoned=abandoned)
         self._ended = frozenset()
         self._firewall.keep_rules(rules)
+        return not (self._backed_up or steps)
 
     def _find_backed_up(self, rules: Rules) -> frozenset[Route]:
         """Return the routes with toxics whose drops these rules end, or that still wait for a retransmission."""

@@ -69,6 +69,10 @@ SENT = 200
 """The offset of the counter `tcpi_bytes_sent` (Linux 4.19 or newer)."""
 RECEIVED = 128
 """The offset of the counter `tcpi_bytes_received`."""
+ACKNOWLEDGED = 120
+"""The offset of the counter `tcpi_bytes_acked`."""
+QUEUES = struct.Struct("=56xII")
+"""A socket's unread and unacknowledged bytes. For a listener, its waiting connections and its backlog."""
 RECV_BYTES = 1 << 16
 HOST_SLICE: Mapping[int, slice] = {socket.AF_INET: slice(4, 8), socket.AF_INET6: slice(8, 24)}
 """The position of the host in a sockaddr. The port is always at offset 2."""
@@ -260,11 +264,18 @@ def socket_inodes(pid: int) -> set[int]:
 
 
 class ConnectionEnd(NamedTuple):
-    """One end of a TCP connection over IPv4. A busy machine has thousands, so most of `message` is parsed on demand."""
+    """One end of a TCP connection. A busy machine has thousands, so most of `message` is parsed on demand."""
 
     inode: int
     local_port: int
     message: bytes
+
+    def local_address(self) -> Address:
+        local, _ = _ends(self.message)
+        return Address(local.host, local.port)
+
+    def remote_port(self) -> int:
+        return int.from_bytes(self.message[6:8])
 
     def remote_address(self) -> Address:
         _, remote = _ends(self.message)
@@ -273,10 +284,22 @@ class ConnectionEnd(NamedTuple):
     def bytes_received(self) -> int:
         return _bytes_received(self.message)
 
+    def bytes_unread(self) -> int:
+        unread, _ = QUEUES.unpack_from(self.message)
+        return int(unread)
 
-def open_connections() -> Iterator[ConnectionEnd]:
+    def bytes_queued(self) -> int:
+        """Return the bytes that its program has written, and that the other end has not acknowledged yet."""
+        _, queued = QUEUES.unpack_from(self.message)
+        return int(queued)
+
+    def bytes_delivered(self) -> int:
+        return _read_counter(self.message, ACKNOWLEDGED)
+
+
+def open_connections(families: Iterable[int] = (socket.AF_INET,)) -> Iterator[ConnectionEnd]:
     """Yield both ends of all open connections of this machine."""
-    for message in _tcp_sockets(OPEN_STATES, WITH_TCP_INFO, [socket.AF_INET]):
+    for message in _tcp_sockets(OPEN_STATES, WITH_TCP_INFO, families):
         local_port = int.from_bytes(message[4:6])
         yield ConnectionEnd(_inode(message), local_port, message)
 

@@ -7,6 +7,7 @@ from functools import partial
 from itertools import chain, zip_longest
 from typing import Any, NamedTuple
 
+from toxiproxy.api import APIConsumer
 from toxiproxy.proxy import Proxy
 
 from faults.links import UP, Link, LinkState, Mode, Route
@@ -18,6 +19,8 @@ DELIVERY_S = 0.05
 YEAR_MS = 365 * 86_400_000
 HOLD_MS = {"hold": YEAR_MS, "hold_guard": 0}
 """The latency toxics of a hold. Adding or removing a toxic flushes a chunk from the one before it, hence the guard."""
+EASED_KIB_S = 1000
+"""A limit at which a chunk passes in 32 ms. Without any limit, a whole backlog would pass during one change."""
 STREAMS = ("upstream", "downstream")
 """Toxiproxy's names for the fields of `Streams`."""
 
@@ -61,6 +64,10 @@ def is_refused(streams: Streams) -> bool:
 
 def is_held(streams: Streams) -> bool:
     return Mode.HOLD in (streams.up.cut, streams.down.cut)
+
+
+def has_delay(state: LinkState) -> bool:
+    return bool(state.latency_ms or state.jitter_ms)
 
 
 def adds_cut(previous: Streams, wanted: Streams) -> bool:
@@ -157,7 +164,8 @@ class Toxics:
                 server.call_pipelined(calls)
 
     def _finish(self, server: ToxiproxyServer, changes: Collection[ProxyChange]) -> None:
-        if changes and all(self.applied[route] == CLEAR for route in server.routes):
+        needs_order = any(_obstructing_limits(change.previous, change.wanted) for change in changes)
+        if changes and not needs_order and all(self.applied[route] == CLEAR for route in server.routes):
             server.reset()  # This is three times faster than healing link by link.
             return
         for change in changes:
@@ -223,26 +231,44 @@ def _new_cuts(proxy: Any, previous: Streams, wanted: Streams) -> list[ProxyCall]
 def remaining_calls(proxy: Any, previous: Streams, wanted: Streams) -> Iterator[ProxyCall]:
     """Yield the calls that remain after `released_holds` and `new_cuts`.
 
-    A changed toxic is deleted and re-added, because an update in place corrupts the stream. Do not pipeline these
-    calls: Toxiproxy hangs if a toxic is removed microseconds after the one in front of it.
+    Do not pipeline these calls: Toxiproxy hangs if a toxic is removed microseconds after the one in front of it.
     """
     old = _toxics(previous)
     new = _toxics(wanted)
     cuts = _cuts_of(wanted)
     for name in released_holds(previous, wanted):
         del old[name]
-    for name, toxic in old.items():
-        if new.get(name) != toxic:
+    for name in _obstructing_limits(previous, wanted):
+        old[name] = {**old[name], "attributes": {"rate": EASED_KIB_S}}
+        yield _update_call(proxy, name, old[name])
+    for name in old:
+        if name not in new:
             yield partial(proxy.destroy_toxic, name)
     for name, toxic in new.items():
-        if name not in cuts and old.get(name) != toxic:
+        if name not in old and name not in cuts:
             yield _add_call(proxy, name, toxic)
+        elif name in old and old[name] != toxic:
+            yield _update_call(proxy, name, toxic)
     if is_refused(previous) and not is_refused(wanted):
         yield proxy.enable
 
 
+def _obstructing_limits(previous: Streams, wanted: Streams) -> list[str]:
+    """Return the names of the limits to ease while a delay changes. Its bytes could take minutes to pass them."""
+    names = []
+    for stream, old, new in zip(STREAMS, previous, wanted, strict=True):
+        changes_delay = has_delay(old) and (old.latency_ms, old.jitter_ms) != (new.latency_ms, new.jitter_ms)
+        if changes_delay and old.rate_kib_s is not None and old.rate_kib_s < EASED_KIB_S:
+            names.append(f"limit_{stream}")
+    return names
+
+
 def _add_call(proxy: Any, name: str, toxic: Mapping[str, Any]) -> ProxyCall:
     return partial(proxy.add_toxic, name=name, toxicity=1.0, **toxic)
+
+
+def _update_call(proxy: Any, name: str, toxic: Mapping[str, Any]) -> ProxyCall:
+    return partial(APIConsumer.post, f"/proxies/{proxy.name}/toxics/{name}", json=toxic)
 
 
 def _cuts_of(streams: Streams) -> dict[str, dict[str, Any]]:
@@ -260,7 +286,7 @@ def _toxics(streams: Streams) -> dict[str, dict[str, Any]]:
     """Return the toxics of both streams by name, cuts first."""
     by_name = _cuts_of(streams)
     for stream, state in zip(STREAMS, streams, strict=True):
-        if state.latency_ms or state.jitter_ms:
+        if has_delay(state):
             attributes = {"latency": state.latency_ms, "jitter": state.jitter_ms}
             by_name[f"delay_{stream}"] = {"type": "latency", "stream": stream, "attributes": attributes}
         if state.rate_kib_s is not None:

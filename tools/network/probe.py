@@ -28,6 +28,9 @@ class Probe:
         self._host = host
         self._listener = socket.create_server((host, port))
         self._connection = socket.socket()
+        self._earlier: list[socket.socket] = []
+        """The connections before the latest that are still open."""
+        self._flooded_bytes = 0
 
     def pid(self) -> int:
         return os.getpid()
@@ -52,9 +55,11 @@ class Probe:
         code = self._connection.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
         return errno.errorcode.get(code, "connected")
 
-    def accept(self, wait_s: float = 1.0) -> str:
+    def accept(self, wait_s: float = 1.0, *, keeps_previous: bool = False) -> str:
         self._listener.settimeout(wait_s)
         connection, _ = self._listener.accept()
+        if keeps_previous:
+            self._earlier.append(self._connection.dup())
         self._use(connection)
         return "accepted"
 
@@ -80,13 +85,15 @@ class Probe:
 
     def flood(self) -> str:
         """Send until the connection blocks for a second."""
-        total = 0
         self._connection.setblocking(False)
-        while total < FLOOD_BYTES:
+        while self._flooded_bytes < FLOOD_BYTES:
             if not self._is_writable(1):
-                return f"blocks ({total / 1e6:.2f} MB)"
-            total += self._connection.send(bytes(CHUNK_BYTES))
+                return f"blocks ({self._flooded_bytes / 1e6:.2f} MB)"
+            self._flooded_bytes += self._connection.send(bytes(CHUNK_BYTES))
         return "never blocks"
+
+    def flooded_bytes(self) -> int:
+        return self._flooded_bytes
 
     def set_keepalive(self) -> None:
         """Give the connection up after 4 s without a response to probes."""

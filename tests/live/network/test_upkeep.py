@@ -14,9 +14,11 @@ import pytest
 
 from bench.live.waiting import wait_until
 from faults.links import UP, LinkState, Mode, PortCut
+from faults.network import backlogs
 from faults.network.borrowed import borrow_sockets, why_no_packet_drops
 from faults.network.proxies import BLACKHOLED
 from faults.network.sockets import open_sockets
+from faults.network.toxics import parse_link_state
 from tools.network.bench_world import BenchWorld
 from tools.network.world import A_TO_B, BOTH_WAYS
 
@@ -106,6 +108,70 @@ def test_megabytes_in_a_toxic_arrive_whole_if_it_ends_together_with_a_cut(fault:
         faults.remove(BOTH_WAYS, BLACKHOLED)
     assert early + late.result() == size
     wait_until(lambda: set(world.network.state().values()) == {UP}, "the toxics are gone", 10)
+
+
+DELAYED = LinkState(latency_ms=20)
+LIMITED = LinkState(rate_kib_s=2)
+
+
+def fill_connection(world: BenchWorld) -> int:
+    """Send until a blocks, and return the number of bytes."""
+    world.a.flood()
+    return world.a.flooded_bytes()
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        (DELAYED, UP),
+        (UP, DELAYED),
+        pytest.param(DELAYED, DELAYED + DELAYED, marks=pytest.mark.long),
+        pytest.param(LinkState(latency_ms=600_000), UP, marks=pytest.mark.long),
+        pytest.param(LinkState(rate_kib_s=50_000), DELAYED, marks=pytest.mark.long),
+        pytest.param(DELAYED + LIMITED, UP, marks=pytest.mark.long),
+        pytest.param(DELAYED + LIMITED, DELAYED + DELAYED, marks=pytest.mark.long),
+    ],
+    ids=str,
+)
+def test_a_change_behind_a_receiver_that_does_not_read_loses_nothing(
+    before: LinkState, after: LinkState, world: BenchWorld
+) -> None:
+    """Leaving the world raises if Toxiproxy has hung."""
+    faults = world.network.faults
+    with faults.applied([A_TO_B], before):
+        size = fill_connection(world)
+        faults.add([A_TO_B], after)
+    assert world.b.count_bytes(30, size) == size
+
+    def has_changed() -> bool:
+        return parse_link_state(world.servers["a"].proxies()[world.routes["a"].name]) == after
+
+    wait_until(has_changed, "the toxics have changed", 10)
+    assert not world.network.overdue()
+
+
+def test_a_delay_ends_although_a_limit_keeps_its_backlog(world: BenchWorld) -> None:
+    faults = world.network.faults
+    with faults.applied([A_TO_B], DELAYED):
+        faults.add([A_TO_B], LIMITED)
+        world.a.send(size=500_000)
+    faults.remove([A_TO_B], LIMITED)
+    assert world.b.count_bytes(30, 500_000) == 500_000
+
+
+def test_bytes_that_pass_while_a_change_waits_are_reported(world: BenchWorld, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(backlogs, "OVERDUE_S", 1)
+    fill_connection(world)
+    world.network.faults.add([A_TO_B], DELAYED)
+    with socket.create_connection(world.routes["a"].listen) as other:
+        world.b.accept(30, keeps_previous=True)
+
+        def is_reported() -> bool:
+            other.sendall(b"x")
+            world.b.receive(30)
+            return world.network.overdue() == {A_TO_B}
+
+        wait_until(is_reported, "the outdated state is reported", 30)
 
 
 def test_the_late_acknowledgement_of_a_response_is_no_hit(world: BenchWorld) -> None:

@@ -1,0 +1,143 @@
+"""Changes of delays and limits on streams that have a backlog.
+
+Toxiproxy interrupts a stream to change its toxics. That blocks while the receiver does not read, and after five seconds
+it loses bytes. So a stream with a backlog changes in steps that flush little, and only while its receivers read.
+"""
+
+import socket
+from collections import defaultdict
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, field, replace
+
+from faults.links import LinkState, Route
+from faults.network.sockets import ConnectionEnd, open_connections, socket_inodes
+from faults.network.toxics import Streams, defer_while_cut, has_delay, is_refused
+from faults.network.toxiproxy import ToxiproxyServer
+from faults.unpatched import time
+
+BACKLOG_BYTES = 1 << 16
+"""Fewer bytes always fit into the buffer of a socket."""
+PROGRESS_BYTES = 1 << 19
+PROGRESS_S = 1.0
+"""A receiver that reads less in this time counts as stuck. A full socket must send a megabyte to wake Toxiproxy."""
+OVERDUE_S = 5
+"""The seconds in which a receiver may get bytes under a state that should have changed, before that is a failure."""
+SHORTEST_DELAY_MS = 1
+
+Stream = tuple[Route, int]
+"""A route, and an index into its `Streams`."""
+
+
+@dataclass
+class _Backlog:
+    """The bytes of one stream, in all its connections."""
+
+    undelivered: int = 0
+    read: dict[int, int] = field(default_factory=dict)
+    """The bytes that each receiver has read so far, by the inode of the proxy's socket to it."""
+    congested: set[int] = field(default_factory=set)
+    """Those of the sockets in which bytes pile up."""
+
+
+class Backlogs:
+    """The backlogs in the proxies of `servers`. Not thread-safe."""
+
+    def __init__(self, servers: Mapping[str, ToxiproxyServer]) -> None:
+        self.overdue: set[Route] = set()
+        """The routes on which bytes have kept passing although a change was waiting for a stuck receiver."""
+        self._servers = servers
+        self._marks: dict[int, tuple[float, int]] = {}
+        """A recent time for each congested socket, and the bytes that its receiver had read by then."""
+        self._read_while_waiting: dict[Stream, dict[int, int]] = {}
+        """For each stream whose change waits, the first second in which each total of read bytes was seen."""
+
+    def next_steps(self, applied: Mapping[Route, Streams], wanted: Mapping[Route, Streams]) -> dict[Route, Streams]:
+        """Return the state to apply now for each route that cannot take the wanted one yet. Call this every 50 ms."""
+        targets = {route: defer_while_cut(applied[route], streams) for route, streams in wanted.items()}
+        changing = [
+            (route, index)
+            for route, streams in targets.items()
+            for index, (old, new) in enumerate(zip(applied[route], streams, strict=True))
+            if old != new and not (old.cut or new.cut or is_refused(streams))
+        ]
+        backlogs = self._measure(changing)
+        stuck = self._find_stuck(backlogs)
+        self._note_waiting({stream: backlogs[stream] for stream in stuck})
+        steps = {route: list(targets[route]) for route, _ in backlogs}
+        for route, index in backlogs:
+            old = applied[route][index]
+            steps[route][index] = old if (route, index) in stuck else next_step(old, targets[route][index])
+        return {route: Streams(*states) for route, states in steps.items() if Streams(*states) != targets[route]}
+
+    def _measure(self, streams: Collection[Stream]) -> dict[Stream, _Backlog]:
+        """Return those of the streams that have a backlog."""
+        if not streams:
+            return {}
+        ends = list(open_connections((socket.AF_INET, socket.AF_INET6)))
+        unread = {(end.remote_port(), end.local_port): end.bytes_unread() for end in ends}
+        backlogs: dict[Stream, _Backlog] = defaultdict(_Backlog)
+        for source in {route.link.source for route, _ in streams}:
+            server = self._servers[source]
+            inodes = socket_inodes(pid) if (pid := server.pid) else set()
+            for end in ends:
+                if end.inode in inodes and (found := _streams_through(server, end)):
+                    incoming, outgoing = (backlogs[stream] for stream in found)
+                    incoming.undelivered += end.bytes_received()
+                    outgoing.undelivered -= end.bytes_delivered()
+                    outgoing.read[end.inode] = end.bytes_delivered() - unread.get(
+                        (end.local_port, end.remote_port()), 0
+                    )
+                    if end.bytes_queued() >= BACKLOG_BYTES:
+                        outgoing.congested.add(end.inode)
+        return {
+            stream: backlog
+            for stream, backlog in backlogs.items()
+            if stream in streams and (backlog.undelivered >= BACKLOG_BYTES or backlog.congested)
+        }
+
+    def _find_stuck(self, backlogs: Mapping[Stream, _Backlog]) -> set[Stream]:
+        """Return the streams with a congested socket whose receiver has not been seen to read enough."""
+        now_s = time.monotonic()
+        recent = {inode: mark for inode, mark in self._marks.items() if now_s - mark[0] < PROGRESS_S}
+        self._marks = {}
+        stuck = set()
+        for stream, backlog in backlogs.items():
+            for inode in backlog.congested:
+                self._marks[inode] = recent.get(inode, (now_s, backlog.read[inode]))
+                _, read_then = self._marks[inode]
+                if backlog.read[inode] - read_then < PROGRESS_BYTES:
+                    stuck.add(stream)
+        return stuck
+
+    def _note_waiting(self, waiting: Mapping[Stream, _Backlog]) -> None:
+        self._read_while_waiting = {stream: self._read_while_waiting.get(stream, {}) for stream in waiting}
+        for (route, index), backlog in waiting.items():
+            seconds = self._read_while_waiting[route, index]
+            if route not in self.overdue:
+                seconds.setdefault(sum(backlog.read.values()), int(time.monotonic()))
+            if len(set(seconds.values())) > OVERDUE_S:
+                self.overdue.add(route)
+
+
+def _streams_through(server: ToxiproxyServer, end: ConnectionEnd) -> tuple[Stream, Stream] | None:
+    """Return the stream that enters the proxy through this socket, and the one that leaves it."""
+    if route := server.routes_by_listener.get(end.local_address()):
+        return (route, 0), (route, 1)
+    if route := server.routes_by_upstream.get(end.remote_address()):
+        return (route, 1), (route, 0)
+    return None
+
+
+def next_step(old: LinkState, new: LinkState) -> LinkState:
+    """Return the state that follows `old` on the way to `new`, for a stream that has a backlog.
+
+    A step releases the backlog at most once, since the next step would block if the receiver did not take it.
+    """
+    if old.rate_kib_s is not None and new.rate_kib_s is None:
+        return replace(old, rate_kib_s=None)
+    if not has_delay(old):
+        return new
+    # Removing a delay would flush megabytes. A shorter one lets them flow at the receiver's pace.
+    latency_ms = new.latency_ms if has_delay(new) else SHORTEST_DELAY_MS
+    delayed = replace(old, latency_ms=latency_ms, jitter_ms=new.jitter_ms)
+    return delayed if delayed != old else replace(old, rate_kib_s=new.rate_kib_s)
