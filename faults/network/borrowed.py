@@ -23,14 +23,17 @@ from faults.unpatched import time
 # Linux's numbers of a system call and of socket options, which Python does not name
 PIDFD_GETFD = 438
 IP_MINTTL = 21
+SO_PEERNAME = 28
 SO_MEMINFO = 55
 SO_COOKIE = 57
 
 # Values of `TcpInfo.state`
 ESTABLISHED = 1
+SYN_SENT = 2
 LISTEN = 10
 
 MAX_TTL = 255
+MAX_SYN_RETRIES = 127
 SOCKADDR_BYTES = 16
 """sizeof(struct sockaddr_in)."""
 TCP_INFO = struct.Struct("=BxB21xI16xI4xI44xI48xII")
@@ -74,10 +77,17 @@ class TcpSocket(socket.socket):
         """Return the IPv4 address of the other end, whose port is 0 if the socket is not connected."""
         return self._address(_LIBC.getpeername)
 
+    def dialled_address(self) -> Address:
+        """Return the address to which the socket is connecting, for which `remote_address` has none yet."""
+        try:
+            return _parse_address(self.getsockopt(socket.SOL_SOCKET, SO_PEERNAME, SOCKADDR_BYTES))
+        except OSError:  # The attempt has just failed.
+            return self.remote_address()
+
     def _address(self, query: Callable[..., int]) -> Address:
         sockaddr = ctypes.create_string_buffer(SOCKADDR_BYTES)
         query(self.fileno(), sockaddr, ctypes.byref(ctypes.c_int(SOCKADDR_BYTES)))
-        return Address(socket.inet_ntoa(sockaddr.raw[4:8]), int.from_bytes(sockaddr.raw[2:4]))
+        return _parse_address(sockaddr.raw)
 
     def info(self) -> TcpInfo:
         packed = self.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, TCP_INFO.size)
@@ -97,6 +107,10 @@ class TcpSocket(socket.socket):
             self.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, idle_s)
         self.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, idle_s is not None)
 
+    def keep_dialling(self) -> None:
+        """Let an attempt to connect go on for hours, instead of two minutes."""
+        self.setsockopt(socket.IPPROTO_TCP, socket.TCP_SYNCNT, MAX_SYN_RETRIES)
+
     def reset_on_close(self) -> None:
         """Make the last close send one RST, instead of a FIN that is repeated until it arrives."""
         self.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
@@ -110,6 +124,10 @@ class TcpSocket(socket.socket):
     def close(self) -> None:
         if self.fileno() >= 0:
             _LIBC.close(self.detach())
+
+
+def _parse_address(sockaddr: bytes) -> Address:
+    return Address(socket.inet_ntoa(sockaddr[4:8]), int.from_bytes(sockaddr[2:4]))
 
 
 def borrow_sockets(pid: int) -> Iterator[TcpSocket]:

@@ -7,6 +7,10 @@ kernel retransmits, blocks and times out as behind a firewall. A deaf listener d
 
 The firewall keeps a duplicate of each affected connection's sockets. Toxiproxy can then neither pass on a close, nor
 drop a socket that is still deaf. tools/network compares the result with nftables.
+
+A proxy accepts its next connection only once it has reached the target for the previous one. If the target's accept
+queue is full, connections therefore wait in the proxy's own queue, where their sockets cannot be borrowed. A cut makes
+the dialling socket deaf, which keeps them there.
 """
 
 import math
@@ -17,7 +21,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
 from faults.links import Route
-from faults.network.borrowed import ESTABLISHED, LISTEN, TcpInfo, TcpSocket, borrow_sockets
+from faults.network.borrowed import ESTABLISHED, LISTEN, SYN_SENT, TcpInfo, TcpSocket, borrow_sockets
 from faults.network.sockets import keepalives_due_s
 from faults.network.toxiproxy import ToxiproxyError, ToxiproxyServer
 from faults.unpatched import time
@@ -65,6 +69,10 @@ class _End:
         return self.node == self.route.link.source
 
     @property
+    def is_dialling(self) -> bool:
+        return self.socket.info().state == SYN_SENT
+
+    @property
     def is_deaf(self) -> bool:
         return self.deaf_since_s < math.inf
 
@@ -104,6 +112,8 @@ class Firewall:
         self.rules = {**self.rules, **merged}
         self._note_change(changed)  # If the rest fails, `maintain` catches up.
         self._hold_connections([route for route in changed if merged[route]])
+        for source in _sources(route for route in changed if not merged[route]):
+            self._scan(source)
         for route, senders in merged.items():
             for sender in senders:
                 self._since_s.setdefault((route, sender), time.monotonic())
@@ -233,7 +243,7 @@ class Firewall:
                 break  # `maintain` finds the rest, and reports a leak if any bytes have passed by then.
             if 0 in quiet_scans.values():
                 time.sleep(SETTLE_POLL_S)
-        return [end for end in self._held.values() if end.route in routes]
+        return [end for end in self._held.values() if end.route in routes and not end.is_dialling]
 
     def _scan(self, source: str, holding: Collection[Route] = ()) -> bool:
         """Apply the rules to a server's sockets, and also hold the connections of the routes `holding`.
@@ -243,20 +253,24 @@ class Firewall:
         """
         server = self._servers[source]
         seen: dict[tuple[Route, str], list[TcpInfo]] = defaultdict(list)
-        is_accepting = False
+        accepting: set[Route | None] = set()
+        blocked: set[Route] = set()
         for borrowed in _sockets_of(server):
             with borrowed:
                 info = borrowed.info()
                 if info.state == LISTEN:
                     route = self._filter_listener(server, borrowed)
-                    if route in holding or not holding:
-                        is_accepting |= borrowed.info().pending > 0
+                    if (route in holding or not holding) and borrowed.info().pending > 0:
+                        accepting.add(route)
+                elif info.state == SYN_SENT:
+                    if dialled := self._block_dial(server, borrowed):
+                        blocked.add(dialled)
                 elif end := self._held.get(borrowed.cookie) or _identify(server, borrowed):
                     seen[end.route, end.node].append(info)
                     self._filter_connection(end, hold=end.route in holding)
-        if is_accepting:
+        if accepting - blocked:
             return False
-        for route in holding:
+        for route in set(holding) - blocked:
             if _may_be_dialling(server, to_source=seen[route, source], to_target=seen[route, route.link.target]):
                 return False
         return True
@@ -268,6 +282,27 @@ class Firewall:
             listener.set_deaf(route in self.rules)
         return route
 
+    def _block_dial(self, server: ToxiproxyServer, dialling: TcpSocket) -> Route | None:
+        """Keep a socket from reaching its target if its route is cut, and then return that route."""
+        remote = dialling.dialled_address()
+        route = server.routes_by_upstream.get(remote)
+        if route is None or not self.rules.get(route):
+            return None
+        end = self._held.get(dialling.cookie)
+        if end is None:
+            end = _End(dialling, route, route.link.target, (remote.port, dialling.local_address().port))
+            self._hold(end)
+        end.socket.keep_dialling()
+        _deafen(end)
+        return route if end.is_dialling else None
+
+    def _hold(self, end: _End) -> None:
+        end.socket = TcpSocket(fileno=end.socket.detach())
+        end.socket.set_keepalive(None)  # Toxiproxy's own probes would reveal a dead peer.
+        self._held[end.socket.cookie] = end
+        self.held_inodes.add(os.fstat(end.socket.fileno()).st_ino)
+        self._count_drops(end.route, end.socket)
+
     def _filter_connection(self, end: _End, *, hold: bool) -> None:
         senders = self.rules.get(end.route, ())
         if end.socket.cookie not in self._held:
@@ -275,11 +310,7 @@ class Firewall:
                 end.socket.set_deaf(False)  # A connection that opens just as a cut begins inherits from its listener.
             if not (senders or hold):
                 return
-            end.socket = TcpSocket(fileno=end.socket.detach())
-            end.socket.set_keepalive(None)  # Toxiproxy's own probes would reveal a dead peer.
-            self._held[end.socket.cookie] = end
-            self.held_inodes.add(os.fstat(end.socket.fileno()).st_ino)
-            self._count_drops(end.route, end.socket)
+            self._hold(end)
         if end.node in senders and not end.is_deaf:
             _deafen(end)
             cut_s = self._since_s.get((end.route, end.node), math.inf)
@@ -329,7 +360,7 @@ class Firewall:
         """Give back the sockets that no rule and no strand needs any more."""
         uncut = [end for end in self._held.values() if not self.rules.get(end.route)]
         released = [end for end in uncut if end.is_reset or not end.strands]
-        _relay_half_open([end for end in released if not end.is_reset])
+        _relay_half_open([end for end in released if not (end.is_reset or end.is_dialling)])
         for end in released:
             self._inspect(end)
             if end.is_reset:

@@ -21,15 +21,20 @@ from faults.active import ActiveFaults
 from faults.links import CLIENT, UP, Link, LinkState, Mode, Route
 from faults.network.backlogs import Backlogs
 from faults.network.borrowed import reset_on_exit
-from faults.network.firewall import Firewall, Rules
+from faults.network.firewall import SETTLE_POLL_S, Firewall, Rules
 from faults.network.listening import is_listening
-from faults.network.sockets import open_connections
+from faults.network.sockets import accept_queue, open_connections
 from faults.network.toxics import REFUSING_STREAMS, Streams, Toxics, adds_cut, duplex_streams, is_held, is_refused
 from faults.network.toxiproxy import ToxiproxyError, ToxiproxyServer
 from faults.network.traffic import ByteCounter
+from faults.unpatched import time
 
 T = TypeVar("T")
 BLACKHOLED = LinkState(cut=Mode.BLACKHOLE)
+AMPLE_ROOM = 32
+"""An accept queue with more room takes the connections that are still in its proxy."""
+HANDOVER_S = 0.05
+"""The longest wait for a proxy to pass its new connections on to a target whose accept queue is nearly full."""
 
 
 class ToxiproxyNetwork:
@@ -75,6 +80,8 @@ class ToxiproxyNetwork:
         self._unpowered = Counter[str]()
         self._booting = frozenset[Route]()
         """Closed routes whose target is back from a power loss. Disabling them would end half-open connections."""
+        self._crowded = frozenset[Route]()
+        """Routes whose target has a full accept queue. Their proxies drop attempts to connect, as its kernel does."""
         self._backed_up = frozenset[Route]()
         """Healed routes that keep their toxics until TCP delivers again. A removal would block, and then lose bytes."""
         self._is_applied = True
@@ -241,6 +248,7 @@ class ToxiproxyNetwork:
             if self._is_stopped():
                 return
             has_changed = self._poll_nodes()
+            has_changed |= self._poll_queues()
             if has_changed or not self._is_applied:
                 self._call_with_restart(self._apply)
 
@@ -260,10 +268,30 @@ class ToxiproxyNetwork:
         if not is_listening(route.upstream):
             return is_held(self._toxics.applied[route]) or not is_listening(route.listen)
         is_shut = route in self._firewall.rules or not is_listening(route.listen)
-        if is_shut and self._state_of(route).cut is not Mode.REFUSE:
-            with contextlib.suppress(ToxiproxyError, OSError):  # The next poll reports it.
+        with contextlib.suppress(ToxiproxyError, OSError):  # The next poll reports it.
+            if is_shut and self._state_of(route).cut is not Mode.REFUSE:
                 self.sync_with_nodes()
+            if self._drops_packets and route not in self._crowded and self._fills_queue(route):
+                with self.faults.lock:
+                    self._crowded |= {route}
+                    self._is_applied = False
+                    self.sync_with_nodes()
         return True
+
+    def _fills_queue(self, route: Route) -> bool:
+        """Return whether the target's accept queue is full once the proxy has passed on its earlier connections."""
+        deadline_s = time.monotonic() + HANDOVER_S
+        was_idle = False
+        while True:
+            target = accept_queue(route.upstream)
+            if target is None or target.room > AMPLE_ROOM:
+                return False
+            own = accept_queue(route.listen)
+            on_their_way = own.waiting + 1 if own else 0  # The proxy may have accepted one more.
+            if not target.room or target.room > on_their_way or was_idle or time.monotonic() > deadline_s:
+                return not target.room
+            time.sleep(SETTLE_POLL_S)
+            was_idle = not self._servers[route.link.source].is_busy()
 
     def open_links_to(self, node: str) -> None:
         """Open the links to a node that has just responded, without waiting for the next poll."""
@@ -292,6 +320,13 @@ class ToxiproxyNetwork:
             route for route in self._booting & self._closed if route.link.target not in self._down
         )
         return self._down != was_down or self._closed != was_closed
+
+    def _poll_queues(self) -> bool:
+        """Drop the routes from `_crowded` whose target has room again, or is gone. Return whether there were any."""
+        was_crowded = self._crowded
+        queues = {route: accept_queue(route.upstream) for route in was_crowded}
+        self._crowded = frozenset(route for route, queue in queues.items() if queue and not queue.room)
+        return self._crowded != was_crowded
 
     # From faults to rules and toxics
 
@@ -332,7 +367,8 @@ class ToxiproxyNetwork:
         for route, streams in wanted.items():
             senders = [node for node, state in zip(route.link, streams, strict=True) if state.cut is Mode.BLACKHOLE]
             is_disabled = is_refused(streams) or is_refused(self._toxics.applied[route])
-            if senders or (route in self._booting and not is_disabled):
+            takes_no_connection = route in self._booting or route in self._crowded
+            if senders or (takes_no_connection and not is_disabled):
                 rules[route] = frozenset(senders)
         return rules
 

@@ -48,6 +48,7 @@ ESTABLISHED = 1
 SYN_SENT = 2
 TIME_WAIT = 6
 CLOSE_WAIT = 8
+LISTEN = 10
 OPEN_STATES = 1 << ESTABLISHED | 1 << SYN_SENT | 1 << CLOSE_WAIT
 """A dead program has no connections in these states."""
 ALL_BUT_TIME_WAIT = 0xFFF & ~(1 << TIME_WAIT)
@@ -304,6 +305,30 @@ def open_connections(families: Iterable[int] = (socket.AF_INET,)) -> Iterator[Co
         yield ConnectionEnd(_inode(message), local_port, message)
 
 
+class AcceptQueue(NamedTuple):
+    """The connections that wait for a listener to accept them."""
+
+    waiting: int
+    room: int
+    """The number of further connections that fit. Without room, the kernel drops attempts to connect."""
+
+
+def accept_queue(address: Address) -> AcceptQueue | None:
+    """Return the queue of the listener at this address, or None if there is none."""
+    queues = []
+    for message in _tcp_sockets(1 << LISTEN, local_port=address.port):
+        local, _ = _ends(message)
+        if local.port == address.port and local.host in ("", address.host):
+            waiting, backlog = QUEUES.unpack_from(message)
+            queues.append(AcceptQueue(waiting, room=max(0, backlog + 1 - waiting)))
+    return max(queues, key=lambda queue: queue.room, default=None)  # SO_REUSEPORT allows several listeners.
+
+
+def dialled_ports() -> set[int]:
+    """Return the ports to which a socket of this machine is trying to connect over IPv4."""
+    return {int.from_bytes(message[6:8]) for message in _tcp_sockets(1 << SYN_SENT, families=[socket.AF_INET])}
+
+
 def keepalives_due_s() -> dict[tuple[int, int], float]:
     """Return the time until each TCP socket's next keepalive probe, or infinity, by its local and remote port."""
     due_s = {}
@@ -314,11 +339,13 @@ def keepalives_due_s() -> dict[tuple[int, int], float]:
     return due_s
 
 
-def _tcp_sockets(states: int, extensions: int = 0, families: Iterable[int] = tuple(HOST_SLICE)) -> Iterator[bytes]:
+def _tcp_sockets(
+    states: int, extensions: int = 0, families: Iterable[int] = tuple(HOST_SLICE), local_port: int = 0
+) -> Iterator[bytes]:
     """Yield the kernel's message about each TCP socket in one of these states, or nothing if it lacks sock_diag."""
     with contextlib.suppress(OSError), socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, SOCK_DIAG) as kernel:
         for family in families:
-            request = struct.pack("=BBBxI48x", family, socket.IPPROTO_TCP, extensions, states)
+            request = struct.pack("=BBBxI2s46x", family, socket.IPPROTO_TCP, extensions, states, local_port.to_bytes(2))
             kernel.send(HEADER.pack(HEADER.size + len(request), BY_FAMILY, DUMP, 0, 0) + request)
             yield from _messages(kernel)
 

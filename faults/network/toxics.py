@@ -159,7 +159,9 @@ class Toxics:
     def _add_cuts(self, changes: Mapping[Route, ProxyChange]) -> None:
         # Record the cuts first, so that they are healed even if this call is interrupted.
         self.applied |= {route: change.wanted for route, change in changes.items()}
+        disabled = [route for route, change in changes.items() if is_refused(change.wanted)]
         for server in self._servers.values():
+            server.abort_dials([route for route in server.routes if route in disabled])
             if calls := new_cuts(changes[route] for route in server.routes if route in changes):
                 server.call_pipelined(calls)
 

@@ -4,6 +4,8 @@ The library has no timeout and treats 5xx as success, so `faults.network.batched
 library also stores the server address on a class, so a lock guards each call.
 """
 
+import contextlib
+import socket
 import threading
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass
@@ -18,8 +20,9 @@ from toxiproxy.api import APIConsumer
 from faults.errors import UserError
 from faults.links import Address, Route
 from faults.network.batched_http import HTTP_ERRORS, Requests
+from faults.network.borrowed import LISTEN, SYN_SENT, borrow_sockets, why_no_packet_drops
 from faults.network.listening import DiscardServer, is_listening
-from faults.network.sockets import open_sockets
+from faults.network.sockets import dialled_ports, open_sockets
 from faults.processes import proc
 from faults.processes.managed import ManagedProcess, launch_program
 from faults.processes.private_api import replace
@@ -156,8 +159,25 @@ class ToxiproxyServer:
 
     def renew(self, routes: Collection[Route]) -> None:
         """Recreate these proxies, disabled and without toxics."""
+        self.abort_dials(routes)
         self.call_pipelined(partial(APIConsumer.delete, f"/proxies/{route.name}") for route in routes)
         self._populate(routes, enabled=False)
+
+    def abort_dials(self, routes: Collection[Route]) -> None:
+        """Prepare these proxies for being disabled or deleted, which waits while one dials a full accept queue."""
+        ports = dialled_ports() if routes else set()
+        stuck = [route for route in routes if (route.via or route.upstream).port in ports]
+        pid = self.pid
+        if not stuck or pid is None or why_no_packet_drops():
+            return
+        with contextlib.ExitStack() as end:
+            sockets = [end.enter_context(borrowed) for borrowed in borrow_sockets(pid)]
+            for own in sockets:  # Listeners come first, or a proxy would dial again for its next connection.
+                if own.info().state == LISTEN and self.routes_by_listener.get(own.local_address()) in stuck:
+                    own.shutdown(socket.SHUT_RDWR)
+            for own in sockets:
+                if own.info().state == SYN_SENT and self.routes_by_upstream.get(own.dialled_address()) in stuck:
+                    own.reset()
 
     def _populate(self, routes: Iterable[Route], *, enabled: bool = True) -> None:
         # Always set `listen`, or Toxiproxy binds to every interface.

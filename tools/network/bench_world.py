@@ -13,7 +13,7 @@ from faults.network.proxies import ToxiproxyNetwork
 from faults.network.toxiproxy import servers_by_source
 from faults.processes.managed import ManagedProcess, launch_program
 from faults.syscalls.interceptor import SyscallInterceptor
-from tools.network.world import BOTH_WAYS, Action, World
+from tools.network.world import A_TO_B, BOTH_WAYS, Action, World
 
 HOSTS = {"a": "127.0.0.2", "b": "127.0.0.3"}
 BASE_PORT = 30000
@@ -27,6 +27,7 @@ class BenchWorld(World):
         self._programs: dict[str, ManagedProcess] = {}
         self._power_losses = {host: contextlib.ExitStack() for host in HOSTS}
         self._cuts = contextlib.ExitStack()
+        self._slowdowns = contextlib.ExitStack()
         self._closing = threading.Event()
         self._restarts: list[str] = []
 
@@ -91,4 +92,11 @@ class BenchWorld(World):
         self._cuts.close()
 
     def delay(self, seconds: float) -> None:
-        self.network.faults.add(BOTH_WAYS, LinkState(latency_ms=round(1000 * seconds)))
+        delayed = LinkState(latency_ms=round(1000 * seconds))
+        self._slowdowns.enter_context(self.network.faults.applied(BOTH_WAYS, delayed))
+
+    def limit(self, rate_kib_s: int) -> None:
+        self._slowdowns.enter_context(self.network.faults.applied([A_TO_B], LinkState(rate_kib_s=rate_kib_s)))
+
+    def speed_up(self) -> None:
+        self._slowdowns.close()

@@ -1,8 +1,9 @@
 """Hosts in network namespaces around a router with nftables, without a route out.
 
-This needs `ip`, `nft` and user namespaces. A delay also needs access to /dev/net/tun.
+This needs `ip`, `tc`, `nft` and user namespaces. A delay also needs access to /dev/net/tun.
 """
 
+import contextlib
 import ctypes
 import fcntl
 import os
@@ -43,6 +44,7 @@ class KernelWorld(World):
         self._machines: dict[str, subprocess.Popen[bytes]] = {}
         """An idle process that keeps each host's namespace alive."""
         self._programs: dict[str, subprocess.Popen[bytes]] = {}
+        self._slowdowns = contextlib.ExitStack()
 
     def launch(self, host: str, argv: Sequence[str]) -> None:
         if host not in self._machines:
@@ -91,6 +93,13 @@ class KernelWorld(World):
     def heal(self) -> None:
         _run("nft flush chain ip router cuts")
 
+    def limit(self, rate_kib_s: int) -> None:
+        _run(f"tc qdisc add dev to_b root tbf rate {rate_kib_s}kibps burst 16k latency 200ms")
+        self._slowdowns.callback(_run, "tc qdisc delete dev to_b root")
+
+    def speed_up(self) -> None:
+        self._slowdowns.close()
+
     def delay(self, seconds: float) -> None:
         """Route all packets through a TUN device, because not every kernel has netem."""
         device = os.open(TUN, os.O_RDWR)
@@ -99,6 +108,7 @@ class KernelWorld(World):
         _run("ip route add default dev slow table 7")
         for host in SUBNETS:
             _run(f"ip rule add iif to_{host} table 7")
+            self._slowdowns.callback(_run, f"ip rule delete iif to_{host} table 7")
         packets = queue.SimpleQueue[tuple[float, bytes]]()
 
         def read() -> None:

@@ -7,13 +7,15 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 
-from tools.network.world import A_TO_B, B_TO_A, World
+from tools.network.world import A_TO_B, B_TO_A, IDLE_S, World
 
 EVENT_S = 8.0
 """The wait for an expected event. It allows for a busy machine, but ends before Toxiproxy's keepalive at 15 s."""
 LONG_SILENCE_S = 18.0
 """A wait that outlasts Toxiproxy's keepalive."""
 HEARTBEATS = 60
+MANY_CHUNKS = 400
+"""26 MB, which is more than the sockets between the hosts hold."""
 
 Steps = Callable[[World], Iterator[str]]
 
@@ -312,6 +314,69 @@ def keepalive_without_way_back(world: World) -> Iterator[str]:
     yield world.a.receive(EVENT_S)
 
 
+@row("cut: paused server resumes; then heal")
+def paused_behind_cut(world: World) -> Iterator[str]:
+    world.establish()
+    pid = world.b.pid()
+    os.kill(pid, signal.SIGSTOP)
+    world.a.send()
+    time.sleep(IDLE_S)
+    world.cut()
+    world.a.send()
+    os.kill(pid, signal.SIGCONT)
+    yield f"{world.b.count_bytes()} byte"
+    world.heal()
+    yield f"{world.b.count_bytes(EVENT_S, 1)} byte"
+
+
+@row("cut: megabytes are unread")
+def unread_before_cut(world: World) -> Iterator[str]:
+    world.establish()
+    world.a.begin_stream(MANY_CHUNKS)
+    time.sleep(1)
+    world.cut()
+    count = world.b.count_bytes(1)
+    yield f"{'under' if count < 1e6 else 'over'} 1 MB arrive ({count})"
+
+
+@row("cut: restart, heal; old and new connection")
+def restart_in_cut(world: World) -> Iterator[str]:
+    world.establish()
+    world.cut()
+    world.kill("b")
+    world.start("b")
+    world.heal()
+    world.a.send()
+    result = world.a.receive(EVENT_S)
+    yield "ends" if result.startswith(("EOF", "ECONNRESET")) else result
+    yield world.dial(EVENT_S)
+
+
+@row("cut: 600 connections; then heal")
+def many_connections(world: World) -> Iterator[str]:
+    world.b.serve_echoes()
+    count = world.a.connect_many(*world.addresses["b"], 600, EVENT_S)
+    world.cut()
+    world.a.send_on_all()
+    yield f"{world.b.echoed_bytes(1, 0.5)} requests"
+    world.heal()
+    yield f"{world.b.echoed_bytes(count, EVENT_S)} requests"
+
+
+@row("cut: short connections while the link flaps")
+def flapping(world: World) -> Iterator[str]:
+    world.b.serve_echoes()
+    results: set[str] = set()
+    with ThreadPoolExecutor(1) as client:
+        for _ in range(20):
+            pings = client.submit(world.a.ping, *world.addresses["b"], 5, 0.15)
+            world.cut()
+            time.sleep(0.2)
+            world.heal()
+            results.update(pings.result())
+    yield " and ".join(sorted(results))
+
+
 @row("power-off: client reads", quick=True)
 def server_without_power(world: World) -> Iterator[str]:
     world.establish()
@@ -372,6 +437,38 @@ def keepalive_after_reboot(world: World) -> Iterator[str]:
     world.power_off("b")
     world.start("b")
     yield world.a.receive(EVENT_S)
+
+
+# A full accept queue
+
+
+def _fill_accept_queue(world: World) -> int:
+    """Make b a stuck server with room for three connections, and return how many of six attempts succeed."""
+    world.b.listen(2)
+    return world.a.connect_many(*world.addresses["b"], 6, 0.5)
+
+
+@row("full queue: six connects")
+def connects_to_full_queue(world: World) -> Iterator[str]:
+    yield f"{_fill_accept_queue(world)} succeed"
+
+
+@row("full queue: connect; the server wakes up", quick=True)
+def connect_until_there_is_room(world: World) -> Iterator[str]:
+    _fill_accept_queue(world)
+    yield world.dial(0.5)
+    world.b.serve_echoes()
+    yield world.a.finish_connect(EVENT_S)
+
+
+@row("full queue: the server wakes up in a cut", quick=True)
+def full_queue_in_cut(world: World) -> Iterator[str]:
+    _fill_accept_queue(world)
+    world.cut()
+    world.a.send_on_all()
+    world.b.serve_echoes()
+    yield f"{world.b.echoed_bytes(1, 3)} requests"
+    yield f"{world.a.count_readable()} responses"
 
 
 # Other faults, and none
@@ -457,6 +554,78 @@ def peer_address(world: World) -> Iterator[str]:
 def source_address(world: World) -> Iterator[str]:
     world.establish()
     yield str(world.b.peer()[0] == world.addresses["a"].host)
+
+
+@row("no fault: the source is the client's port", differs="the peer is the proxy")
+def source_port(world: World) -> Iterator[str]:
+    world.establish()
+    yield str(world.b.peer()[1] == world.a.own_port())
+
+
+@row("no fault: connect leaves its address unchanged", differs="the interceptor writes the proxy's address there")
+def unchanged_sockaddr(world: World) -> Iterator[str]:
+    yield str(world.a.keeps_sockaddr(*world.addresses["b"]))
+
+
+@row("no fault: nonblocking connect to a closed port", differs="the interceptor refuses it at once")
+def connect_to_closed_port(world: World) -> Iterator[str]:
+    world.b.close_port()
+    yield world.dial()
+
+
+@row("no fault: connect just before and after listen")
+def connect_around_listen(world: World) -> Iterator[str]:
+    world.b.close_port()
+    yield world.dial(None)
+    world.b.listen()
+    yield world.dial(None)
+    yield world.b.accept(EVENT_S)
+
+
+@row("no fault: 500 short connections")
+def short_connections(world: World) -> Iterator[str]:
+    world.b.serve_echoes()
+    yield " and ".join(world.a.ping(*world.addresses["b"], 500, EVENT_S))
+
+
+@row("limit: ends in a cut, behind megabytes")
+def limit_ends_in_cut(world: World) -> Iterator[str]:
+    world.establish()
+    world.limit(100)
+    world.a.begin_stream(MANY_CHUNKS)
+    with ThreadPoolExecutor(1) as receiver:
+        result = receiver.submit(world.b.check_stream, MANY_CHUNKS)
+        time.sleep(1)
+        world.cut()
+        world.speed_up()
+        time.sleep(6)
+        world.heal()
+    yield result.result()
+
+
+@row("delay 50 ms: a cut in the middle of megabytes")
+def cut_of_delayed_stream(world: World) -> Iterator[str]:
+    world.establish()
+    world.delay(0.05)
+    chunks = 60
+    world.a.begin_stream(chunks)
+    with ThreadPoolExecutor(1) as receiver:
+        result = receiver.submit(world.b.check_stream, chunks)
+        world.cut()
+        time.sleep(1)
+        world.heal()
+    yield result.result()
+
+
+@row("delay 5 ms: ends while the receiver does not read")
+def delay_ends_before_stuck_receiver(world: World) -> Iterator[str]:
+    world.establish()
+    world.delay(0.005)
+    world.a.begin_stream(MANY_CHUNKS)
+    time.sleep(2)
+    world.speed_up()
+    time.sleep(6)
+    yield world.b.check_stream(MANY_CHUNKS)
 
 
 @row("delay 200 ms: connect within 300 ms", differs="a toxic does not delay the handshake")

@@ -3,6 +3,8 @@
 It runs as `python probe.py CONTROL HOST PORT`, and imports only the standard library.
 """
 
+import contextlib
+import ctypes
 import errno
 import json
 import os
@@ -10,13 +12,20 @@ import select
 import socket
 import struct
 import sys
+import threading
 import time
+from collections.abc import Callable
+from functools import partial
 
 SILENCE_S = 2.0
 """The default wait, after which a call reports silence."""
 FLOOD_BYTES = 200_000_000
 """More than all buffers between the hosts hold. A sender that gets this far never blocks."""
 CHUNK_BYTES = 1 << 16
+BACKLOG = 1024
+LONG_S = 30.0
+"""The time limit for something that must happen."""
+POLL_S = 0.01
 NOTABLE_S = 0.09
 """A result shows its duration only above this, so that none shows as 0.0 s."""
 
@@ -26,10 +35,13 @@ class Probe:
 
     def __init__(self, host: str, port: int) -> None:
         self._host = host
-        self._listener = socket.create_server((host, port))
+        self._port = port
+        self._listener = socket.create_server((host, port), backlog=BACKLOG)
         self._connection = socket.socket()
-        self._earlier: list[socket.socket] = []
-        """The connections before the latest that are still open."""
+        self._others: list[socket.socket] = []
+        """The open connections beside the latest."""
+        self._echoed: list[int] = []
+        """The size of each chunk that `serve_echoes` has received."""
         self._flooded_bytes = 0
 
     def pid(self) -> int:
@@ -59,12 +71,12 @@ class Probe:
         self._listener.settimeout(wait_s)
         connection, _ = self._listener.accept()
         if keeps_previous:
-            self._earlier.append(self._connection.dup())
+            self._others.append(self._connection.dup())
         self._use(connection)
         return "accepted"
 
     def send(self, *, count: int = 1, pause_s: float = 0.0, size: int = 1) -> None:
-        self._connection.settimeout(60)
+        self._connection.settimeout(2 * LONG_S)
         for _ in range(count):
             self._connection.sendall(bytes(size))
             time.sleep(pause_s)
@@ -119,6 +131,104 @@ class Probe:
     def peer(self) -> list[str | int]:
         return list(self._connection.getpeername())
 
+    def own_port(self) -> int:
+        return int(self._connection.getsockname()[1])
+
+    def keeps_sockaddr(self, host: str, port: int) -> bool:
+        """Connect, and return whether the call has left its argument unchanged."""
+        self._use(socket.socket())
+        sockaddr = struct.pack("=H2s4s8x", socket.AF_INET, port.to_bytes(2), socket.inet_aton(host))
+        argument = ctypes.create_string_buffer(sockaddr, len(sockaddr))
+        ctypes.CDLL(None).connect(self._connection.fileno(), argument, len(sockaddr))
+        return argument.raw == sockaddr
+
+    # The listener
+
+    def listen(self, backlog: int = BACKLOG) -> None:
+        """Change the length of the accept queue, and open the port if it is closed."""
+        if self._listener.fileno() < 0:
+            self._listener = socket.create_server((self._host, self._port))
+        self._listener.listen(backlog)
+
+    def close_port(self) -> None:
+        self._listener.close()
+
+    def serve_echoes(self) -> None:
+        """From now on, accept every connection and send its bytes back."""
+
+        def echo(connection: socket.socket) -> None:
+            with connection:
+                while data := connection.recv(CHUNK_BYTES):
+                    self._echoed.append(len(data))
+                    connection.sendall(data)
+
+        def accept_all() -> None:
+            while True:
+                connection, _ = self._listener.accept()
+                _in_background(partial(echo, connection))
+
+        self._listener.settimeout(None)
+        _in_background(accept_all)
+
+    def echoed_bytes(self, enough: int, wait_s: float) -> int:
+        """Wait until `serve_echoes` has received `enough` bytes, and return their number."""
+        deadline_s = time.monotonic() + wait_s
+        while sum(self._echoed) < enough and time.monotonic() < deadline_s:
+            time.sleep(POLL_S)
+        return sum(self._echoed)
+
+    # Many connections
+
+    def connect_many(self, host: str, port: int, count: int, wait_s: float) -> int:
+        """Try to open connections one after the other, and return how many are open."""
+        for _ in range(count):
+            with contextlib.suppress(TimeoutError):
+                self._others.append(socket.create_connection((host, port), wait_s))
+        return len(self._others)
+
+    def send_on_all(self) -> None:
+        for connection in self._others:
+            connection.sendall(b"x")
+
+    def count_readable(self) -> int:
+        events = select.poll()
+        for connection in self._others:
+            events.register(connection, select.POLLIN)
+        return len(events.poll(0))
+
+    def ping(self, host: str, port: int, count: int, wait_s: float) -> list[str]:
+        """Send a byte to `serve_echoes` over each of `count` new connections, and return the distinct results."""
+        results = set()
+        for _ in range(count):
+            try:
+                with socket.create_connection((host, port), wait_s) as connection:
+                    connection.sendall(b"x")
+                    results.add("data" if connection.recv(1) else "EOF")
+            except OSError as error:
+                results.add(_name_of(error))
+        return sorted(results)
+
+    # Long streams
+
+    def begin_stream(self, chunks: int) -> None:
+        """Send numbered chunks in the background."""
+
+        def send_all() -> None:
+            for number in range(chunks):
+                self._connection.sendall(_chunk(number))
+
+        self._connection.settimeout(None)
+        _in_background(send_all)
+
+    def check_stream(self, chunks: int) -> str:
+        """Read what `begin_stream` sends."""
+        self._connection.settimeout(LONG_S)
+        with self._connection.makefile("rb") as stream:
+            for number in range(chunks):
+                if stream.read(CHUNK_BYTES) != _chunk(number):
+                    return f"broken (chunk {number})"
+        return "intact"
+
     def _use(self, connection: socket.socket) -> None:
         self._connection.close()
         self._connection = connection
@@ -133,6 +243,24 @@ class Probe:
         return bool(writable)
 
 
+def _chunk(number: int) -> bytes:
+    return number.to_bytes(8) * (CHUNK_BYTES // 8)
+
+
+def _in_background(function: Callable[[], None]) -> None:
+    """Run the function in a thread. A failed connection ends it, and the other host's result shows that."""
+
+    def run() -> None:
+        with contextlib.suppress(OSError):
+            function()
+
+    threading.Thread(target=run, daemon=True).start()
+
+
+def _name_of(error: OSError) -> str:
+    return errno.errorcode[error.errno] if error.errno else "silence"
+
+
 def respond(probe: Probe, request: str) -> object:
     """Make one call. A result in words also gets the time that it took, in parentheses."""
     name, arguments, keywords = json.loads(request)
@@ -140,7 +268,7 @@ def respond(probe: Probe, request: str) -> object:
     try:
         result = getattr(probe, name)(*arguments, **keywords)
     except OSError as error:
-        result = errno.errorcode[error.errno] if error.errno else "silence"
+        result = _name_of(error)
     took_s = time.monotonic() - began_s
     if isinstance(result, str) and result != "silence" and took_s > NOTABLE_S:
         return f"{result} ({took_s:.1f} s)"

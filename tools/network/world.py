@@ -101,7 +101,15 @@ class World(ABC):
 
     @abstractmethod
     def delay(self, seconds: float) -> None:
-        """Delay both directions for good."""
+        """Delay both directions."""
+
+    @abstractmethod
+    def limit(self, rate_kib_s: int) -> None:
+        """Limit the bandwidth from a to b."""
+
+    @abstractmethod
+    def speed_up(self) -> None:
+        """End all delays and limits."""
 
 
 class _RemoteProbe:

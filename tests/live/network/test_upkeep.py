@@ -1,11 +1,12 @@
 """The network keeps the state of its active faults, in corner cases and after a failure of its own."""
 
+import contextlib
 import errno
 import os
 import signal
 import socket
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from unittest import mock
@@ -13,7 +14,7 @@ from unittest import mock
 import pytest
 
 from bench.live.waiting import wait_until
-from faults.links import UP, LinkState, Mode, PortCut
+from faults.links import UP, Link, LinkState, Mode, PortCut
 from faults.network import backlogs
 from faults.network.borrowed import borrow_sockets, why_no_packet_drops
 from faults.network.proxies import BLACKHOLED
@@ -172,6 +173,45 @@ def test_bytes_that_pass_while_a_change_waits_are_reported(world: BenchWorld, mo
             return world.network.overdue() == {A_TO_B}
 
         wait_until(is_reported, "the outdated state is reported", 30)
+
+
+@pytest.mark.parametrize("links", [BOTH_WAYS, [A_TO_B]], ids=["both ways", "one way"])
+def test_connections_in_the_proxys_own_accept_queue_obey_a_cut(links: Sequence[Link], world: BenchWorld) -> None:
+    """These connections pass no interceptor, so the proxy takes more of them than its target has room for."""
+    world.b.listen(1)
+    with contextlib.ExitStack() as end:
+        clients = [end.enter_context(socket.create_connection(world.routes["a"].listen)) for _ in range(6)]
+        world.cut(links)
+        for client in clients:
+            client.sendall(b"x")
+        world.b.listen()
+        world.b.serve_echoes()
+        assert world.b.echoed_bytes(1, 2.5) == 0
+        world.heal()
+        assert world.b.echoed_bytes(len(clients), 30) == len(clients)
+    assert not world.network.leaks()
+
+
+@pytest.mark.parametrize("kills", [False, True], ids=["refuse", "kill in a cut"])
+def test_a_proxy_that_dials_a_full_accept_queue_can_be_disabled(kills: bool, world: BenchWorld) -> None:
+    """Leaving the world raises if Toxiproxy has hung."""
+    world.b.listen(1)
+    with contextlib.ExitStack() as end:
+        clients = [end.enter_context(socket.create_connection(world.routes["a"].listen, 30)) for _ in range(6)]
+        world.cut()
+        if kills:
+            world.kill("b")
+            world.heal()
+        else:
+            world.cut(action="reject")
+        with contextlib.suppress(ConnectionResetError):
+            assert clients[-1].recv(1) == b""
+    world.heal()
+    if kills:
+        world.start("b")
+    world.b.listen()
+    world.b.serve_echoes()
+    assert world.a.ping(*world.addresses["b"], 1, 30) == ["data"]
 
 
 def test_the_late_acknowledgement_of_a_response_is_no_hit(world: BenchWorld) -> None:
