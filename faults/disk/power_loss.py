@@ -21,6 +21,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
 
+from faults.disk.chunk_file import ChunkFile
 from faults.disk.data_loss import DataLoss, DiskModel
 from faults.disk.folder_trees import Inode, Tree, differences, inode_of, list_folder, rebuild, synced_tree, walk
 from faults.disk.journal import Journal, file_clock_ns
@@ -59,6 +60,7 @@ class SyncTracker:
         self._lock = threading.RLock()
         self._files: dict[Inode, TrackedFile] = {}
         self._memory_bytes = 0
+        self._chunk_file: ChunkFile | None = None
         self._behind: set[TrackedFile] = set()
         self._listings: dict[Inode, dict[str, Inode]] = {}
         self._journal = Journal(self._track, self._write_back)
@@ -213,6 +215,11 @@ class SyncTracker:
 
     # Copies
 
+    def copy_to_disk(self, folder: Path) -> None:
+        """Keep further copies in a temporary file in `folder`. That is slower than memory. Raises OSError."""
+        with self._lock:
+            self._chunk_file = ChunkFile(folder)
+
     def catch_up(self) -> bool:
         """Copy the idle files that are behind, as the budget allows. Return whether none is left behind."""
         with self._lock:
@@ -258,7 +265,7 @@ class SyncTracker:
 
     def _copy(self, file: TrackedFile, span: range = WHOLE_FILE) -> None:
         others_bytes = self._memory_bytes - file.memory_bytes
-        file.copy(self._max_bytes - others_bytes, span)
+        file.copy(self._max_bytes - others_bytes, span, self._chunk_file)
         if file.is_too_large:
             excess = f"more than {self._max_bytes >> 20} MB of files"
             self.not_followed[excess] = "a power loss leaves the largest alone"

@@ -5,7 +5,8 @@ import ctypes
 import os
 from pathlib import Path
 
-from faults.disk.tracked_file import CHUNK_BYTES, ZEROS, data_spans
+from faults.disk.chunk_file import CHUNK_BYTES
+from faults.disk.tracked_file import ZEROS, data_spans
 
 # Flags of fallocate(2)
 KEEP_SIZE = 1

@@ -11,14 +11,14 @@ import stat
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
+from faults.disk.chunk_file import CHUNK_BYTES, Chunk, ChunkFile, StoredChunk
+
 SECTOR_BYTES = 512
 """The unit that a disk writes atomically. Correct programs such as etcd rely on it."""
 BLOCK_BYTES = 4096
 """The unit in which ext4 allocates space."""
 STAT_BLOCK_BYTES = 512
 """The unit of `st_blocks`."""
-CHUNK_BYTES = 1 << 20
-"""The unit in which files are copied and compared. A chunk of zeros takes no memory."""
 WHOLE_FILE = range(1 << 62)
 """The span of a sync that has no range. Compare it by identity."""
 SMALL_BYTES = 64 << 10
@@ -58,8 +58,8 @@ class TrackedFile:
         self._modified_ns = 0
         """The modification time at the last sync."""
         self.memory_bytes = 0
-        """The memory that the copy takes."""
-        self._chunks: dict[int, bytes] = {}
+        """The space that the copy takes, in memory or in a `ChunkFile`."""
+        self._chunks: dict[int, Chunk] = {}
         """The synced content by offset. The rest is zeros."""
 
     @property
@@ -76,28 +76,34 @@ class TrackedFile:
         if span is WHOLE_FILE:
             self.allocated_bytes = STAT_BLOCK_BYTES * info.st_blocks
 
-    def copy(self, max_bytes: int, span: range = WHOLE_FILE) -> None:
-        """Copy the bytes `span`, up to the synced size, unless the content exceeds `max_bytes`."""
+    def copy(self, max_bytes: int, span: range = WHOLE_FILE, into: ChunkFile | None = None) -> None:
+        """Copy the bytes `span`, up to the synced size, to a file or to memory, unless they exceed `max_bytes`."""
         lengths = data_spans(self.descriptor, self.size)
-        chunks = {} if span is WHOLE_FILE else self._chunks
-        self.is_behind = False
+        chunks = {} if span is WHOLE_FILE else dict(self._chunks)
         self.is_too_large = sum(lengths.values()) > max_bytes
         if not self.is_too_large:
             for base, length in lengths.items():
                 start = max(0, span.start - base)
                 stop = min(length, span.stop - base)
                 if start < stop:
-                    self._copy_into(chunks, base, start, stop)
+                    content = self._updated(chunks.pop(base, b""), base, start, stop)
+                    if not ZEROS.startswith(content):
+                        chunks[base] = self._stored(content, base, into) if into else content
         self._chunks = chunks
+        self.is_behind = False  # Only now, because a full disk can fail the copy.
         self.memory_bytes = sum(map(len, chunks.values()))
 
-    def _copy_into(self, chunks: dict[int, bytes], base: int, start: int, stop: int) -> None:
-        """Update the bytes from `start` to `stop` within the chunk at the offset `base`."""
-        old = chunks.pop(base, b"")
+    def _updated(self, old: Chunk, base: int, start: int, stop: int) -> bytes:
+        """Return the chunk at the offset `base`, with the file's present bytes from `start` to `stop`."""
         new = os.pread(self.descriptor, stop - start, base + start)
-        chunk = old[:start].ljust(start, b"\0") + new + old[stop:]
-        if not ZEROS.startswith(chunk):
-            chunks[base] = chunk
+        return old[:start].ljust(start, b"\0") + new + old[stop:]
+
+    def _stored(self, content: bytes, base: int, file: ChunkFile) -> StoredChunk:
+        """Return the content as a chunk in the file. Most chunks are unchanged, and need no write."""
+        old = self._chunks.get(base)
+        if isinstance(old, StoredChunk) and len(old) == len(content) and old[:] == content:
+            return old
+        return file.store(content)
 
     def take_copy_of(self, other: TrackedFile) -> None:
         """Count the synced content of the other file as that of this one."""
@@ -109,7 +115,10 @@ class TrackedFile:
     def resize_copy(self, size: int) -> None:
         """Cut the synced content, or extend it with zeros."""
         self.size = size
-        self._chunks = {base: chunk[: size - base] for base, chunk in self._chunks.items() if base < size}
+        self._chunks = {base: chunk for base, chunk in self._chunks.items() if base < size}
+        last = size - size % CHUNK_BYTES
+        if last in self._chunks:
+            self._chunks[last] = self._chunks[last][: size - last]
 
     def awaits_blocks(self) -> bool:
         """Return whether the file has data for which ext4 has delayed the allocation."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 import random
+import tracemalloc
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -75,8 +76,11 @@ CHANGES: dict[str, tuple[Callable[[Path], object], int]] = {
 }
 
 
+@pytest.mark.parametrize("on_disk", [False, True])
 @pytest.mark.parametrize("how", CHANGES)
-def test_a_file_returns_to_its_synced_content(tracker: SyncTracker, log: Path, how: str) -> None:
+def test_a_file_returns_to_its_synced_content(tracker: SyncTracker, log: Path, how: str, on_disk: bool) -> None:
+    if on_disk:
+        tracker.copy_to_disk(tracker.folder.parent)
     for content, offset in (b"one", 0), (b"two", 3 * MB - 3):
         write(log, content, offset)
         tracker.record_sync(log)
@@ -84,6 +88,22 @@ def test_a_file_returns_to_its_synced_content(tracker: SyncTracker, log: Path, h
     change(log)
     loss = cut_power(tracker)
     assert loss == DataLoss(files=1, lost_bytes={"log": lost_bytes} if lost_bytes else {})
+    assert log.read_bytes() == synced
+
+
+def test_copies_on_the_disk_take_no_memory(tracker: SyncTracker, log: Path, tmp_path: Path) -> None:
+    tracker.copy_to_disk(tmp_path)
+    tracker.expect_power_loss()
+    tracemalloc.start()
+    for letter in b"abcabc":
+        write(log, bytes([letter]) * (MB // 2))
+        tracker.record_sync(log)
+    memory_bytes, _ = tracemalloc.get_traced_memory()
+    tracemalloc.stop()
+    assert memory_bytes < MB
+    synced = log.read_bytes()
+    log.write_bytes(bytes(3 * MB))
+    assert cut_power(tracker).lost_bytes == {"log": 3 * MB}
     assert log.read_bytes() == synced
 
 

@@ -1,0 +1,54 @@
+"""A temporary file for the synced content of a node's files, which would otherwise grow in the bench's memory."""
+
+from __future__ import annotations
+
+import errno
+import itertools
+import os
+import tempfile
+import weakref
+from pathlib import Path
+
+CHUNK_BYTES = 1 << 20
+"""The unit in which files are copied and compared. A chunk of zeros takes no space."""
+
+
+class ChunkFile:
+    """A file without a name in `folder`, with a slot for each chunk. It lasts as long as its chunks. Raises OSError."""
+
+    def __init__(self, folder: Path) -> None:
+        self._file = tempfile.TemporaryFile(dir=folder, buffering=0)  # noqa: SIM115
+        weakref.finalize(self, self._file.close)
+        self._new_offsets = itertools.count(step=CHUNK_BYTES)
+        self._free_offsets: list[int] = []
+
+    def store(self, content: bytes) -> StoredChunk:
+        """Write at most `CHUNK_BYTES` to a slot, which is reused once nothing refers to the result."""
+        offset = self._free_offsets.pop() if self._free_offsets else next(self._new_offsets)
+        chunk = StoredChunk(self, offset, len(content))
+        weakref.finalize(chunk, self._free_offsets.append, offset)
+        if os.pwrite(self._file.fileno(), content, offset) < len(content):
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+        return chunk
+
+    def read(self, offset: int, length: int) -> bytes:
+        return os.pread(self._file.fileno(), length, offset)
+
+
+class StoredChunk:
+    """Immutable bytes in a `ChunkFile`. A slice reads them."""
+
+    def __init__(self, file: ChunkFile, offset: int, length: int) -> None:
+        self._file = file
+        self._offset = offset
+        self._length = length
+
+    def __len__(self) -> int:
+        return self._length
+
+    def __getitem__(self, span: slice) -> bytes:
+        start, stop, _ = span.indices(self._length)
+        return self._file.read(self._offset + start, max(0, stop - start))
+
+
+Chunk = bytes | StoredChunk
