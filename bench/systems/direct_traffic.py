@@ -42,6 +42,7 @@ class DirectTraffic:
         self._lock = threading.Lock()
         self._nodes: Mapping[Address, str] = {}
         """The node of each watched address."""
+        self._is_relay: Callable[[int], bool] = lambda inode: False
         self._actions = Counter[str]()
         """The number of actions in progress on each node."""
         self._opened_by_actions: set[TcpConnection] = set()
@@ -61,6 +62,7 @@ class DirectTraffic:
             self._sample()
             used = {connection: self._clients[connection] for connection in self._excess if self._is_used(connection)}
             self._nodes = nodes
+            self._is_relay = is_relay
             self._carried = {TcpConnection(*ends): count for ends, count in connections(nodes)} if nodes else {}
             self._excess.clear()
         return {connection.address: client for connection, client in used.items() if not is_relay(connection.inode)}
@@ -113,7 +115,8 @@ class DirectTraffic:
     def _identify(self, unidentified: list[TcpConnection]) -> None:
         owners = socket_owners([connection.inode for connection in unidentified])
         for connection in unidentified:
-            client = _describe_client(owners[connection.inode])
+            is_relay = self._is_relay(connection.inode)  # A relay does not report a closed socket for long.
+            client = "" if is_relay else _describe_client(owners[connection.inode])
             self._clients[connection] = client
             if client != THIS_PROCESS:  # What it has carried during actions was not theirs.
                 self._excess[connection] = max(self._excess[connection], 1)

@@ -4,7 +4,8 @@ import contextlib
 import os
 import socket
 import threading
-from collections.abc import Callable
+from collections import deque
+from collections.abc import Callable, Iterator
 from typing import Protocol
 
 from faults.links import LOCALHOST, Address
@@ -12,6 +13,8 @@ from faults.network.borrowed import TcpSocket
 from faults.network.listening import BACKLOG
 
 CHUNK_BYTES = 1 << 16
+MAX_CLOSED = 1024
+"""The number of closed sockets that a relay still reports. A scan may have seen them just before their close."""
 
 
 class ConnectionObserver(Protocol):
@@ -30,9 +33,14 @@ class Relay:
         self._new_observer = new_observer
         self._listener = socket.create_server((LOCALHOST, 0), backlog=BACKLOG)
         self.address = Address(*self._listener.getsockname())
-        self.inodes: set[int] = set()
-        """The sockets that it has opened to `upstream`."""
+        self._open: set[int] = set()
+        self._closed: deque[int] = deque(maxlen=MAX_CLOSED)
         self._acceptor = _start_thread(self._accept)
+
+    @property
+    def inodes(self) -> set[int]:
+        """Its sockets to `upstream` that are open, or have just been closed."""
+        return self._open.copy().union(self._closed.copy())
 
     def close(self) -> None:
         """Stop accepting connections. An open one ends as soon as either of its ends closes."""
@@ -46,9 +54,19 @@ class Relay:
                 client, _ = self._listener.accept()
                 _start_thread(self._serve, TcpSocket(fileno=client.detach()))
 
+    @contextlib.contextmanager
+    def _new_socket(self) -> Iterator[TcpSocket]:
+        with TcpSocket() as server:
+            inode = os.fstat(server.fileno()).st_ino
+            self._open.add(inode)
+            try:
+                yield server
+            finally:
+                self._closed.append(inode)
+                self._open.remove(inode)
+
     def _serve(self, client: TcpSocket) -> None:
-        with client, TcpSocket() as server:
-            self.inodes.add(os.fstat(server.fileno()).st_ino)
+        with client, self._new_socket() as server:
             if server.connect_ex(self._upstream) != 0:
                 return  # The client sees a closed connection, as it would from Toxiproxy.
             observer = self._new_observer()
