@@ -204,7 +204,7 @@ class Commands:
     def inject(self, fault: AnyFault) -> dict[str, Any]:
         """Begin a fault, and return its nodes or links. After a power loss, `losses` has each node's lost data."""
         cluster = self._cluster
-        first_record = len(cluster.timeline)
+        began_s = cluster.now_s
         if isinstance(fault, NodeFault) and not (fault.on or fault.OUTLASTS_RESTART or isinstance(fault, DamagedFile)):
             for node in map(self._resolve_program, fault.named()):
                 if not self._backend.processes.exists(node):
@@ -214,7 +214,7 @@ class Commands:
                 fault = fault.renamed(cluster.injector.resolve)
             targets = cluster.begin(fault)
             commands.append(steps.Inject(_on_targets(fault, targets)))
-        records = cluster.timeline[first_record:]
+        records = cluster.timeline.since(began_s)
         losses = [f"{loss.node} {loss.phrase}" for loss in select(records, UnsyncedDataLost)]
         damaged = "".join(f"{damage.node} {damage.phrase}" for damage in select(records, FileDamaged))
         affected = {}
@@ -257,14 +257,14 @@ class Commands:
                 if running := tuple(filter(cluster.is_running, nodes)):
                     cluster.shut_down(running)
                     commands.append(steps.Inject(Shutdown(_one_or_several(running))))
-            first_record = len(cluster.timeline)
+            began_s = cluster.now_s
             starts = processes.starts.copy()
             try:
                 cluster.restart(nodes, wipe=wipe, older=older, without=without)
             finally:
                 if any(processes.starts[node] > starts[node] for node in nodes):  # A start that fails may be the bug.
                     commands.append(steps.Restart(_one_or_several(nodes), wipe, older, without))
-        events = [f"{event.node} {event.phrase}" for event in select(cluster.timeline[first_record:], Triggered)]
+        events = [f"{event.node} {event.phrase}" for event in select(cluster.timeline.since(began_s), Triggered)]
         return {"down": [node for node in nodes if not processes.exists(node)], "triggered": events}
 
     def copy_disk(self, node: str) -> dict[str, Any]:

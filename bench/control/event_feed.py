@@ -5,11 +5,11 @@ import os
 import re
 import threading
 from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from bench.core.timeline import FaultBegan, Record, select
+from bench.core.timeline import FaultBegan, Record, Timeline
 from bench.text.events import of_timeline
 
 LINE = re.compile(r"(\S+) +(\d+\.\d+) ([A-Z]+) +\S+: (.*)")
@@ -32,15 +32,22 @@ class FeedEvent(NamedTuple):
 class EventFeed:
     """The most recent events of `log` and the growing `timeline`, read incrementally on demand. Thread-safe."""
 
-    def __init__(self, log: Path, timeline: Sequence[Record]) -> None:
+    def __init__(self, log: Path, timeline: Timeline) -> None:
         self._log = log
         self._read_bytes = 0
-        self._timeline = timeline
-        self._read_records = 0
+        self._unread: deque[Record] = deque(maxlen=MAX_EVENTS)
         self._faults: dict[int, FaultBegan] = {}
         self._events: deque[FeedEvent] = deque(maxlen=MAX_EVENTS)
         self._numbers = itertools.count(1)
         self._lock = threading.Lock()
+        for record in timeline:
+            self._on_record(record)
+        timeline.listeners.append(self._on_record)
+
+    def _on_record(self, record: Record) -> None:
+        if isinstance(record, FaultBegan):
+            self._faults[record.number] = record
+        self._unread.append(record)
 
     def after(self, number: int) -> list[FeedEvent]:
         with self._lock:
@@ -49,11 +56,8 @@ class EventFeed:
             return [event for event in self._events if event.number > number]
 
     def _read_timeline(self) -> Iterator[tuple[float, str, str]]:
-        first = self._read_records
-        self._read_records = len(self._timeline)
-        records = self._timeline[first : self._read_records]
-        self._faults |= {began.number: began for began in select(records, FaultBegan)}
-        for event in of_timeline(records[-MAX_EVENTS:], self._faults):
+        records = [self._unread.popleft() for _ in range(len(self._unread))]
+        for event in of_timeline(records, self._faults.copy()):
             yield event.at_s, ",".join(event.who), event.text
 
     def _read_log(self) -> Iterator[tuple[float, str, str]]:

@@ -15,12 +15,10 @@ from bench.control import registry
 from bench.control.api import ControlServer, control_app
 from bench.control.commands import Commands
 from bench.control.dashboard.pages import cluster_blueprint, shared
-from bench.control.dashboard.recent import RecentActivity
-from bench.core.verdict import Finding, first_violation
+from bench.control.dashboard.recent import WINDOW_S, RecentActivity
+from bench.control.dashboard.violations import RunningChecks
 from bench.live.backend import LiveCluster
-from bench.runs import store
-from bench.runs.checking import recheck
-from bench.workloads import default_workload
+from faults.unpatched import time
 
 STATUS_TTL_S = 0.4
 """How long the dashboard's status is cached. A fault that begins or ends invalidates it early."""
@@ -61,6 +59,7 @@ def serving(
     name: str, cluster: LiveCluster, stop_requests: StopRequests, listener: socket.socket | None = None
 ) -> Iterator[Commands]:
     """Serve the control API and list the cluster in the registry during the block. Call this in `registry.reserved`."""
+    cluster.backend.limit_memory(WINDOW_S)
     token = secrets.token_urlsafe(32)
     commands = Commands(cluster, lambda by: stop_requests.put(f"taken down by: {by}"))
     server = ControlServer(control_app(token, commands.table, _dashboard(cluster, commands)), listener)
@@ -81,11 +80,6 @@ def _dashboard(cluster: LiveCluster, commands: Commands) -> Blueprint:
     status = shared(quick_status, STATUS_TTL_S, version=lambda: len(cluster.injector.active()))
     traces = {node: cluster.backend.processes[node].plan.trace for node in cluster.nodes}
     picture = shared(RecentActivity(cluster, traces).picture, PICTURE_TTL_S)
-    violation = shared(partial(_violation_so_far, cluster), CHECK_TTL_S, cpu_budget=CHECK_CPU_BUDGET)
+    checks = RunningChecks(cluster.backend.recording.folder, cluster.plan.system)
+    violation = shared(checks.violation, CHECK_TTL_S, cpu_budget=CHECK_CPU_BUDGET, clock=time.monotonic)
     return cluster_blueprint(status, picture, commands.feed.after, violation)
-
-
-def _violation_so_far(cluster: LiveCluster) -> Finding | None:
-    run = store.read(cluster.backend.recording.folder)
-    result = recheck(run, default_workload(cluster.backend).all_checks)
-    return first_violation(result.findings.all)

@@ -5,6 +5,7 @@ loses at most one line, and requests in flight remain in the history with outcom
 the same JSON lines. `parse_lines` pairs the records and merges the retries of each write.
 """
 
+import bisect
 import contextlib
 import itertools
 import math
@@ -89,8 +90,16 @@ class History:
 
     def completed_since(self, at_s: float) -> list[Operation]:
         """Return the operations completed since `at_s` in completion order, without merging retries."""
-        newest = itertools.takewhile(lambda operation: operation.completed_s >= at_s, reversed(self._finished))
+        finished = self._finished.copy()  # Another thread may call `discard_before`.
+        newest = itertools.takewhile(lambda operation: operation.completed_s >= at_s, reversed(finished))
         return list(newest)[::-1]
+
+    def discard_before(self, at_s: float) -> None:
+        """Drop from memory the operations completed before `at_s`. `admin` stays, and the last of `writes`."""
+        finished = bisect.bisect_left(self._finished, at_s, key=lambda operation: operation.completed_s)
+        del self._finished[:finished]
+        writes = bisect.bisect_left(self.writes[:-1], at_s, key=lambda operation: operation.completed_s)
+        del self.writes[:writes]
 
     def in_flight(self) -> list[Operation]:
         return list(self._pending.values())

@@ -598,6 +598,8 @@ def _concrete(kind: type[Record]) -> Any:
 
 AnyRecord = _concrete(Record)
 R = TypeVar("R", bound=Record)
+FREQUENT = (Status, StateDigest, Logged, UnrecordedRequest, UnrecordedResponse, Overloaded, Commanded)
+"""The records whose number grows with the time or with the requests, even without faults."""
 
 
 class Timeline(list[Record]):
@@ -611,6 +613,26 @@ class Timeline(list[Record]):
         self.append(record)
         for listener in self.listeners:
             listener(record)
+
+    def __iter__(self) -> Iterator[Record]:
+        return iter(self.copy())  # `discard_before` would make a reader in another thread skip records.
+
+    def since(self, at_s: float) -> list[Record]:
+        """Return the records from `at_s` on. Unlike a position, a time stays valid after `discard_before`."""
+        return [record for record in self if record.at_s >= at_s]
+
+    def discard_before(self, at_s: float) -> None:
+        """Drop from memory the `FREQUENT` records before `at_s`, except for each node's last status in each role."""
+        records = self.copy()
+        earlier = (status for status in select(records, Status) if status.at_s < at_s)
+        last_statuses = {(status.node, status.role): status for status in earlier}
+
+        def is_kept(record: Record) -> bool:
+            if record.at_s >= at_s or not isinstance(record, FREQUENT):
+                return True
+            return isinstance(record, Status) and record is last_statuses[record.node, record.role]
+
+        self[: len(records)] = list(filter(is_kept, records))
 
 
 def select(timeline: Iterable[Record], kind: type[R]) -> Iterator[R]:

@@ -2,11 +2,11 @@
 
 import random
 import stat
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 
 from bench.core.case import Plan
-from bench.core.operations import Access, Operation
+from bench.core.history import History
 from bench.core.timeline import FileDamaged, NotFollowed, Timeline, UnsyncedDataLost, select
 from bench.live.node import LiveNode
 from bench.systems.protocol import System
@@ -45,7 +45,7 @@ class LiveDisks(Disks):
         nodes: Mapping[str, LiveNode],
         system: System,
         plan: Plan,
-        history: Iterable[Operation],
+        history: History,
         timeline: Timeline,
         restart: Callable[[str], None],
         on_wipe: Callable[[str], None],
@@ -95,7 +95,7 @@ class LiveDisks(Disks):
         loss = synced.lose_power(random.Random(f"{self._plan.seed}/power loss/{number}"))
         self.maintain()
         self._timeline.record(UnsyncedDataLost(self._timeline.clock(), node, synced.model, loss))
-        has_writes = any(op.ok and op.request.access is Access.WRITE for op in self._history)
+        has_writes = bool(self._history.writes)
         is_unused = has_writes and not any(other.synced.was_written() for other in self._nodes.values())
         if self._is_stateless(node) and not loss.files and not is_unused:
             return Hits(0, "unsynced byte")

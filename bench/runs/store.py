@@ -183,11 +183,7 @@ class Recording:
     @property
     def evidence_bytes(self) -> int:
         """The size of the files that the checks read."""
-        return sum(file.stat().st_size for file in self._evidence_files().values())
-
-    def _evidence_files(self) -> dict[str, Path]:
-        names = (HISTORY, TIMELINE, *map(TRACE.format, self.manifest.plan.nodes))
-        return {name: self.folder / name for name in names if (self.folder / name).exists()}
+        return StoredRun(self.folder, self.manifest).evidence_bytes
 
     def evidence(self) -> Evidence:
         """Read the evidence back from disk, exactly as `check` will later. Raises UserError."""
@@ -203,7 +199,7 @@ class Recording:
             seconds=round(ended_s - self._began_s, 3),
             verdict=combined(findings.all) if findings.all else None,
             digest=digest,
-            checksums={name: zlib.crc32(file.read_bytes()) for name, file in self._evidence_files().items()},
+            checksums={name: _checksum(file) for name, file in _evidence_files(self.folder, self.manifest).items()},
         )
         self._history.close()  # Releases the lock.
 
@@ -299,6 +295,11 @@ class StoredRun:
                     total += min(stat.st_size, max(stat.st_blocks * BLOCK_BYTES, MIB))
         return total
 
+    @property
+    def evidence_bytes(self) -> int:
+        """The size of the files that the checks read."""
+        return sum(file.stat().st_size for file in _evidence_files(self.folder, self.manifest).values())
+
     def case(self) -> Case | None:
         file = self.folder / CASE
         return _load(file, Case.from_json) if file.exists() else None
@@ -359,6 +360,20 @@ def _load(file: Path, parse: Callable[[bytes], T]) -> T:
         raise UserError(f"{file}: {error.strerror}") from error
     except DECODE_ERRORS as error:
         raise UserError(f"{file}: {error}") from error
+
+
+def _evidence_files(folder: Path, manifest: Manifest) -> dict[str, Path]:
+    names = (HISTORY, TIMELINE, *map(TRACE.format, manifest.plan.nodes))
+    return {name: folder / name for name in names if (folder / name).exists()}
+
+
+def _checksum(file: Path) -> int:
+    """Return the CRC-32 of a file, which may be larger than the memory."""
+    checksum = 0
+    with file.open("rb") as content:
+        while block := content.read(MIB):
+            checksum = zlib.crc32(block, checksum)
+    return checksum
 
 
 def _timeline(lines: list[bytes]) -> tuple[Record, ...]:

@@ -6,4 +6,5 @@ requests.
 
 * `pages`: the routes. `static/dashboard.js`: the script, which inserts data as text, never as markup.
 * `recent`: evidence of the last minute, which `bench.report` draws as a timeline.
+* `violations`: the checks of the run so far.
 """

@@ -43,9 +43,16 @@ EventsAfter = Callable[[int], Sequence[tuple[int, float, str, str]]]
 
 
 def shared(
-    compute: Callable[[], T], ttl_s: float, version: Callable[[], int] | None = None, cpu_budget: float = CPU_BUDGET
+    compute: Callable[[], T],
+    ttl_s: float,
+    version: Callable[[], int] | None = None,
+    cpu_budget: float = CPU_BUDGET,
+    clock: Callable[[], float] = time.thread_time,
 ) -> Callable[[], T]:
-    """Cache `compute` for all open pages: until `version` changes, or for `ttl_s`, or longer if it is expensive."""
+    """Cache `compute` for all open pages: until `version` changes, or for `ttl_s`, or longer if it is expensive.
+
+    `clock` measures that cost. The default misses the work of other processes.
+    """
     lock = threading.Lock()
     cached: dict[int, T] = {}  # The latest value only, by its version.
     due_s = 0.0
@@ -55,9 +62,9 @@ def shared(
         with lock:
             current = version() if version else 0
             if current not in cached or time.monotonic() >= due_s:
-                began_s = time.thread_time()
+                began_s = clock()
                 cached = {current: compute()}
-                cpu_s = time.thread_time() - began_s
+                cpu_s = clock() - began_s
                 due_s = time.monotonic() + max(ttl_s, cpu_s / cpu_budget)
             return cached[current]
 

@@ -17,7 +17,7 @@ WINDOW_S = 60.0
 TAIL_BYTES = 4 * 1024 * 1024
 """Maximum number of bytes parsed from the end of a trace at once."""
 STATE_EVENTS = ("start", "term", "role", "stop")
-"""Events that are kept at any age, because they determine a node's state at the start of the window."""
+"""Events of which the last is kept at any age, because it determines a node's state at the start of the window."""
 IGNORED_EVENTS = ("lease", "applied")
 """Frequent events that the timeline does not show."""
 
@@ -63,14 +63,16 @@ class _Trace:
         self._records: list[TraceRecord] = []
 
     def since(self, at_s: float) -> tuple[TraceRecord, ...]:
-        """Return the records since `at_s`, plus earlier `STATE_EVENTS`."""
+        """Return the records since `at_s`, after the last earlier one of each of `STATE_EVENTS`."""
         for line in self._new_lines():
             with contextlib.suppress(msgspec.MsgspecError):  # A kill can truncate a line.
                 record = _decode(line)
                 if record["event"] not in IGNORED_EVENTS:
                     self._records.append(record)
+        earlier = (record for record in self._records if record["at_s"] < at_s and record["event"] in STATE_EVENTS)
+        last = {record["event"]: record for record in earlier}
         self._records = [
-            record for record in self._records if record["at_s"] >= at_s or record["event"] in STATE_EVENTS
+            record for record in self._records if record["at_s"] >= at_s or record is last.get(record["event"])
         ]
         return tuple(self._records)
 

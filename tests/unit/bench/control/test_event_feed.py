@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from bench.control.event_feed import MAX_EVENTS, TAIL_BYTES, EventFeed
-from bench.core.timeline import Killed, ScenarioEnded
+from bench.core.timeline import Killed, ScenarioEnded, Timeline
 
 LEADER_LINE = "n1      1.5000 INFO    node.driver: Leader in term 2\n"
 
@@ -25,8 +25,10 @@ def add(log: Path, text: str) -> None:
 
 
 def test_log_and_timeline_are_merged_in_order_without_duplicates(log: Path) -> None:
-    timeline = [Killed(1.0, "n3"), ScenarioEnded(2.0)]
+    timeline = Timeline(lambda: 0.0)
+    timeline.record(Killed(1.0, "n3"))
     feed = EventFeed(log, timeline)
+    timeline.record(ScenarioEnded(2.0))
     assert feed.after(0) == [(1, 1.0, "n3", "was killed"), (2, 1.5, "n1", "Leader in term 2")]
     assert feed.after(2) == []
     add(log, "n2     12.2500 WARNING node.disk: slow <b>\n  a traceback\n")
@@ -35,7 +37,7 @@ def test_log_and_timeline_are_merged_in_order_without_duplicates(log: Path) -> N
 
 
 def test_partial_line_is_reported_once_complete(log: Path) -> None:
-    feed = EventFeed(log, [])
+    feed = EventFeed(log, Timeline(lambda: 0.0))
     feed.after(0)
     add(log, LEADER_LINE[:30])
     assert feed.after(1) == []
@@ -45,5 +47,5 @@ def test_partial_line_is_reported_once_complete(log: Path) -> None:
 
 def test_long_log_yields_only_its_tail(log: Path) -> None:
     add(log, LEADER_LINE * (TAIL_BYTES // len(LEADER_LINE)) + LEADER_LINE.replace("term 2", "term 3"))
-    events = EventFeed(log, []).after(0)
+    events = EventFeed(log, Timeline(lambda: 0.0)).after(0)
     assert (len(events), events[-1].message) == (MAX_EVENTS, "Leader in term 3")

@@ -111,3 +111,17 @@ def test_json_lines_omit_defaults() -> None:
         b'{"event":"invoked","at_s":1.0,"number":0,"client":0,"node":"n1","request":{"function":"put","arguments":["k","v"]}}',
         b'{"event":"completed","at_s":2.0,"number":0,"outcome":"ok","modify_index":3}',
     ]
+
+
+def test_old_operations_leave_the_memory_but_are_all_written() -> None:
+    records: list[HistoryRecord] = []
+    history = History(records.append)
+    pending = history.invoked(0, "n1", Put("k", "slow"), 0)
+    requests = [Join("n4"), Put("k", "old"), Put("k", "last"), Get("k")]
+    for at_s, request in enumerate(requests):
+        history.completed(history.invoked(1, "n1", request, at_s), Response(Outcome.OK), at_s)
+    history.discard_before(3)
+    assert [op.request for op in history] == [Get("k"), Put("k", "slow")]
+    assert [op.request for op in (*history.admin.values(), *history.writes)] == [Join("n4"), Put("k", "last")]
+    history.completed(pending, Response(Outcome.OK), 4)
+    assert len(parse_history(map(encode, records))) == 5

@@ -127,6 +127,7 @@ def test_window_keeps_old_state_events_and_skips_partial_lines(tmp_path: Path) -
     before, within = 1.0, WINDOW_S + 30
     trace.write_bytes(
         record("start", before, term=0)
+        + record("role", before / 2, term=1, role="Candidate")
         + record("role", before, term=1, role="Leader")
         + record("commit", before, term=1, commit_index=2)
         + b'{"event":"comm\n'

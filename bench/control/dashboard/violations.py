@@ -1,0 +1,71 @@
+"""The checks of a running cluster for its page.
+
+They read the whole run, and Python keeps much of the memory that this takes. So a process of its own checks all but
+a small run: ``python -m bench.control.dashboard.violations FOLDER SYSTEM``.
+"""
+
+import os
+import sys
+from pathlib import Path
+
+import msgspec
+
+from bench import PROGRAM
+from bench.core.verdict import Finding, Verdict, first_violation
+from bench.runs import store
+from bench.runs.checking import LIMIT_S, recheck
+from bench.systems.spec import SystemSpec
+from bench.workloads import default_workload
+from faults.processes.managed import run_program
+
+MAX_IN_PROCESS_BYTES = 1 << 20
+"""The most evidence that the bench's own process checks. That is quicker than the start of another process."""
+MAX_BYTES = 64 << 20
+"""The most evidence that is checked for the page. The checks take several times as much memory."""
+
+
+class RunningChecks:
+    """The checks of the run in `folder`. `system` is the text of its `SystemSpec`. Not thread-safe."""
+
+    def __init__(self, folder: Path, system: str) -> None:
+        self._folder = folder
+        self._system = system
+        self._violation: Finding | None = None
+
+    def violation(self) -> Finding | None:
+        """Return the first violation so far, if any, or else an UNKNOWN finding if the run cannot be checked."""
+        size = store.read(self._folder).evidence_bytes
+        if size > MAX_BYTES:
+            return self._violation or self._not_checked("the run has become too long")
+        if size <= MAX_IN_PROCESS_BYTES:
+            self._violation = _first_violation(self._folder, self._system)
+            return self._violation
+        try:
+            self._violation = self._check_in_new_process()
+        except OSError as error:
+            return self._violation or self._not_checked(str(error))
+        return self._violation
+
+    def _check_in_new_process(self) -> Finding | None:
+        argv = [sys.executable, "-m", __name__, str(self._folder), self._system]
+        done = run_program(argv, env=os.environ, folder=Path.cwd(), timeout_s=LIMIT_S)
+        if done.returncode:
+            last_line = done.stderr.decode(errors="replace").strip().rpartition("\n")[2]
+            raise ChildProcessError(f"the checks exited with status {done.returncode} ({last_line or 'no output'})")
+        finding: Finding | None = msgspec.json.decode(done.stdout.splitlines()[-1], type=Finding | None)
+        return finding
+
+    def _not_checked(self, why: str) -> Finding:
+        command = f"{PROGRAM} check {self._folder.name}"
+        return Finding("page", Verdict.UNKNOWN, f"this page cannot check the run: {why}; use: {command}")
+
+
+def _first_violation(folder: Path, system: str) -> Finding | None:
+    workload = default_workload(SystemSpec.parse(system).definition)
+    result = recheck(store.read(folder), workload.all_checks)
+    return first_violation(result.findings.all)
+
+
+if __name__ == "__main__":
+    violation = _first_violation(Path(sys.argv[1]), sys.argv[2])
+    sys.stdout.buffer.write(b"\n" + msgspec.json.encode(violation))  # A client file may have printed something.
