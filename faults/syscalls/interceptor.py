@@ -24,6 +24,7 @@ Limits
 * `sendmmsg` with addresses, Unix sockets and TCP Fast Open bypass the links. The destination of `sendmsg` with
   MSG_NOSIGNAL is noted only if there are datagram filters.
 * So does a connected UDP socket with a port of its own. Its peer may expect that port, which a relay would hide.
+* Reflinks are refused too, as on ext4. `cp` then copies the bytes.
 * O_SYNC and O_DSYNC writes, `sync` and `syncfs` are never delayed or failed. `faults.disk.power_loss` does track them.
 * 32-bit programs are not intercepted.
 * setuid programs such as `sudo` and `ping` gain no privileges.
@@ -61,7 +62,7 @@ from faults.syscalls import seccomp
 from faults.syscalls.breakpoints import Breakpoint, FileWatcher
 from faults.syscalls.full_disk import DiskSpace
 from faults.syscalls.seccomp import Syscall
-from faults.syscalls.syscall_files import FSYNC_CALLS, SyncRecorder, read_memory, read_vectors
+from faults.syscalls.syscall_files import FSYNC_CALLS, REFUSED, SyncRecorder, read_memory, read_vectors
 from faults.unpatched import time
 
 ADDRESSED_CALLS = ("connect", "sendto", "sendmsg", "sendmmsg")
@@ -262,7 +263,7 @@ class SyscallInterceptor:
         """Record the call and let it run. In the other order, the caller's next write could count as synced."""
         if self._recorder:
             self._recorder.record(call)
-        seccomp.respond(listener, call, errno.EPERM if call.name == "io_uring_setup" else 0)
+        seccomp.respond(listener, call, REFUSED.get(call.name, 0))
 
     def _filtered_datagram(self, call: Syscall) -> tuple[Callable[[], bool], int] | None:
         """Return the filter and the length of a datagram to one of `datagram_filters`, or None for any other call."""

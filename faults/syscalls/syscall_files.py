@@ -1,6 +1,7 @@
 """The meaning of intercepted system calls for a `SyncTracker`. Their files are looked up through /proc."""
 
 import contextlib
+import errno
 import mmap
 import os
 import stat
@@ -30,8 +31,15 @@ IOCB_SYNCS = (2, 3)
 MAX_IOCBS = 1 << 16
 """The kernel's default limit on requests (fs.aio-max-nr)."""
 FSYNC_CALLS = ("fsync", "fdatasync", "msync")
-BYPASSES = {"pwritev2": "RWF_DSYNC", "sync_file_range": "sync_file_range", "fcntl": "O_DIRECT", "ioctl": "a reflink"}
+BYPASSES = {"pwritev2": "RWF_DSYNC", "sync_file_range": "sync_file_range", "fcntl": "O_DIRECT"}
 """The calls on a descriptor after which data can be on the disk without a sync, each with its name for the user."""
+REFUSED = {"io_uring_setup": errno.EPERM, "ioctl": errno.EOPNOTSUPP}
+"""The calls that would hide writes from the tracker, each with the error after which programs use a fallback.
+
+The only intercepted `ioctl` is a reflink, which `cp` tries first. ext4 has none, and returns the same error.
+"""
+SYNC_FILE_RANGE_FLAGS = 7
+"""All flags of `sync_file_range`."""
 BY_NAME: Mapping[str, str] = {
     **dict.fromkeys(("open", "openat", "openat2", "creat", "symlink", "symlinkat"), "create"),
     **dict.fromkeys(("rename", "renameat", "renameat2"), "rename"),
@@ -97,7 +105,7 @@ class SyncRecorder:
                     self._sync(path, call, span)
             elif call.name in ("sync", "syncfs"):
                 self._tracker.record_sync_all()
-            elif call.name in BYPASSES and (call.name != "fcntl" or call.arguments[2] & os.O_DIRECT):
+            elif call.name in BYPASSES and _bypasses_sync(call):
                 path = descriptor_path(call, call.arguments[0])
                 self._tracker.record_bypass(path, BYPASSES[call.name], is_durable=call.name == "pwritev2")
             elif call.name == "io_submit":
@@ -155,7 +163,7 @@ class SyncRecorder:
             size = 0
         if call.name in BY_DESCRIPTOR:
             path = descriptor_path(call, call.arguments[0])
-            may_write = bool(path.lstat().st_mode & stat.S_IWUSR)
+            may_write = _allows_writing(path)
         else:
             may_write = os.access(path, os.W_OK)
         if may_write and 0 <= size < MAX_FILE_BYTES:  # Otherwise the call fails.
@@ -171,6 +179,8 @@ class SyncRecorder:
             os.close(self._opening.pop(call.thread).folder)
         folder, pointer, *_ = (AT_FDCWD, *call.arguments) if call.name == "open" else call.arguments
         path = named_path(call, folder, pointer)
+        if flags & os.O_CREAT and flags & os.O_EXCL and os.path.lexists(path):  # The call fails.
+            return
         parent = os.open(path.parent, os.O_PATH)
         self._opening[call.thread] = _Opening(parent, path.name, is_durable=bool(flags & O_DSYNC))
         self._resolve_opens()
@@ -193,6 +203,21 @@ class SyncRecorder:
             pass
         except (OSError, OverflowError, struct.error) as error:
             self._tracker.record_unknown_sync(str(error))
+
+
+def _bypasses_sync(call: Syscall) -> bool:
+    """Return whether one of the `BYPASSES` can put data on the disk. One that fails or serves only reads cannot."""
+    descriptor, second, third, fourth, *_ = call.arguments
+    if call.name == "sync_file_range":
+        return not fourth & INT_MASK & ~SYNC_FILE_RANGE_FLAGS and second + third < 1 << 63
+    if call.name == "fcntl" and not third & os.O_DIRECT:
+        return False
+    return _allows_writing(descriptor_path(call, descriptor))
+
+
+def _allows_writing(descriptor: Path) -> bool:
+    """Return whether a descriptor in /proc is open for writing."""
+    return bool(descriptor.lstat().st_mode & stat.S_IWUSR)
 
 
 def kind_and_paths(call: Syscall) -> tuple[str, list[Path]]:

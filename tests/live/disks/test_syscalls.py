@@ -387,6 +387,7 @@ mapped[3:7] = b"kept"
 mapped.flush()""",
     "AIO fsync": SYNCED_MIDWAY + AIO + "os.write(log, b'kept'); aio(2, 0, 0, 0, 0)",
     "AIO write": SYNCED_MIDWAY + AIO + "aio(1, os.RWF_DSYNC, ctypes.addressof(data), 4, 3)",
+    "cp and fsync": "open('../old', 'w').write('kept'); os.system('cp ../old log'); os.fsync(os.open(path, 0))",
     "moved in from elsewhere": "open('../old', 'w').write('kept'); os.rename('../old', path)",
     "O_TMPFILE": """
 log = os.open(".", os.O_TMPFILE | os.O_WRONLY)
@@ -411,10 +412,20 @@ os.write(os.open(path, os.O_CREAT | os.O_WRONLY | os.O_DIRECT), block)""",
 import ctypes
 os.write(log, b"kept")
 assert ctypes.CDLL(None).sync_file_range(log, ctypes.c_long(0), ctypes.c_long(0), 7) == 0""",
-    "reflink": SYNCED_MIDWAY + "import ctypes; os.write(log, b'kept'); ctypes.CDLL(None).ioctl(log, 0x40049409, -1)",
 }
 """Ways to write data that may or may not persist it."""
+WRITTEN = "log = os.open(path, os.O_CREAT | os.O_WRONLY); os.write(log, b'lost')\n"
+TO_COPY = "open('../old', 'w').write('lost'); old = os.open('../old', os.O_RDONLY)\n"
 VOLATILE = {
+    "cp": TO_COPY + "os.system('cp ../old log')",
+    "copy_file_range": TO_COPY + "os.copy_file_range(old, os.open(path, os.O_CREAT | os.O_WRONLY), 4)",
+    "sendfile": TO_COPY + "os.sendfile(os.open(path, os.O_CREAT | os.O_WRONLY), old, 0, 4)",
+    "a refused reflink": WRITTEN + "import ctypes; assert ctypes.CDLL(None).ioctl(log, 0x40049409, log) == -1",
+    "reads with O_DIRECT": WRITTEN + "import fcntl; fcntl.fcntl(os.open(path, 0), fcntl.F_SETFL, os.O_DIRECT)",
+    "a failed open with O_SYNC": WRITTEN
+    + "import ctypes; assert ctypes.CDLL(None).open(b'log', os.O_CREAT | os.O_EXCL | os.O_RDWR | os.O_SYNC, 0) == -1",
+    "a failed sync_file_range": WRITTEN
+    + "import ctypes; assert ctypes.CDLL(None).sync_file_range(log, ctypes.c_long(-1), ctypes.c_long(0), 7) == -1",
     "written": "os.write(os.open(path, os.O_CREAT | os.O_WRONLY), b'lost')",
     "beside a file with O_SYNC": """
 os.write(os.open("other", os.O_CREAT | os.O_WRONLY | os.O_SYNC), b"kept")
