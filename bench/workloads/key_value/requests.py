@@ -228,8 +228,10 @@ def _listed(parts: Sequence[str], separator: str = ", ") -> str:
 
 def _require(result: Any, kind: type) -> Any:
     """Return the result, with bytes as text. Raises ValueError unless it is None or of this `kind`."""
-    if isinstance(result, bytes):
-        result = result.decode(errors="replace")
+    if isinstance(result, str):
+        result = result.encode(errors="replace")  # The history cannot store a lone surrogate.
+    if isinstance(result, bytes | bytearray | memoryview):
+        result = str(result, errors="replace")
     if result is not None and (not isinstance(result, kind) or isinstance(result, bool)):
         raise ValueError(f"{kind.__name__} or None")
     return result

@@ -2,6 +2,7 @@ import socket
 import struct
 import uuid
 from http.client import HTTPConnection
+from urllib.parse import quote
 
 PROTOCOL_VERSION = 1
 WORD = 8  # The wire protocol pads everything to words of this many bytes.
@@ -22,7 +23,7 @@ def connect(host: str, port: int, timeout_s: float) -> HTTPConnection:
 
 
 def put(http: HTTPConnection, key: str, value: str) -> None:
-    http.request("PUT", f"/{key}", value)
+    http.request("PUT", f"/{quote(key)}", value.encode())
     response = http.getresponse().read()
     assert response == b"done\n", response
 
@@ -52,7 +53,8 @@ def get(http: HTTPConnection, key: str, linearizable: bool, fields: dict[str, st
     ]
     rows = call(fields, http.timeout, *requests)
     # The number of columns, the column's name and the row's types precede the value. An end marker follows it.
-    return rows[3 * WORD : -WORD].rstrip(b"\0") or None
+    padded = rows[3 * WORD : -WORD]
+    return padded.rstrip(b"\0") if padded else None
 
 
 def leader(http: HTTPConnection, fields: dict[str, str]) -> bytes:

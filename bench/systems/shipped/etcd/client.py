@@ -67,7 +67,7 @@ def value_and_revision(found: dict[str, Any]) -> tuple[str | None, int | None]:
     pairs = found.get("kvs")
     if not pairs:
         return None, None
-    return b64decode(pairs[0].get("value", "")).decode(), int(pairs[0]["mod_revision"])
+    return b64decode(pairs[0].get("value", "")).decode(errors="replace"), int(pairs[0]["mod_revision"])
 
 
 def get(http: HttpClient, key: str, linearizable: bool, fields: Fields) -> tuple[str | None, int | None]:
@@ -130,7 +130,7 @@ def read(http: HttpClient, start: int, fields: Fields) -> list[tuple[int, bytes]
     stream = watches.get(http, {}).get(start)
     if stream is None:
         stream = watch(Address.parse(fields["public"]), max(start, 1))
-    entries = [(int(event["kv"]["mod_revision"]), b64decode(event["kv"]["value"])) for event in next(stream)]
+    entries = [(int(event["kv"]["mod_revision"]), b64decode(event["kv"].get("value", ""))) for event in next(stream)]
     next_start = entries[-1][0] + 1 if entries else start
     watches[http] = {next_start: stream}
     return entries
@@ -243,7 +243,7 @@ def dequeue(http: HttpClient) -> str | None:
     while pairs := send(http, "/v3/kv/range", first).get("kvs"):
         deleted = send(http, "/v3/kv/deleterange", {"key": pairs[0]["key"], "prev_kv": True}).get("prev_kvs")
         if deleted:
-            return b64decode(deleted[0]["value"]).decode()
+            return b64decode(deleted[0].get("value", "")).decode(errors="replace")
     return None
 
 

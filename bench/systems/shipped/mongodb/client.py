@@ -14,7 +14,10 @@ def put(mongo: MongoClient, key: str, value: str) -> None:
 def get(mongo: MongoClient, key: str, linearizable: bool) -> object:
     concern = ReadConcern("linearizable" if linearizable else "majority")
     document = mongo.bench.get_collection("kv", read_concern=concern).find_one({"_id": key})
-    return document["value"] if document else None
+    if document is None:
+        return None
+    value = document.get("value", "")  # An application may store any document.
+    return value if isinstance(value, bytes) else str(value)
 
 
 def transact(mongo: MongoClient, steps: list[tuple[str, str, int]]) -> object:

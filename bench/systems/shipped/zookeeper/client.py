@@ -21,7 +21,7 @@ def get(zk: KazooClient, key: str, linearizable: bool, fields: dict[str, str]) -
     elif linearizable:
         zk.set("/", b"")  # `sync` is not enough: a deposed leader serves it without a quorum (ZOOKEEPER-1675).
     try:
-        return bytes(zk.get(key)[0])
+        return zk.get(key)[0] or b""  # A node that was created without data has None.
     except NoNodeError:
         return None
 

@@ -60,3 +60,9 @@ def test_etcd_gives_no_revision_to_a_delete_without_effect(request_: Request, re
 @pytest.mark.parametrize(("system", "status"), [("etcd", 200), ("konsul-go", 404)])
 def test_a_missing_key_is_a_successful_read(system: str, status: int) -> None:
     assert response_to(system, Get("k"), status, {"header": {"revision": "7"}}) == Response(Outcome.OK)
+
+
+@pytest.mark.parametrize(("fields", "value"), [({}, ""), ({"value": "/w=="}, "\ufffd")])
+def test_etcd_reads_empty_and_binary_values(fields: dict[str, str], value: str) -> None:
+    body = {"kvs": [{"mod_revision": "7", **fields}]}
+    assert response_to("etcd", Get("k"), 200, body) == Response(Outcome.OK, result=value, modify_index=7)
