@@ -41,6 +41,7 @@ class Completed(_Record, frozen=True):
     modify_index: int | None = None
     message: str = ""
     redirect_to: str = ""
+    is_client_error: bool = False
 
 
 HistoryRecord = Invoked | Completed

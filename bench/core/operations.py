@@ -234,6 +234,8 @@ class Response(NamedTuple):
     """The node's human-readable error message."""
     redirect_to: str = ""
     """The node that the client was redirected to."""
+    is_client_error: bool = False
+    """Whether the client file or the description has failed, as with a KeyError, so that the node may have served."""
 
 
 NO_RESPONSE = Response(Outcome.UNKNOWN, "no response yet")

@@ -339,6 +339,12 @@ class Status(NodeRecord, frozen=True):
     """In a sharded system, the key for which the node has this role."""
 
 
+class StatusUnreadable(NodeRecord, frozen=True):
+    """The first of a series of status queries that end in an error of the client. An empty `reason` ends the series."""
+
+    reason: str
+
+
 class Evicted(NodeRecord, frozen=True):
     """A member's removal without a request of the bench, or its return. A leader's status shows either."""
 

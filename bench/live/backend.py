@@ -259,7 +259,9 @@ class LiveBackend(Backend):
         since_s = self.now_s
         incarnation = self._nodes[node].incarnation
         key = key or DEFAULT_KEY
-        status = self.system.status(self._nodes[node].plan, key) if self.processes.is_running(node) else None
+        is_running = self.processes.is_running(node)
+        status = self.system.status(self._nodes[node].plan, key) if is_running else None
+        self._statuses.note_client_error(node, self.system.why_status_unreadable(node) if is_running else "")
         if status is not None and incarnation is self._nodes[node].incarnation:
             self.links.proxies.open_links_to(node)
             always_has_term = self.guarantees.get("role_and_term") == "atomic"

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from bench.backend.protocol import Backend
 from bench.core.errors import NoDigestError
-from bench.core.timeline import DigestFailed, StateDigest, Status
+from bench.core.timeline import DigestFailed, StateDigest, Status, StatusUnreadable
 from faults.errors import UserError
 from faults.links import CLIENT, UP, Link
 
@@ -37,6 +37,7 @@ class StatusLog:
         self._digested: tuple[int, list[str]] | None = None
         """The index and the nodes of the last digests."""
         self._have_failed: set[str] = set()
+        self._unreadable: dict[str, bool] = {}
         self._lock = threading.Lock()
 
     def note(self, status: Status, incarnation: object) -> None:
@@ -54,6 +55,13 @@ class StatusLog:
                 previous, _ = last
                 if (previous.role, previous.term) != (status.role, status.term):
                     self.note_change()
+
+    def note_client_error(self, node: str, error: str) -> None:
+        """Record the start or the end of a series of errors of the client. `error` is "" for a query without one."""
+        with self._lock:
+            if self._unreadable.get(node, False) != bool(error):
+                self._unreadable[node] = bool(error)
+                self._backend.timeline.record(StatusUnreadable(self._backend.now_s, node, error))
 
     def note_change(self) -> None:
         """Poll often from now on, as after a fault, and slow down while nothing changes."""

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 from enum import Enum, auto
 from typing import NamedTuple
 
-from bench.checkers import availability, crashes, fault_coverage, liveness, statuses
+from bench.checkers import availability, client_errors, crashes, fault_coverage, liveness, statuses
 from bench.checkers.traces import elections, transitions
 from bench.core.evidence import Evidence
 from bench.core.verdict import Check, Finding, Visibility
@@ -52,6 +52,7 @@ def table(of_workload: Iterable[Check], of_test: Iterable[Check]) -> list[CheckR
         CheckRow(availability.enough_operations_succeed),
         CheckRow(fault_coverage.unfollowed_calls, Use.NOT_TESTED),
         CheckRow(unrecorded.keys_of_other_clients, Use.NOT_TESTED),
+        CheckRow(client_errors.client_errors, Use.NOT_TESTED),
         CheckRow(fault_coverage.without_packet_drops, Use.NOT_TESTED),
         CheckRow(fault_coverage.half_closes, Use.NOT_TESTED),
         CheckRow(fault_coverage.unreached_rounds, Use.NOT_TESTED),

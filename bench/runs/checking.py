@@ -12,6 +12,7 @@ from functools import partial
 
 from bench.analysis.periods import fault_periods
 from bench.checkers.circumstances import with_consequences, with_notes
+from bench.checkers.client_errors import unless_client_error
 from bench.checkers.fault_coverage import faults_hit, some_fault_hit
 from bench.checkers.unrecorded import UnrecordedWrites, unless_explained, unrecorded_writes, with_note_on_blocks
 from bench.core.evidence import Evidence
@@ -86,7 +87,8 @@ def check_all(checks: Iterable[AnyCheck], evidence: Evidence, run: RunCheck | No
         *_other_workloads(evidence, checks),
         *_findings_of(not_tested, evidence, run),
     ]
-    return tuple(with_notes(finding, evidence) for finding in with_consequences(findings, evidence))
+    linked = with_consequences(findings, evidence)
+    return tuple(unless_client_error(with_notes(finding, evidence), evidence) for finding in linked)
 
 
 def _findings_of(checks: Iterable[AnyCheck], evidence: Evidence, run: RunCheck) -> Iterator[Finding]:

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from bench.checkers.circumstances import with_notes
+from bench.checkers.client_errors import unless_client_error
 from bench.checkers.fault_coverage import coverage_of, no_bench_failure
 from bench.checkers.traces.transitions import traces_follow_raft
 from bench.cluster import Cluster
@@ -395,6 +396,7 @@ class Session:
 
     def _check(self, checks: Iterable[AnyCheck], evidence: Evidence) -> Findings:
         outcomes = [with_notes(outcome, evidence) for outcome in self._final_outcomes(evidence)]
+        outcomes = [unless_client_error(outcome, evidence) for outcome in outcomes]
         checked = checking.check_run(self._spec.manifest.kind, checks, evidence)
         if combined(outcomes) is Verdict.SKIPPED and not first_violation(checked):
             checked = ()

@@ -270,6 +270,10 @@ class System(abc.ABC):
         """Return why a running node is not ready, or "" if unknown."""
         return ""
 
+    def why_status_unreadable(self, node: str) -> str:
+        """Return the error of the client with which the node's last status query ended, or ""."""
+        return ""
+
     def why_exited_early(self, node: NodePlan) -> str:
         """Return a likely reason why a node has just exited during the cluster's first start, or ""."""
         return ""

@@ -5,12 +5,15 @@ or a timeout, the connection is closed and the next call opens a new one.
 """
 
 import asyncio
+import dis
 import inspect
 import logging
 import traceback
 from collections.abc import Mapping
 from concurrent.futures import Future
 from functools import cache
+from http.client import InvalidURL
+from json import JSONDecodeError
 from pathlib import Path
 from typing import Any
 
@@ -24,6 +27,8 @@ from faults.links import Address
 
 PROGRAMMING_ERRORS = (NameError, TypeError, AttributeError, ImportError, NotImplementedError)
 """If the client file itself raises these, it has a bug, and the database is not at fault."""
+DATA_ERRORS = (KeyError, IndexError, ZeroDivisionError, OverflowError, UnicodeError, JSONDecodeError, InvalidURL)
+"""Errors in handling a key, a value or a response. A bug in the client file causes them, but so may a node's error."""
 MOCKS = ("responses.", "requests_mock.", "respx.", "vcr.", "httpretty.", "pytest_socket.", "unittest.mock.")
 """An error from one of these modules comes from the user's test, not from a node."""
 MAX_REASON_CHARS = 240
@@ -34,9 +39,9 @@ RUN = "run: "
 class CallError(Exception):
     """A function, command or HTTP request of a description failed or timed out."""
 
-    def __init__(self, reason: str, outcome: Outcome = Outcome.UNKNOWN) -> None:
+    def __init__(self, reason: str, outcome: Outcome = Outcome.UNKNOWN, *, is_client_error: bool = False) -> None:
         super().__init__(reason)
-        self.response = Response(outcome, reason)
+        self.response = Response(outcome, reason, is_client_error=is_client_error)
 
 
 class ClientFile:
@@ -62,9 +67,9 @@ class ClientFile:
         generator_position = self.locate("generator") if "generator" in self.functions else file.name
         self.workload = own_workload(vars(module), generator_position)
         self._parameters = {name: inspect.signature(function).parameters for name, function in self.functions.items()}
-        self.definitely_failed = getattr(module, "DEFINITELY_FAILED", ())
-        kinds = self.definitely_failed if isinstance(self.definitely_failed, tuple) else [self.definitely_failed]
-        if not all(map(inspect.isclass, kinds)):
+        listed = getattr(module, "DEFINITELY_FAILED", ())
+        self.definitely_failed = listed if isinstance(listed, tuple) else (listed,)
+        if not all(map(inspect.isclass, self.definitely_failed)):
             raise UserError(f"{file}: DEFINITELY_FAILED is not a tuple of classes; write it as (SomeError, OtherError)")
         # Libraries log each broken connection, by default to the terminal. The history has the errors that matter.
         logging.basicConfig(handlers=[logging.NullHandler()])
@@ -97,6 +102,28 @@ class ClientFile:
             return False
         raised_in = traceback.extract_tb(error.__traceback__)[-1].filename
         return isinstance(error, PROGRAMMING_ERRORS) and raised_in in (str(self.file), __file__)
+
+    def may_be_bug(self, error: BaseException) -> bool:
+        """Return whether an exception comes from Python's handling of data, and does not report a node's refusal."""
+        if type(error) is ValueError:
+            return not self._raises_on_purpose(error)
+        return isinstance(error, PROGRAMMING_ERRORS + DATA_ERRORS)
+
+    def is_definite(self, error: BaseException) -> bool:
+        """Return whether an exception proves that the request had no effect. A listed base class covers no bug."""
+        if type(error) in self.definitely_failed:
+            return True
+        is_built_in = type(error).__module__ in ("builtins", JSONDecodeError.__module__)
+        return isinstance(error, self.definitely_failed) and not (is_built_in and self.may_be_bug(error))
+
+    def _raises_on_purpose(self, error: BaseException) -> bool:
+        """Return whether the exception comes from a `raise` statement in this file."""
+        entry = error.__traceback__
+        while entry and entry.tb_next:
+            entry = entry.tb_next
+        if entry is None or entry.tb_frame.f_code.co_filename != str(self.file):
+            return False
+        return dis.opname[entry.tb_frame.f_code.co_code[entry.tb_lasti]] == "RAISE_VARARGS"
 
 
 def _advice_for_module(requires: str) -> str:
@@ -164,12 +191,12 @@ class FunctionConnection:
         if error is None:
             return call.result()
         reason = client.describe(error, function)
-        if isinstance(error, client.definitely_failed) and function != "connect":
+        if client.is_definite(error) and function != "connect":
             raise CallError(reason, Outcome.FAILED)
         self.close()
         if client.is_bug(error):
             raise UserError(reason)
-        raise CallError(reason, outcome)
+        raise CallError(reason, outcome, is_client_error=client.may_be_bug(error))
 
     def close(self) -> None:
         """Close in the background, as soon as `connect` has returned. A broken connection often fails to close."""

@@ -3,6 +3,7 @@
 An ambiguous response has the outcome UNKNOWN.
 """
 
+import re
 import shlex
 from base64 import b64decode, b64encode
 from collections.abc import Callable, Sequence
@@ -32,6 +33,8 @@ SUCCESSFUL = range(200, 300)
 REDIRECTIONS = range(300, 400)
 QUOTED_BODY_BYTES = 200
 """The part of an error's body that the history keeps."""
+FIELD_OF_ITEM = re.compile(r'(?P<item>.*\[\d+\])\."?\w+"?')
+"""A path such as ``kvs[0].value``. If the item exists, so does the key: many servers omit an empty value."""
 
 
 def templates_of(description: Description) -> dict[str, RequestSpec]:
@@ -89,7 +92,7 @@ def parse_response(description: Description, request: Request, status: int, cont
     try:
         return _parse_success(template, content)
     except (msgspec.MsgspecError, ValueError, RecursionError) as error:
-        return Response(Outcome.UNKNOWN, f"status {status}, malformed body: {error}")
+        return Response(Outcome.UNKNOWN, f"status {status}, malformed body: {error}", is_client_error=True)
 
 
 def _quoted(body: bytes) -> str:
@@ -102,14 +105,21 @@ def _parse_success(template: RequestSpec, content: bytes) -> Response:
     if isinstance(template, CasRequest) and template.succeeded and not extract(content, template.succeeded):
         return Response(Outcome.FAILED, MISMATCH)
     index = extract(content, template.index) if template.index else None
-    value = None
-    if isinstance(template, GetRequest):
-        value = extract(content, template.value)
-        if template.base64 and value is not None:
-            value = b64decode(str(value)).decode()
-    result = None if value is None else str(value)
+    result = _value_in(content, template) if isinstance(template, GetRequest) else None
     modify_index = None if index is None else int(index)
     return Response(Outcome.OK, result=result, modify_index=modify_index)
+
+
+def _value_in(content: bytes, template: GetRequest) -> str | None:
+    """Return the value as text, or None if the key is absent. Raises ValueError or a decoding error."""
+    value = extract(content, template.value)
+    if value is None:
+        in_list = FIELD_OF_ITEM.fullmatch(to_jmespath(template.value))
+        has_item = in_list and isinstance(extract(content, in_list["item"]), dict)
+        return "" if has_item else None
+    if template.base64:
+        return b64decode(str(value)).decode(errors="replace")
+    return value if isinstance(value, str) else msgspec.json.encode(value).decode()
 
 
 def error_in(content: bytes, json_path: str) -> str:
@@ -128,7 +138,7 @@ def extract(content: bytes, json_path: str) -> Any:
 
     An empty path selects the whole body as text. Raises ValueError or a decoding error.
     """
-    return _compiled(json_path).search(msgspec.json.decode(content)) if json_path else content.decode()
+    return _compiled(json_path).search(msgspec.json.decode(content)) if json_path else content.decode(errors="replace")
 
 
 def wrong_path(key: str, json_path: str, content: bytes) -> str:

@@ -164,6 +164,8 @@ class DescribedNode(ProgramProcess):
         """Why the action after the start has not succeeded yet, or ""."""
         self.last_query = ""
         """The result or error of the last status query, for error messages."""
+        self.status_error = ""
+        """The error of the last status query, if it is one of the client."""
         env = {name: fill(value, fields) for name, value in description.env.items()}
         self._env = {**os.environ, "PATH": search_path(fields), **env}
         commands = [self._argv(command, fields) for command in description.commands]

@@ -61,8 +61,11 @@ class StatusReader:
             raise
         except (CallError, msgspec.MsgspecError, ValueError, TypeError) as error:
             running.last_query = str(error)
+            is_client_error = isinstance(error, CallError) and error.response.is_client_error
+            running.status_error = str(error) if is_client_error else ""
             self._leader_since_s.pop(running, None)
             return None
+        running.status_error = ""
         if reported.get("own_id") is not None:
             self._names_by_id[str(reported["own_id"])] = node
         leader = self._leader_in(reported.get("leader"), node)

@@ -352,6 +352,10 @@ class DescribedSystem(System):
         shard_key = key if self.definition.is_sharded else None
         return self._statuses.read(node.name, self._plan.members, shard_key) if self.is_ready(node) else None
 
+    def why_status_unreadable(self, node: str) -> str:
+        running = self._nodes.get(node)
+        return running.status_error if running else ""
+
     def digest(self, node: NodePlan, index: int) -> str | None:
         if "digest" not in self.definition.functions:
             return None

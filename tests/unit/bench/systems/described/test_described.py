@@ -254,7 +254,25 @@ def test_response_is_parsed_as_described(
 
 
 def test_unparsable_response_is_unknown(tmp_path: Path) -> None:
-    assert parse_response(load_description(tmp_path), Put("k", "v"), 200, b"<html>").outcome is Outcome.UNKNOWN
+    response = parse_response(load_description(tmp_path), Put("k", "v"), 200, b"<html>")
+    assert (response.outcome, response.is_client_error) == (Outcome.UNKNOWN, True)
+
+
+@pytest.mark.parametrize(
+    ("options", "body", "value"),
+    [
+        ("value = ''", b"a\xff", "a\ufffd"),
+        ("value = 'value'", b'{"value": true}', "true"),
+        ("value = 'value'", b'{"value": null}', None),
+        ("value = 'kvs.0.value', base64 = true", b'{"kvs": [{"value": "/w=="}]}', "\ufffd"),
+        ("value = 'kvs.0.value', base64 = true", b'{"kvs": [{"key": "aw=="}]}', ""),
+        ("value = '[0].Value', base64 = true", b'[{"Value": null}]', ""),
+        ("value = 'kvs[0].value', base64 = true", b"{}", None),
+    ],
+)
+def test_a_value_may_be_empty_or_not_text(tmp_path: Path, options: str, body: bytes, value: str | None) -> None:
+    tables = f"command = 'mydb'\nput = {{ path = '/' }}\nget = {{ path = '/', {options} }}"
+    assert parse_response(load_description(tmp_path, tables), Get("k"), 200, body) == Response(Outcome.OK, result=value)
 
 
 @pytest.mark.parametrize("request_", [Put("k", "v"), Get("k")])

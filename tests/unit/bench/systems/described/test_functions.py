@@ -43,6 +43,40 @@ def test_the_outcome_of_a_write(tmp_path: Path, source: str, expected: Response)
     assert connect(tmp_path, source).call(Put("k", "v")) == expected
 
 
+@pytest.mark.parametrize(
+    ("body", "is_client_error"),
+    [
+        ("db['value']", True),
+        ("b'\\xff'.decode()", True),
+        ("int('')", True),
+        ("db.get('row')[0]", True),
+        ("import json; json.loads('')", True),
+        ("import json; json.loads(7)", True),
+        ("raise ValueError('not the leader')", False),
+        ("raise TimeoutError", False),
+        ("assert db, 'not the leader'", False),
+    ],
+)
+def test_an_error_in_handling_data_is_not_a_refusal(tmp_path: Path, body: str, is_client_error: bool) -> None:
+    response = connect(tmp_path, f"def get(db, *_): {body}").call(Get("k"))
+    assert (response.outcome, response.is_client_error) == (Outcome.UNKNOWN, is_client_error)
+    assert response.reason.startswith("client.py:6: ")
+
+
+@pytest.mark.parametrize(("listed", "outcome"), [("Exception", Outcome.UNKNOWN), ("KeyError", Outcome.FAILED)])
+def test_a_listed_base_class_does_not_make_a_bug_a_refusal(tmp_path: Path, listed: str, outcome: Outcome) -> None:
+    source = f"DEFINITELY_FAILED = ({listed},)\ndef put(db, *_): db['index']"
+    assert connect(tmp_path, source).call(Put("k", "v")).outcome is outcome
+
+
+@pytest.mark.parametrize(
+    ("result", "value"),
+    [("b''", ""), ("b'a\\xff'", "a\ufffd"), ("memoryview(b'a')", "a"), ("bytearray(b'a')", "a"), ("'\\udcff'", "?")],
+)
+def test_a_value_may_be_empty_or_binary(tmp_path: Path, result: str, value: str) -> None:
+    assert connect(tmp_path, f"def get(*_): return {result}").call(Get("k")) == Response(Outcome.OK, result=value)
+
+
 def test_a_long_error_keeps_its_position_and_its_end(tmp_path: Path) -> None:
     reason = connect(tmp_path, "def put(*_): raise OSError('x' * 999 + ': no quorum')").call(Put("k", "v")).reason
     assert re.fullmatch(r"client.py:6: OSError: x{1,99} \.\.\. x{1,199}: no quorum", reason)

@@ -1,0 +1,60 @@
+"""Errors of a client file or a description, which are no refusals by a node.
+
+A KeyError in `get` may be a bug in that function, or its way of failing on a node's error message. The bench cannot
+tell which, so the run goes on. But an outage or a failed test that such an error may explain is only UNKNOWN.
+"""
+
+from collections.abc import Hashable, Iterable, Iterator
+from dataclasses import replace
+
+from bench.checkers.circumstances import aftermath_s
+from bench.core.evidence import Evidence
+from bench.core.operations import Access, Operation
+from bench.core.timeline import StatusUnreadable
+from bench.core.verdict import Finding, Verdict
+from faults.phrases import counted
+
+ADVICE = "handle that response in the client file or the description, and raise an exception of your own for a refusal"
+
+
+def client_errors(evidence: Evidence) -> list[Finding]:
+    """Return a SKIPPED finding for the requests that ended in an error of the client, if there are any."""
+    failed = [op for op in evidence.history if op.response.is_client_error]
+    if not failed:
+        return []
+    reason = f"{counted(len(failed), 'request')} ended in an error of the client, first {failed[0].reason}"
+    return [Finding("client_errors", Verdict.SKIPPED, reason)]
+
+
+def unless_client_error(finding: Finding, evidence: Evidence) -> Finding:
+    """Return the finding, or an UNKNOWN one in place of an OUTAGE or FAILED that an error of the client may explain."""
+    if finding.verdict not in (Verdict.OUTAGE, Verdict.FAILED) or finding.at_s is None:
+        return finding
+    since_s = finding.at_s - aftermath_s(evidence) if finding.since_s is None else finding.since_s
+    operations = [op for op in evidence.history if since_s <= op.completed_s <= finding.at_s]
+    errors = [(op.node, op.reason) for op in _last_attempts(operations, finding) if op.response.is_client_error]
+    writes = [op for op in operations if op.request.access is Access.WRITE]
+    if not writes or any(write.ok for write in writes):  # Failed writes show an outage without any status.
+        errors += _unreadable_statuses(evidence, finding.at_s)
+    if finding.verdict is Verdict.OUTAGE and finding.nodes:
+        errors = [(node, error) for node, error in errors if node in finding.nodes]
+    if not errors:
+        return finding
+    node, error = errors[0]
+    reason = f"{finding.reason}; the cause may be an error of the client on {node}: {error}"
+    return replace(finding, verdict=Verdict.UNKNOWN, reason=reason, advice=(ADVICE,), is_amiss=True)
+
+
+def _last_attempts(operations: Iterable[Operation], finding: Finding) -> Iterable[Operation]:
+    """Return the operations that no later one supersedes. One error on a truncated response explains no outage."""
+
+    def kind(op: Operation) -> Hashable:
+        return (op.node, op.request.function) if finding.verdict is Verdict.OUTAGE else op.request
+
+    return {kind(op): op for op in operations}.values()
+
+
+def _unreadable_statuses(evidence: Evidence, at_s: float) -> Iterator[tuple[str, str]]:
+    """Yield each node whose status was unreadable at this time, with the error."""
+    last = {record.node: record for record in evidence.records(StatusUnreadable) if record.at_s <= at_s}
+    return ((node, record.reason) for node, record in last.items() if record.reason)
