@@ -112,7 +112,7 @@ def test_a_supervised_node_that_keeps_crashing_gets_a_few_restarts(one: OneNode)
 
 def test_disks_damage_restore_and_wipe_a_folder(one: OneNode) -> None:
     wiped, file = list[str](), one.node.plan.data / "log"
-    disks = LiveDisks(one.nodes, one.system, plan(1), (), one.timeline, pytest.fail, wiped.append)
+    disks = LiveDisks(one.nodes, one.system, plan(1), History(), one.timeline, pytest.fail, wiped.append)
     file.parent.mkdir(exist_ok=True)
     file.write_bytes(b"entries")
     disks.copy("n1")
