@@ -59,7 +59,7 @@ def serving(
     name: str, cluster: LiveCluster, stop_requests: StopRequests, listener: socket.socket | None = None
 ) -> Iterator[Commands]:
     """Serve the control API and list the cluster in the registry during the block. Call this in `registry.reserved`."""
-    cluster.backend.limit_memory(WINDOW_S)
+    cluster.backend.memory_limit.apply(WINDOW_S)
     token = secrets.token_urlsafe(32)
     commands = Commands(cluster, lambda by: stop_requests.put(f"taken down by: {by}"))
     server = ControlServer(control_app(token, commands.table, _dashboard(cluster, commands)), listener)

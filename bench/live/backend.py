@@ -50,6 +50,7 @@ from bench.live.layout import API_BASE, lay_out, lay_out_application
 from bench.live.links import LiveLinks
 from bench.live.log import ErrorScanner, last_lines, log_warning, merged_log_handler
 from bench.live.membership import Membership
+from bench.live.memory import MemoryLimit
 from bench.live.monitoring.prometheus import Prometheus
 from bench.live.node import LiveNode
 from bench.live.ports import Ports
@@ -76,8 +77,6 @@ MAX_LOAD_PER_CORE = 4.0
 """A higher load average is recorded, so that the finding for an outage can name it as a possible cause."""
 LOAD_INTERVAL_S = 5.0
 """The least time between two such records. Linux updates the load average every 5 s."""
-DISCARD_INTERVAL_S = 5.0
-"""The pause between two removals of old evidence from memory."""
 PROMETHEUS_BASE = 9090
 """The first port to try, which is Prometheus's default."""
 DECLARE_FULL_DISK = 'use up --full-disk, or needs=["full_disk"] in a scenario or test'
@@ -118,9 +117,6 @@ class LiveBackend(Backend):
         self._backoff_until_s = 0.0
         """The time until which TCP may stay silent after the last heal."""
         self._load_noted_s = 0.0
-        self._kept_s: float | None = None
-        """The seconds of evidence that stay in memory, or None for all."""
-        self._discarded_s = 0.0
         self._nodes: dict[str, LiveNode] = {}
         """Empty until the cluster is opened, which assigns the ports. The parts share this dictionary."""
         self._applications: dict[str, LiveApplication] = {}
@@ -159,6 +155,7 @@ class LiveBackend(Backend):
         self.disks: LiveDisks = LiveDisks(
             self._nodes, system, plan, history, timeline, self._intercept_writes, self._membership.on_wipe
         )
+        self.memory_limit = MemoryLimit(history, timeline, self._nodes, self.recording.folder)
         return Mechanisms(self.processes, self.disks, self.links)
 
     @contextlib.contextmanager
@@ -237,15 +234,6 @@ class LiveBackend(Backend):
         self.recording.stop_recording()
         log_warning(self._log, "the scenario has ended; its cluster keeps running")
 
-    def limit_memory(self, kept_s: float) -> None:
-        """Keep only the last `kept_s` seconds of evidence in memory, and the copies for a power loss on the disk.
-
-        The stored evidence stays complete. No test or ending may follow, because these read the evidence in memory.
-        """
-        self._kept_s = kept_s
-        for node in self._nodes.values():
-            node.synced.copy_to_disk(self.recording.folder)
-
     # Observation
 
     @property
@@ -312,19 +300,12 @@ class LiveBackend(Backend):
             program.watch()
         self.processes.adopt_signals()
         self.disks.maintain()
-        self._discard_old_evidence()
+        self.memory_limit.maintain()
         load = os.getloadavg()[0] / (os.cpu_count() or 1)
         if load > MAX_LOAD_PER_CORE and self.now_s > self._load_noted_s + LOAD_INTERVAL_S:
             self._load_noted_s = self.now_s
             self.timeline.record(Overloaded(self.now_s, load))
         return self.links.maintain()
-
-    def _discard_old_evidence(self) -> None:
-        now_s = self.now_s
-        if self._kept_s is not None and now_s >= self._discarded_s + DISCARD_INTERVAL_S:
-            self._discarded_s = now_s
-            self.history.discard_before(now_s - self._kept_s)
-            self.timeline.discard_before(now_s - self._kept_s)
 
     def _on_log_line(self, record: logging.LogRecord) -> bool:
         """Look for errors and triggers. As a logging filter, this lets every line pass."""
