@@ -4,7 +4,7 @@ import threading
 from typing import NoReturn
 
 from bench.systems.wire import grpc, http, resp, zookeeper
-from bench.systems.wire.decoder import Decoder, Parser, Report, Stream, Write
+from bench.systems.wire.decoder import Decoder, Incoming, Parser, Report, Write
 
 
 class DecodedConnection:
@@ -46,10 +46,10 @@ class DecodedConnection:
         return _Opaque(self._report)
 
     def _use(self, decoder: Decoder) -> None:
-        self._requests = Stream(decoder.parse_requests)
-        self._responses = Stream(decoder.parse_responses)
+        self._requests = Incoming(decoder.parse_requests)
+        self._responses = Incoming(decoder.parse_responses)
 
-    def _feed(self, stream: Stream, chunk: bytes) -> None:
+    def _feed(self, stream: Incoming, chunk: bytes) -> None:
         try:
             stream.feed(chunk)
         except Exception:  # noqa: BLE001  Arbitrary bytes can make a parser raise anything.
@@ -64,14 +64,14 @@ class _Opaque:
         self._report = report
         self._awaits_response = False
 
-    def parse_requests(self, stream: Stream) -> Parser[NoReturn]:
+    def parse_requests(self, stream: Incoming) -> Parser[NoReturn]:
         while True:
             yield from stream.take_some()
             if not self._awaits_response:
                 self._awaits_response = True
                 self._report(Write())
 
-    def parse_responses(self, stream: Stream) -> Parser[NoReturn]:
+    def parse_responses(self, stream: Incoming) -> Parser[NoReturn]:
         while True:
             yield from stream.take_some()
             self._awaits_response = False

@@ -34,10 +34,10 @@ def ignore(outcome: Outcome) -> None:
     """Complete a read."""
 
 
-class Stream:
+class Incoming:
     """One direction of a connection, with the parser that consumes it."""
 
-    def __init__(self, parse: Callable[["Stream"], Parser[NoReturn]]) -> None:
+    def __init__(self, parse: Callable[["Incoming"], Parser[NoReturn]]) -> None:
         self._buffer = bytearray()
         self._parser = parse(self)
 
@@ -70,9 +70,9 @@ class Stream:
 class Decoder(Protocol):
     """The decoder of one connection. Its parsers raise an exception at bytes that do not fit the protocol."""
 
-    def parse_requests(self, stream: Stream) -> Parser[NoReturn]: ...
+    def parse_requests(self, stream: Incoming) -> Parser[NoReturn]: ...
 
-    def parse_responses(self, stream: Stream) -> Parser[NoReturn]: ...
+    def parse_responses(self, stream: Incoming) -> Parser[NoReturn]: ...
 
 
 def as_key(name: bytes) -> str:

@@ -8,7 +8,7 @@ import hpack
 
 from bench.core.operations import Outcome
 from bench.systems.wire import etcd
-from bench.systems.wire.decoder import Complete, Parser, Report, Stream, Write
+from bench.systems.wire.decoder import Complete, Incoming, Parser, Report, Write
 
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 BEGINNING = re.compile(rb"PRI \* HTTP/2")
@@ -41,7 +41,7 @@ class GrpcDecoder:
         """The method and the bytes so far of each write whose request is still arriving."""
         self._pending: dict[int, Complete] = {}
 
-    def parse_requests(self, stream: Stream) -> Parser[NoReturn]:
+    def parse_requests(self, stream: Incoming) -> Parser[NoReturn]:
         yield from stream.take(len(PREFACE))
         header_block = b""
         while True:
@@ -54,7 +54,7 @@ class GrpcDecoder:
             elif frame.type == DATA and frame.call in self._incomplete:
                 self._on_data(frame)
 
-    def parse_responses(self, stream: Stream) -> Parser[NoReturn]:
+    def parse_responses(self, stream: Incoming) -> Parser[NoReturn]:
         while True:
             frame = yield from _take_frame(stream)
             if frame.type == DATA and frame.call in self._pending:
@@ -79,7 +79,7 @@ class GrpcDecoder:
             self._pending[frame.call] = self._report(write)
 
 
-def _take_frame(stream: Stream) -> Parser[Frame]:
+def _take_frame(stream: Incoming) -> Parser[Frame]:
     """Take a frame, and return it without padding and priority."""
     header = yield from stream.take(FRAME_HEADER.size)
     length, kind, flags, call = FRAME_HEADER.unpack(header)

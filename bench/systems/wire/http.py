@@ -8,7 +8,7 @@ import httptools
 
 from bench.core.operations import Outcome
 from bench.systems.wire import etcd
-from bench.systems.wire.decoder import Complete, Parser, Report, Stream, Write, ignore
+from bench.systems.wire.decoder import Complete, Incoming, Parser, Report, Write, ignore
 
 BEGINNING = re.compile(rb"[A-Z]+ \S+ HTTP/1\.")
 SUCCESS = re.compile(rb"HTTP/1\.[01] (?!202)2")
@@ -31,12 +31,12 @@ class HttpDecoder:
         self._complete: Complete = ignore
         """Completes the last request. Clients send the next one only after its response."""
 
-    def parse_requests(self, stream: Stream) -> Parser[NoReturn]:
+    def parse_requests(self, stream: Incoming) -> Parser[NoReturn]:
         while True:
             chunk = yield from stream.take_some()
             self._parser.feed_data(chunk)
 
-    def parse_responses(self, stream: Stream) -> Parser[NoReturn]:
+    def parse_responses(self, stream: Incoming) -> Parser[NoReturn]:
         while True:
             chunk = yield from stream.take_some()
             if SUCCESS.match(chunk) or REFUSAL.match(chunk):

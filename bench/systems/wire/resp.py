@@ -5,7 +5,7 @@ from collections import deque
 from typing import NoReturn
 
 from bench.core.operations import Outcome
-from bench.systems.wire.decoder import Complete, Parser, Report, Stream, Write, as_key, ignore
+from bench.systems.wire.decoder import Complete, Incoming, Parser, Report, Write, as_key, ignore
 
 BEGINNING = re.compile(rb"\*\d|[A-Za-z]+( [ -~]*)?\r\n")
 """An array, or an inline command."""
@@ -54,14 +54,14 @@ class RespDecoder:
         self._pending: deque[Complete] = deque()
         self._database = "0"
 
-    def parse_requests(self, stream: Stream) -> Parser[NoReturn]:
+    def parse_requests(self, stream: Incoming) -> Parser[NoReturn]:
         while True:
             words = yield from _take_command(stream)
             if words:
                 write = self._write_of(as_key(words[0]).upper(), words[1:])
                 self._pending.append(self._report(write) if write else ignore)
 
-    def parse_responses(self, stream: Stream) -> Parser[NoReturn]:
+    def parse_responses(self, stream: Incoming) -> Parser[NoReturn]:
         queued: list[Complete] = []  # The commands of a transaction take effect at its EXEC.
         while True:
             head = yield from _take_reply(stream)
@@ -104,7 +104,7 @@ def _is_read(command: str, arguments: list[bytes]) -> bool:
     return command in READS or (command == "GETEX" and len(arguments) == 1)
 
 
-def _take_command(stream: Stream) -> Parser[list[bytes]]:
+def _take_command(stream: Incoming) -> Parser[list[bytes]]:
     line = yield from stream.take_line()
     if not line.startswith(b"*"):
         return line.split()
@@ -116,7 +116,7 @@ def _take_command(stream: Stream) -> Parser[list[bytes]]:
     return words
 
 
-def _take_reply(stream: Stream) -> Parser[bytes]:
+def _take_reply(stream: Incoming) -> Parser[bytes]:
     """Take a whole reply, and return its first line."""
     head = yield from stream.take_line()
     kind = chr(head[0])

@@ -5,7 +5,7 @@ import struct
 from typing import NoReturn
 
 from bench.core.operations import Outcome
-from bench.systems.wire.decoder import Complete, Parser, Report, Stream, Write, as_key
+from bench.systems.wire.decoder import Complete, Incoming, Parser, Report, Write, as_key
 
 BEGINNING = re.compile(rb"\0\0\0[\x2c\x2d]\0\0\0\0")
 """The length of a request for a session, and the protocol's version."""
@@ -33,7 +33,7 @@ class ZooKeeperDecoder:
         self._report = report
         self._pending: dict[int, Complete] = {}
 
-    def parse_requests(self, stream: Stream) -> Parser[NoReturn]:
+    def parse_requests(self, stream: Incoming) -> Parser[NoReturn]:
         yield from _take_packet(stream)  # The request for a session has no header.
         while True:
             packet = yield from _take_packet(stream)
@@ -43,7 +43,7 @@ class ZooKeeperDecoder:
             elif operation not in READS:
                 self._pending[number] = self._report(Write(f"operation {operation}"))
 
-    def parse_responses(self, stream: Stream) -> Parser[NoReturn]:
+    def parse_responses(self, stream: Incoming) -> Parser[NoReturn]:
         yield from _take_packet(stream)
         while True:
             packet = yield from _take_packet(stream)
@@ -68,6 +68,6 @@ class ZooKeeperDecoder:
             self._report(Write(command, keys, numbered, is_understood=True))
 
 
-def _take_packet(stream: Stream) -> Parser[bytes]:
+def _take_packet(stream: Incoming) -> Parser[bytes]:
     length = yield from stream.take(INT.size)
     return (yield from stream.take(int.from_bytes(length)))

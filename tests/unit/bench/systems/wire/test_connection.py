@@ -65,7 +65,7 @@ def grpc(*calls: tuple[str, bytes]) -> bytes:
     encoder = hpack.Encoder()
     frames = [b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", frame(4, 0, 0, b"")]
     for number, (method, message) in enumerate(calls):
-        frames.append(frame(1, 4, 2 * number + 1, encoder.encode({":path": f"/etcdserverpb.{method}"})))
+        frames.append(frame(1, 4, 2 * number + 1, encoder.encode([(":path", f"/etcdserverpb.{method}")])))
         frames.append(frame(0, 1, 2 * number + 1, struct.pack("!?I", False, len(message)) + message))
     return b"".join(frames)
 
