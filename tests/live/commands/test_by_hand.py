@@ -180,15 +180,14 @@ def test_the_curl_that_up_prints_is_not_held_against_the_node_at_ctrl_c(terminal
         assert up.stdout is not None
         try:
             curl = next(line for line in up.stdout if "curl" in line)
-            bench(terminal, "put greeting hi")  # The checks leave out a key that only other clients write.
+            bench(terminal, "put greeting hi")
             subprocess.run([*shlex.split(curl), "--noproxy", "*"], check=True, capture_output=True)
             assert bench(terminal, "get greeting") == "hello"
         finally:
             up.send_signal(signal.SIGINT)
         output = up.stdout.read()
-    assert "UNKNOWN" in output
-    assert "cluster.record" in output
-    assert bench(terminal, "check last", 2).endswith("UNKNOWN, same as the stored findings")
+    assert "VALID" in output
+    assert "the reads of 'greeting' after a write of" in bench(terminal, "check last")
     assert "such as curl, also sent requests" in bench(terminal, "show last --as-test")
 
 
