@@ -1,4 +1,4 @@
-"""The periods of a run in which faults were active and nodes were down."""
+"""The periods of a run in which faults were active, nodes were down, and the bench stalled."""
 
 import math
 from collections import defaultdict
@@ -6,7 +6,17 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from bench.core.evidence import Evidence
-from bench.core.timeline import FaultBegan, FaultEnded, Record, RoundEnded, ScenarioFailed, Started, Stopped
+from bench.core.timeline import (
+    BenchStalled,
+    FaultBegan,
+    FaultEnded,
+    Record,
+    RoundEnded,
+    ScenarioFailed,
+    Started,
+    Stopped,
+    select,
+)
 from bench.core.verdict import Finding, Verdict, Visibility
 from faults.kinds import Fault, Reset, Stop, Strand, Target
 from faults.kinds.mechanisms import Hits
@@ -102,6 +112,28 @@ def _traced_stops(evidence: Evidence) -> Iterator[Stopped]:
         for record in trace:
             if record["event"] == "stop":
                 yield Stopped(record["at_s"], node)
+
+
+def stall_periods(evidence: Evidence) -> Iterator[Period]:
+    """Yield each stall of the bench as a period of every node. A node stalls too, or waits for the interceptor."""
+    for stall in evidence.records(BenchStalled):
+        for node in dict.fromkeys(start.node for start in evidence.records(Started)):
+            yield Period(stall.since_s, stall.at_s, node)
+
+
+def after_awake(timeline: Iterable[Record], since_s: float, seconds: float) -> float:
+    """Return the end of a deadline of `seconds` that begins at `since_s`, and does not count the bench's stalls."""
+    due_s = since_s + seconds
+    for stall in select(timeline, BenchStalled):
+        if since_s < stall.at_s and stall.since_s < due_s:
+            due_s += stall.at_s - max(stall.since_s, since_s)
+    return due_s
+
+
+def awake_between(timeline: Iterable[Record], since_s: float, until_s: float) -> float:
+    """Return the seconds of this interval in which the bench did not stall."""
+    overlaps_s = (min(stall.at_s, until_s) - max(stall.since_s, since_s) for stall in select(timeline, BenchStalled))
+    return until_s - since_s - sum(overlap_s for overlap_s in overlaps_s if overlap_s > 0)
 
 
 def disturbances(evidence: Evidence) -> list[Period]:

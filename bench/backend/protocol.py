@@ -223,9 +223,19 @@ class Backend(abc.ABC):
     def now_s(self) -> float:
         """Seconds since the start of the run."""
 
+    @property
+    def awake_s(self) -> float:
+        """The clock of all deadlines. It runs like `now_s`, but stands still while the machine stalls."""
+        return self.now_s
+
+    @property
+    def stalled_s(self) -> float:
+        """The seconds by which `awake_s` is behind `now_s`."""
+        return 0.0
+
     def deadline_s(self, timeout_s: float) -> float:
-        """Return the end of a wait for `timeout_s` that begins now, or once nodes and links have had time to return."""
-        return self.now_s + timeout_s
+        """Return the `awake_s` at the end of a wait that begins now, or once nodes and links had time to return."""
+        return self.awake_s + timeout_s
 
     @abc.abstractmethod
     def pass_time(self, until_s: float) -> None:
@@ -366,8 +376,8 @@ class Backend(abc.ABC):
 
     @contextlib.contextmanager
     def requesting(self, target: str, request: Request, until_s: float) -> Iterator[None]:
-        """Send a request now, and retry until it succeeds, the block ends, or `until_s` is near."""
-        generator = until_done(request, lambda: self.now_s + RETRY_RATE.pause_s < until_s)
+        """Send a request now, and retry until it succeeds, the block ends, or `awake_s` is near `until_s`."""
+        generator = until_done(request, lambda: self.awake_s + RETRY_RATE.pause_s < until_s)
         group = self.client_group([generator], [target], RETRY_RATE)
         group.start(at_once=True)
         try:

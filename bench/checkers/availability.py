@@ -7,8 +7,10 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import NamedTuple
 
+from bench.analysis.periods import awake_between
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation
+from bench.core.timeline import BenchStalled
 from bench.core.verdict import Finding, Verdict
 from faults.phrases import counted
 
@@ -50,24 +52,26 @@ def enough_operations_succeed(evidence: Evidence) -> list[Finding]:
 
 
 def gaps_of(evidence: Evidence) -> list[WriteGap]:
-    """Return the gaps between acknowledgements, longest first."""
+    """Return the gaps between acknowledgements, longest first. Their lengths leave out stalls of the bench."""
     end_s = evidence.end_s
     writes = [
         operation
         for operation in evidence.history
         if operation.request.access is Access.WRITE and operation.invoked_s <= end_s
     ]
-    return sorted(_gaps(writes, end_s), key=lambda gap: (-gap.lasted_s, gap.since_s))
+    stalls = list(evidence.records(BenchStalled))
+    return sorted(_gaps(writes, stalls, end_s), key=lambda gap: (-gap.lasted_s, gap.since_s))
 
 
-def _gaps(writes: list[Operation], end_s: float) -> Iterator[WriteGap]:
+def _gaps(writes: list[Operation], stalls: list[BenchStalled], end_s: float) -> Iterator[WriteGap]:
     """Yield the gaps in each period of demand. A refusal by the state machine counts as an acknowledgement."""
     acknowledged_s = sorted(write.completed_s for write in writes if write.is_final)
     for since_s, until_s in _demand_periods(writes, end_s):
         first = bisect.bisect_right(acknowledged_s, since_s)
         end = bisect.bisect_left(acknowledged_s, until_s)
         boundaries_s = [since_s, *acknowledged_s[first:end], until_s]
-        yield from (WriteGap(after_s - before_s, before_s) for before_s, after_s in itertools.pairwise(boundaries_s))
+        for before_s, after_s in itertools.pairwise(boundaries_s):
+            yield WriteGap(awake_between(stalls, before_s, after_s), before_s)
 
 
 def _demand_periods(writes: list[Operation], end_s: float) -> list[tuple[float, float]]:

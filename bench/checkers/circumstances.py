@@ -20,6 +20,7 @@ from bench.core.evidence import Evidence
 from bench.core.expected import Expected
 from bench.core.timeline import (
     BenchFailed,
+    BenchStalled,
     EndingFinished,
     Evicted,
     Exited,
@@ -274,6 +275,9 @@ def _bench_notes(finding: Finding, evidence: Evidence, at_s: float) -> Iterator[
     for failure in failures[-MAX_NOTES_OF_A_KIND:]:
         yield f"at {failure.at_s:.4f} {failure.detail}"
     since_s = (finding.since_s or at_s) - AFTERMATH_S
+    stalls = [stall for stall in evidence.records(BenchStalled) if since_s <= stall.at_s and stall.since_s <= at_s]
+    for stall in stalls[-MAX_NOTES_OF_A_KIND:]:
+        yield f"until {stall.at_s:.4f} the bench {stall.phrase}"
     loads = [load for load in evidence.records(Overloaded) if since_s <= load.at_s <= at_s]
     if loads and finding.verdict is Verdict.OUTAGE:
         yield f"the machine had a load average of {loads[-1].load_per_core:.0f} per core; replay when it is idle"

@@ -17,7 +17,7 @@ from dataclasses import replace
 from typing import Literal, NamedTuple
 
 from bench.analysis.backoff import backoff_periods
-from bench.analysis.periods import Period, cluster_fault_periods
+from bench.analysis.periods import Period, awake_between, cluster_fault_periods
 from bench.checkers.availability import MAX_RETRY_DELAY_S, gaps_of
 from bench.checkers.circumstances import RecentFault, causes_since_s, is_announced, recent_faults, with_suggestion
 from bench.checkers.majorities import ROUND_TRIPS, Majority, majorities, small_latencies
@@ -27,7 +27,7 @@ from bench.core.case import Settings
 from bench.core.evidence import Evidence
 from bench.core.expected import Expected
 from bench.core.operations import Access, Operation
-from bench.core.timeline import EndingFinished, FaultEnded, Stall, StallOutcome, Started, Status
+from bench.core.timeline import BenchStalled, EndingFinished, FaultEnded, Stall, StallOutcome, Started, Status
 from bench.core.verdict import Finding, Verdict, cite, passed
 from faults.kinds import KINDS, SlowDisk
 from faults.links import CLIENT
@@ -153,6 +153,16 @@ def _is_in_stalled_ending(outage: Outage, evidence: Evidence) -> bool:
     return any(ended.since_s <= at_s <= ended.at_s for ended in stalled)
 
 
+def stalls_of_the_bench(evidence: Evidence) -> list[Finding]:
+    """List the time for which the bench stalled as not tested. It could have hidden an outage."""
+    stalls = list(evidence.records(BenchStalled))
+    if not stalls:
+        return []
+    lasted_s = sum(stall.lasted_s for stall in stalls)
+    reason = f"the bench stalled for {lasted_s:.1f} s in all, first at {stalls[0].since_s:.4f}; no deadline counts that"
+    return [Finding("availability during stalls", Verdict.SKIPPED, reason)]
+
+
 def service_recovers(evidence: Evidence) -> Finding:
     """Check that all members converge and serve within the deadline, once the faults are healed."""
     outages = []
@@ -160,19 +170,19 @@ def service_recovers(evidence: Evidence) -> Finding:
     in_time_s = []
     for ended in evidence.records(EndingFinished):
         if ended.stall is None:
-            in_time_s.append(ended.at_s - ended.since_s)
+            in_time_s.append(awake_between(evidence.timeline, ended.since_s, ended.at_s))
         elif ended.outcome is StallOutcome.SERVED_WITHOUT_DAMAGED_NODES:
             expected.append("a node with a damaged file that does not return to service")
         elif ended.outcome in OUTAGES_OF_STALLS:
-            outages.append(_outage_of_ending(ended, ended.stall))
+            outages.append(_outage_of_ending(ended, ended.stall, evidence))
     reason = f"the healed cluster converged and served within {max(in_time_s, default=0):.1f} s"
     otherwise = passed(RECOVERY, len(in_time_s), reason, "no ending finished with all nodes in time")
     return first_unexpected(outages, evidence, replace(otherwise, expected=tuple(expected)))
 
 
-def _outage_of_ending(ended: EndingFinished, stall: Stall) -> Outage:
+def _outage_of_ending(ended: EndingFinished, stall: Stall, evidence: Evidence) -> Outage:
     kind, phrase = OUTAGES_OF_STALLS[ended.outcome]
-    lasted_s = ended.at_s - ended.since_s
+    lasted_s = awake_between(evidence.timeline, ended.since_s, ended.at_s)
     reason = f"{phrase.format(lasted_s)}: {stall.reason}"
     finding = Finding(RECOVERY, Verdict.OUTAGE, reason, stall.at_s, stall.details, rule=kind)
     finding = replace(finding, nodes=stall.nodes, since_s=ended.since_s)

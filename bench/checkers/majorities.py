@@ -1,7 +1,7 @@
 """The intervals in which a majority was healthy, and liveness is therefore required.
 
 A node is healthy while it is up and has no active fault or damaged file. Two nodes are connected while their links
-have no fault. A small latency does not count as a fault.
+have no fault. A small latency does not count as a fault. No node is healthy while the bench stalls.
 An interval starts only after the delays from earlier faults, and TCP's backoff after them, have passed.
 
 Any node's configuration, even a down node's, may be the committed one, so the healthy nodes must be a majority of
@@ -16,7 +16,7 @@ from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from bench.analysis.backoff import backoff_periods
-from bench.analysis.periods import DECIMALS, Period, disturbances, fault_periods
+from bench.analysis.periods import DECIMALS, Period, after_awake, disturbances, fault_periods, stall_periods
 from bench.core.evidence import Evidence
 from bench.core.timeline import Exited, FileDamaged, Ready, ShutDown, Started, Status
 from faults.kinds import Delay, Move, SlowDisk, Target
@@ -119,6 +119,7 @@ def _unhealthy_periods(evidence: Evidence) -> Iterator[Period]:
     yield from (period for period in disturbances(evidence) if period not in small)
     yield from backoff_periods(evidence.timeline)
     yield from (Period(damage.at_s, math.inf, damage.node) for damage in evidence.records(FileDamaged))
+    yield from stall_periods(evidence)
     yield from _startups(evidence)
     yield from _exits(evidence)
 
@@ -158,7 +159,7 @@ def _startups(evidence: Evidence) -> Iterator[Period]:
         elif start.at_s <= all_ready_s:
             ready_s = all_ready_s
         else:
-            ready_s = start.at_s + evidence.restart_s
+            ready_s = after_awake(evidence.timeline, start.at_s, evidence.restart_s)
         yield Period(start.at_s, ready_s, start.node)
     yield from (Period(0.0, at_s, node) for node, at_s in first_s.items())
 

@@ -89,7 +89,7 @@ class Cluster:
       ``wait_for_leader(key=...)`` returns that of another.
     * An argument is converted to its type, such as ``"hold"`` to `Mode.HOLD`, or refused with a UserError.
     * A method that waits raises `WaitTimeoutError` after `timeout_s` seconds, which ``--patience`` multiplies. The
-      default is 20 s, and in a round long enough to prove an outage.
+      default is 20 s, and in a round long enough to prove an outage. No wait counts a stall of the machine.
     * Faults can overlap, and end independently. The end of the test or round heals all that are left.
     * A capability that the cluster lacks raises UnsupportedError, which skips the test.
     * All these errors are subclasses of `UserError`.
@@ -714,20 +714,21 @@ class Cluster:
         `wait_until`. The last poll is at the deadline, so a time that is not positive polls once.
         """
         self.injector.keep_on_failure.run_deferred()
-        deadline_s = self.now_s + seconds
+        backend = self.backend
+        deadline_s = backend.awake_s + seconds
         if until is None:
-            while self.now_s < deadline_s:  # In steps, because each notices the nodes that have exited.
-                self.backend.pass_time(min(self.now_s + MAX_POLL_S, deadline_s))
+            while backend.awake_s < deadline_s:  # In steps, because each notices the nodes that have exited.
+                backend.pass_time(min(self.now_s + MAX_POLL_S, deadline_s + backend.stalled_s))
             return None
         while True:
-            polled_s = self.now_s
+            polled_s = backend.awake_s
             if result := until():
                 return result
             if polled_s >= deadline_s:
                 return None
             # Pause for longer after a slow poll, so that polling does not starve the nodes of CPU.
-            pause_s = min(POLL_S + 2 * (self.now_s - polled_s), MAX_POLL_S)
-            self.backend.pass_time(min(self.now_s + pause_s, deadline_s))
+            pause_s = min(POLL_S + 2 * (backend.awake_s - polled_s), MAX_POLL_S)
+            backend.pass_time(min(self.now_s + pause_s, deadline_s + backend.stalled_s))
 
     def wait_until(self, condition: Callable[[], T | None], what: str, timeout_s: Seconds | None = None) -> T:
         """Poll `condition`, and return its first truthy value.

@@ -540,6 +540,18 @@ class BenchFailed(Record, frozen=True):
         return f"failed: {self.detail}"
 
 
+class BenchStalled(Record, frozen=True):
+    """The end of a period from `since_s` in which the bench did not run, as after Ctrl-Z. It is no failure."""
+
+    since_s: float
+    lasted_s: float
+    """Its real length. The run's clock stands still while the machine is suspended."""
+
+    @property
+    def phrase(self) -> str:
+        return f"stalled for {self.lasted_s:.1f} s, which no deadline counts"
+
+
 class NoPacketDrops(Record, frozen=True):
     """The start of a cluster on a machine on which the bench cannot drop packets, and falls back to toxics."""
 

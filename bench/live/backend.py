@@ -4,6 +4,7 @@ import contextlib
 import logging
 import os
 import random
+import threading
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import closing
 from dataclasses import replace
@@ -15,16 +16,19 @@ from typing import Any, TypeVar
 import msgspec
 
 from bench.analysis.backoff import backoff_end_s
+from bench.analysis.periods import awake_between
 from bench.backend.injector import Injector, OnError
 from bench.backend.protocol import Backend, ClientGroup, Lifecycle, Watch, new_history_and_timeline
 from bench.cluster import Cluster
 from bench.core.case import Plan
 from bench.core.errors import ClusterStoppedError, DidNotStartError, WaitTimeoutError
+from bench.core.evidence import Evidence
 from bench.core.history import History
 from bench.core.operations import Join, Operation, Request
 from bench.core.status import DEFAULT_KEY, NodeStatus, members_of, to_record
 from bench.core.timeline import (
     BenchFailed,
+    BenchStalled,
     Bypassed,
     Exited,
     FaultBegan,
@@ -62,6 +66,7 @@ from bench.live.waiting import wait_until
 from bench.live.watchdog import Watchdog
 from bench.systems.protocol import Connection, NodePlan
 from bench.systems.spec import SystemSpec
+from faults import stalls
 from faults.kinds.mechanisms import Launch, Mechanisms
 from faults.links import Address, Link
 from faults.network.toxiproxy import ToxiproxyServer, servers_by_source
@@ -114,9 +119,12 @@ class LiveBackend(Backend):
         self._restart_s = 0.0
         """The time that a restarted node gets before any deadline applies."""
         self._starting_until_s = 0.0
+        """The `awake_s` at which that time ends for the node that has started last."""
         self._backoff_until_s = 0.0
         """The time until which TCP may stay silent after the last heal."""
         self._load_noted_s = 0.0
+        self._stalls_noted = len(stalls.gaps())
+        self._stalls_lock = threading.Lock()
         self._nodes: dict[str, LiveNode] = {}
         """Empty until the cluster is opened, which assigns the ports. The parts share this dictionary."""
         self._applications: dict[str, LiveApplication] = {}
@@ -165,6 +173,7 @@ class LiveBackend(Backend):
         system.prepare()
         allow_open_files(MAX_OPEN_FILES)
         with direct_loopback(), closing(self._log), closing(self._ports) as ports, contextlib.ExitStack() as exits:
+            exits.enter_context(stalls.watched())
             files.log.touch()
             plans, routes = lay_out(self.nodes, system.definition, ports, files)
             external_routes = exits.enter_context(self._external.relayed(plans))
@@ -240,6 +249,26 @@ class LiveBackend(Backend):
     def now_s(self) -> float:
         return time.monotonic() - self.recording.zero_s
 
+    @property
+    def awake_s(self) -> float:
+        return stalls.awake_s() - self.recording.zero_s
+
+    @property
+    def stalled_s(self) -> float:
+        return stalls.stalled_s()
+
+    def evidence(self) -> Evidence:
+        if self.lifecycle.is_open:
+            self._record_stalls()  # The caller may have woken up before the watchdog.
+        return super().evidence()
+
+    def _record_stalls(self) -> None:
+        zero_s = self.recording.zero_s
+        with self._stalls_lock:
+            for gap in stalls.gaps()[self._stalls_noted :]:
+                self._stalls_noted += 1
+                self.timeline.record(BenchStalled(gap.until_s - zero_s, gap.since_s - zero_s, gap.lasted_s))
+
     def why_unsupported(self, need: str) -> str | None:
         return why_unsupported_here(need, self._spec) or self.system.definition.why_unsupported(need)
 
@@ -296,6 +325,7 @@ class LiveBackend(Backend):
     # Callbacks of the parts
 
     def _maintain(self) -> Iterator[str]:
+        self._record_stalls()
         for program in (*self._nodes.values(), *self.processes.applications.values()):
             program.watch()
         self.processes.adopt_signals()
@@ -323,12 +353,12 @@ class LiveBackend(Backend):
             self._backoff_until_s = backoff_end_s(self.timeline)
         match record:
             case Started():
-                self._starting_until_s = record.at_s + self._restart_s
+                self._starting_until_s = self.awake_s + self._restart_s
             case FaultEnded() if any(isinstance(target, Link) for target in record.targets):
                 self.links.scan_in_background()
             case Exited():
                 log_warning(self._log, f"{record.node} {record.phrase}; last output: {last_lines(record.printed)}")
-            case Bypassed():
+            case Bypassed() | BenchStalled():
                 log_warning(self._log, f"the bench {record.phrase}")
             case NoPacketDrops():
                 self._warn(record.effect)
@@ -376,7 +406,8 @@ class LiveBackend(Backend):
     # Time
 
     def deadline_s(self, timeout_s: float) -> float:
-        return max(self.now_s, self._starting_until_s, self._backoff_until_s) + timeout_s
+        backoff_s = max(0.0, self._backoff_until_s - self.now_s)  # TCP's timers run on during a stall.
+        return max(self.awake_s + backoff_s, self._starting_until_s) + timeout_s
 
     def pass_time(self, until_s: float) -> None:
         time.sleep(max(0.0, until_s - self.now_s))
@@ -394,18 +425,18 @@ class LiveBackend(Backend):
                 raise DidNotStartError(mistake)
             return result
 
-        return_s = round(self.deadline_s(0) - self.now_s)  # The time that nodes and links still need to return.
+        return_s = round(self.deadline_s(0) - self.awake_s)  # The time that nodes and links still need to return.
         timeout_s = timeout_s * self.plan.settings.wait_factor + return_s
         return wait_until(poll, what, timeout_s, seen=describe_nodes)
 
     # The first start
 
     def await_started(self) -> float:
-        began_s = self.now_s
+        began_s = self.awake_s
         self._form_cluster()
         await_healthy_nodes(self, held_back=self._membership.waiting)
         self._on_ready()
-        return self.now_s - began_s
+        return self.awake_s - began_s
 
     def start_all(self) -> None:
         super().start_all()
@@ -420,7 +451,8 @@ class LiveBackend(Backend):
             if incarnation := node.incarnation:
                 incarnation.printed()  # Reads the lines of the start, which a fault could otherwise overtake.
         began_s = next((start.at_s for start in select(self.timeline, Started)), self.now_s)
-        ready = Ready(self.now_s, self.now_s - began_s)
+        self._record_stalls()
+        ready = Ready(self.now_s, awake_between(self.timeline, began_s, self.now_s))
         self.timeline.record(ready)
         self.lifecycle = Lifecycle.READY
         self._restart_s = ready.restart_s

@@ -9,7 +9,7 @@ from bench.backend.protocol import ClientGroup
 from bench.core.errors import ClusterStoppedError, NoSuchNodeError
 from bench.core.operations import Operation, Request
 from bench.core.workload import ClientState, Rate
-from faults.unpatched import time
+from faults import stalls
 
 SendRequest = Callable[[int, str, Request], Operation]
 
@@ -78,9 +78,9 @@ class LiveClientGroup:
         self._stopping.set()
 
     def join(self, timeout_s: float) -> None:
-        deadline_s = time.monotonic() + timeout_s
+        deadline_s = stalls.awake_s() + timeout_s
         for thread in self._threads:
-            thread.join(max(0.0, deadline_s - time.monotonic()))
+            thread.join(max(0.0, deadline_s - stalls.awake_s()))
 
     def _run(self, client: ClientState, at_once: bool) -> None:
         try:
@@ -99,9 +99,9 @@ class LiveClientGroup:
         # `at_once` guarantees one request, because admin clients are often stopped right after they start.
         while client.next_request is not None and (at_once or not self._stopping.is_set()):
             at_once = False
-            sent_s = time.monotonic()
+            sent_s = stalls.awake_s()
             is_served = self._send(client, client.next_request)
-            now_s = time.monotonic()
+            now_s = stalls.awake_s()
             latency_s = now_s - sent_s
             pause_s = self._rate.wait_s(latency_s, self._random())
             if is_served:
@@ -132,7 +132,7 @@ def stop_all(client_groups: Sequence[ClientGroup]) -> None:
     """Stop the clients that a scenario left running. The nodes are down by now, so pending requests fail quickly."""
     for group in client_groups:
         group.stop()
-    until_s = time.monotonic() + SHUTDOWN_S
+    until_s = stalls.awake_s() + SHUTDOWN_S
     for group in client_groups:
         assert isinstance(group, LiveClientGroup)
-        group.join(until_s - time.monotonic())
+        group.join(until_s - stalls.awake_s())

@@ -14,6 +14,7 @@ from bench.live.external_clients import ExternalClients
 from bench.live.node import LiveNode
 from bench.live.program import LiveProgram
 from bench.systems.protocol import System
+from faults import stalls
 from faults.active import ActiveFaults
 from faults.kinds.mechanisms import Hits, Links
 from faults.links import CLIENT, UP, Address, Link, LinkState, Mode, Route
@@ -55,6 +56,8 @@ class LiveLinks(Links):
         """The connections that an application has accepted. They matter only once their link has a fault."""
         self._system = system
         self._timeline = timeline
+        self._forwarded_s = stalls.awake_s()
+        """The last time at which no Toxiproxy was suspended."""
         self._rng = random.Random(f"{seed}/datagrams")
         self._dropped_datagrams = Counter[Link]()
         self._datagram_relay: DatagramRelay | None = None
@@ -137,7 +140,9 @@ class LiveLinks(Links):
             problem = f"connections {link} kept an old delay or limit, because the receiver of one of them hardly reads"
             yield f"{problem}; change that fault while it reads, or reset the link first"
         servers = self.proxies.servers
-        if any(server.is_suspended() for server in servers):
+        if not any(server.is_suspended() for server in servers):
+            self._forwarded_s = stalls.awake_s()
+        elif stalls.awake_s() > self._forwarded_s + stalls.MIN_STALL_S:  # After a stall, the bench may continue first.
             yield "links forwarded nothing: a signal suspended Toxiproxy; run this again"
         if next(iter(servers)).ran_out_of_files():  # All servers share one log.
             yield "Toxiproxy ran out of file descriptors, and links are dead; raise the limit with ulimit -n"

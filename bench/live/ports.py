@@ -14,6 +14,7 @@ from collections.abc import Iterator
 import psutil
 
 from bench import PROGRAM
+from faults import stalls
 from faults.errors import UserError
 from faults.links import Address
 from faults.network.listening import is_listening
@@ -63,9 +64,9 @@ def _reserve(port: int) -> Iterator[None]:
 
 def listening_program(address: Address) -> str | None:
     """Wait up to `CLOSING_S` for a reserved port to become free. Return the program that still listens, or None."""
-    deadline_s = time.monotonic() + CLOSING_S
+    deadline_s = stalls.awake_s() + CLOSING_S
     while is_listening(address):
-        if time.monotonic() > deadline_s:
+        if stalls.awake_s() > deadline_s:
             return _name_of_listener(address.port)
         time.sleep(POLL_S)
     return None

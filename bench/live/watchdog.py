@@ -8,14 +8,8 @@ import threading
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 
-from faults.unpatched import time
-
 POLL_S = 0.05
 """The interval between checks. The probe also maintains the links, which need that every 50 ms."""
-STARVED_S = 1.0
-"""A wake-up this late means that the bench was starved of CPU or suspended."""
-CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
-"""CLOCK_BOOTTIME also advances while the machine is suspended."""
 MIN_FREE_BYTES = 1 << 20
 """With less free space than this a node's next write may fail."""
 
@@ -23,7 +17,7 @@ Probe = Callable[[], Iterable[str]]
 
 
 class Watchdog:
-    """A thread that checks for CPU starvation, a full disk at `folder`, and a lack of file descriptors.
+    """A thread that checks for a full disk at `folder`, and for a lack of file descriptors.
 
     `probe` returns any further failures. `report` is called once per distinct failure.
     """
@@ -49,18 +43,15 @@ class Watchdog:
         try:
             stopping = False
             while not stopping:
-                began_s = time.clock_gettime(CLOCK)
                 stopping = self._stopping.wait(POLL_S)
-                for failure in self._failures(time.clock_gettime(CLOCK) - began_s):
+                for failure in self._failures():
                     if failure not in self._reported:
                         self._reported.add(failure)
                         self._report(failure)
         except BaseException as error:  # noqa: BLE001
             self._error = error
 
-    def _failures(self, waited_s: float) -> Iterator[str]:
-        if waited_s > STARVED_S:
-            yield f"the bench stalled for {waited_s:.1f} s"
+    def _failures(self) -> Iterator[str]:
         if shutil.disk_usage(self._folder).free < MIN_FREE_BYTES:
             yield f"the disk of {self._folder} is full"
         try:

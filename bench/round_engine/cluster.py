@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from typing import TypeVar
 
+from bench.analysis.periods import after_awake
 from bench.checkers.liveness import liveness_deadline_s
 from bench.cluster.cluster import Cluster
 from bench.core.errors import WaitTimeoutError
@@ -50,5 +51,5 @@ class RoundCluster(Cluster):
 
     def _has_announced_outage(self, first_record: int) -> bool:
         lines = select(self.timeline[first_record:], Logged)
-        overdue = (line for line in lines if line.at_s + ANNOUNCED_OUTAGE_S < self.now_s)
+        overdue = (line for line in lines if after_awake(self.timeline, line.at_s, ANNOUNCED_OUTAGE_S) < self.now_s)
         return any(self._outage_logs.intersection(line.matches) for line in overdue)

@@ -55,6 +55,7 @@ def table(of_workload: Iterable[Check], of_test: Iterable[Check]) -> list[CheckR
         CheckRow(client_errors.client_errors, Use.NOT_TESTED),
         CheckRow(fault_coverage.without_packet_drops, Use.NOT_TESTED),
         CheckRow(fault_coverage.half_closes, Use.NOT_TESTED),
+        CheckRow(liveness.stalls_of_the_bench, Use.NOT_TESTED),
         CheckRow(fault_coverage.unreached_rounds, Use.NOT_TESTED),
     ]
 

@@ -1,4 +1,4 @@
-"""Wall-clock time limits for arbitrary code.
+"""Time limits for arbitrary code. They do not count the time for which the machine stalls.
 
 A scenario is user code, and may block or loop forever. A watchdog thread sends the main thread a signal whose handler
 raises. That interrupts sleeps, waits for locks, sockets and processes, and any Python code.
@@ -12,6 +12,7 @@ import signal
 import threading
 from collections.abc import Callable, Iterator
 
+from faults import stalls
 from faults.keep_on_failure import handled_errors
 from faults.unpatched import time
 
@@ -62,12 +63,12 @@ def time_limit(seconds: float) -> Iterator[None]:
         return
     reached = threading.Event()
     ended = threading.Event()
-    grace_ends_s = time.monotonic() + seconds + GRACE_S
+    grace_ends_s = stalls.awake_s() + seconds + GRACE_S
 
     def on_signal(*_: object) -> None:
-        _last_handled_s[0] = time.monotonic()
+        _last_handled_s[0] = stalls.awake_s()
         is_unwinding = any(isinstance(error, TimeLimitError) for error in handled_errors())
-        may_interrupt = not is_unwinding or time.monotonic() > grace_ends_s
+        may_interrupt = not is_unwinding or stalls.awake_s() > grace_ends_s
         if reached.is_set() and not ended.is_set() and may_interrupt:
             raise TimeLimitError(seconds)
 
@@ -93,17 +94,31 @@ def time_limit(seconds: float) -> Iterator[None]:
         raise TimeLimitError(seconds)
 
 
+def _ends_within(seconds: float, ended: threading.Event) -> bool:
+    """Wait for `ended`. Code that holds the GIL for long looks like a stall, so its CPU time counts too."""
+    began_s = time.monotonic()
+    began_awake_s = stalls.awake_s()
+    began_cpu_s = time.process_time()
+    spent_s = 0.0
+    while spent_s < seconds:
+        if stalls.wait(ended, min(seconds - spent_s, 2 * stalls.TICK_S)):
+            return True
+        busy_s = min(time.process_time() - began_cpu_s, time.monotonic() - began_s)
+        spent_s = max(stalls.awake_s() - began_awake_s, busy_s)
+    return False
+
+
 def _watch(seconds: float, reached: threading.Event, ended: threading.Event) -> None:
     """Set `reached` after `seconds`, and signal the main thread from then on. Returns once `ended` is set."""
-    if ended.wait(min(seconds, threading.TIMEOUT_MAX)):
+    if _ends_within(seconds, ended):
         return
     reached.set()
     main_thread_id = threading.main_thread().ident or 0
-    began_s = time.monotonic()
+    began_s = stalls.awake_s()
     while not ended.is_set():
         signal.pthread_kill(main_thread_id, SIGNAL)
-        unhandled_s = time.monotonic() - max(began_s, _last_handled_s[0])
-        if ended.wait(SIGNAL_INTERVAL_S):
+        unhandled_s = stalls.awake_s() - max(began_s, _last_handled_s[0])
+        if stalls.wait(ended, SIGNAL_INTERVAL_S):
             return
         if _last_resort and unhandled_s > GRACE_S:
             _last_resort[-1]()

@@ -12,12 +12,13 @@ from random import Random
 from typing import NamedTuple
 
 from bench.analysis.backoff import backoff_end_s
-from bench.analysis.periods import cluster_fault_periods
+from bench.analysis.periods import after_awake, cluster_fault_periods
 from bench.analysis.roster import Roster, Standing
 from bench.checkers.calls import violation
 from bench.checkers.liveness import Outage, first_unexpected, healed_s, settling_s
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Request
+from bench.core.timeline import BenchStalled
 from bench.core.verdict import Anomaly, Check, Finding, Verdict, passed
 from bench.core.workload import OpGenerator, WasWritten, Workload
 from bench.text.phrases import short
@@ -65,7 +66,7 @@ def _unread(evidence: Evidence, nodes: Collection[str], since_s: float) -> list[
     Then each node reads it once more, because retries alone would wait for a node that agrees by chance.
     """
     skews = _skews(evidence)
-    ties_until_s = since_s + settling_s(evidence.settings) / 2  # A tie is no outage.
+    ties_until_s = after_awake(evidence.timeline, since_s, settling_s(evidence.settings) / 2)  # A tie is no outage.
     members = Roster.of(evidence).members
 
     def have_agreed(history: KeyHistory, reads: Sequence[Operation]) -> bool:
@@ -171,6 +172,7 @@ def _final_states(evidence: Evidence) -> Iterator[_FinalState]:
     faults_ended_s = healed_s(evidence)
     wait_s = settling_s(evidence.settings)
     backoff_s = backoff_end_s(evidence.timeline)
+    stalls = list(evidence.records(BenchStalled))
     removed = {node for node, standing in Roster.of(evidence).items() if standing is Standing.REMOVED}
     for history in key_histories(evidence).values():
         if not history.effects:
@@ -178,7 +180,7 @@ def _final_states(evidence: Evidence) -> Iterator[_FinalState]:
         quiet_s = max(faults_ended_s, _last_write_s(history))
         last = {op.node: op for op, _, _ in history.reads if op.invoked_s >= quiet_s and op.node not in removed}
         reads = [last[node] for node in sorted(last)]
-        due_s = max(quiet_s, backoff_s) + wait_s
+        due_s = after_awake(stalls, max(quiet_s, backoff_s), wait_s)
         is_overdue = bool(reads) and all(read.invoked_s >= due_s for read in reads)
         yield _FinalState(history, reads, quiet_s, is_overdue)
 

@@ -13,6 +13,7 @@ from random import Random
 from typing import Any, ClassVar, Literal
 
 from bench.analysis.backoff import backoff_end_s
+from bench.analysis.periods import after_awake
 from bench.checkers.calls import violation
 from bench.checkers.liveness import healed_s, settling_s
 from bench.core.evidence import Evidence
@@ -192,7 +193,7 @@ def _unread(dequeue: Dequeue, evidence: Evidence, nodes: Collection[str], since_
     enqueued_s = max((op.completed_s for op in missing if op.ok), default=since_s)
     wait_until_s = max(enqueued_s, since_s, backoff_end_s(evidence.timeline))
     if evidence.guarantees.get("delivery") != "at-most-once":
-        wait_until_s += WAIT_SHARE * settling_s(evidence.settings)
+        wait_until_s = after_awake(evidence.timeline, wait_until_s, WAIT_SHARE * settling_s(evidence.settings))
     has_waited = messages.empty[-1].invoked_s >= wait_until_s
     awaited = messages.unexplained() if has_waited else missing
     return [dequeue] if awaited else []
@@ -208,7 +209,8 @@ def _next_read(dequeue: Dequeue, served: Operation) -> Request | None:
 
 def _settled_s(empty_since_s: float, evidence: Evidence) -> float:
     """Return the time until which a queue must stay empty for its missing messages to count as lost."""
-    return max(empty_since_s, backoff_end_s(evidence.timeline)) + settling_s(evidence.settings)
+    since_s = max(empty_since_s, backoff_end_s(evidence.timeline))
+    return after_awake(evidence.timeline, since_s, settling_s(evidence.settings))
 
 
 def no_message_is_lost(evidence: Evidence) -> Finding:

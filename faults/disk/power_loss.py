@@ -21,6 +21,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
 
+from faults import stalls
 from faults.disk.chunk_file import ChunkFile
 from faults.disk.data_loss import DataLoss, DiskModel
 from faults.disk.folder_trees import Inode, Tree, differences, inode_of, list_folder, rebuild, synced_tree, walk
@@ -233,8 +234,8 @@ class SyncTracker:
         """Copy at every sync from now on, and wait until the running node has no file that is behind."""
         with self._lock:
             self._budget_s = math.inf
-        deadline_s = time.monotonic() + CATCH_UP_S
-        while not self.catch_up() and time.monotonic() < deadline_s:
+        deadline_s = stalls.awake_s() + CATCH_UP_S
+        while not self.catch_up() and stalls.awake_s() < deadline_s:
             time.sleep(CATCH_UP_POLL_S)
 
     def _write_back(self, file: TrackedFile, span: range = WHOLE_FILE, *, is_budgeted: bool = False) -> None:

@@ -20,6 +20,7 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
+from faults import stalls
 from faults.links import Route
 from faults.network.borrowed import ESTABLISHED, LISTEN, SYN_SENT, TcpInfo, TcpSocket, borrow_sockets
 from faults.network.sockets import keepalives_due_s
@@ -231,10 +232,10 @@ class Firewall:
 
     def _hold_connections(self, routes: Collection[Route]) -> list[_End]:
         """Hold the sockets of all connections on these routes, including those that Toxiproxy is just opening."""
-        began_s = time.monotonic()
+        began_s = stalls.awake_s()
         quiet_scans = dict.fromkeys(_sources(routes), 0)
         while unsettled := [source for source, count in quiet_scans.items() if count < QUIET_SCANS]:
-            waited_s = time.monotonic() - began_s
+            waited_s = stalls.awake_s() - began_s
             is_stuck = waited_s > SETTLE_S and not any(self._servers[source].is_busy() for source in unsettled)
             for source in unsettled:
                 is_quiet = self._scan(source, routes)

@@ -11,6 +11,7 @@ from urllib.parse import quote
 
 from httptools import HttpParserError, HttpResponseParser
 
+from faults import stalls
 from faults.links import Address
 
 RECV_BYTES = 1 << 16
@@ -110,7 +111,7 @@ class ResponseReader:
     def read(self, connection: socket.socket, count: int) -> list[HttpResponse]:
         """Wait for `count` responses. Raises OSError and HttpParserError."""
         while len(self._responses) < count:
-            if data := connection.recv(RECV_BYTES):
+            if data := stalls.again_after_stall(lambda: connection.recv(RECV_BYTES)):
                 self._parser.feed_data(data)
             elif self._ends_at_close:
                 self.on_message_complete()

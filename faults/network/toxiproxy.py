@@ -17,6 +17,7 @@ import toxiproxy.api
 from toxiproxy import Toxiproxy
 from toxiproxy.api import APIConsumer
 
+from faults import stalls
 from faults.errors import UserError
 from faults.links import Address, Route
 from faults.network.batched_http import HTTP_ERRORS, Requests
@@ -206,8 +207,8 @@ class ToxiproxyServer:
 
         If the port is taken, Toxiproxy logs an error and keeps running, so an HTTP check could reach another process.
         """
-        deadline = time.monotonic() + self.start_deadline_s
-        while process.alive and time.monotonic() < deadline:
+        deadline = stalls.awake_s() + self.start_deadline_s
+        while process.alive and stalls.awake_s() < deadline:
             if is_listening(self.api) and self._listens(process):  # The second test is slow.
                 return
             time.sleep(START_POLL_S)

@@ -32,6 +32,7 @@ from typing import Any
 
 import psutil
 
+from faults import stalls
 from faults.processes import keeper, proc
 from faults.processes.linux import why_not_linux
 from faults.processes.private_api import replace
@@ -233,14 +234,14 @@ class ManagedProcess:
         """Send SIGSTOP and wait until no process runs any more of its code. Raises ProcessLookupError."""
         if self._is_paused_by_user:
             return
-        deadline = time.monotonic() + STOP_DEADLINE_S
+        deadline = stalls.awake_s() + STOP_DEADLINE_S
         halted: list[int] = []
         while True:
             pids = self.pids()
             # Until a process has stopped it can fork, so the list has to be the same twice.
             if pids == halted and is_alive(self.pid):
                 break
-            if not self.alive or time.monotonic() > deadline:
+            if not self.alive or stalls.awake_s() > deadline:
                 raise ProcessLookupError(f"{self._keeper.name} is not running, so it cannot be paused")
             keeper.send_signal(pids, signal.SIGSTOP)
             time.sleep(POLL_S)
@@ -270,11 +271,11 @@ class ManagedProcess:
             self._control.sendall(keeper.DRAIN)
         exits_by_itself = request_exit()
         if exits_by_itself and self.pids():
-            wait([self._control], grace_s)
+            _wait_for(self._control, grace_s)
         keeper.send_signal(self.pids(), signal.SIGTERM)
-        deadline = time.monotonic() + grace_s
+        deadline = stalls.awake_s() + grace_s
         while self.alive:
-            left_s = deadline - time.monotonic()
+            left_s = deadline - stalls.awake_s()
             if left_s <= 0:
                 break
             self.resume()
@@ -295,7 +296,7 @@ class ManagedProcess:
     def wait(self, timeout_s: float | None) -> None:
         """Wait for the keeper to exit, without reading its status."""
         if self.alive:
-            wait([self._keeper.sentinel], timeout_s)
+            _wait_for(self._keeper.sentinel, timeout_s)
 
 
 def pause_all(programs: Sequence[ManagedProcess]) -> None:
@@ -430,3 +431,13 @@ def _start_forkserver_beside_packages() -> None:
     path = os.pathsep.join(filter(None, (packages, os.environ.get("PYTHONPATH"))))
     with contextlib.chdir(packages), environment(PYTHONPATH=path):
         _start_forkserver()
+
+
+def _wait_for(readable: socket.socket | int, timeout_s: float | None) -> None:
+    """Wait until there is something to read, or for `timeout_s` seconds without stalls."""
+    began_s = stalls.awake_s()
+    left_s = timeout_s
+    while not wait([readable], left_s) and timeout_s is not None:
+        left_s = began_s + timeout_s - stalls.awake_s()
+        if left_s <= 0:
+            return

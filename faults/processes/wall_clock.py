@@ -20,6 +20,7 @@ from pathlib import Path
 
 import psutil
 
+from faults import stalls
 from faults.unpatched import time
 
 REPLACEMENTS = {
@@ -161,11 +162,11 @@ def _symbols(image: bytes) -> Iterator[tuple[str, int]]:
 def _stopped(process: psutil.Process) -> Iterator[list[int]]:
     """Stop the process, and yield the instruction pointer of each thread, or nothing if one keeps running."""
     was_paused = process.status() == psutil.STATUS_STOPPED
-    deadline_s = time.monotonic() + STOP_DEADLINE_S
+    deadline_s = stalls.awake_s() + STOP_DEADLINE_S
     process.suspend()
     try:
         positions = _positions(process)
-        while not positions and time.monotonic() < deadline_s:
+        while not positions and stalls.awake_s() < deadline_s:
             time.sleep(STOP_POLL_S)
             positions = _positions(process)
         yield positions

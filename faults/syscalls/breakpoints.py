@@ -10,6 +10,7 @@ from collections.abc import Callable
 from functools import lru_cache
 from pathlib import Path
 
+from faults import stalls
 from faults.disk.file_calls import FileCall
 from faults.processes import proc
 from faults.syscalls import seccomp
@@ -55,9 +56,9 @@ class Breakpoint:
         self._is_decided.wait(GIVE_UP_S)
         with self._lock:
             self._is_decided.set()
-        deadline_s = time.monotonic() + STOP_DEADLINE_S
+        deadline_s = stalls.awake_s() + STOP_DEADLINE_S
         state = proc.state(self._thread)
-        while state not in proc.HALTED and time.monotonic() < deadline_s:
+        while state not in proc.HALTED and stalls.awake_s() < deadline_s:
             time.sleep(POLL_S)
             state = proc.state(self._thread)
         return state not in proc.DEAD

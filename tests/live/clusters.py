@@ -65,10 +65,10 @@ def time_out_when(is_stuck: Callable[[], object], monkeypatch: pytest.MonkeyPatc
     """
     skips_s = itertools.count(3600, 3600)
 
-    def monotonic() -> float:
+    def awake_s() -> float:
         return time.monotonic() + (next(skips_s) if is_stuck() else 0)
 
-    monkeypatch.setattr("bench.live.waiting.time", SimpleNamespace(monotonic=monotonic, sleep=time.sleep))
+    monkeypatch.setattr("bench.live.waiting.stalls", SimpleNamespace(awake_s=awake_s))
 
 
 def has_exited(pid: int) -> bool:

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from bench.live.monitoring import files
+from faults import stalls
 from faults.errors import UserError
 from faults.links import Address
 from faults.network.http_client import HttpClient, HttpResponse
@@ -100,8 +101,8 @@ class Prometheus:
             yield
 
     def _wait_until_ready(self) -> None:
-        deadline_s = time.monotonic() + START_DEADLINE_S
-        while time.monotonic() < deadline_s:
+        deadline_s = stalls.awake_s() + START_DEADLINE_S
+        while stalls.awake_s() < deadline_s:
             try:
                 self._get("/-/ready", POLL_TIMEOUT_S)
                 return

@@ -17,10 +17,10 @@ from bench.systems.described.definition import Definition
 from bench.systems.described.http import templates_of
 from bench.systems.described.node import DescribedNode
 from bench.systems.described.tls import HANDSHAKE_ERROR, Tls, TlsFileError, lacks_source_address
+from faults import stalls
 from faults.links import LOCALHOST, Address
 from faults.network.http_client import HttpClient
 from faults.network.listening import is_listening
-from faults.unpatched import time
 
 INTERVAL_S = 2.0
 """The time before the first examination, and between two. Most clusters start without any."""
@@ -50,7 +50,7 @@ class Diagnosis:
         self._definition = definition
         self._nodes = nodes
         self._suspicion_s = SUSPICION_S * wait_factor
-        self._examined_s = time.monotonic()
+        self._examined_s = stalls.awake_s()
         self._cpu_s = 0.0
         self._since_s: dict[tuple[str, str], float] = {}
         """The time since which each symptom has shown."""
@@ -61,13 +61,13 @@ class Diagnosis:
 
     def find_mistake(self) -> str:
         """Return a mistake that has shown for long enough, or "". Call this often; it examines only when due."""
-        elapsed_s = time.monotonic() - self._examined_s
+        elapsed_s = stalls.awake_s() - self._examined_s
         if elapsed_s < INTERVAL_S:
             return ""
         previous_cpu_s = self._cpu_s
         self._cpu_s = sum(map(_cpu_s, self._running()))
         symptoms = list(self._symptoms(is_busy=self._cpu_s - previous_cpu_s > BUSY_SHARE * elapsed_s))
-        now_s = time.monotonic()
+        now_s = stalls.awake_s()
         self._examined_s = now_s
         self._since_s = {symptom.subject: self._since_s.get(symptom.subject, now_s) for symptom in symptoms}
         lasting = (symptom for symptom in symptoms if now_s - self._since_s[symptom.subject] >= symptom.must_last_s)

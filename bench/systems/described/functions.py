@@ -22,6 +22,7 @@ from bench.core.operations import Outcome, Request, Response
 from bench.systems.described.threads import in_thread
 from bench.text.phrases import without_middle
 from bench.workloads.own import own_workload
+from faults import stalls
 from faults.errors import UserCodeError, UserError
 from faults.links import Address
 
@@ -183,7 +184,7 @@ class FunctionConnection:
         """Wait for the result. If there is none, raise a CallError with this outcome."""
         client = self._client
         try:
-            error = call.exception(self._timeout_s)
+            error = stalls.again_after_stall(lambda: call.exception(self._timeout_s))
         except TimeoutError:
             self.close()
             reason = f"{client.locate(function)}: {function} timed out after {self._timeout_s:g} s"

@@ -8,6 +8,7 @@ from pathlib import Path
 from bench.systems.described.node import Fields, find_program, search_path
 from bench.systems.described.templates import fill_command
 from bench.systems.protocol import NodePlan
+from faults import stalls
 from faults.errors import UserError
 from faults.network.listening import is_listening
 from faults.processes.managed import launch_program
@@ -44,11 +45,11 @@ def running(
                 if not helper.alive
             ]
 
-        deadline_s = time.monotonic() + LISTEN_DEADLINE_S
+        deadline_s = stalls.awake_s() + LISTEN_DEADLINE_S
         while silent := [name for name, address in node.helper_ports.items() if not is_listening(address)]:
             if exited := exits():
                 raise UserError(exited[0])
-            if time.monotonic() > deadline_s:
+            if stalls.awake_s() > deadline_s:
                 raise UserError(f"{where}: nothing listens at {{{silent[0]}}}; see {log}")
             time.sleep(POLL_S)
         yield exits

@@ -45,6 +45,7 @@ from bench.systems.protocol import Connection, NodeLaunch, NodePlan, System
 from bench.workloads import supported_workloads
 from bench.workloads.key_value.requests import Get, Put
 from bench.workloads.own import OWN
+from faults import stalls
 from faults.errors import UserError, require_known
 from faults.unpatched import time
 
@@ -142,12 +143,12 @@ class DescribedSystem(System):
         if role is None:
             return
         is_first_start = node.name not in self._nodes
-        deadline_s = time.monotonic() + timeout_s
+        deadline_s = stalls.awake_s() + timeout_s
         for awaited in role.awaited_roles:
             while starting := self._starting_nodes(awaited, needs_all=is_first_start):
                 if is_first_start and (mistake := self.why_misconfigured()):
                     raise DidNotStartError(mistake)
-                if time.monotonic() < deadline_s:
+                if stalls.awake_s() < deadline_s:
                     time.sleep(POLL_S)
                 elif is_first_start:
                     why = self.why_misconfigured(has_timed_out=True) or self.why_not_ready(starting[0])

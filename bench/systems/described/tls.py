@@ -13,9 +13,9 @@ from urllib.parse import unquote, urljoin, urlsplit
 from bench.systems.described.schema import TlsTable
 from bench.systems.described.templates import fill
 from bench.systems.http_request import HttpRequest
+from faults import stalls
 from faults.links import Address
 from faults.network.http_client import HttpClient, HttpResponse
-from faults.unpatched import time
 
 HANDSHAKE_TIMEOUT_S = 1.0
 MAX_REDIRECTS = 10
@@ -43,7 +43,7 @@ class HandshakeErrors:
     def scan(self, line: str) -> None:
         if not HANDSHAKE_ERROR.search(line):
             return
-        now_s = time.monotonic()
+        now_s = stalls.awake_s()
         self._first_s = self._first_s or now_s
         self.lasted_s = now_s - self._first_s
         # The side that rejects a certificate logs the reason, and the other side only that it was rejected.

@@ -553,13 +553,6 @@ def test_restart_raises_if_the_node_refuses_to_start(cluster: LiveCluster) -> No
     cluster.wait_until_converged()
 
 
-@pytest.fixture
-def tolerate_stalls(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Keep CPU starvation from being reported ahead of the failure under test."""
-    monkeypatch.setattr("bench.live.watchdog.STARVED_S", 60.0)
-
-
-@pytest.mark.usefixtures("tolerate_stalls")
 def test_stolen_port_is_a_bench_failure_not_a_node_crash(cluster: LiveCluster) -> None:
     victim = follower_of(cluster)
     cluster.kill(victim)

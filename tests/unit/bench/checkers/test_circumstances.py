@@ -46,7 +46,7 @@ from faults.kinds import (
 from faults.links import Mode
 from tests.unit.bench.records import active, in_order, links
 
-STALL = BenchFailed(10.0, "the bench stalled for 1.1 s")
+STALL = BenchFailed(10.0, "Toxiproxy was restarted")
 
 
 def notes(verdict: Verdict, *timeline: Record, reason: str = "it failed") -> str:
@@ -60,7 +60,7 @@ def notes(verdict: Verdict, *timeline: Record, reason: str = "it failed") -> str
 @pytest.mark.parametrize(
     ("related", "note", "unrelated"),
     [
-        ([STALL], "at 10.0000 the bench stalled for 1.1 s", [BenchFailed(60, STALL.detail)]),
+        ([STALL], "at 10.0000 Toxiproxy was restarted", [BenchFailed(60, STALL.detail)]),
         (active(PowerLoss(("n1",)), 16, 17), "3.0 s after the power loss of n1", active(PowerLoss(("n1",)), 1, 2)),
         (active(ClockJump("n1", 3600), 19), "while n1 was", active(ClockJump("n1", 3600), 21)),
         (active(DiskLoss("n3"), 1, 2), "at 1.0000 n3 was left with an empty disk", active(DiskLoss("n3"), 21)),

@@ -16,11 +16,6 @@ from bench.live.watchdog import Watchdog
 WAIT_S = 10.0
 
 
-@pytest.fixture(autouse=True)
-def tolerate_stalls(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(watchdog, "STARVED_S", 60.0)
-
-
 def nothing() -> Iterable[str]:
     return ()
 
@@ -61,11 +56,6 @@ def test_descriptor_exhaustion_reports_the_limit(tmp_path: Path) -> None:
 def test_full_disk_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(watchdog, "MIN_FREE_BYTES", 1 << 62)
     assert first_failure(nothing, tmp_path) == f"the disk of {tmp_path} is full"
-
-
-def test_cpu_starvation_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(watchdog, "STARVED_S", 0.0)
-    assert first_failure(nothing, tmp_path).startswith("the bench stalled for ")
 
 
 def test_close_raises_the_error_that_ended_the_thread(tmp_path: Path) -> None:

@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 from bench.core.operations import Leave, Operation, Outcome, Response
-from bench.core.timeline import FaultBegan, FaultEnded, Started
+from bench.core.timeline import BenchStalled, FaultBegan, FaultEnded, Started
 from bench.core.verdict import Verdict
 from bench.live.capabilities import unsupported_here
 from bench.runs.scenario_files import SCENARIOS
@@ -161,3 +161,12 @@ def test_clients_delete_if_the_store_can(option: str) -> None:
         for at_s in range(200):
             requests.append(client.send(done(at_s, requests[-1], at_s)))
         assert any(isinstance(request, Delete) for request in requests) == (workload is deleting)
+
+
+@pytest.mark.parametrize("values", [("a", None), (None, None)])
+@pytest.mark.parametrize(("read_s", "is_violation"), [(30, False), (40, True)])
+def test_the_replicas_get_their_time_after_a_stall(
+    values: tuple[str | None, ...], read_s: float, is_violation: bool
+) -> None:
+    evidence = as_evidence([A, *reads(read_s, *values)], (*STARTS, BenchStalled(29, 2, 27)))
+    assert any(check(evidence).verdict.is_violation for check in EVENTUAL.all_checks) is is_violation

@@ -1,0 +1,129 @@
+"""The stalls of this process, and a clock for deadlines that stands still during them.
+
+A stall is a period in which no thread of the process runs: after Ctrl-Z, in a paused virtual machine, or without CPU
+time. The monotonic clock runs on, so every deadline on it would pass, although nothing was tried meanwhile.
+
+While the process is `watched`, a thread reads the clock at every tick, and a long gap between two readings is a stall.
+Any reading ends the gap, so a wait that wakes up before that thread already has the right time.
+"""
+
+import contextlib
+import math
+import threading
+from collections.abc import Callable, Iterator
+from typing import NamedTuple, TypeVar
+
+from faults.unpatched import time
+
+T = TypeVar("T")
+
+TICK_S = 0.05
+"""The interval between two readings. This much of a stall still counts."""
+MIN_STALL_S = 1.0
+"""Shorter gaps are common on a busy machine, and every deadline allows for them."""
+BOOT_CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
+"""Unlike the monotonic clock, CLOCK_BOOTTIME also advances while the machine is suspended."""
+
+
+class Gap(NamedTuple):
+    """One stall, on the monotonic clock."""
+
+    since_s: float
+    until_s: float
+    lasted_s: float
+    """Its real length, which includes the time for which the machine was suspended."""
+
+
+class Clock:
+    """The readings of the monotonic clock, and the gaps between them. Thread-safe."""
+
+    def __init__(self) -> None:
+        self.gaps: list[Gap] = []
+        self._stalled_s = 0.0
+        self._watchers = 0
+        self._last_s = (0.0, 0.0)
+        """The last readings of the monotonic clock and of `BOOT_CLOCK`."""
+        self._lock = threading.RLock()  # A signal handler may read the clock.
+
+    def read(self) -> tuple[float, float]:
+        """Return the monotonic time, and the part of it that was stalls."""
+        with self._lock:
+            last_s, last_boot_s = self._last_s
+            now_s = time.monotonic()
+            boot_s = time.clock_gettime(BOOT_CLOCK)
+            self._last_s = (now_s, boot_s)
+            lasted_s = max(now_s - last_s, boot_s - last_boot_s)
+            if self._watchers and lasted_s > MIN_STALL_S:
+                since_s = min(last_s + TICK_S, now_s)
+                self._stalled_s += now_s - since_s
+                self.gaps.append(Gap(since_s, now_s, lasted_s))
+            return now_s, self._stalled_s
+
+    @contextlib.contextmanager
+    def ticking(self) -> Iterator[None]:
+        """Take each gap for a stall, until the block ends. The block must `read` at every tick."""
+        with self._lock:
+            self.read()
+            self._watchers += 1
+        try:
+            yield
+        finally:
+            with self._lock:
+                self._watchers -= 1
+
+
+CLOCK = Clock()
+"""The clock of this process."""
+
+
+def awake_s() -> float:
+    """Return the monotonic time without the stalls so far. Every deadline is on this clock."""
+    now_s, lost_s = CLOCK.read()
+    return now_s - lost_s
+
+
+def stalled_s() -> float:
+    """Return the seconds by which `awake_s` is behind the monotonic clock."""
+    _, lost_s = CLOCK.read()
+    return lost_s
+
+
+def gaps() -> list[Gap]:
+    """Return the stalls so far, in order."""
+    CLOCK.read()
+    return list(CLOCK.gaps)
+
+
+def wait(event: threading.Event, timeout_s: float) -> bool:
+    """Wait for the event, and return whether it was set within `timeout_s` seconds without stalls."""
+    with CLOCK.ticking():
+        deadline_s = awake_s() + timeout_s
+        while (left_s := deadline_s - awake_s()) > 0:
+            if event.wait(min(left_s, TICK_S)):
+                return True
+        return event.is_set()
+
+
+@contextlib.contextmanager
+def watched() -> Iterator[None]:
+    """Notice stalls until the block ends."""
+    ended = threading.Event()
+    thread = threading.Thread(target=wait, args=(ended, math.inf), name="stalls", daemon=True)
+    with CLOCK.ticking():
+        thread.start()
+        try:
+            yield
+        finally:
+            ended.set()
+            thread.join()
+
+
+def again_after_stall(call: Callable[[], T]) -> T:
+    """Return the result of a call that only waits, such as `recv`. If it times out across a stall, repeat it once."""
+    before_s = stalled_s()
+    try:
+        return call()
+    except TimeoutError:
+        if stalled_s() == before_s:
+            raise
+    return call()

@@ -1,0 +1,37 @@
+"""A correct system passes although the bench is stopped for longer than any deadline, as by Ctrl-Z."""
+
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.live.clusters import run_pytest
+
+pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
+
+STALLING_TEST = f"""
+import os
+import subprocess
+
+from bench.core.timeline import BenchFailed, BenchStalled, select
+
+STOP = "import os, signal, time; os.kill({{0}}, signal.SIGSTOP); time.sleep(6); os.kill({{0}}, signal.SIGCONT)"
+
+
+def test_stalled(cluster):
+    with cluster.run_clients():
+        cluster.wait_for_writes()
+        stopper = subprocess.Popen([{sys.executable!r}, "-c", STOP.format(os.getpid())])
+        cluster.wait_until(lambda: stopper.poll() is not None, "the bench continues", timeout_s=5)
+        cluster.wait_for_writes()
+    cluster.play_ending()
+    assert any(stall.lasted_s > 5 for stall in select(cluster.timeline, BenchStalled))
+    assert not any(select(cluster.timeline, BenchFailed))
+"""
+
+
+@pytest.mark.long
+def test_a_stall_is_recorded_and_fails_nothing(tmp_path: Path) -> None:
+    (tmp_path / "test_stalled.py").write_text(STALLING_TEST)
+    output = run_pytest(tmp_path, "--cluster-patience", "0.5")
+    assert "1 passed in" in output, output
