@@ -17,7 +17,7 @@ from dataclasses import replace
 from typing import Literal, NamedTuple
 
 from bench.analysis.backoff import backoff_periods
-from bench.analysis.periods import Period, awake_between, cluster_fault_periods
+from bench.analysis.periods import Period, awake_between, cluster_fault_periods, down_periods
 from bench.checkers.availability import MAX_RETRY_DELAY_S, gaps_of
 from bench.checkers.circumstances import RecentFault, causes_since_s, is_announced, recent_faults, with_suggestion
 from bench.checkers.majorities import ROUND_TRIPS, Majority, majorities, small_latencies
@@ -28,7 +28,7 @@ from bench.core.evidence import Evidence
 from bench.core.expected import Expected
 from bench.core.operations import Access, Operation
 from bench.core.timeline import BenchStalled, EndingFinished, FaultEnded, Stall, StallOutcome, Started, Status
-from bench.core.verdict import Finding, Verdict, cite, passed
+from bench.core.verdict import Finding, Verdict, amiss, cite, passed
 from faults.kinds import KINDS, SlowDisk
 from faults.links import CLIENT
 from faults.phrases import counted, in_term, listed
@@ -164,8 +164,12 @@ def stalls_of_the_bench(evidence: Evidence) -> list[Finding]:
 
 
 def service_recovers(evidence: Evidence) -> Finding:
-    """Check that all members converge and serve within the deadline, once the faults are healed."""
+    """Check that all members converge and serve within the deadline, once the faults are healed.
+
+    A missed deadline is an outage only if the ending was sending requests. Otherwise it is UNKNOWN.
+    """
     outages = []
+    unproven = []
     expected = []
     in_time_s = []
     for ended in evidence.records(EndingFinished):
@@ -173,11 +177,30 @@ def service_recovers(evidence: Evidence) -> Finding:
             in_time_s.append(awake_between(evidence.timeline, ended.since_s, ended.at_s))
         elif ended.outcome is StallOutcome.SERVED_WITHOUT_DAMAGED_NODES:
             expected.append("a node with a damaged file that does not return to service")
+        elif ended.outcome in OUTAGES_OF_STALLS and not _was_tried(ended, ended.stall, evidence):
+            unproven.append(ended.stall)
         elif ended.outcome in OUTAGES_OF_STALLS:
             outages.append(_outage_of_ending(ended, ended.stall, evidence))
     reason = f"the healed cluster converged and served within {max(in_time_s, default=0):.1f} s"
     otherwise = passed(RECOVERY, len(in_time_s), reason, "no ending finished with all nodes in time")
+    if unproven:
+        stall = unproven[0]
+        reason = f"{stall.reason}, but the ending sent no request meanwhile, so that shows no outage"
+        advice = "if the description has no workload, add one; otherwise, please report this bug"
+        otherwise = amiss(RECOVERY, f"{reason}; {advice}", at_s=stall.at_s, details=stall.details)
     return first_unexpected(outages, evidence, replace(otherwise, expected=tuple(expected)))
+
+
+def _was_tried(ended: EndingFinished, stall: Stall, evidence: Evidence) -> bool:
+    """Return whether a request was under way within one deadline before the stall, or its node could accept none."""
+    down = {period.target for period in down_periods(evidence) if period.overlaps(stall.at_s, stall.at_s)}
+    if down.intersection(stall.nodes):
+        return True
+    completed_s = [op.completed_s for op in evidence.history if ended.since_s <= op.invoked_s <= stall.at_s]
+    if not completed_s:
+        return False
+    idle_s = awake_between(evidence.timeline, min(max(completed_s), stall.at_s), stall.at_s)
+    return idle_s <= liveness_deadline_s(evidence.settings)
 
 
 def _outage_of_ending(ended: EndingFinished, stall: Stall, evidence: Evidence) -> Outage:

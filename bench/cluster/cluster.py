@@ -2,6 +2,7 @@
 
 import contextlib
 import itertools
+import math
 import random
 import threading
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
@@ -24,8 +25,10 @@ from bench.core.operations import Access, Invoke, Operation, Request
 from bench.core.status import NodeStatus, elected_leader
 from bench.core.timeline import KeysShared, RecordingBegan, Remark
 from bench.core.workload import FULL_SPEED, OpGenerator, Rate
-from bench.ending.attempt import Attempt, has_converged, new_ending
+from bench.ending.attempt import Attempt, new_ending
+from bench.ending.convergence import Convergence
 from bench.ending.ending import Ending
+from bench.ending.probes import Probes
 from bench.text.phrases import describe_blockers
 from bench.workloads import FUNCTIONS, default_workload, find_workload, make_generator, needs_of
 from faults.arguments import converts_method_arguments
@@ -758,6 +761,9 @@ class Cluster:
 
         With `may_stay`, the wait returns the old leader instead of failing if no other node is elected within
         `timeout_s`. In a sharded system, `key` selects the shard.
+
+        Some systems elect a leader only on demand. If no client has sent anything by half of `timeout_s`, each node
+        gets one write of a new key.
         """
         self.backend.require("leader")
         if other_than is not None:
@@ -774,7 +780,7 @@ class Cluster:
         elif other_than:
             what += f", other than {other_than}"
         try:
-            return self.wait_until(elected, what, timeout_s)
+            return self._wait_for_election(elected, what, timeout_s)
         except WaitTimeoutError as error:
             if may_stay and other_than:
                 waited_s = timeout_s or self.default_timeout_s
@@ -796,12 +802,36 @@ class Cluster:
             current = self.backend.leader(key)
             return current is None or current.name != leader
 
-        self.wait_until(is_deposed, f"{leader} steps down or is replaced", timeout_s)
+        self._wait_for_election(is_deposed, f"{leader} steps down or is replaced", timeout_s)
 
     def wait_until_converged(self, timeout_s: Seconds | None = None) -> None:
-        """Wait up to `timeout_s` until all running members follow one leader and have applied its whole log."""
+        """Wait up to `timeout_s` until all running members follow one leader and have applied its whole log.
+
+        Some systems catch up only with the next write. From half of `timeout_s` on, this therefore writes new keys,
+        and it suffices that every member has applied one of those.
+        """
         what = "all running members have applied one log and follow one leader"
-        self.wait_until(lambda: has_converged(self.backend), what, timeout_s)
+        self.wait_until(Convergence(self.backend, self._late_probes(timeout_s)).is_reached, what, timeout_s)
+
+    def _late_probes(self, timeout_s: float | None) -> Probes:
+        """Return the probes for a wait of a test. They begin late, because the test does not expect them."""
+        probes = Probes(self.backend, default_workload(self.backend) if self.supports("single_writes") else None)
+        timeout_s = self.default_timeout_s if timeout_s is None else timeout_s
+        probes.postpone(timeout_s * self.plan.settings.wait_factor / 2)
+        return probes
+
+    def _wait_for_election(self, condition: Callable[[], T | None], what: str, timeout_s: float | None) -> T:
+        """Wait as `wait_until` does, and probe the nodes if no request has completed meanwhile."""
+        since_s = self.now_s
+        probes = self._late_probes(timeout_s)
+
+        def poll() -> T | None:
+            result = condition()
+            if not result and probes.are_due and not self.history.completed_since(math.nextafter(since_s, math.inf)):
+                probes.send(filter(self.is_running, self.nodes))
+            return result
+
+        return self.wait_until(poll, what, timeout_s)
 
     def wait_until_faults_hit(self, links: Collection[Link] | None = None, timeout_s: Seconds | None = None) -> None:
         """Wait up to `timeout_s` until a fault has affected a message on one of `links` (default: all between nodes).

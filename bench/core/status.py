@@ -114,6 +114,21 @@ def have_converged(statuses: Mapping[str, NodeStatus | None]) -> bool:
     return leader is not None and leader.applied_index >= leader.last_index and lagging(statuses) == (leader.name,)
 
 
+def have_applied(statuses: Mapping[str, NodeStatus | None], leader: NodeStatus, index: int) -> bool:
+    """Return whether all members in `statuses` follow the leader, and have applied one log at least up to `index`."""
+    digests: dict[int, str] = {}
+    for name in set(leader.members).intersection(statuses):
+        status = statuses[name]
+        if status is None:
+            return False
+        if not status.has_log:
+            continue
+        has_same_log = digests.setdefault(status.applied_index, status.log_digest) == status.log_digest
+        if status.leader != leader.name or status.applied_index < index or not has_same_log:
+            return False
+    return True
+
+
 def lagging(statuses: Mapping[str, NodeStatus | None]) -> tuple[str, ...]:
     """Return the leader and the members whose view differs from its own. Without a leader, return all nodes."""
     leader = leader_among(statuses.values())

@@ -444,6 +444,14 @@ class EndingBegan(Record, frozen=True):
     """The system's client functions for this kind of workload."""
 
 
+class Probed(NodeRecord, frozen=True):
+    """The first response to a `client` that wrote only because the state of a wait had not come."""
+
+    client: int
+
+    phrase = "was sent a write, because the bench was still waiting"
+
+
 class BareMajority(Record, frozen=True):
     """The end of a pause of all voters except `nodes`, which began at `since_s`.
 

@@ -13,10 +13,12 @@ from bench.backend.protocol import RETRY_RATE, Backend
 from bench.checkers.liveness import liveness_deadline_s
 from bench.core.errors import WaitTimeoutError
 from bench.core.operations import Join, Request
-from bench.core.status import NodeStatus, divergence, have_converged, lagging, leader_among
-from bench.core.timeline import BareMajority, Converged, EndingBegan, Stall
+from bench.core.status import divergence, lagging
+from bench.core.timeline import BareMajority, EndingBegan, Stall
 from bench.core.workload import NextRead, OpGenerator, Rate, Workload, until_done
+from bench.ending.convergence import Convergence, has_converged, running_statuses
 from bench.ending.obligations import CLUSTER, RESTART_OF_ALL, Duty, Obligations, Row, State, summarize
+from bench.ending.probes import Probes
 from faults.nodes import NodeState
 from faults.phrases import listed
 
@@ -28,28 +30,6 @@ MAX_READERS = 8
 """Maximum number of concurrent clients per node that send the final reads."""
 OPTIONAL = ("leader", "one_leader", "identical_nodes", "pause", *RESTART_OF_ALL)
 """The capabilities on which the obligations depend."""
-
-
-def has_converged(backend: Backend) -> bool:
-    """Return whether all running members follow one leader and have applied its whole log.
-
-    If so, they have every write acknowledged before the call; the timeline records this for checking later reads.
-    Nodes that report no applied index only need to respond and agree on the leader, and nothing is recorded.
-    """
-    since_s = backend.now_s
-    statuses = _running_statuses(backend)
-    if not backend.supports("leader"):
-        return None not in statuses.values()
-    converged = have_converged(statuses)
-    leader = leader_among(statuses.values())
-    if converged and leader is not None and backend.supports("applied_index"):
-        members = tuple(node for node in leader.members if node in statuses)
-        backend.timeline.record(Converged(backend.now_s, since_s, members))
-    return converged
-
-
-def _running_statuses(backend: Backend) -> dict[str, NodeStatus | None]:
-    return {node: backend.status(node) for node in backend.nodes if backend.processes.is_running(node)}
 
 
 def stall_timeout_s(backend: Backend) -> float:
@@ -93,6 +73,12 @@ class Attempt:
         self._serving: set[str] = set()
         """The nodes that have served a read since they last refused one."""
         self._rotation = itertools.count()
+        self._convergence = Convergence(backend, self._new_probes())
+        self._idle_probes = self._new_probes()
+        """The probes for rows that have no requests of their own. They are due once nothing has progressed."""
+
+    def _new_probes(self) -> Probes:
+        return Probes(self._backend, None if "workload" in self._began.lacks else self._workload)
 
     def run(self) -> float:
         """Work off the open rows, and return the time at which there were none. Raises StallError."""
@@ -113,6 +99,7 @@ class Attempt:
                 continue
             if len(self._progress) > earlier_progress:
                 earlier_progress = len(self._progress)
+                self._idle_probes.postpone()
                 self._deadline_s = max(self._deadline_s, backend.deadline_s(self._timeout_s))
             elif backend.awake_s >= self._deadline_s:
                 raise self._stall_at([row for row in rows if row.state is State.REFUSED] or rows)
@@ -147,6 +134,21 @@ class Attempt:
             raise self._stall(f"{listed(down)} exited again after a restart", down)
         elif writers:
             self._write_on_bare_majority(writers, table)
+        elif self._idle_probes.are_due:
+            self._probe_while_open(rows)
+
+    def _probe_while_open(self, rows: Sequence[Row]) -> None:
+        """Write until one of the rows changes, such as that of an evicted member. These writes are no progress."""
+        backend = self._backend
+        probes = self._idle_probes
+        while set(rows) <= set(self._table().service_rows):
+            if backend.awake_s >= self._deadline_s:
+                raise self._stall_at(rows)
+            if probes.are_due:
+                probes.send(running_statuses(backend))
+            backend.pass_time(backend.now_s + RETRY_RATE.pause_s)
+            backend.poll_statuses(at_once=True)
+        probes.finish()
 
     # Stalls
 
@@ -169,11 +171,12 @@ class Attempt:
     def _converge(self) -> None:
         """Wait until all members have applied the same log and the configuration has their real addresses."""
         backend = self._backend
+        self._postpone_probes()
         with ExitStack() as joins:
             corrected_s: dict[str, float] = {}
             while True:
                 has_started = self._start_members()
-                if not has_started and not self._misaddressed_members() and has_converged(backend):
+                if not has_started and not self._misaddressed_members() and self._convergence.is_reached():
                     break
                 self._check_enough_members_run()
                 self._check_deadline()
@@ -186,6 +189,15 @@ class Attempt:
                 backend.pass_time(backend.now_s + POLL_S)
         self._check_enough_members_run()
         backend.poll_statuses(at_once=True)
+
+    def _postpone_probes(self) -> None:
+        """Let the members converge by themselves at first. A traced node must do so, so it gets only late probes."""
+        backend = self._backend
+        if backend.supports("traces"):
+            last_deadline_s = self._deadline_s - liveness_deadline_s(backend.plan.settings)
+            self._convergence.probes.postpone(last_deadline_s - backend.awake_s)
+        else:
+            self._convergence.probes.postpone()
 
     def _start_members(self) -> bool:
         """Start each member that is down, once. Return whether there was one."""
@@ -212,7 +224,7 @@ class Attempt:
         backend = self._backend
         if backend.awake_s < self._deadline_s:
             return
-        statuses = _running_statuses(backend)
+        statuses = running_statuses(backend)
         if silent := [node for node in backend.roster().members if node in statuses and not statuses[node]]:
             raise self._stall(f"{listed(silent)} did not respond", silent)
         raise self._stall(divergence(statuses.values()), lagging(statuses))
@@ -230,6 +242,7 @@ class Attempt:
         """Send each node a new write, all at once, and return whether one was acknowledged."""
         write = self._workload.write
         assert write is not None
+        self._convergence = Convergence(self._backend, self._new_probes())  # Its goal must include these writes.
         names = [f"end-{next(self._backend.client_numbers)}" for _ in nodes]
         if "one_leader" in self._began.lacks:  # With shards, only a name that goes to all nodes surely meets its owner.
             requests = [write(names[0], name) for name in names]

@@ -3,8 +3,6 @@
 The ending decides nothing. It records the outcome of a stall, and `bench.checkers.liveness` turns that into a finding.
 """
 
-import itertools
-import random
 from collections.abc import Sequence
 from enum import Enum, auto
 
@@ -23,9 +21,10 @@ from bench.core.timeline import (
     select,
 )
 from bench.core.verdict import Verdict
-from bench.core.workload import OpGenerator, Rate, Workload
+from bench.core.workload import Rate, Workload
 from bench.ending.attempt import POLL_S, Attempt, StallError, new_ending, stall_timeout_s
 from bench.ending.obligations import RESTART_OF_ALL
+from bench.ending.probes import new_writer
 from bench.user_code.timeouts import TimeLimitError
 from bench.workloads import default_workload
 from faults.kinds import Crash, DamagedFile
@@ -174,22 +173,11 @@ class Ending:
         """Keep a client on each node (by default, all) until a write is acknowledged. Return False at the deadline."""
         backend = self._backend
         workload = self._workload
-
-        def new_writer() -> OpGenerator:
-            number = next(backend.client_numbers)
-            if workload.write is None:
-                yield from workload.generator(number, random.Random(number))
-                return
-            for attempt in itertools.count():
-                operation = yield workload.write(f"probe-{number}-{attempt}", "kept")
-                if operation.ok:
-                    return
-
         if not all(map(backend.supports, workload.needs)):
             return False
         deadline_s = backend.deadline_s(stall_timeout_s(backend))
         targets = backend.with_clients(nodes or backend.nodes)
-        writers = [backend.client_group([new_writer()], [node], WRITE_RATE) for node in targets]
+        writers = [backend.client_group([new_writer(backend, workload)], [node], WRITE_RATE) for node in targets]
         for writer in writers:
             writer.start(at_once=True)
 

@@ -93,7 +93,7 @@ class Obligations:
         self._unread: dict[tuple[str, ...], Sequence[Request]] = {}
         self.roster = Roster.of(evidence)
         self.since_s = max(began.at_s, healed_s(evidence))
-        recent = [op for op in evidence.history if op.invoked_s >= self.since_s and op.client >= began.first_client]
+        recent = [op for op in _sent_for_rows(began, evidence) if op.invoked_s >= self.since_s]
         self._writes = [op for op in recent if workload.write and op.request.access is Access.WRITE]
         self._reads = [op for op in recent if op.request.access is not Access.ADMIN and op not in self._writes]
         self.servers = [
@@ -403,9 +403,15 @@ def obligations(evidence: Evidence) -> list[Row]:
     return Obligations(evidence, began, WORKLOADS.get(began.workload) or _users_workload(began, evidence)).rows()
 
 
+def _sent_for_rows(began: EndingBegan, evidence: Evidence) -> Iterator[Operation]:
+    """Yield the ending's operations without its probes, which a node may refuse while it recovers."""
+    probes = {probe.client for probe in evidence.records(timeline.Probed)}
+    return (op for op in evidence.history if op.client >= began.first_client and op.client not in probes)
+
+
 def _users_workload(began: EndingBegan, evidence: Evidence) -> Workload:
     """Return a stand-in for the user's workload, which is code. Its final reads are those that the ending has sent."""
-    sent = (op.request for op in evidence.history if op.client >= began.first_client)
+    sent = (op.request for op in _sent_for_rows(began, evidence))
     reads = list(dict.fromkeys(request for request in sent if request.access is not Access.ADMIN))
     return replace(KEY_VALUE[0], name=began.workload, write=None, read=None, unread=each_served(lambda _: reads))
 

@@ -19,7 +19,7 @@ from bench.core.status import NodeStatus
 from bench.core.timeline import Status
 from bench.core.verdict import Visibility
 from bench.core.workload import ClientState, Rate
-from bench.ending.attempt import has_converged
+from bench.ending.convergence import has_converged
 from bench.simulated.clients import SimulatedClientGroup
 from bench.simulated.invariants import Invariants
 from bench.simulated.mechanisms import SimulatedDisks, SimulatedLinks, SimulatedProcesses

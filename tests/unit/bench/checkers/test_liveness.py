@@ -21,6 +21,7 @@ from bench.core.schedule import Schedule
 from bench.core.timeline import (
     ApplicationStarted,
     BenchFailed,
+    BenchStalled,
     Bypassed,
     EndingFinished,
     Exited,
@@ -442,7 +443,24 @@ def test_until_restart_covers_no_outage_after_the_restart(
     expected = entries("expected = [{ outage = 'any', log = 'x', until = 'restart' }]")
     lines = [Logged(at_s, "n2", "x", matches=("x",)) for at_s in logged_s]
     ended = EndingFinished(51.0, 10.0, Stall(30.0, "n2 did not respond", ("n2",)), outcome)
-    assert service_recovers(Evidence((), {}, (*lines, Started(40, "n2"), ended), expected=expected)).verdict == verdict
+    evidence = Evidence(tuple(requests()), {}, (*lines, Started(40, "n2"), ended), expected=expected)
+    assert service_recovers(evidence).verdict == verdict
+
+
+def test_a_stall_of_the_bench_is_no_outage_and_hides_none_that_outlasts_it() -> None:
+    stall = BenchStalled(15, 3, 12)
+    before = requests(2, 3)
+    in_flight = [Operation(0, "n1", PUT, LOST, 2.5, 15)]
+    recovers = before + in_flight + requests(15, 17) + requests(17, 30, OK)
+    assert check_history(recovers).verdict is Verdict.OUTAGE
+    assert check_history(recovers, stall).verdict is Verdict.VALID
+    assert check_history(before + in_flight + requests(15), stall).verdict is Verdict.OUTAGE
+
+
+def test_a_stall_of_the_bench_is_listed_as_not_tested() -> None:
+    findings = check_all([], evidence_of(LED, BenchStalled(15, 3, 12)))
+    (finding,) = (finding for finding in findings if "stalled for 12.0 s" in finding.reason)
+    assert finding.verdict is Verdict.SKIPPED
 
 
 def test_an_outage_names_the_later_ones() -> None:
@@ -515,7 +533,25 @@ def hang_disk(cluster: SimulatedCluster, leader: str) -> None:
 
 def check_recovery(outcome: StallOutcome | None, expected: tuple[Expected, ...] = ()) -> Finding:
     ended = EndingFinished(51.0, 10.0, Stall(30.0, "n2 did not respond") if outcome else None, outcome)
-    return service_recovers(Evidence((), {}, (ended,), expected=expected))
+    return service_recovers(Evidence(tuple(requests()), {}, (ended,), expected=expected))
+
+
+@pytest.mark.parametrize(
+    ("history", "records", "verdict"),
+    [
+        ([], [], "UNKNOWN"),
+        (requests(10, 15), [], "UNKNOWN"),
+        (requests(31, 40), [], "UNKNOWN"),
+        (requests(25, 30), [], "OUTAGE"),
+        (requests(10, 15), [BenchStalled(29, 15, 14)], "OUTAGE"),
+        ([], [Exited(29, "n2")], "OUTAGE"),
+    ],
+)
+def test_a_missed_deadline_is_an_outage_only_with_requests_or_a_node_that_is_down(
+    history: list[Operation], records: list[Record], verdict: str
+) -> None:
+    ended = EndingFinished(51.0, 10.0, Stall(30.0, "n2 lags", ("n2",)), StallOutcome.RESTART_DID_NOT_HELP)
+    assert service_recovers(Evidence(tuple(history), {}, (*records, ended))).verdict == verdict
 
 
 @pytest.mark.parametrize(

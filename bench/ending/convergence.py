@@ -1,0 +1,81 @@
+"""The condition that all members have caught up with the leader."""
+
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from bench.backend.protocol import Backend
+from bench.core.status import NodeStatus, have_applied, have_converged, lagging, leader_among
+from bench.core.timeline import Converged
+from bench.ending.probes import Probes
+
+
+def has_converged(backend: Backend) -> bool:
+    """Return whether all running members follow one leader and have applied its whole log.
+
+    If so, they have every write acknowledged before the call; the timeline records this for checking later reads.
+    Nodes that report no applied index only need to respond and agree on the leader, and nothing is recorded.
+    """
+    since_s = backend.now_s
+    statuses = running_statuses(backend)
+    if not backend.supports("leader"):
+        return None not in statuses.values()
+    converged = have_converged(statuses)
+    leader = leader_among(statuses.values())
+    if converged and leader is not None and backend.supports("applied_index"):
+        members = tuple(node for node in leader.members if node in statuses)
+        backend.timeline.record(Converged(backend.now_s, since_s, members))
+    return converged
+
+
+def running_statuses(backend: Backend) -> dict[str, NodeStatus | None]:
+    """Return the status of each node that is neither down nor paused."""
+    return {node: backend.status(node) for node in backend.nodes if backend.processes.is_running(node)}
+
+
+class _Goal(NamedTuple):
+    """The end of a leader's log after a probe was acknowledged."""
+
+    leader: str
+    term: int
+    last_index: int
+
+
+class Convergence:
+    """The condition `has_converged` for a wait, which sends `probes` to the leader and to the nodes that lag.
+
+    Some clusters are never level, because each entry carries the commit index of the one before. So it also suffices
+    that every member has applied the log that the leader had after a probe. That is no proof for later reads.
+    """
+
+    def __init__(self, backend: Backend, probes: Probes) -> None:
+        self._backend = backend
+        self.probes = probes
+        self._goal: _Goal | None = None
+
+    def is_reached(self) -> bool:
+        """Poll the nodes once, and send the probes that are due."""
+        backend = self._backend
+        probes = self.probes
+        was_idle = probes.are_idle
+        if has_converged(backend):
+            probes.finish()
+            return was_idle or has_converged(backend)
+        if not probes.are_due:
+            return False
+        has_written = probes.has_written  # First, so that the leader's status is from after that write.
+        statuses = running_statuses(backend)
+        if has_written and self._has_reached_goal(statuses):
+            probes.finish()
+            return True
+        probes.send(lagging(statuses) if backend.supports("one_leader") else statuses)
+        return False
+
+    def _has_reached_goal(self, statuses: Mapping[str, NodeStatus | None]) -> bool:
+        leader = leader_among(statuses.values())
+        if leader is None:
+            return False
+        goal = self._goal
+        if goal is None or (goal.leader, goal.term) != (leader.name, leader.term):
+            goal = _Goal(leader.name, leader.term, max(leader.last_index, leader.applied_index))
+            self._goal = goal
+        return have_applied(statuses, leader, goal.last_index)

@@ -1,0 +1,143 @@
+"""No wait depends on progress that a cluster makes only with the next write, and a real outage is still found."""
+
+import random
+from collections.abc import Callable
+from dataclasses import replace
+
+import pytest
+
+from bench.checkers.liveness import service_recovers
+from bench.cluster import Cluster
+from bench.core.errors import WaitTimeoutError
+from bench.core.operations import Access
+from bench.core.status import NodeStatus, to_record
+from bench.core.timeline import EndingFinished, Probed, select
+from bench.core.verdict import Verdict
+from bench.core.workload import OpGenerator, Workload, each_served
+from bench.ending.ending import Ending, EndingMode
+from bench.ending.obligations import obligations_are_met
+from bench.simulated.backend import SimulatedBackend
+from bench.workloads import WORKLOADS
+from bench.workloads.key_value.durability import acknowledged_writes_survive
+from bench.workloads.key_value.requests import Freshness, Get, Put
+from tests.plans import plan
+
+Distortion = Callable[[NodeStatus, int], NodeStatus]
+"""Returns the status that a node reports, given its true one and the number of writes since the distortion began."""
+
+
+class Distorted(SimulatedBackend):
+    """A cluster without traces, whose statuses are those of another kind of system once `distort` is called."""
+
+    distortion: Distortion | None = None
+    earlier_writes = 0
+
+    def distort(self, distortion: Distortion) -> None:
+        self.distortion = distortion
+        self.earlier_writes = len(self.history.writes)
+
+    def why_unsupported(self, need: str) -> str | None:
+        return "it has none" if need == "traces" else super().why_unsupported(need)
+
+    def status(self, node: str, key: str = "") -> NodeStatus | None:
+        status = super().status(node, key)
+        if status is None or self.distortion is None:
+            return status
+        return self.distortion(status, len(self.history.writes) - self.earlier_writes)
+
+    def poll_statuses(self, *, at_once: bool = False) -> None:
+        if at_once and (leader := self.leader()):
+            self.timeline.record(to_record(leader.name, leader, self.now_s, self.now_s, always_has_term=True))
+
+
+def commits_with_the_next_write(status: NodeStatus, writes: int) -> NodeStatus:
+    return status if writes else replace(status, last_index=status.last_index + 1)
+
+
+def elects_on_demand(status: NodeStatus, writes: int) -> NodeStatus:
+    return status if writes else replace(status, role="Follower", leader=None)
+
+
+def followers_stay_one_behind(status: NodeStatus, _: int) -> NodeStatus:
+    return status if status.role == "Leader" else replace(status, applied_index=status.applied_index - 1, log_digest="")
+
+
+def followers_are_stuck(status: NodeStatus, _: int) -> NodeStatus:
+    return status if status.role == "Leader" else replace(status, applied_index=1, log_digest="")
+
+
+def a_follower_is_evicted(status: NodeStatus, _: int) -> NodeStatus:
+    followers = [node for node in status.addresses if node != status.leader]
+    return replace(status, addresses={node: at for node, at in status.addresses.items() if node != followers[-1]})
+
+
+CORRECT = [commits_with_the_next_write, elects_on_demand, followers_stay_one_behind]
+
+
+def distorted(distortion: Distortion) -> Cluster:
+    backend = Distorted(plan(3, seed=1))
+    cluster = Cluster(backend)
+    backend.start_all()
+    cluster.put("x", "1")
+    cluster.wait_until_converged()
+    backend.distort(distortion)
+    return cluster
+
+
+def end(cluster: Cluster, workload: Workload | None = None) -> list[Verdict]:
+    Ending(cluster.backend, cluster.injector, workload).run(EndingMode.QUICK)
+    evidence = cluster.backend.evidence()
+    return [service_recovers(evidence).verdict, obligations_are_met(evidence)[0].verdict]
+
+
+@pytest.mark.parametrize("distortion", CORRECT)
+def test_the_ending_writes_to_a_cluster_that_does_not_converge_by_itself(distortion: Distortion) -> None:
+    cluster = distorted(distortion)
+    assert end(cluster) == [Verdict.VALID, Verdict.VALID]
+    assert acknowledged_writes_survive(cluster.backend.evidence()).verdict is Verdict.VALID
+
+
+def test_a_workload_without_single_writes_is_probed_with_its_own_requests() -> None:
+    read = Get("x", Freshness.LINEARIZABLE)
+
+    def generator(client: int, _: random.Random) -> OpGenerator:
+        while True:
+            yield read
+            yield Put("x", str(client))
+
+    unread = each_served(lambda _: [read])
+    workload = replace(WORKLOADS["keys"], name="own", generator=generator, write=None, read=None, unread=unread)
+    assert end(distorted(commits_with_the_next_write), workload) == [Verdict.VALID, Verdict.VALID]
+
+
+@pytest.mark.parametrize("distortion", [followers_are_stuck, a_follower_is_evicted])
+def test_a_member_that_writes_do_not_bring_back_is_an_outage(distortion: Distortion) -> None:
+    cluster = distorted(distortion)
+    recovery, _ = end(cluster)
+    (ended,) = select(cluster.timeline, EndingFinished)
+    assert recovery is Verdict.OUTAGE
+    assert ended.stall is not None
+    writes = (op for op in cluster.history if op.request.access is Access.WRITE)
+    assert any(ended.stall.at_s - 5 < write.invoked_s < ended.stall.at_s for write in writes)
+
+
+@pytest.mark.parametrize("distortion", CORRECT)
+def test_the_waits_of_a_test_write_if_their_state_does_not_come(distortion: Distortion) -> None:
+    cluster = distorted(distortion)
+    cluster.wait_for_leader()
+    cluster.wait_until_converged()
+    assert any(select(cluster.timeline, Probed))
+
+
+def test_a_wait_for_convergence_fails_if_writes_do_not_help() -> None:
+    with pytest.raises(WaitTimeoutError):
+        distorted(followers_are_stuck).wait_until_converged()
+
+
+def test_a_cluster_that_converges_by_itself_gets_no_probe() -> None:
+    cluster = distorted(lambda status, _: status)
+    cluster.restart("leader")
+    cluster.wait_for_leader()
+    cluster.wait_until_converged()
+    assert end(cluster) == [Verdict.VALID, Verdict.VALID]
+    assert not any(select(cluster.timeline, Probed))
