@@ -25,7 +25,7 @@ BOOT_CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 """Unlike the monotonic clock, CLOCK_BOOTTIME also advances while the machine is suspended."""
 
 
-class Gap(NamedTuple):
+class StallPeriod(NamedTuple):
     """One stall, on the monotonic clock."""
 
     since_s: float
@@ -38,7 +38,7 @@ class Clock:
     """The readings of the monotonic clock, and the gaps between them. Thread-safe."""
 
     def __init__(self) -> None:
-        self.gaps: list[Gap] = []
+        self.periods: list[StallPeriod] = []
         self._stalled_s = 0.0
         self._watchers = 0
         self._last_s = (0.0, 0.0)
@@ -56,7 +56,7 @@ class Clock:
             if self._watchers and lasted_s > MIN_STALL_S:
                 since_s = min(last_s + TICK_S, now_s)
                 self._stalled_s += now_s - since_s
-                self.gaps.append(Gap(since_s, now_s, lasted_s))
+                self.periods.append(StallPeriod(since_s, now_s, lasted_s))
             return now_s, self._stalled_s
 
     @contextlib.contextmanager
@@ -88,10 +88,10 @@ def stalled_s() -> float:
     return lost_s
 
 
-def gaps() -> list[Gap]:
+def periods() -> list[StallPeriod]:
     """Return the stalls so far, in order."""
     CLOCK.read()
-    return list(CLOCK.gaps)
+    return list(CLOCK.periods)
 
 
 def wait(event: threading.Event, timeout_s: float) -> bool:

@@ -148,6 +148,25 @@ def new_history_and_timeline(recorder: Recorder | None, clock: Callable[[], floa
     return History(recorder.add_to_history), timeline
 
 
+class DeadlineClock:
+    """The clock of all deadlines. `read` returns a backend's `now_s`, and the seconds of stalls to subtract from it."""
+
+    def __init__(self, read: Callable[[], tuple[float, float]]) -> None:
+        self._read = read
+
+    @property
+    def awake_s(self) -> float:
+        """A time that runs like `Backend.now_s`, but stands still while the machine stalls."""
+        now_s, stalled_s = self._read()
+        return now_s - stalled_s
+
+    @property
+    def stalled_s(self) -> float:
+        """The seconds by which `awake_s` is behind `Backend.now_s`."""
+        _, stalled_s = self._read()
+        return stalled_s
+
+
 class Backend(abc.ABC):
     """The nodes, links, clients and clock of one cluster.
 
@@ -181,6 +200,7 @@ class Backend(abc.ABC):
         self.nodes = plan.nodes
         self.history = history
         self.timeline = timeline
+        self.clock = DeadlineClock(self._read_clock)
         self.mechanisms = mechanisms
         self.processes = mechanisms.processes
         self.disks = mechanisms.disks
@@ -223,19 +243,13 @@ class Backend(abc.ABC):
     def now_s(self) -> float:
         """Seconds since the start of the run."""
 
-    @property
-    def awake_s(self) -> float:
-        """The clock of all deadlines. It runs like `now_s`, but stands still while the machine stalls."""
-        return self.now_s
-
-    @property
-    def stalled_s(self) -> float:
-        """The seconds by which `awake_s` is behind `now_s`."""
-        return 0.0
+    def _read_clock(self) -> tuple[float, float]:
+        """Return `now_s`, and the seconds of stalls to subtract from it."""
+        return self.now_s, 0.0
 
     def deadline_s(self, timeout_s: float) -> float:
         """Return the `awake_s` at the end of a wait that begins now, or once nodes and links had time to return."""
-        return self.awake_s + timeout_s
+        return self.clock.awake_s + timeout_s
 
     @abc.abstractmethod
     def pass_time(self, until_s: float) -> None:
@@ -377,7 +391,7 @@ class Backend(abc.ABC):
     @contextlib.contextmanager
     def requesting(self, target: str, request: Request, until_s: float) -> Iterator[None]:
         """Send a request now, and retry until it succeeds, the block ends, or `awake_s` is near `until_s`."""
-        generator = until_done(request, lambda: self.awake_s + RETRY_RATE.pause_s < until_s)
+        generator = until_done(request, lambda: self.clock.awake_s + RETRY_RATE.pause_s < until_s)
         group = self.client_group([generator], [target], RETRY_RATE)
         group.start(at_once=True)
         try:

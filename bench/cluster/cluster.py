@@ -718,20 +718,20 @@ class Cluster:
         """
         self.injector.keep_on_failure.run_deferred()
         backend = self.backend
-        deadline_s = backend.awake_s + seconds
+        deadline_s = backend.clock.awake_s + seconds
         if until is None:
-            while backend.awake_s < deadline_s:  # In steps, because each notices the nodes that have exited.
-                backend.pass_time(min(self.now_s + MAX_POLL_S, deadline_s + backend.stalled_s))
+            while backend.clock.awake_s < deadline_s:  # In steps, because each notices the nodes that have exited.
+                backend.pass_time(min(self.now_s + MAX_POLL_S, deadline_s + backend.clock.stalled_s))
             return None
         while True:
-            polled_s = backend.awake_s
+            polled_s = backend.clock.awake_s
             if result := until():
                 return result
             if polled_s >= deadline_s:
                 return None
             # Pause for longer after a slow poll, so that polling does not starve the nodes of CPU.
-            pause_s = min(POLL_S + 2 * (backend.awake_s - polled_s), MAX_POLL_S)
-            backend.pass_time(min(self.now_s + pause_s, deadline_s + backend.stalled_s))
+            pause_s = min(POLL_S + 2 * (backend.clock.awake_s - polled_s), MAX_POLL_S)
+            backend.pass_time(min(self.now_s + pause_s, deadline_s + backend.clock.stalled_s))
 
     def wait_until(self, condition: Callable[[], T | None], what: str, timeout_s: Seconds | None = None) -> T:
         """Poll `condition`, and return its first truthy value.

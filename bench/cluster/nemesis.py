@@ -48,7 +48,7 @@ class Nemesis:
     def play(self, *, start_nodes: bool = True) -> None:
         """Start the nodes and run the schedule. A live node that crashes is restarted. Raises ViolationError."""
         schedule = self._case.schedule
-        self._began_s = self._backend.awake_s
+        self._began_s = self._backend.clock.awake_s
         with self._backend.processes.supervised(), ExitStack() as active:
             for action in schedule.faults:
                 self._at(action.at_s, partial(self._begin, action, active))
@@ -71,14 +71,14 @@ class Nemesis:
         queue = self._queue
         while queue and queue[0][0] <= until_s:
             at_s, _, action = heapq.heappop(queue)
-            if self._began_s + at_s > backend.awake_s:
-                backend.pass_time(self._began_s + at_s + backend.stalled_s)
+            if self._began_s + at_s > backend.clock.awake_s:
+                backend.pass_time(self._began_s + at_s + backend.clock.stalled_s)
             action()
-        backend.pass_time(self._began_s + until_s + backend.stalled_s)
+        backend.pass_time(self._began_s + until_s + backend.clock.stalled_s)
 
     def _poll_statuses(self, at_s: float) -> None:
         self._backend.poll_statuses()
-        next_s = max(at_s + STATUS_POLL_S, self._backend.awake_s - self._began_s)
+        next_s = max(at_s + STATUS_POLL_S, self._backend.clock.awake_s - self._began_s)
         self._at(next_s, partial(self._poll_statuses, next_s))
 
     def _start_all(self) -> None:
@@ -90,10 +90,10 @@ class Nemesis:
 
     def _begin(self, action: AnyAction, active: ExitStack) -> None:
         block = active.enter_context(ExitStack())
-        began_s = self._backend.awake_s
+        began_s = self._backend.clock.awake_s
         block.enter_context(self._perform(action))
         if action.BLOCKS:  # Shift the schedule, or later faults would shrink.
-            self._began_s += self._backend.awake_s - began_s
+            self._began_s += self._backend.clock.awake_s - began_s
         self._at(action.at_s + action.for_s, block.close)
 
     def _perform(self, action: AnyAction) -> AbstractContextManager[object]:

@@ -101,7 +101,7 @@ class Attempt:
                 earlier_progress = len(self._progress)
                 self._idle_probes.postpone()
                 self._deadline_s = max(self._deadline_s, backend.deadline_s(self._timeout_s))
-            elif backend.awake_s >= self._deadline_s:
+            elif backend.clock.awake_s >= self._deadline_s:
                 raise self._stall_at([row for row in rows if row.state is State.REFUSED] or rows)
             else:
                 backend.pass_time(backend.now_s + RETRY_RATE.pause_s)
@@ -142,7 +142,7 @@ class Attempt:
         backend = self._backend
         probes = self._idle_probes
         while set(rows) <= set(self._table().service_rows):
-            if backend.awake_s >= self._deadline_s:
+            if backend.clock.awake_s >= self._deadline_s:
                 raise self._stall_at(rows)
             if probes.are_due:
                 probes.send(running_statuses(backend))
@@ -195,7 +195,7 @@ class Attempt:
         backend = self._backend
         if backend.supports("traces"):
             last_deadline_s = self._deadline_s - liveness_deadline_s(backend.plan.settings)
-            self._convergence.probes.postpone(last_deadline_s - backend.awake_s)
+            self._convergence.probes.postpone(last_deadline_s - backend.clock.awake_s)
         else:
             self._convergence.probes.postpone()
 
@@ -222,7 +222,7 @@ class Attempt:
     def _check_deadline(self) -> None:
         """Raise StallError after the deadline, with the reason why the members have not converged."""
         backend = self._backend
-        if backend.awake_s < self._deadline_s:
+        if backend.clock.awake_s < self._deadline_s:
             return
         statuses = running_statuses(backend)
         if silent := [node for node in backend.roster().members if node in statuses and not statuses[node]]:
@@ -261,11 +261,11 @@ class Attempt:
             since_s = backend.now_s
             for node in itertools.cycle(order[:quorum]):
                 is_acknowledged = self._write([node])
-                if is_acknowledged or backend.awake_s >= self._deadline_s:
+                if is_acknowledged or backend.clock.awake_s >= self._deadline_s:
                     break
                 backend.pass_time(backend.now_s + RETRY_RATE.pause_s)
             backend.timeline.record(BareMajority(backend.now_s, since_s, tuple(order[:quorum])))
-        if backend.awake_s >= self._deadline_s:
+        if backend.clock.awake_s >= self._deadline_s:
             refused = [row for row in self._table().service_rows if row.state is State.REFUSED]
             if refused:
                 raise self._stall_at(refused)
@@ -301,7 +301,7 @@ class Attempt:
                 break
         while reads := self._table().unread(node):
             self._read({node: reads})
-            if node not in self._serving or self._backend.awake_s >= self._deadline_s:
+            if node not in self._serving or self._backend.clock.awake_s >= self._deadline_s:
                 # Another node takes that write, so that it does not count as lost. That is no progress.
                 if others := self._serving - {node}:
                     self._read({min(others): reads})
@@ -338,8 +338,8 @@ class Attempt:
     def _follow(self, node: str, request: Request | None, next_read: NextRead) -> None:
         """Read on until the node has no more, refuses, or has only repeated itself for a whole timeout."""
         backend = self._backend
-        until_s = backend.awake_s + self._timeout_s
-        while request is not None and backend.awake_s < until_s:
+        until_s = backend.clock.awake_s + self._timeout_s
+        while request is not None and backend.clock.awake_s < until_s:
             op = backend.call(self._readers[node], node, request)
             if not op.ok:
                 self._serving.discard(node)
@@ -350,7 +350,7 @@ class Attempt:
             step = (node, msgspec.json.encode([request, self._workload.reads_consume and op.value]))
             if step not in self._progress:
                 self._progress.add(step)
-                until_s = backend.awake_s + self._timeout_s
+                until_s = backend.clock.awake_s + self._timeout_s
             request = next_read(op)
 
     def _run(self, clients: Sequence[OpGenerator], nodes: Sequence[str]) -> int:

@@ -184,7 +184,7 @@ class Ending:
         def is_served() -> bool:
             return any(writer.acknowledged() for writer in writers)
 
-        while not is_served() and backend.awake_s < deadline_s:
+        while not is_served() and backend.clock.awake_s < deadline_s:
             backend.poll_statuses()
             backend.pass_time(backend.now_s + POLL_S)
         for writer in writers:

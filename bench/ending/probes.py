@@ -28,7 +28,7 @@ class Probes:
         self._backend = backend
         self._workload = workload
         self._interval_s = liveness_deadline_s(backend.plan.settings) / PROBES_PER_DEADLINE
-        self._due_s = backend.awake_s + self._interval_s
+        self._due_s = backend.clock.awake_s + self._interval_s
         self._last: dict[str, ClientGroup] = {}
         """The client of each node's last probe."""
         self.has_written = False
@@ -36,11 +36,11 @@ class Probes:
 
     def postpone(self, seconds: float | None = None) -> None:
         """Make the next probes due after `seconds`, or else after the usual interval."""
-        self._due_s = self._backend.awake_s + (self._interval_s if seconds is None else seconds)
+        self._due_s = self._backend.clock.awake_s + (self._interval_s if seconds is None else seconds)
 
     @property
     def are_due(self) -> bool:
-        return self._backend.awake_s >= self._due_s
+        return self._backend.clock.awake_s >= self._due_s
 
     @property
     def are_idle(self) -> bool:

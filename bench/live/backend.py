@@ -123,7 +123,7 @@ class LiveBackend(Backend):
         self._backoff_until_s = 0.0
         """The time until which TCP may stay silent after the last heal."""
         self._load_noted_s = 0.0
-        self._stalls_noted = len(stalls.gaps())
+        self._stalls_noted = len(stalls.periods())
         self._stalls_lock = threading.Lock()
         self._nodes: dict[str, LiveNode] = {}
         """Empty until the cluster is opened, which assigns the ports. The parts share this dictionary."""
@@ -249,13 +249,9 @@ class LiveBackend(Backend):
     def now_s(self) -> float:
         return time.monotonic() - self.recording.zero_s
 
-    @property
-    def awake_s(self) -> float:
-        return stalls.awake_s() - self.recording.zero_s
-
-    @property
-    def stalled_s(self) -> float:
-        return stalls.stalled_s()
+    def _read_clock(self) -> tuple[float, float]:
+        monotonic_s, stalled_s = stalls.CLOCK.read()
+        return monotonic_s - self.recording.zero_s, stalled_s
 
     def evidence(self) -> Evidence:
         if self.lifecycle.is_open:
@@ -265,9 +261,9 @@ class LiveBackend(Backend):
     def _record_stalls(self) -> None:
         zero_s = self.recording.zero_s
         with self._stalls_lock:
-            for gap in stalls.gaps()[self._stalls_noted :]:
+            for stall in stalls.periods()[self._stalls_noted :]:
                 self._stalls_noted += 1
-                self.timeline.record(BenchStalled(gap.until_s - zero_s, gap.since_s - zero_s, gap.lasted_s))
+                self.timeline.record(BenchStalled(stall.until_s - zero_s, stall.since_s - zero_s, stall.lasted_s))
 
     def why_unsupported(self, need: str) -> str | None:
         return why_unsupported_here(need, self._spec) or self.system.definition.why_unsupported(need)
@@ -353,7 +349,7 @@ class LiveBackend(Backend):
             self._backoff_until_s = backoff_end_s(self.timeline)
         match record:
             case Started():
-                self._starting_until_s = self.awake_s + self._restart_s
+                self._starting_until_s = self.clock.awake_s + self._restart_s
             case FaultEnded() if any(isinstance(target, Link) for target in record.targets):
                 self.links.scan_in_background()
             case Exited():
@@ -407,7 +403,7 @@ class LiveBackend(Backend):
 
     def deadline_s(self, timeout_s: float) -> float:
         backoff_s = max(0.0, self._backoff_until_s - self.now_s)  # TCP's timers run on during a stall.
-        return max(self.awake_s + backoff_s, self._starting_until_s) + timeout_s
+        return max(self.clock.awake_s + backoff_s, self._starting_until_s) + timeout_s
 
     def pass_time(self, until_s: float) -> None:
         time.sleep(max(0.0, until_s - self.now_s))
@@ -425,18 +421,18 @@ class LiveBackend(Backend):
                 raise DidNotStartError(mistake)
             return result
 
-        return_s = round(self.deadline_s(0) - self.awake_s)  # The time that nodes and links still need to return.
+        return_s = round(self.deadline_s(0) - self.clock.awake_s)  # The time that nodes and links still need to return.
         timeout_s = timeout_s * self.plan.settings.wait_factor + return_s
         return wait_until(poll, what, timeout_s, seen=describe_nodes)
 
     # The first start
 
     def await_started(self) -> float:
-        began_s = self.awake_s
+        began_s = self.clock.awake_s
         self._form_cluster()
         await_healthy_nodes(self, held_back=self._membership.waiting)
         self._on_ready()
-        return self.awake_s - began_s
+        return self.clock.awake_s - began_s
 
     def start_all(self) -> None:
         super().start_all()

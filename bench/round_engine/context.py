@@ -223,10 +223,10 @@ class RoundContext:
 
         The time that this takes goes into `election_s`.
         """
-        since_s = self._cluster.backend.awake_s
+        since_s = self._cluster.backend.clock.awake_s
         others = self._cluster.others(*away)
         self._cluster.wait_for_writes(1, others)
-        self._failovers_s.append(max(self._cluster.backend.awake_s - since_s, self.load.timeout_s))
+        self._failovers_s.append(max(self._cluster.backend.clock.awake_s - since_s, self.load.timeout_s))
         return self.choose_leader(others)
 
     def continue_without(self, nodes: Collection[str]) -> None:

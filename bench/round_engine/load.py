@@ -122,10 +122,10 @@ class Load:
         writes = cluster.history.writes
         interval = cluster.backend.disks.compacts_after() or GUESSED_INTERVAL
         goal = len(writes) + times * interval
-        deadline_s = cluster.backend.awake_s + MAX_COMPACTION_S
+        deadline_s = cluster.backend.clock.awake_s + MAX_COMPACTION_S
 
         def is_done() -> bool:
-            return len(writes) >= goal or bool(until and until()) or cluster.backend.awake_s >= deadline_s
+            return len(writes) >= goal or bool(until and until()) or cluster.backend.clock.awake_s >= deadline_s
 
         def await_write_after(count: int) -> None:
             cluster.wait_until(lambda: len(writes) > count or (until and until()), "the log is compacted")

@@ -30,16 +30,21 @@ def stall(monkeypatch: pytest.MonkeyPatch) -> Iterator[Stall]:
         yield lambda: jumps_s.append(STALL_S)
 
 
-def test_a_stall_is_a_gap_that_the_clock_leaves_out(stall: Stall) -> None:
+def test_a_stall_is_a_period_that_the_clock_leaves_out(stall: Stall) -> None:
     began_s = stalls.awake_s()
     stall()
     assert stalls.awake_s() - began_s < STALL_S / 2
-    assert max(gap.lasted_s for gap in stalls.gaps()) >= STALL_S
+    assert max(period.lasted_s for period in stalls.periods()) >= STALL_S
 
 
 def test_a_wait_does_not_count_a_stall(stall: Stall) -> None:
-    polls = iter([stall, lambda: None, lambda: "done"])
-    assert wait_until(lambda: next(polls)(), "the third poll", STALL_S / 2) == "done"
+    results = [None, None, "done"]
+
+    def poll() -> str | None:
+        stall()
+        return results.pop(0)
+
+    assert wait_until(poll, "the third poll", STALL_S / 2) == "done"
 
 
 def test_a_time_limit_does_not_count_a_stall(stall: Stall) -> None:
