@@ -37,6 +37,8 @@ CHECK = "healthy_majority_is_available"
 RECOVERY = "service_recovers"
 SETTLING_S = 10.0
 """Twice the time for which a busy machine or a real disk can stall."""
+MIN_SILENCE_S = 4.0
+"""An ending polls statuses between its requests. On a busy machine, that can outlast a deadline at a low patience."""
 MAX_RESPONSES = 4
 """The number of distinct responses that a finding lists for each node."""
 DURATION = re.compile(r" after [\d.]+ s")
@@ -200,7 +202,7 @@ def _was_tried(ended: EndingFinished, stall: Stall, evidence: Evidence) -> bool:
     if not completed_s:
         return False
     idle_s = awake_between(evidence.timeline, min(max(completed_s), stall.at_s), stall.at_s)
-    return idle_s <= liveness_deadline_s(evidence.settings)
+    return idle_s <= max(liveness_deadline_s(evidence.settings), MIN_SILENCE_S)
 
 
 def _outage_of_ending(ended: EndingFinished, stall: Stall, evidence: Evidence) -> Outage:

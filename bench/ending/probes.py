@@ -16,6 +16,8 @@ from bench.core.workload import OpGenerator, Rate, Workload
 
 PROBES_PER_DEADLINE = 5
 """The probes within the deadline of an outage. Most states come before the first one, so most waits write nothing."""
+MIN_INTERVAL_S = 0.5
+"""At a low patience, more probes would slow down the nodes that start, and leave many keys to read."""
 MAX_REQUESTS = 20
 """The limit for one probe of a user's workload, whose generator may yield other requests before a write."""
 POLL_S = 0.01
@@ -27,7 +29,7 @@ class Probes:
     def __init__(self, backend: Backend, workload: Workload | None) -> None:
         self._backend = backend
         self._workload = workload
-        self._interval_s = liveness_deadline_s(backend.plan.settings) / PROBES_PER_DEADLINE
+        self._interval_s = max(liveness_deadline_s(backend.plan.settings) / PROBES_PER_DEADLINE, MIN_INTERVAL_S)
         self._due_s = backend.clock.awake_s + self._interval_s
         self._last: dict[str, ClientGroup] = {}
         """The client of each node's last probe."""
