@@ -33,13 +33,13 @@ class UnrecordedWrite(NamedTuple):
 
 
 class UnrecordedWrites:
-    """The unrecorded writes of a run. For a user's own check, every operation in the history counts as recorded."""
+    """The unrecorded writes of a run. With `knows_all_calls`, they are for a check that reads every `Invoke`."""
 
-    def __init__(self, evidence: Evidence, *, for_own_check: bool = False) -> None:
+    def __init__(self, evidence: Evidence, *, knows_all_calls: bool = False) -> None:
         declarations = list(evidence.records(KeysShared))
         self._shared = [pattern for declaration in declarations for pattern in declaration.patterns]
         self._writes = list(_relayed_writes(evidence))
-        if for_own_check:
+        if knows_all_calls:
             self._writes = [write for write in self._writes if not write.request.is_in_block]
         else:
             self._writes += _unknown_calls(evidence)

@@ -14,7 +14,7 @@ from bench.analysis.periods import fault_periods
 from bench.checkers.circumstances import with_consequences, with_notes
 from bench.checkers.client_errors import unless_client_error
 from bench.checkers.fault_coverage import faults_hit, some_fault_hit
-from bench.checkers.unrecorded import UnrecordedWrites, unless_explained, unrecorded_writes, with_note_on_blocks
+from bench.checkers.unrecorded import UnrecordedWrites, unless_explained, with_note_on_blocks
 from bench.core.evidence import Evidence
 from bench.core.verdict import Check, Finding, Verdict, Visibility, amiss, combined
 from bench.core.workload import Workload
@@ -105,9 +105,10 @@ def _despite_other_clients(violation: Finding, check: AnyCheck, evidence: Eviden
     workload = next((workload for workload in WORKLOADS.values() if check in workload.all_checks), None)
     if workload is not None:
         check_again = partial(workload.despite_other_clients, lambda part: run(check, part)[0], evidence)
-        finding = unless_explained(violation, unrecorded_writes(evidence), check_again)
+        writes = UnrecordedWrites(evidence, knows_all_calls=not workload.request_types)
+        finding = unless_explained(violation, writes, check_again)
     elif name_of(check).startswith(USER_PREFIX) and (violation.operations or violation.check == OWN_CHECK):
-        finding = unless_explained(violation, UnrecordedWrites(evidence, for_own_check=True), lambda _: None)
+        finding = unless_explained(violation, UnrecordedWrites(evidence, knows_all_calls=True), lambda _: None)
     else:
         return violation
     return with_note_on_blocks(finding, evidence)
