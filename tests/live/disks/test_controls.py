@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import signal
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -244,7 +245,7 @@ def test_a_node_that_exits_just_after_a_disk_fault_is_restarted_even_if_the_next
         assert isinstance(cluster, LiveCluster)
         with cluster.inject(FailedFsync("n1")):
             cluster.client("n1").put("a", "lost")
-        psutil.Process(cluster.backend.processes["n1"].pid).terminate()
+        psutil.Process(cluster.backend.processes["n1"].pid).send_signal(signal.SIGHUP)  # SIGTERM would be a fault.
         wait_until(lambda: not cluster.is_running("n1"), "n1 exits", 20)
         cluster.begin(SlowDisk("n1", 1))
         cluster.wait_until(lambda: cluster.client("n1").put("a", "value").ok, "n1 serves again")

@@ -98,6 +98,7 @@ def test_hits_of_a_cut_survive_kill_and_pause_of_the_sender(cluster: LiveCluster
     leader = cluster.wait_for_leader()
     target, *others = sorted(cluster.nodes, key=lambda node: node == leader)
     for silence in (cluster.restart, cluster.pause):
+        cluster.wait_until_converged()  # After a cut, TCP can stay silent for longer than the next one lasts.
         with cluster.network.cutting([Link(node, target) for node in others]):
             writer = cluster.put("k", "kept", among=others)
             silence(writer)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import re
 import shutil
+import signal
 import socket
 import textwrap
 from collections.abc import Callable
@@ -413,7 +414,7 @@ def test_a_node_that_joins_again_is_a_member_and_must_keep_running(tmp_path: Pat
     with unopened(plan(2, system=web_servers(tmp_path)), tmp_path / "runs", toxiproxy) as found, found:
 
         def crash() -> None:
-            psutil.Process(found.backend.processes["n1"].pid).kill()
+            psutil.Process(found.backend.processes["n1"].pid).send_signal(signal.SIGHUP)  # SIGKILL would be a fault.
             found.wait_until(lambda: not found.is_running("n1"), "n1 has exited")
 
         client = found.client("n2")
@@ -424,7 +425,7 @@ def test_a_node_that_joins_again_is_a_member_and_must_keep_running(tmp_path: Pat
         assert no_node_crashes(found.backend.evidence())[0].verdict is Verdict.VALID
         assert "n1" in found.backend.roster().members
         crash()
-        with pytest.raises(NodeCrashedError, match="n1 exited with status -9"):
+        with pytest.raises(NodeCrashedError, match="n1 exited with status -1"):
             found.wait_until(lambda: False, "the crash ends this wait")
 
 

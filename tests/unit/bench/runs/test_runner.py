@@ -314,7 +314,7 @@ def test_interrupted_run_is_stored_as_unknown(tmp_path: Path) -> None:
     (stored,) = store.runs_in(tmp_path).runs
     findings = stored.findings()
     assert findings is not None
-    assert findings.online == (Finding("outcome", Verdict.UNKNOWN, "interrupted"),)
+    assert findings.online == (Finding("outcome", Verdict.UNKNOWN, "interrupted", is_amiss=True),)
     assert (stored.manifest.verdict, recheck(stored).agrees) == (Verdict.UNKNOWN, True)
 
 

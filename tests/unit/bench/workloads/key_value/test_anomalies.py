@@ -164,7 +164,7 @@ def test_only_a_node_that_keeps_crashing_explains_an_outage(exit_s: float, verdi
 
 def test_an_outage_shows_what_each_node_responded() -> None:
     refusal = Response(Outcome.UNKNOWN, "status 503", message="no leader")
-    history = [OLD, *(at(at_s, Put("k", "x"), refusal, node="n3") for at_s in (11, 12))]
+    history = [OLD, *(at(at_s, Put("k", "x"), refusal, node="n3") for at_s in (28, 29))]
     (finding,) = findings_of(
         history, EndingFinished(60, 10, Stall(30, "n3 did not serve", ("n3",)), StallOutcome.RESTART_DID_NOT_HELP)
     )
