@@ -16,13 +16,14 @@ from typing import NamedTuple
 
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Invoke, Outcome
-from bench.core.timeline import KeysShared, RecordingBegan, UnrecordedRequest, UnrecordedResponse
+from bench.core.timeline import AddressDiscovered, KeysShared, RecordingBegan, UnrecordedRequest, UnrecordedResponse
 from bench.core.verdict import Finding, Verdict
 from bench.core.workload import WasWritten
 from faults.phrases import counted
 
 DECLARE = "say which keys other clients write, as in cluster.share_keys({})"
 RECORD = "put its writes inside `cluster.record`, and connect to client_address(node, recorded=True)"
+DISCOVERY = "one whose response names an address that the bench does not watch"
 SEPARATOR = re.compile(r"[\W_]")
 
 
@@ -61,7 +62,7 @@ class UnrecordedWrites:
         if not write.request.is_understood:
             self._anywhere.add(write)
         for key in write.request.keys:
-            for name in names_without_prefixes(key):
+            for name in _names_without_prefixes(key):
                 self._by_bare_name[name].add(write)
 
     @property
@@ -112,7 +113,7 @@ class _Periods:
         return count > 0 and self._latest_ends_s[count - 1] >= since_s
 
 
-def names_without_prefixes(key: str) -> list[str]:
+def _names_without_prefixes(key: str) -> list[str]:
     """Return the names that a client file may have for a key, if it adds a prefix: "a/b" gives "a/b" and "b"."""
     return [key, *(key[separator.end() :] for separator in SEPARATOR.finditer(key))]
 
@@ -121,19 +122,27 @@ def _relayed_writes(evidence: Evidence) -> Iterator[UnrecordedWrite]:
     responses = {response.number: response for response in evidence.records(UnrecordedResponse)}
     for request in evidence.records(UnrecordedRequest):
         response = responses.get(request.number)
-        if not (response and response.is_refusal and request.is_understood):
+        if not (response and response.is_refusal) or request.is_in_block:  # The block may claim that it succeeded.
             yield UnrecordedWrite(request, response.at_s if response else math.inf)
+    for discovery in evidence.records(AddressDiscovered):
+        yield UnrecordedWrite(UnrecordedRequest(discovery.at_s, discovery.node, -1, DISCOVERY), math.inf)
 
 
 def _unknown_calls(evidence: Evidence) -> Iterator[UnrecordedWrite]:
     """Yield a write of any key for each call of a function that no workload knows, unless a relay has seen it."""
-    relayed_s = sorted(request.at_s for request in evidence.records(UnrecordedRequest) if request.is_in_block)
+    relayed = sorted((each for each in evidence.records(UnrecordedRequest) if each.is_in_block), key=_time_of)
     for op in evidence.history:
         if not isinstance(op.request, Invoke) or op.request.access is not Access.WRITE or op.outcome is Outcome.FAILED:
             continue
-        if bisect.bisect_left(relayed_s, op.invoked_s) == bisect.bisect_right(relayed_s, op.completed_s):
+        first = bisect.bisect_left(relayed, op.invoked_s, key=_time_of)
+        meanwhile = relayed[first : bisect.bisect_right(relayed, op.completed_s, key=_time_of)]
+        if not any(request.ranges or any(key in op.request.arguments for key in request.keys) for request in meanwhile):
             request = UnrecordedRequest(op.invoked_s, op.node, number=-1, command=op.request.function)
             yield UnrecordedWrite(request, op.completed_s if op.ok else math.inf)
+
+
+def _time_of(request: UnrecordedRequest) -> float:
+    return request.at_s
 
 
 def unless_explained(

@@ -409,7 +409,7 @@ class UnrecordedRequest(NodeRecord, frozen=True):
     is_understood: bool = False
     """Whether it changes nothing but `keys` and `ranges`."""
     is_in_block: bool = False
-    """Whether it came inside `Cluster.record`, for a function that only the user's own checks can know."""
+    """Whether it came inside a block of `Cluster.record`, which then does not tell the built-in checks what it does."""
 
 
 class UnrecordedResponse(Record, frozen=True):
@@ -417,6 +417,10 @@ class UnrecordedResponse(Record, frozen=True):
 
     number: int
     is_refusal: bool = False
+
+
+class AddressDiscovered(NodeRecord, frozen=True):
+    """A response that tells another client of a port without a relay. That client may write anything there."""
 
 
 class KeysShared(Record, frozen=True):
@@ -624,7 +628,16 @@ def _concrete(kind: type[Record]) -> Any:
 
 AnyRecord = _concrete(Record)
 R = TypeVar("R", bound=Record)
-FREQUENT = (Status, StateDigest, Logged, UnrecordedRequest, UnrecordedResponse, Overloaded, Commanded)
+FREQUENT = (
+    Status,
+    StateDigest,
+    Logged,
+    UnrecordedRequest,
+    UnrecordedResponse,
+    AddressDiscovered,
+    Overloaded,
+    Commanded,
+)
 """The records whose number grows with the time or with the requests, even without faults."""
 
 

@@ -13,10 +13,9 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from functools import partial
 
-from bench.checkers.unrecorded import names_without_prefixes
 from bench.core.history import History
 from bench.core.operations import Invoke, Outcome, Request
-from bench.core.timeline import Timeline, UnrecordedRequest, UnrecordedResponse
+from bench.core.timeline import AddressDiscovered, Timeline, UnrecordedRequest, UnrecordedResponse
 from bench.systems.protocol import NodePlan
 from bench.systems.wire.connection import DecodedConnection
 from bench.systems.wire.decoder import Complete, Write, ignore
@@ -24,15 +23,12 @@ from bench.workloads.key_value.requests import REQUEST_TYPES, WriteRequest
 from faults.links import CLIENT, Link, Route
 from faults.network.relay import Relay
 
-DISCOVERY = Write("a request whose response names an address that the bench does not watch")
-"""Stands for all that the client may send to that address."""
-
 
 class ExternalClients:
-    """The relays in front of the nodes. `put_path` is that of the system's definition."""
+    """The relays in front of the nodes. `put_request` is that of the system's definition."""
 
-    def __init__(self, history: History, timeline: Timeline, put_path: str) -> None:
-        self.put_path = put_path
+    def __init__(self, history: History, timeline: Timeline, put_request: str) -> None:
+        self.put_request = put_request
         self.messages = Counter[Link]()
         """The chunks that have passed each link. Unlike the kernel's counters, they outlast a close."""
         self._history = history
@@ -76,29 +72,35 @@ class ExternalClients:
         if any(_describes(request, write) for request in blocks):
             return ignore
         number = next(self._numbers)
-        is_in_block = any(isinstance(request, Invoke) for request in blocks)
         reach = (write.command, write.keys, write.ranges, write.is_understood)
-        self._timeline.record(UnrecordedRequest(self._timeline.clock(), link.target, number, *reach, is_in_block))
+        self._timeline.record(UnrecordedRequest(self._timeline.clock(), link.target, number, *reach, bool(blocks)))
         return partial(self._complete, number)
 
     def _complete(self, number: int, outcome: Outcome) -> None:
         self._timeline.record(UnrecordedResponse(self._timeline.clock(), number, outcome is Outcome.FAILED))
 
-    def names_unwatched_port(self, response: bytes) -> bool:
-        return self._unwatched_port is not None and self._unwatched_port.search(response) is not None
+    def note_discovery(self, node: str, response: bytes) -> bool:
+        """Record it if the response names a client port without a relay, and return whether it does."""
+        if self._unwatched_port is None or not self._unwatched_port.search(response):
+            return False
+        self._timeline.record(AddressDiscovered(self._timeline.clock(), node))
+        return True
 
 
 def _describes(recorded: Request, write: Write) -> bool:
     """Return whether the checks of the built-in workloads see the write as this recorded request."""
     if not isinstance(recorded, REQUEST_TYPES):
         return not isinstance(recorded, Invoke)
+    if not isinstance(recorded, WriteRequest):
+        return not write.command
     if not write.keys and not write.ranges:
         return True  # The bytes cannot tell, so the user's word counts.
-    if not isinstance(recorded, WriteRequest):
+    keys = {key.removeprefix("/") for key in write.keys}  # ZooKeeper's drivers add that slash.
+    items = [item for item in recorded.items if item.key.removeprefix("/") in keys]
+    if write.ranges or len(items) < len(keys):
         return False
-    is_conditional = any(item.expected_index is not None for item in recorded.items)
-    has_same_keys = all(set(recorded.objects) & set(names_without_prefixes(key)) for key in write.keys)
-    return has_same_keys and (write.is_plain or is_conditional)
+    is_conditional = any(item.expected_index is not None for item in items)
+    return is_conditional or all(write.plain_as == ("delete" if item.value is None else "put") for item in items)
 
 
 class _Connection:
@@ -107,7 +109,7 @@ class _Connection:
     def __init__(self, clients: ExternalClients, link: Link) -> None:
         self._clients = clients
         self._link = link
-        self._decoded = DecodedConnection(partial(clients.report, link), clients.put_path)
+        self._decoded = DecodedConnection(partial(clients.report, link), clients.put_request)
         self._looks_for_addresses = link.source == CLIENT  # All connections of an application pass a relay.
 
     def on_request(self, chunk: bytes) -> None:
@@ -117,6 +119,5 @@ class _Connection:
     def on_response(self, chunk: bytes) -> None:
         self._clients.messages[self._link.reverse] += 1
         self._decoded.on_response(chunk)
-        if self._looks_for_addresses and self._clients.names_unwatched_port(chunk):
+        if self._looks_for_addresses and self._clients.note_discovery(self._link.target, chunk):
             self._looks_for_addresses = False
-            self._clients.report(self._link, DISCOVERY)

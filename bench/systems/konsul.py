@@ -35,7 +35,7 @@ class KonsulDefinition(SystemDefinition):
 
     both_ways = False
     http_scheme = "http"
-    put_path = "/kv/{key}"
+    put_request = "PUT /kv/{key}"
     guarantees: Mapping[str, str] = {
         "deletes": "strict",
         "monotonic_reads": "all",

@@ -158,8 +158,8 @@ class SystemDefinition(abc.ABC):
     """The exits, log lines and outages that are by design."""
     http_scheme = ""
     """The scheme of the URL that is shown for a node, or "" unless clients use HTTP."""
-    put_path = ""
-    """The path of an HTTP request that writes a key, as in ``/kv/{key}``. It is "" unless a GET changes nothing."""
+    put_request = ""
+    """The HTTP request that writes a key, as in ``PUT /kv/{key}``. It is "" unless a GET changes nothing."""
     both_ways = True
     """Whether a node may also send on connections that its peer opened."""
     joins_before_start = False

@@ -55,7 +55,7 @@ class Definition(SystemDefinition):
         self.expected = description.expected
         self.nodes = len(self.roles) or description.nodes
         self.http_scheme = "" if description.put is None else description.scheme
-        self.put_path = _put_path(description)
+        self.put_request = _put_request(description)
         self.checksummed_files = description.checksummed_files
         self.joins_before_start = description.join_arguments is not None
         self.description = description
@@ -295,11 +295,11 @@ def _functions_of_closest_workload(served: set[str]) -> list[str]:
     return max(candidates, key=lambda functions: len(served.intersection(functions)) / len(functions))
 
 
-def _put_path(description: Description) -> str:
-    """Return the path of `put`, unless a request to it may also be a read."""
+def _put_request(description: Description) -> str:
+    """Return the method and the path of `put`, unless such a request may also be a read."""
     put = description.put
     get = description.get
     if put is None or put.method.upper() == "GET":
         return ""
     is_shared = get is not None and get.path == put.path and get.method.upper() != "GET"
-    return "" if is_shared else put.path
+    return "" if is_shared else f"{put.method.upper()} {put.path}"

@@ -8,14 +8,14 @@ from bench.systems.wire.decoder import Decoder, Incoming, Parser, Report, Write
 
 
 class DecodedConnection:
-    """Passes each write in a connection's bytes to `report`. `put_path` is that of `HttpDecoder`. Thread-safe.
+    """Passes each write in a connection's bytes to `report`. `put_request` is that of `HttpDecoder`. Thread-safe.
 
     In an unknown protocol, and after bytes that do not fit a known one, every request may write anything.
     """
 
-    def __init__(self, report: Report, put_path: str) -> None:
+    def __init__(self, report: Report, put_request: str) -> None:
         self._report = report
-        self._put_path = put_path
+        self._put_request = put_request
         self._lock = threading.Lock()
         self._has_begun = False
         self._use(_Opaque(report))
@@ -38,7 +38,7 @@ class DecodedConnection:
         if grpc.BEGINNING.match(first):
             return grpc.GrpcDecoder(self._report)
         if http.BEGINNING.match(first):
-            return http.HttpDecoder(self._report, self._put_path)
+            return http.HttpDecoder(self._report, self._put_request)
         if resp.BEGINNING.match(first):
             return resp.RespDecoder(self._report)
         if zookeeper.BEGINNING.match(first):

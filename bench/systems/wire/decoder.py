@@ -1,7 +1,7 @@
 """The interface of a decoder, and the stream of bytes that it reads."""
 
 from collections.abc import Callable, Generator
-from typing import NamedTuple, NoReturn, Protocol, TypeVar
+from typing import Literal, NamedTuple, NoReturn, Protocol, TypeVar
 
 from bench.core.operations import Outcome
 
@@ -20,8 +20,10 @@ class Write(NamedTuple):
     """Further keys, from the first of each pair up to the second. An empty second one means no end."""
     is_understood: bool = False
     """Whether it changes nothing but `keys` and `ranges`."""
-    is_plain: bool = False
-    """Whether it only sets or deletes its keys, without a condition or a time to live."""
+    plain_as: Literal["put", "delete", ""] = ""
+    """The function that it is the same as, if it has no condition and no time to live."""
+    is_conditional: bool = False
+    """Whether its response can say that it has changed nothing."""
 
 
 Complete = Callable[[Outcome], None]

@@ -24,6 +24,8 @@ FIELDS = {
     "operation": {2: "requestput", 3: "requestdeleterange", 4: "requesttxn"},
 }
 """The fields of each message that decide what it writes, by their numbers."""
+SUCCEEDED = 2
+"""The number of this field of a transaction's response."""
 VARINT, LENGTH_DELIMITED = 0, 2
 """The only wire types in these messages."""
 
@@ -38,12 +40,26 @@ def write_in_protobuf(method: str, body: bytes) -> Write:
     return _write_of(method.lower(), _from_protobuf(method.lower(), body))
 
 
+def has_failed_in_json(response: bytes) -> bool:
+    """Return whether a whole HTTP response says that the condition of a transaction did not hold."""
+    return response.rstrip().endswith(b"}") and not re.search(rb'"succeeded":\s*true', response)
+
+
+def has_failed_in_protobuf(response: bytes) -> bool:
+    """Return the same for a whole message of gRPC."""
+    return (SUCCEEDED, 1) not in _protobuf_fields(response)
+
+
 def _write_of(method: str, request: Message) -> Write:
     changes = list(_changes(method, request))
     keys = tuple(as_key(change.get("key", b"")) for change in changes if not change.get("rangeend"))
     ranges = tuple(_range_of(change) for change in changes if change.get("rangeend"))
     has_option = any(request.get(name) not in (None, 0, "0") for name in ("lease", "ignorevalue", "ignorelease"))
-    return Write(method, keys, ranges, is_understood=True, is_plain=method != "txn" and not ranges and not has_option)
+    write = Write(method, keys, ranges, is_understood=True)
+    if method == "txn":
+        writes_otherwise = any(_changes(method, {"failure": request.get("failure", ())}))
+        return write._replace(is_conditional=not writes_otherwise)
+    return write if ranges or has_option else write._replace(plain_as="put" if method == "put" else "delete")
 
 
 def _changes(method: str, request: Message) -> Iterator[Message]:

@@ -39,7 +39,7 @@ class GrpcDecoder:
         self._headers = hpack.Decoder()
         self._incomplete: dict[int, tuple[str, bytearray]] = {}
         """The method and the bytes so far of each write whose request is still arriving."""
-        self._pending: dict[int, Complete] = {}
+        self._pending: dict[int, tuple[Write, Complete]] = {}
 
     def parse_requests(self, stream: Incoming) -> Parser[NoReturn]:
         yield from stream.take(len(PREFACE))
@@ -58,7 +58,10 @@ class GrpcDecoder:
         while True:
             frame = yield from _take_frame(stream)
             if frame.type == DATA and frame.call in self._pending:
-                self._pending.pop(frame.call)(Outcome.OK)
+                write, complete = self._pending.pop(frame.call)
+                message = _whole_message(frame.payload)
+                has_failed = write.is_conditional and message and etcd.has_failed_in_protobuf(message)
+                complete(Outcome.FAILED if has_failed else Outcome.OK)
 
     def _on_call(self, call: int, path: str) -> None:
         if write := etcd.WRITES.fullmatch(path):
@@ -69,14 +72,22 @@ class GrpcDecoder:
     def _on_data(self, frame: Frame) -> None:
         method, received = self._incomplete[frame.call]
         received += frame.payload
-        if len(received) < MESSAGE_HEADER.size:
-            return
-        is_compressed, length = MESSAGE_HEADER.unpack_from(received)
-        if len(received) >= MESSAGE_HEADER.size + length:
+        message = _whole_message(bytes(received))
+        if message is not None:
             del self._incomplete[frame.call]
-            message = bytes(received[MESSAGE_HEADER.size :])
-            write = Write(method) if is_compressed else etcd.write_in_protobuf(method, message)
-            self._pending[frame.call] = self._report(write)
+            write = etcd.write_in_protobuf(method, message)
+            self._pending[frame.call] = write, self._report(write)
+
+
+def _whole_message(received: bytes) -> bytes | None:
+    """Return the message, or None if a part is missing. Raises ValueError if it is compressed."""
+    if len(received) < MESSAGE_HEADER.size:
+        return None
+    is_compressed, length = MESSAGE_HEADER.unpack_from(received)
+    if is_compressed:
+        raise ValueError("the message is compressed")
+    message = received[MESSAGE_HEADER.size :]
+    return message if len(message) >= length else None
 
 
 def _take_frame(stream: Incoming) -> Parser[Frame]:

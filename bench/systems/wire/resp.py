@@ -1,8 +1,9 @@
 """The protocol of Redis and Valkey, RESP2 and RESP3 (https://redis.io/docs/latest/develop/reference/protocol-spec)."""
 
+import hashlib
 import re
 from collections import deque
-from typing import NoReturn
+from typing import NamedTuple, NoReturn
 
 from bench.core.operations import Outcome
 from bench.systems.wire.decoder import Complete, Incoming, Parser, Report, Write, as_key, ignore
@@ -11,12 +12,11 @@ BEGINNING = re.compile(rb"\*\d|[A-Za-z]+( [ -~]*)?\r\n")
 """An array, or an inline command."""
 _READS = """
     ASKING AUTH COMMAND DBSIZE DISCARD ECHO EXEC HELLO INFO LASTSAVE MULTI PING QUIT READONLY READWRITE ROLE SELECT
-    TIME UNWATCH WAIT WAITAOF WATCH PSUBSCRIBE PUBLISH PUBSUB PUNSUBSCRIBE SPUBLISH SSUBSCRIBE SUBSCRIBE SUNSUBSCRIBE
-    UNSUBSCRIBE DUMP EXISTS EXPIRETIME KEYS MEMORY OBJECT PEXPIRETIME PTTL RANDOMKEY SCAN TOUCH TTL TYPE BITCOUNT
-    BITPOS GET GETBIT GETRANGE MGET STRLEN HEXISTS HGET HGETALL HKEYS HLEN HMGET HRANDFIELD HSCAN HSTRLEN HVALS LINDEX
-    LLEN LPOS LRANGE SCARD SDIFF SINTER SISMEMBER SMEMBERS SMISMEMBER SRANDMEMBER SSCAN SUNION ZCARD ZCOUNT ZMSCORE
-    ZRANGE ZRANGEBYSCORE ZRANK ZREVRANGE ZREVRANGEBYSCORE ZREVRANK ZSCAN ZSCORE XINFO XLEN XPENDING XRANGE XREAD
-    XREVRANGE EVAL_RO EVALSHA_RO FCALL_RO SCRIPT SLOWLOG
+    TIME UNWATCH WAIT WAITAOF WATCH PUBLISH PUBSUB SPUBLISH DUMP EXISTS EXPIRETIME KEYS MEMORY OBJECT PEXPIRETIME PTTL
+    RANDOMKEY SCAN TOUCH TTL TYPE BITCOUNT BITPOS GET GETBIT GETRANGE MGET STRLEN HEXISTS HGET HGETALL HKEYS HLEN
+    HMGET HRANDFIELD HSCAN HSTRLEN HVALS LINDEX LLEN LPOS LRANGE SCARD SDIFF SINTER SISMEMBER SMEMBERS SMISMEMBER
+    SRANDMEMBER SSCAN SUNION ZCARD ZCOUNT ZMSCORE ZRANGE ZRANGEBYSCORE ZRANK ZREVRANGE ZREVRANGEBYSCORE ZREVRANK ZSCAN
+    ZSCORE XINFO XLEN XPENDING XRANGE XREAD XREVRANGE EVAL_RO EVALSHA_RO FCALL_RO SCRIPT SLOWLOG
 """
 READS = frozenset(_READS.split())
 """The commands that change no key by themselves."""
@@ -34,16 +34,35 @@ _WRITES_OF_ONE_KEY = """
 """
 KEY_POSITIONS = {
     **dict.fromkeys(_WRITES_OF_ONE_KEY.split(), slice(1)),
-    **dict.fromkeys(("BLMOVE", "BRPOPLPUSH", "COPY", "LMOVE", "RENAME", "RENAMENX", "RPOPLPUSH", "SMOVE"), slice(2)),
+    **dict.fromkeys(("BLMOVE", "BRPOPLPUSH", "LMOVE", "RENAME", "RENAMENX", "RPOPLPUSH", "SMOVE"), slice(2)),
     **dict.fromkeys(("BLPOP", "BRPOP", "BZPOPMAX", "BZPOPMIN"), slice(-1)),
     **dict.fromkeys(("DEL", "UNLINK"), slice(None)),
     **dict.fromkeys(("MSET", "MSETNX"), slice(None, None, 2)),
+    "COPY": slice(1, 2),
 }
 """The arguments of each writing command that are keys."""
+CONDITIONAL = re.compile(r"COPY|DEL|GETDEL|GETEX|M?SETNX|PERSIST|P?EXPIRE(AT)?|RENAMENX|SET|UNLINK")
+"""The commands that have changed nothing if their reply is one of `NOTHING`, unless SET has the option GET."""
+NOTHING = (b":0", b"$-1", b"*-1", b"_")
+SUBSCRIPTION = re.compile(r"[PS]?(UN)?SUBSCRIBE")
+"""The replies to these are pushed, and do not pair with commands."""
 SCRIPTS = ("EVAL", "EVALSHA", "FCALL")
 """These declare their keys, but can write others too."""
-REFUSAL = re.compile(rb"-(ASK|CLUSTERDOWN|LOADING|MASTERDOWN|MOVED|NOAUTH|NOPERM|NOREPLICAS|OOM|READONLY|WRONGTYPE)\b")
+SCRIPT_CALL = re.compile(rb"""\.p?call\b(?:\(\s*["'](\w+))?""")
+"""A call in a script, with its command if that is a constant."""
+REFUSAL = re.compile(
+    rb"-(ASK|CLUSTERDOWN|EXECABORT|LOADING|MASTERDOWN|MOVED|NOAUTH|NOPERM|NOREPLICAS|NOSCRIPT|OOM|READONLY|WRONGTYPE)\b"
+    rb"|-ERR (invalid expire|no such key|syntax error|unknown command|value is not|wrong number)"
+)
 """The errors that a server sends in place of running a command. Any other may be a timeout."""
+_reading_scripts: set[bytes] = set()
+"""The digests of the loaded scripts that only read. A client may call one over another connection."""
+
+
+class _Pending(NamedTuple):
+    complete: Complete = ignore
+    is_conditional: bool = False
+    is_discard: bool = False
 
 
 class RespDecoder:
@@ -51,41 +70,49 @@ class RespDecoder:
 
     def __init__(self, report: Report) -> None:
         self._report = report
-        self._pending: deque[Complete] = deque()
+        self._pending: deque[_Pending] = deque()
+        self._queued: list[Complete] = []
+        """The commands of a transaction, which take effect at its EXEC."""
         self._database = "0"
 
     def parse_requests(self, stream: Incoming) -> Parser[NoReturn]:
         while True:
             words = yield from _take_command(stream)
-            if words:
-                write = self._write_of(as_key(words[0]).upper(), words[1:])
-                self._pending.append(self._report(write) if write else ignore)
+            command = as_key(words[0]).upper() if words else ""
+            if not command or SUBSCRIPTION.fullmatch(command):
+                continue
+            if write := self._write_of(command, words[1:]):
+                self._pending.append(_Pending(self._report(write), write.is_conditional))
+            else:
+                self._pending.append(_Pending(is_conditional=command == "EXEC", is_discard=command == "DISCARD"))
 
     def parse_responses(self, stream: Incoming) -> Parser[NoReturn]:
-        queued: list[Complete] = []  # The commands of a transaction take effect at its EXEC.
         while True:
             head = yield from _take_reply(stream)
             is_pushed = head.startswith(b">") or not self._pending
-            if is_pushed:
-                continue
-            complete = self._pending.popleft()
-            if head == b"+QUEUED":
-                queued.append(complete)
-            elif REFUSAL.match(head):
-                complete(Outcome.FAILED)
-            elif not head.startswith((b"-", b"!")):
-                for each in (*queued, complete):
-                    each(Outcome.OK)
-                queued.clear()
+            if not is_pushed:
+                self._on_reply(self._pending.popleft(), head)
+
+    def _on_reply(self, pending: _Pending, head: bytes) -> None:
+        if head == b"+QUEUED":
+            self._queued.append(pending.complete)
+            return
+        is_refused = REFUSAL.match(head) and b" script" not in head  # A script may fail after its first write.
+        has_failed = is_refused or pending.is_discard or (pending.is_conditional and head in NOTHING)
+        if has_failed or not head.startswith((b"-", b"!")):
+            for complete in (*self._queued, pending.complete):
+                complete(Outcome.FAILED if has_failed else Outcome.OK)
+        self._queued.clear()
 
     def _write_of(self, command: str, arguments: list[bytes]) -> Write | None:
         if command == "SELECT":
             self._database = as_key(arguments[0])
+        if command == "SCRIPT" and arguments[0].upper() == b"LOAD" and _only_reads(arguments[1]):
+            _reading_scripts.add(hashlib.sha1(arguments[1], usedforsecurity=False).hexdigest().encode())
         if _is_read(command, arguments):
             return None
         if command in KEY_POSITIONS:
-            is_plain = command in ("DEL", "UNLINK", "MSET") or (command == "SET" and len(arguments) == 2)
-            return Write(command, self._keys(arguments[KEY_POSITIONS[command]]), is_understood=True, is_plain=is_plain)
+            return self._write_of_keys(command, arguments)
         if command == "FLUSHALL" or (command == "FLUSHDB" and self._database == "0"):
             return Write(command, ranges=(("", ""),), is_understood=True)
         if command in SCRIPTS:
@@ -93,14 +120,28 @@ class RespDecoder:
             return Write(command, self._keys(arguments[2 : 2 + count]))
         return Write(command)
 
+    def _write_of_keys(self, command: str, arguments: list[bytes]) -> Write:
+        write = Write(command, self._keys(arguments[KEY_POSITIONS[command]]), is_understood=True)
+        returns_old_value = command == "SET" and b"GET" in map(bytes.upper, arguments[2:])
+        write = write._replace(is_conditional=bool(CONDITIONAL.fullmatch(command)) and not returns_old_value)
+        if command == "MSET" or (command == "SET" and len(arguments) == 2):
+            return write._replace(plain_as="put")
+        return write._replace(plain_as="delete") if command in ("DEL", "UNLINK") else write
+
     def _keys(self, names: list[bytes]) -> tuple[str, ...]:
         prefix = "" if self._database == "0" else f"{self._database}/"
         return tuple(prefix + as_key(name) for name in names)
 
 
+def _only_reads(script: bytes) -> bool:
+    return all(as_key(command).upper() in READS for command in SCRIPT_CALL.findall(script))
+
+
 def _is_read(command: str, arguments: list[bytes]) -> bool:
     if command in READING_SUBCOMMANDS:
         return READING_SUBCOMMANDS[command].fullmatch(as_key(arguments[0]).upper()) is not None
+    if command in ("EVAL", "EVALSHA"):
+        return _only_reads(arguments[0]) if command == "EVAL" else arguments[0].lower() in _reading_scripts
     return command in READS or (command == "GETEX" and len(arguments) == 1)
 
 

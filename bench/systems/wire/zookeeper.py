@@ -2,6 +2,7 @@
 
 import re
 import struct
+from functools import partial
 from typing import NoReturn
 
 from bench.core.operations import Outcome
@@ -17,8 +18,9 @@ WRITES = {1: "create", 15: "create", 2: "delete", 5: "setData"}
 REFUSALS = frozenset((-101, -102, -103, -108, -110, -111))
 """No such znode, not authorized, wrong version, ephemeral parent, znode exists, and znode not empty."""
 ANY_VERSION = -1
-PERSISTENT, EPHEMERAL = 0, 1
-"""Modes of a creation. The others add a number to the name, or a time to live."""
+PERSISTENT = 0
+SEQUENTIAL = (2, 3)
+"""Modes of a creation. A sequential one adds a number to the name."""
 INT = struct.Struct("!i")
 REQUEST_HEADER = struct.Struct("!ii")
 """The number of the request, and its operation."""
@@ -58,14 +60,22 @@ class ZooKeeperDecoder:
         path = as_key(arguments[INT.size : INT.size + length])
         (last,) = INT.unpack(arguments[-INT.size :])
         keys = (path.removeprefix("/"), path)
-        if command != "create" or last == PERSISTENT:
-            is_plain = command == "create" or last == ANY_VERSION
-            self._pending[number] = self._report(Write(command, keys, is_understood=True, is_plain=is_plain))
-        elif last == EPHEMERAL:  # It never completes, because the znode can vanish at any time.
-            self._report(Write(command, keys, is_understood=True))
-        else:
-            numbered = tuple((f"{key}0", f"{key}:") for key in keys)  # The colon follows the digits.
-            self._report(Write(command, keys, numbered, is_understood=True))
+        write = Write(command, keys, is_understood=True)
+        if command != "create" and last == ANY_VERSION:
+            write = write._replace(plain_as="delete" if command == "delete" else "put")
+        elif command == "create" and last == PERSISTENT:
+            write = write._replace(plain_as="put")
+        elif command == "create" and last in SEQUENTIAL:
+            write = write._replace(keys=(), ranges=tuple((f"{key}0", f"{key}:") for key in keys))  # ":" follows "9".
+        complete = self._report(write)
+        can_vanish = command == "create" and last != PERSISTENT
+        self._pending[number] = partial(_complete_refusal, complete) if can_vanish else complete
+
+
+def _complete_refusal(complete: Complete, outcome: Outcome) -> None:
+    """Leave the creation of an ephemeral znode open if it has succeeded, because its deletion follows at some time."""
+    if outcome is Outcome.FAILED:
+        complete(outcome)
 
 
 def _take_packet(stream: Incoming) -> Parser[bytes]:

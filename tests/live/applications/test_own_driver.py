@@ -83,7 +83,10 @@ def test_correct_tests_pass_without_a_warning(tmp_path: Path) -> None:
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("onlooker", "verdict"),
-    [("db.ping(); db.get('price'); db.incr('visits')", "INVALID"), ("db.eval('return 1', 0)", "UNKNOWN")],
+    [
+        ("db.ping(); db.get('price'); db.incr('visits'); db.setnx('price', 0)", "INVALID"),
+        ("db.config_set('hz', 11)", "UNKNOWN"),
+    ],
 )
 def test_a_lost_write_fails_in_spite_of_another_client(onlooker: str, verdict: str, tmp_path: Path) -> None:
     output = run(LOSS.format(onlooker=onlooker), tmp_path)

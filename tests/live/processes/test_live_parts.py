@@ -131,7 +131,7 @@ def test_links_drop_and_count_datagrams_only_during_a_cut(one: OneNode) -> None:
     class LinksWithoutProxies(LiveLinks):
         faults = ActiveFaults([link], UP, lambda _: None)
 
-    external = ExternalClients(History(), one.timeline, put_path="")
+    external = ExternalClients(History(), one.timeline, put_request="")
     links = LinksWithoutProxies(one.nodes, {}, one.system, one.timeline, seed=0, external=external)
     (drops,) = links.datagram_filters("n2").values()
     hits = links.count_hits([link], LinkState(loss=1.0))

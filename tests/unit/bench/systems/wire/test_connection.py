@@ -1,6 +1,7 @@
 """The bytes of a connection tell which keys it writes. Whatever they do not tell may write anything."""
 
 import base64
+import hashlib
 import json
 import struct
 
@@ -15,14 +16,16 @@ from bench.core.operations import Outcome
 from bench.systems.wire.connection import DecodedConnection
 from bench.systems.wire.decoder import Complete, Write
 
+RETURN = hashlib.sha1(b"return").hexdigest()
+
 
 class Tap:
     """A connection whose requests arrive in pieces, with its writes and their outcomes."""
 
-    def __init__(self, *requests: bytes, put_path: str = "/kv/{key}") -> None:
+    def __init__(self, *requests: bytes, put_request: str = "PUT /kv/{key}") -> None:
         self.writes: list[Write] = []
         self.outcomes: dict[int, Outcome] = {}
-        self.connection = DecodedConnection(self._report, put_path)
+        self.connection = DecodedConnection(self._report, put_request)
         self.connection.on_request(requests[0][:60])
         for byte in b"".join(requests)[min(60, len(requests[0])) :]:
             self.connection.on_request(bytes([byte]))
@@ -37,7 +40,7 @@ class Tap:
         """The written keys and ranges as words. "=" marks a plain write, and "?" one that may write anything."""
         words = []
         for write in self.writes:
-            words += [f"{key}{'=' if write.is_plain else ''}" for key in write.keys]
+            words += [f"{key}{'=' if write.plain_as else ''}" for key in write.keys]
             words += [f"{first}..{end}" for first, end in write.ranges]
             if not write.is_understood:
                 words.append("?")
@@ -93,11 +96,15 @@ def zookeeper(*requests: Create | Delete | GetData | SetData | Transaction) -> b
         (resp("MSET a 1 b 2", "DEL c d", "RENAME e f", "BLPOP g 5"), "a= b= c= d= e f g"),
         (resp("FLUSHALL"), ".."),
         (resp("SELECT 1", "SET a 1", "FLUSHDB"), "1/a= ?"),
-        (resp("EVAL script 1 a b"), "a ?"),
+        (resp("EVAL redis.call('del',KEYS[1]) 1 a b"), "a ?"),
+        (resp("EVAL redis.call(ARGV[1]) 0 FLUSHALL"), "?"),
+        (resp("EVAL redis.call('get',KEYS[1]) 1 a", "SCRIPT LOAD return", f"EVALSHA {RETURN} 1 a", "COPY a b"), "b"),
         (resp("CONFIG SET appendonly no", "REPLICAOF NO ONE", "JSON.SET a . 1"), "? ? ?"),
         (http("GET /kv/a"), ""),
         (http("PUT /kv/a%20b") + http("DELETE /kv/c"), "a b= c="),
-        (http("DELETE /kv/a?recurse"), "a ?"),
+        (http("PUT /kv/a?ttl=5"), "a ?"),
+        (http("DELETE /kv/a?recurse"), "a..a\U0010ffff"),
+        (http("POST /kv/flush"), "?"),
         (http("POST /batch/set"), "?"),
         (http("POST /v3/kv/range", key=b64("a")) + http("POST /v3/lease/grant"), ""),
         (http("POST /v3/kv/put", key=b64("a")) + http("POST /v3/kv/put", key=b64("b"), lease="7"), "a= b"),
@@ -112,7 +119,7 @@ def zookeeper(*requests: Create | Delete | GetData | SetData | Transaction) -> b
         (b"srvr", ""),
         (zookeeper(GetData("/a", None)), ""),
         (zookeeper(SetData("/a", b"1", -1), Delete("/b", 4)), "a= /a= b /b"),
-        (zookeeper(Create("/a", b"", [], 2)), "a /a a0..a: /a0../a:"),
+        (zookeeper(Create("/a", b"", [], 2)), "a0..a: /a0../a:"),
         (zookeeper(Transaction([Delete("/a", -1)])), "?"),
         (b"\x16\x03\x01 the first bytes of TLS", "?"),
         (resp("GET a") + b"*x\r\n", "?"),
@@ -123,7 +130,11 @@ def test_the_requests_tell_what_they_write(requests: bytes, reach: str) -> None:
 
 
 def test_a_get_may_write_unless_the_system_writes_with_another_method() -> None:
-    assert Tap(http("GET /set?key=a"), put_path="").reach == "?"
+    assert Tap(http("GET /set?key=a"), put_request="").reach == "?"
+
+
+CAS = http("POST /v3/kv/txn", success=[{"requestPut": {"key": b64("a")}}])
+GRPC_CAS = grpc(("KV/Txn", field(2, field(2, field(1, b"a")))))
 
 
 @pytest.mark.parametrize(
@@ -135,6 +146,15 @@ def test_a_get_may_write_unless_the_system_writes_with_another_method() -> None:
         (resp("SET a 1"), b">2\r\n+message\r\n+1\r\n", {}),
         (resp("MULTI", "INCR a", "EXEC"), b"+OK\r\n+QUEUED\r\n", {}),
         (resp("MULTI", "INCR a", "EXEC"), b"+OK\r\n+QUEUED\r\n*1\r\n:1\r\n", {0: Outcome.OK}),
+        (resp("SET a 1 NX", "SET a 1 GET"), b"$-1\r\n$-1\r\n", {0: Outcome.FAILED, 1: Outcome.OK}),
+        (resp("DEL a", "DECR a"), b":0\r\n:0\r\n", {0: Outcome.FAILED, 1: Outcome.OK}),
+        (resp("MULTI", "INCR a", "EXEC"), b"+OK\r\n+QUEUED\r\n*-1\r\n", {0: Outcome.FAILED}),
+        (resp("MULTI", "INCR a", "DISCARD"), b"+OK\r\n+QUEUED\r\n+OK\r\n", {0: Outcome.FAILED}),
+        (resp("SUBSCRIBE a", "INCR a"), b">1\r\n+subscribe\r\n-ERR value is not an integer\r\n", {0: Outcome.FAILED}),
+        (CAS, b'HTTP/1.1 200 OK\r\n\r\n{"succeeded":true}', {0: Outcome.OK}),
+        (CAS, b'HTTP/1.1 200 OK\r\n\r\n{"header":{}}', {0: Outcome.FAILED}),
+        (GRPC_CAS, frame(0, 0, 1, b"\0" + packet(b"\x0a\0\x10\x01")), {0: Outcome.OK}),
+        (GRPC_CAS, frame(0, 0, 1, b"\0" + packet(b"\x0a\0")), {0: Outcome.FAILED}),
         (http("PUT /kv/a"), b"HTTP/1.1 200 OK\r\n\r\n", {0: Outcome.OK}),
         (http("PUT /kv/a"), b"HTTP/1.1 307 Temporary Redirect\r\n\r\n", {0: Outcome.FAILED}),
         (http("PUT /kv/a"), b"HTTP/1.1 503 Service Unavailable\r\n\r\n", {}),
