@@ -4,23 +4,32 @@ The kernel lists the connections of all processes. Those of the programs that th
 The bench's own actions bypass the link too, from the process of the test. So a connection of that process counts only
 if it was not opened during an action on that node, and has carried more between such actions than during them.
 
-A connection that opens and closes between two samples, which are 50 ms apart, goes unseen.
+A connection that opens and closes between two samples, which are 50 ms apart, goes unseen, unless the test's own thread
+has opened it. Python reports those to an audit hook.
 """
 
 import contextlib
 import os
+import re
+import sys
 import threading
+import traceback
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
-from typing import NamedTuple
+from functools import cache
+from typing import Any, NamedTuple
+from weakref import WeakSet
 
 import psutil
 
-from faults.links import Address
+from faults.links import LOCALHOST, Address
+from faults.network.listening import is_listening
 from faults.network.sockets import connections, socket_owners
 from faults.processes.managed import was_launched
 
 THIS_PROCESS = "the test's own process"
+LOCAL_NAMES = (LOCALHOST, "localhost")
+LIBRARY = re.compile(r"/lib/python3|-packages/|^<frozen ")
 MAX_COMMAND_CHARS = 60
 """Enough of a command line to recognise its program and script."""
 
@@ -52,6 +61,8 @@ class DirectTraffic:
         """The bytes that each connection has carried between actions; in this process, minus those during actions."""
         self._clients: dict[TcpConnection, str] = {}
         """The process of each connection that has carried between actions, or "" if that is no client."""
+        self._dialled: set[Address] = set()
+        """The watched addresses to which the test's own thread has connected."""
 
     def watch(self, nodes: Mapping[Address, str], is_relay: Callable[[int], bool]) -> dict[Address, str]:
         """Watch these addresses of nodes from now on. Return those of the previous call that a process has used.
@@ -65,7 +76,17 @@ class DirectTraffic:
             self._is_relay = is_relay
             self._carried = {TcpConnection(*ends): count for ends, count in connections(nodes)} if nodes else {}
             self._excess.clear()
-        return {connection.address: client for connection, client in used.items() if not is_relay(connection.inode)}
+            dialled, self._dialled = self._dialled, set()
+        if nodes and self._marks_actions:
+            _watchers().add(self)
+        sampled = {connection.address: client for connection, client in used.items() if not is_relay(connection.inode)}
+        return dict.fromkeys(dialled, THIS_PROCESS) | sampled
+
+    def note_connect(self, host: str, port: int) -> None:
+        """Note a connection that this process is just opening, if the test's own code does so."""
+        address = Address(LOCALHOST, port)
+        if address in self._nodes and host in LOCAL_NAMES and _is_in_test_code() and is_listening(address):
+            self._dialled.add(address)
 
     def sample(self) -> None:
         """Look at the connections, which may close before the next `watch`. Call this periodically."""
@@ -120,6 +141,33 @@ class DirectTraffic:
             self._clients[connection] = client
             if client != THIS_PROCESS:  # What it has carried during actions was not theirs.
                 self._excess[connection] = max(self._excess[connection], 1)
+
+
+@cache
+def _watchers() -> WeakSet[DirectTraffic]:
+    """Return the set whose members hear of each `connect`. The first call installs the hook."""
+    watchers = WeakSet[DirectTraffic]()
+
+    def audit(event: str, arguments: tuple[Any, ...]) -> None:
+        if event == "socket.connect" and threading.current_thread() is threading.main_thread():
+            _, address = arguments
+            if isinstance(address, tuple):
+                for watcher in list(watchers):
+                    watcher.note_connect(*address[:2])
+
+    sys.addaudithook(audit)
+    return watchers
+
+
+def _is_in_test_code() -> bool:
+    """Return whether the innermost caller that is no library, and not this module, is the user's code."""
+    for frame, _ in traceback.walk_stack(None):
+        module = frame.f_globals.get("__name__", "")
+        if module != __name__ and module.partition(".")[0] in ("bench", "faults"):
+            return False
+        if module != __name__ and not LIBRARY.search(frame.f_code.co_filename):
+            return True
+    return False
 
 
 def _describe_client(pids: list[int]) -> str:

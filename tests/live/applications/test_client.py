@@ -1,5 +1,6 @@
 """`client` is a party too: its links have two directions, and a process that avoids them is named."""
 
+import socket
 import subprocess
 import sys
 from collections.abc import Callable
@@ -131,6 +132,16 @@ def test_another_process_that_avoids_a_faulty_link_is_named(port: str, descripti
     assert finding.verdict is Verdict.UNKNOWN, explain(run.stored)
     assert "client->n1 was bypassed" in finding.reason
     assert "-c import socket" in finding.reason
+
+
+def test_one_short_request_of_the_test_past_its_link_is_amiss(tmp_path: Path) -> None:
+    def body(cluster: LiveCluster) -> None:
+        with cluster.network.cutting(cuts.between(CLIENT, "n1")):
+            socket.create_connection(cluster.backend.processes["n1"].plan.listen).close()
+
+    run = play(body, tmp_path, description=TWO_PORTS)
+    assert run.decisive.is_amiss
+    assert "by the test's own process" in run.decisive.reason
 
 
 def test_a_refusal_that_the_bench_cannot_count_is_unknown_with_advice(tmp_path: Path) -> None:
