@@ -1,5 +1,6 @@
 """The protocol of ZooKeeper's clients (zookeeper.jute and ZooDefs.OpCode in its source)."""
 
+import io
 import re
 import struct
 from functools import partial
@@ -15,6 +16,7 @@ FOUR_LETTER_READ = re.compile(rb"(conf|cons|envi|isro|mntr|ruok|srvr|stat)\s*$")
 READS = frozenset((-11, 3, 4, 6, 8, 9, 11, 12, 13, 17, 18, 22, *range(100, 108)))
 """The operations that name no znode to write. The end of a session deletes only what it has created as ephemeral."""
 WRITES = {1: "create", 15: "create", 2: "delete", 5: "setData"}
+CHECK, MULTI = 13, 14
 REFUSALS = frozenset((-101, -102, -103, -108, -110, -111))
 """No such znode, not authorized, wrong version, ephemeral parent, znode exists, and znode not empty."""
 ANY_VERSION = -1
@@ -24,6 +26,8 @@ SEQUENTIAL = (2, 3)
 INT = struct.Struct("!i")
 REQUEST_HEADER = struct.Struct("!ii")
 """The number of the request, and its operation."""
+STEP_HEADER = struct.Struct("!i?i")
+"""The operation of a step of a transaction, whether the steps have ended, and an error."""
 REPLY_HEADER = struct.Struct("!iqi")
 """The number of the request, the last transaction, and the error."""
 
@@ -42,6 +46,8 @@ class ZooKeeperDecoder:
             number, operation = REQUEST_HEADER.unpack_from(packet)
             if operation in WRITES:
                 self._on_write(number, WRITES[operation], packet[REQUEST_HEADER.size :])
+            elif operation == MULTI:
+                self._pending[number] = self._report(_transaction(io.BytesIO(packet[REQUEST_HEADER.size :])))
             elif operation not in READS:
                 self._pending[number] = self._report(Write(f"operation {operation}"))
 
@@ -70,6 +76,37 @@ class ZooKeeperDecoder:
         complete = self._report(write)
         can_vanish = command == "create" and last != PERSISTENT
         self._pending[number] = partial(_complete_refusal, complete) if can_vanish else complete
+
+
+def _transaction(arguments: io.BytesIO) -> Write:
+    """Return the write of a transaction. One that creates more than persistent znodes is not understood."""
+    keys: list[str] = []
+    is_understood = True
+    while True:
+        operation, is_done, _ = STEP_HEADER.unpack(arguments.read(STEP_HEADER.size))
+        if is_done:
+            return Write("multi", tuple(keys), is_understood=is_understood)
+        command = "check" if operation == CHECK else WRITES[operation]
+        path = as_key(_read_bytes(arguments))
+        if command != "check":
+            keys += [path.removeprefix("/"), path]
+        if command in ("create", "setData"):
+            _read_bytes(arguments)
+        if command == "create":
+            for _ in range(_read_int(arguments)):  # Each entry of the ACL has permissions, a scheme and an ID.
+                _read_int(arguments)
+                _read_bytes(arguments)
+                _read_bytes(arguments)
+        mode_or_version = _read_int(arguments)
+        is_understood &= command != "create" or mode_or_version == PERSISTENT
+
+
+def _read_int(source: io.BytesIO) -> int:
+    return int(INT.unpack(source.read(INT.size))[0])
+
+
+def _read_bytes(source: io.BytesIO) -> bytes:
+    return source.read(max(0, _read_int(source)))  # A length of -1 stands for null.
 
 
 def _complete_refusal(complete: Complete, outcome: Outcome) -> None:

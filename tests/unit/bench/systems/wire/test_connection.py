@@ -10,6 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from kazoo.protocol.serialization import Connect, Create, Delete, GetData, SetData, Transaction
+from kazoo.security import OPEN_ACL_UNSAFE
 from redis import Connection
 
 from bench.core.operations import Outcome
@@ -120,7 +121,7 @@ def zookeeper(*requests: Create | Delete | GetData | SetData | Transaction) -> b
         (zookeeper(GetData("/a", None)), ""),
         (zookeeper(SetData("/a", b"1", -1), Delete("/b", 4)), "a= /a= b /b"),
         (zookeeper(Create("/a", b"", [], 2)), "a0..a: /a0../a:"),
-        (zookeeper(Transaction([Delete("/a", -1)])), "?"),
+        (zookeeper(Transaction([Create("/a", b"1", OPEN_ACL_UNSAFE, 0), SetData("/b", b"", 3)])), "a /a b /b"),
         (b"\x16\x03\x01 the first bytes of TLS", "?"),
         (resp("GET a") + b"*x\r\n", "?"),
     ],
