@@ -21,7 +21,7 @@ from bench.core.verdict import Finding, Verdict
 from bench.core.workload import WasWritten
 from faults.phrases import counted
 
-DECLARE = "say which keys other clients write, as in cluster.share_keys({})"
+DECLARE = "list the keys that your own clients write in cluster.share_keys(...), and all others are tested in full"
 RECORD = "put its writes inside `cluster.record`, and connect to client_address(node, recorded=True)"
 DISCOVERY = "one whose response names an address that the bench does not watch"
 SEPARATOR = re.compile(r"[\W_]")
@@ -164,7 +164,7 @@ def unless_explained(
     if rest is None:
         return _in_doubt(violation, earlier, RECORD)
     if rest.verdict.is_violation:
-        return _in_doubt(rest, writes.until(rest.at_s or math.inf), DECLARE.format(", ".join(map(repr, rest.objects))))
+        return _in_doubt(rest, writes.until(rest.at_s or math.inf), DECLARE)
     if rest.verdict is Verdict.UNKNOWN and not rest.is_amiss:  # Their keys were not read back.
         return Finding(rest.check, Verdict.SKIPPED, "other clients wrote some keys last; the rest show no violation")
     return rest
@@ -184,6 +184,8 @@ def _summary(requests: list[UnrecordedRequest]) -> str:
     what = last.command or "one that the bench cannot decode"
     if last.keys and last.keys[0] not in what:
         what += f" of {last.keys[0]!r}"
+    if last.command not in ("", DISCOVERY) and not last.is_understood:
+        what += ", which may write any key"
     return f"{count}, such as {what} (to {last.node} at {last.at_s:.4f})"
 
 

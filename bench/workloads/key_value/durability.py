@@ -16,6 +16,7 @@ from dataclasses import replace
 from functools import partial
 
 from bench.analysis.periods import fault_periods
+from bench.checkers.unrecorded import unrecorded_writes
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Outcome, Request
 from bench.core.timeline import Commanded, Converged, EndingFinished, FaultBegan, RoundEnded
@@ -43,6 +44,9 @@ def acknowledged_writes_survive(evidence: Evidence) -> Finding:
         return lost
     if wrong:  # `linearizable` reports a stale read.
         return replace(wrong[0], is_secondary=True)
+    written = [history for history in written if not _is_overwritten_by_others(history, evidence)]
+    if not written:
+        return Finding(CHECK, Verdict.SKIPPED, "other clients have written each key last")
     replicas = Replicas(evidence)
     readers_of_keys = [_readers(history, replicas) for history in written]
     if unread := readers_of_keys.count(set()):
@@ -53,6 +57,11 @@ def acknowledged_writes_survive(evidence: Evidence) -> Finding:
     readers_of_all = set.intersection(*readers_of_keys)
     nodes = listed(sorted(readers_of_all)) if readers_of_all else "some node"
     return Finding(CHECK, Verdict.VALID, f"{counted(count, 'acknowledged write')}, {each} read back from {nodes}")
+
+
+def _is_overwritten_by_others(history: KeyHistory, evidence: Evidence) -> bool:
+    last_s = max(effect.write.invoked_s for effect in history.acknowledged)
+    return unrecorded_writes(evidence).have_named(history.key, last_s, math.inf)
 
 
 def _readers(history: KeyHistory, replicas: Replicas) -> set[str]:

@@ -85,8 +85,6 @@ def test_the_verdict(application: Callable[[Cluster], None], verdict: Verdict, t
     scenario = Scenario(name="application", family="application", description="", play=play, nodes=1)
     run = run_scenario(scenario, runs=tmp_path, world="live")
     assert run.verdict is verdict, explain(run.stored)
-    assert (
-        run.decisive.is_amiss == ("cluster.share_keys('order')" in run.decisive.reason) == (verdict is Verdict.UNKNOWN)
-    )
+    assert run.decisive.is_amiss == ("cluster.share_keys(" in run.decisive.reason) == (verdict is Verdict.UNKNOWN)
     rests_on_block = any("rests on 1 `record` block" in note for note in run.decisive.notes)
     assert rests_on_block == (application is records_a_write_that_is_lost_and_then_goes_on)
