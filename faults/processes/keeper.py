@@ -20,7 +20,7 @@ from typing import NoReturn
 
 import psutil
 
-from faults.processes import lifeline, proc
+from faults.processes import lifeline, proc, tracing
 from faults.processes.shared_memory import SharedMemory
 
 PR_SET_CHILD_SUBREAPER = 36
@@ -85,6 +85,7 @@ def fork_program(bench: socket.socket) -> None:
         _exit_with(exit_code)
     bench.close()
     lifeline.die_with_parent()
+    tracing.allow_for_this_process()
     for number in CATCHABLE - {signal.SIGPIPE, signal.SIGXFSZ}:
         signal.signal(number, signal.SIG_DFL)
     signal.pthread_sigmask(signal.SIG_SETMASK, ())

@@ -15,7 +15,7 @@ PR_SET_PDEATHSIG = 1
 
 def prctl(option: int, value: int) -> None:
     """Set an attribute of this process. Raises OSError."""
-    if ctypes.CDLL(None, use_errno=True).prctl(option, value, 0, 0, 0) != 0:
+    if ctypes.CDLL(None, use_errno=True).prctl(option, ctypes.c_long(value), 0, 0, 0) != 0:
         raise OSError(ctypes.get_errno(), f"prctl({option}) failed")
 
 

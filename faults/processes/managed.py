@@ -186,10 +186,11 @@ class ManagedProcess:
 
     @property
     def paused(self) -> bool:
-        """Whether the program is stopped, by `pause` or by a signal from elsewhere."""
+        """Whether the program is stopped: by `pause`, by a signal from elsewhere, or by the user's debugger."""
         state = proc.state(self.pid) if self.alive else None
         # A program that was paused during an fsync first finishes that call, and runs in the kernel to do so.
-        return state == proc.STOPPED or (self._is_paused and state in (proc.DISK_SLEEP, proc.RUNNABLE))
+        on_its_way = (proc.DISK_SLEEP, proc.RUNNABLE, proc.STOPPED_BY_TRACER)
+        return state == proc.STOPPED or (self._is_paused and state in on_its_way)
 
     @property
     def is_exiting(self) -> bool:
@@ -216,8 +217,16 @@ class ManagedProcess:
             # A thread that finishes an fsync runs in the kernel, while the others have stopped.
             states = set(map(proc.state, proc.threads(self.pid)))
             return signal.SIGCONT if proc.SLEEPING in states and states.isdisjoint(proc.HALTED) else None
+        if self._is_at_breakpoint():
+            return signal.SIGSTOP
         may_be_own = self.is_halted or self.interceptor is None or signal.SIGSTOP in self.interceptor.own_signals
         return signal.SIGSTOP if not may_be_own and proc.state(self.pid) == proc.STOPPED else None
+
+    def _is_at_breakpoint(self) -> bool:
+        """Return whether a debugger holds all threads. A tracer of system calls stops each only for a moment."""
+        if proc.state(self.pid) != proc.STOPPED_BY_TRACER:
+            return False
+        return set(map(proc.state, proc.threads(self.pid))) == {proc.STOPPED_BY_TRACER}
 
     def pids(self) -> list[int]:
         """Return the program and all its descendants, parents first."""
@@ -254,15 +263,23 @@ class ManagedProcess:
         self._is_paused = True
 
     def resume(self) -> None:
+        pids = self.pids()
+        if self._is_paused_by_user:  # The user's debugger would stop at the signal.
+            pids = [pid for pid in pids if not proc.is_traced(pid)]
         self._is_paused = False
         self._is_paused_by_user = False
         self.is_halted = False
         if self.interceptor:
             self.interceptor.own_signals.discard(signal.SIGSTOP)
         # Children go first: a parent with job control would notice a stopped child.
-        keeper.send_signal(reversed(self.pids()), signal.SIGCONT)
+        keeper.send_signal(reversed(pids), signal.SIGCONT)
 
-    def stop(self, grace_s: float = STOP_DEADLINE_S, request_exit: Callable[[], bool] = lambda: False) -> bool:
+    def stop(
+        self,
+        grace_s: float = STOP_DEADLINE_S,
+        request_exit: Callable[[], bool] = lambda: False,
+        before_kill: Callable[[], object] = lambda: None,
+    ) -> bool:
         """Send SIGTERM to all processes, and SIGKILL after `grace_s`. Return whether SIGKILL was needed.
 
         If `request_exit` returns True, the program first gets another `grace_s` to exit by itself.
@@ -281,6 +298,8 @@ class ManagedProcess:
             self.resume()
             self.wait(min(left_s, RESUME_EVERY_S))
         forced = self.alive
+        if forced:
+            before_kill()
         self.kill()
         return forced
 

@@ -56,3 +56,22 @@ def oom_kills() -> int:
     """Return the number of processes that the kernel has killed for lack of memory, on the whole machine."""
     counter = re.search(rb"^oom_kill (\d+)", read("vmstat"), re.MULTILINE)
     return int(counter[1]) if counter else 0
+
+
+def vdso(pid: int) -> range:
+    """Return the addresses of the library that the kernel maps into each process. Raises ProcessLookupError."""
+    for line in read(f"{pid}/maps").splitlines():
+        if line.endswith(b"[vdso]"):
+            start, end = line.split()[0].split(b"-")
+            return range(int(start, 16), int(end, 16))
+    raise ProcessLookupError(f"process {pid} has no vDSO")
+
+
+def handles(pid: int, number: int) -> bool:
+    """Return whether the process has a handler for this signal."""
+    mask = re.search(rb"^SigCgt:\s*(\w+)", read(f"{pid}/status"), re.MULTILINE)
+    return mask is not None and bool(int(mask[1], 16) >> (number - 1) & 1)
+
+
+def is_traced(pid: int) -> bool:
+    return re.search(rb"^TracerPid:\s*[1-9]", read(f"{pid}/status"), re.MULTILINE) is not None

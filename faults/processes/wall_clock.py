@@ -8,7 +8,6 @@ The monotonic clock, file timestamps and direct system calls keep the true time.
 a wall-clock time, such as `pthread_cond_timedwait` by default, ends late or early by the offset.
 """
 
-import contextlib
 import os
 import platform
 import struct
@@ -20,7 +19,8 @@ from pathlib import Path
 
 import psutil
 
-from faults import stalls
+from faults.processes import proc
+from faults.processes.registers import stopped
 from faults.unpatched import time
 
 REPLACEMENTS = {
@@ -61,8 +61,6 @@ SYMBOL = struct.Struct("<I4xQ8x")
 DYNAMIC_SYMBOLS = 11
 """The section type SHT_DYNSYM."""
 
-STOP_DEADLINE_S = 1.0
-STOP_POLL_S = 0.001
 PROBE_OFFSET_S = 3600
 
 
@@ -75,13 +73,13 @@ def set_offset(process: psutil.Process, offset_s: int) -> bool:
     jumps, padding, code = _patch()
     with Path(f"/proc/{process.pid}/mem").open("r+b", buffering=0) as memory:
         file = memory.fileno()
-        base = _find_vdso(process.pid).start
+        base = proc.vdso(process.pid).start
         code_address = base + padding + OFFSET.size
         os.pwrite(file, OFFSET.pack(offset_s), base + padding)
         if not offset_s or os.pread(file, len(code), code_address) == code:
             return True
-        with _stopped(process) as positions:
-            if not positions or any(_is_within_jump(position - base, jumps) for position in positions):
+        with stopped(process) as threads:
+            if not threads or any(_is_within_jump(thread.pc - base, jumps) for thread in threads):
                 return False
             os.pwrite(file, code, code_address)
             for entry, jump in jumps.items():
@@ -116,7 +114,7 @@ def why_unavailable() -> str | None:
 @cache
 def _patch() -> tuple[dict[int, bytes], int, bytes]:
     """Return the jumps by position in the vDSO, the position of the offset, and the code that follows the offset."""
-    vdso = _find_vdso(os.getpid())
+    vdso = proc.vdso(os.getpid())
     with Path("/proc/self/mem").open("rb", buffering=0) as memory:
         image = os.pread(memory.fileno(), len(vdso), vdso.start)
     padding = len(image) - PADDING_BYTES
@@ -138,14 +136,6 @@ def _relative(opcode: bytes, position: int, target: int) -> bytes:
     return opcode + DISTANCE.pack(target - end)
 
 
-def _find_vdso(pid: int) -> range:
-    for line in Path(f"/proc/{pid}/maps").read_bytes().splitlines():
-        if line.endswith(b"[vdso]"):
-            start, end = line.split()[0].split(b"-")
-            return range(int(start, 16), int(end, 16))
-    raise ProcessLookupError(f"process {pid} has no vDSO")
-
-
 def _symbols(image: bytes) -> Iterator[tuple[str, int]]:
     """Yield the name and position of each dynamic symbol of an ELF64 image; see elf(5)."""
     table, count = SECTION_TABLE.unpack_from(image)
@@ -156,27 +146,3 @@ def _symbols(image: bytes) -> Iterator[tuple[str, int]]:
             for name_offset, position in SYMBOL.iter_unpack(image[start : start + size]):
                 name, _, _ = image[names_start + name_offset :].partition(b"\0")
                 yield name.decode(), position
-
-
-@contextlib.contextmanager
-def _stopped(process: psutil.Process) -> Iterator[list[int]]:
-    """Stop the process, and yield the instruction pointer of each thread, or nothing if one keeps running."""
-    was_paused = process.status() == psutil.STATUS_STOPPED
-    deadline_s = stalls.awake_s() + STOP_DEADLINE_S
-    process.suspend()
-    try:
-        positions = _positions(process)
-        while not positions and stalls.awake_s() < deadline_s:
-            time.sleep(STOP_POLL_S)
-            positions = _positions(process)
-        yield positions
-    finally:
-        if not was_paused:
-            process.resume()
-
-
-def _positions(process: psutil.Process) -> list[int]:
-    if process.status() != psutil.STATUS_STOPPED:
-        return []
-    words = [file.read_text().split()[-1] for file in Path(f"/proc/{process.pid}/task").glob("*/syscall")]
-    return [] if "running" in words else [int(word, 16) for word in words]

@@ -1,0 +1,43 @@
+"""The stack and instruction pointers of a process's threads, which Linux shows only while they are stopped."""
+
+import contextlib
+from collections.abc import Iterator
+from pathlib import Path
+from typing import NamedTuple
+
+import psutil
+
+from faults import stalls
+from faults.unpatched import time
+
+STOP_DEADLINE_S = 1.0
+STOP_POLL_S = 0.001
+
+
+class Registers(NamedTuple):
+    sp: int
+    pc: int
+
+
+@contextlib.contextmanager
+def stopped(process: psutil.Process) -> Iterator[list[Registers]]:
+    """Stop the process during the block, and yield the registers of each thread, or nothing if one keeps running."""
+    was_paused = process.status() == psutil.STATUS_STOPPED
+    deadline_s = stalls.awake_s() + STOP_DEADLINE_S
+    process.suspend()
+    try:
+        registers = _registers(process)
+        while not registers and stalls.awake_s() < deadline_s:
+            time.sleep(STOP_POLL_S)
+            registers = _registers(process)
+        yield registers
+    finally:
+        if not was_paused:
+            process.resume()
+
+
+def _registers(process: psutil.Process) -> list[Registers]:
+    if process.status() != psutil.STATUS_STOPPED:
+        return []
+    lines = [file.read_text().split() for file in Path(f"/proc/{process.pid}/task").glob("*/syscall")]
+    return [] if ["running"] in lines else [Registers(int(words[-2], 16), int(words[-1], 16)) for words in lines]

@@ -1,0 +1,94 @@
+"""The permission for a debugger to attach to a node.
+
+On Ubuntu, Yama lets only an ancestor trace a process, unless that process has allowed more with PR_SET_PTRACER. A
+keeper does so for its program. The permission survives an exec but no fork, so the bench, which is an ancestor, makes
+the program's descendants call `prctl` themselves.
+"""
+
+import contextlib
+import ctypes
+import os
+import platform
+import signal
+from pathlib import Path
+
+from faults.processes import lifeline, proc
+
+PR_SET_PTRACER = 0x59616D61
+ANY = -1
+SINGLESTEP, GETREGS, SETREGS, DETACH, SEIZE, INTERRUPT = 9, 12, 13, 17, 0x4206, 0x4207
+"""Requests of ptrace(2)."""
+WALL = 0x40000000
+"""The flag by which `waitpid` reports any tracee."""
+Registers = ctypes.c_long * 27
+RAX, ORIG_RAX, RIP = 10, 15, 16
+ARGUMENTS = (14, 13, 12, 7, 9)
+"""Positions in `user_regs_struct` of x86-64."""
+PRCTL = 157
+SYSCALL = b"\x0f\x05"
+
+
+def allow_for_this_process() -> None:
+    """Let any process of the same user trace this one, as on a kernel without Yama."""
+    with contextlib.suppress(OSError):  # The kernel has no Yama.
+        lifeline.prctl(PR_SET_PTRACER, ANY)
+
+
+def allow(pid: int) -> None:
+    """Do the same for a descendant, if Yama requires that. If it fails, the debugger reports the refusal."""
+    is_restricted = proc.read("sys/kernel/yama/ptrace_scope").strip() == b"1" and os.geteuid() != 0
+    if is_restricted and platform.machine() == "x86_64":
+        with contextlib.suppress(OSError):
+            call_prctl(pid, PR_SET_PTRACER, ANY)
+
+
+def call_prctl(pid: int, option: int, value: int) -> None:
+    """Make the main thread of a descendant call `prctl`, and then continue where it was. Raises OSError."""
+    instruction = _find_syscall(pid)
+    _ptrace(SEIZE, pid)
+    pending: list[int] = []
+    try:
+        _ptrace(INTERRUPT, pid)
+        _wait_for_stop(pid, pending)
+        saved = Registers()
+        _ptrace(GETREGS, pid, ctypes.addressof(saved))
+        call = Registers(*saved)
+        call[RIP] = instruction
+        call[RAX] = PRCTL
+        for register, argument in zip(ARGUMENTS, (option, value, 0, 0, 0), strict=True):
+            call[register] = argument
+        call[ORIG_RAX] = -1  # Otherwise the kernel would restart the call that was interrupted.
+        _ptrace(SETREGS, pid, ctypes.addressof(call))
+        try:
+            while call[RIP] == instruction:  # A signal can arrive before the step.
+                _ptrace(SINGLESTEP, pid)
+                _wait_for_stop(pid, pending)
+                _ptrace(GETREGS, pid, ctypes.addressof(call))
+        finally:
+            _ptrace(SETREGS, pid, ctypes.addressof(saved))
+    finally:
+        _ptrace(DETACH, pid)
+        for number in pending:
+            os.kill(pid, number)
+
+
+def _wait_for_stop(pid: int, pending: list[int]) -> None:
+    """Wait until the tracee stops. If a signal of its own was the cause, add that to `pending`."""
+    _, status = os.waitpid(pid, WALL)
+    if not os.WIFSTOPPED(status):
+        raise ProcessLookupError(f"process {pid} has exited")
+    is_event = status >> 16
+    if not is_event and os.WSTOPSIG(status) != signal.SIGTRAP:
+        pending.append(os.WSTOPSIG(status))
+
+
+def _find_syscall(pid: int) -> int:
+    """Return the address of a `syscall` instruction in the process."""
+    vdso = proc.vdso(pid)
+    with Path(f"/proc/{pid}/mem").open("rb", buffering=0) as memory:
+        return vdso.start + os.pread(memory.fileno(), len(vdso), vdso.start).index(SYSCALL)
+
+
+def _ptrace(request: int, pid: int, data: int = 0) -> None:
+    if ctypes.CDLL(None, use_errno=True).ptrace(request, pid, None, ctypes.c_void_p(data)) != 0:
+        raise OSError(ctypes.get_errno(), f"ptrace({request}) of process {pid} failed")
