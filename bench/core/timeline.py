@@ -339,6 +339,37 @@ class Status(NodeRecord, frozen=True):
     """In a sharded system, the key for which the node has this role."""
 
 
+class Stack(msgspec.Struct, frozen=True, array_like=True):
+    """The place at which `count` threads of a node are."""
+
+    frames: tuple[str, ...]
+    """The innermost frames of the program's own code."""
+    inside: str
+    """The function of the language's runtime that the first frame has called, such as a lock's, or ""."""
+    count: int
+
+
+class Occasion(StrEnum):
+    """The reason for a dump of a node's stacks."""
+
+    HEALTH = auto()
+    """The node serves, so the other dumps are compared with this one."""
+    OUTAGE = auto()
+    STOP = auto()
+    """The node has ignored a graceful stop."""
+    COMMAND = auto()
+
+
+class StacksDumped(NodeRecord, frozen=True):
+    """A node's distinct stacks, or the `problem` that has prevented a dump."""
+
+    occasion: Occasion
+    stacks: tuple[Stack, ...] = ()
+    file: str = ""
+    """The whole dump, relative to the run's folder."""
+    problem: str = ""
+
+
 class StatusUnreadable(NodeRecord, frozen=True):
     """The first of a series of status queries that end in an error of the client. An empty `reason` ends the series."""
 

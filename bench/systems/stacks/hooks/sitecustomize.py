@@ -1,0 +1,49 @@
+"""The hook by which the bench gets the tasks of asyncio. A node's Python loads it at its start, whatever its version.
+
+It only installs the handler of a signal, and then loads the `sitecustomize` that it hides.
+"""
+
+import os
+import signal
+import sys
+
+SIGNAL_OFFSET = 9
+
+
+def write_tasks(*_: object) -> None:
+    import asyncio
+    import gc
+    import json
+
+    tasks = (task for task in gc.get_objects() if issubclass(type(task), asyncio.Task) and not task.done())
+    threads = [("task", frames_of(task.get_coro())) for task in tasks]
+    file = os.path.join(os.environ["BENCH_STACKS"], f"{os.getpid()}.json")
+    with open(f"{file}.part", "w") as stream:
+        json.dump(threads, stream)
+    os.rename(f"{file}.part", file)
+
+
+def frames_of(coroutine: object) -> "list[tuple[str, str, int]]":
+    """Return the chain of awaits, innermost first. `Task.get_stack` has only the outermost."""
+    frame = getattr(coroutine, "cr_frame", None)
+    if frame is None:
+        return []
+    awaited = getattr(coroutine, "cr_await", None)
+    return [*frames_of(awaited), (frame.f_code.co_name, frame.f_code.co_filename, frame.f_lineno)]
+
+
+def load_hidden_module() -> None:
+    folder = os.path.dirname(__file__)
+    sys.path[:] = [entry for entry in sys.path if entry != folder]
+    this = sys.modules.pop(__name__)
+    try:
+        __import__(__name__)
+    except ImportError as error:
+        if error.name != __name__:
+            raise
+        sys.modules[__name__] = this
+
+
+if __name__ == "sitecustomize":
+    signal.signal(signal.SIGRTMIN + SIGNAL_OFFSET, write_tasks)
+    load_hidden_module()

@@ -1,0 +1,66 @@
+"""The threads of a HotSpot JVM, through the socket that `jcmd` uses. A runtime without that tool has the socket too."""
+
+import os
+import re
+import signal
+import socket
+from pathlib import Path
+
+from bench.systems.stacks.threads import TIMEOUT_S, Frame, NoStacksError, Thread
+from faults.processes import proc
+from faults.unpatched import time
+
+FOLDER = Path("/tmp")
+"""The JVM ignores TMPDIR for this."""
+REQUEST = b"1\0threaddump\0\0\0\0"
+"""The protocol's version, the command, and three empty arguments."""
+POLL_S = 0.01
+THREAD = re.compile(r'^"(.*)" #.*\n((?:[ \t]+\S.*\n)*)', re.MULTILINE)
+FRAME = re.compile(r"\tat (\S+?\.)??([^.(]+\.[^.(]+)\((?:[^/)]*/)?([^:)]*):?(\d*)\)")
+"""The package, the class with the method, the file and the line."""
+STANDARD = re.compile(r"(java|javax|jdk|sun|com\.sun|kotlin|scala)\b")
+
+
+def java_threads(pid: int) -> list[Thread]:
+    """Return all threads of the Java program. Raises NoStacksError and OSError."""
+    address = FOLDER / f".java_pid{pid}"
+    is_new = not address.exists()
+    if is_new:
+        _request_socket(pid, address)
+    try:
+        with socket.socket(socket.AF_UNIX) as connection:
+            connection.settimeout(TIMEOUT_S)
+            connection.connect(str(address))
+            connection.sendall(REQUEST)
+            with connection.makefile(errors="replace") as response:
+                dump = response.read()
+    finally:
+        if is_new:  # A JVM that is killed would leave it behind. It makes a new one on request.
+            address.unlink(missing_ok=True)
+    return [Thread(name, list(map(_frame, body.splitlines()[1:]))) for name, body in THREAD.findall(dump)]
+
+
+def _request_socket(pid: int, address: Path) -> None:
+    if not proc.handles(pid, signal.SIGQUIT):
+        raise NoStacksError("this JVM does not handle SIGQUIT; remove its option -Xrs")
+    trigger = FOLDER / f".attach_pid{pid}"
+    trigger.touch()
+    try:
+        os.kill(pid, signal.SIGQUIT)
+        deadline_s = time.monotonic() + TIMEOUT_S
+        while not address.exists():
+            if time.monotonic() > deadline_s:
+                raise NoStacksError("the JVM refused the request, and may have printed its threads into its log")
+            time.sleep(POLL_S)
+    finally:
+        trigger.unlink(missing_ok=True)
+
+
+def _frame(line: str) -> Frame:
+    """Return a line of a thread. One that is no frame, such as "- locked <0x...>", is kept for the whole dump."""
+    found = FRAME.match(line)
+    if found is None:
+        return Frame(line.strip(), is_own=False)
+    package, method, file, number = found.groups()
+    is_own = not STANDARD.match(package or "") and "$$Lambda" not in method
+    return Frame(method, file, int(number or 0), is_own)

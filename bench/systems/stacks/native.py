@@ -1,0 +1,33 @@
+"""The threads of any other program, from gdb. It stops the process for a second or two."""
+
+import re
+import shutil
+
+from bench.systems.stacks.threads import MAX_DEPTH, Frame, NoStacksError, Thread, output_of
+from faults.processes import tracing
+
+SETTINGS = ("set debuginfod enabled off", "set auto-load off", "set width 0", "set print frame-arguments none")
+THREAD = re.compile(r"^(Thread \d+ .*):\n((?:#.*\n)+)", re.MULTILINE)
+FRAME = re.compile(r"#\d+\s+(?:0x\w+ in )?(.+?) \(.*?\)(?: at (\S+):(\d+)| from (\S+))?$", re.MULTILINE)
+"""The function, and its file and line, or else its library."""
+STANDARD = re.compile(
+    r"/lib(c|pthread|stdc\+\+)[.-]|\.\./sysdeps/|\./(nptl|time|posix)/|/usr/include/|/rustc/|^library/"
+)
+
+
+def native_threads(pid: int) -> list[Thread]:
+    """Return all threads. Raises NoStacksError."""
+    if not shutil.which("gdb"):
+        raise NoStacksError("a native program needs gdb; install it")
+    tracing.allow(pid)
+    settings = [f"--init-eval-command={setting}" for setting in SETTINGS]
+    output = output_of(["gdb", "--batch", "--nx", *settings, f"--pid={pid}", "-ex", f"thread apply all bt {MAX_DEPTH}"])
+    threads = [Thread(name, [_frame(*parts) for parts in FRAME.findall(body)]) for name, body in THREAD.findall(output)]
+    if not threads:
+        raise NoStacksError("gdb could not attach to the process; see kernel.yama.ptrace_scope")
+    return threads
+
+
+def _frame(function: str, file: str, line: str, library: str) -> Frame:
+    is_own = not STANDARD.search(file or library) and function != "??"
+    return Frame(function, file, int(line or 0), is_own)

@@ -1,0 +1,99 @@
+"""The runtimes of programs: how the bench recognises each, takes its stacks, and attaches a debugger to it."""
+
+import contextlib
+import mmap
+import re
+import shlex
+from collections.abc import Callable, Iterable
+from pathlib import Path
+from typing import NamedTuple
+
+import psutil
+
+from bench.systems.stacks import go, jvm, native, nodejs, python
+from bench.systems.stacks.threads import NoStacksError, Thread
+from faults.processes import proc, supervisor, tracing
+
+WRAPPERS = re.compile(r"(ba|da|z)?sh|busybox|cat|env|sleep|tail|tee|timeout")
+"""The programs that only start a node's own, or wait beside it."""
+MAX_PROCESSES = 4
+"""The most processes of one node that are dumped. A server may have one for each connection."""
+
+
+class Runtime(NamedTuple):
+    threads: Callable[[int], list[Thread]]
+    """Returns the threads of the process with this ID. Raises NoStacksError, OSError and psutil.Error."""
+    debugger: Callable[[int], str]
+    """Returns the shell command that attaches the usual debugger."""
+
+
+def _python_debugger(pid: int) -> str:
+    program = Path(psutil.Process(pid).exe())
+    version = re.search(r"3\.(\d+)", program.name)
+    if version and int(version[1]) >= 14:  # An older pdb cannot attach.
+        return f"{shlex.quote(str(program))} -m pdb -p {pid}"
+    return f"{shlex.quote(python.py_spy())} dump --locals --pid {pid}"
+
+
+def _java_debugger(pid: int) -> str:
+    has_agent = any("jdwp" in argument for argument in psutil.Process(pid).cmdline())
+    return f"jdb -connect com.sun.jdi.ProcessAttach:pid={pid}" if has_agent else f"jhsdb clhsdb --pid {pid}"
+
+
+GO = Runtime(go.goroutines, "dlv attach {}".format)
+JVM = Runtime(jvm.java_threads, _java_debugger)
+PYTHON = Runtime(python.threads_and_tasks, _python_debugger)
+NODEJS = Runtime(nodejs.code_and_promises, "node inspect -p {}".format)
+NATIVE = Runtime(native.native_threads, "gdb -p {}".format)
+BY_FILE = {r"libjvm\.so": JVM, r"(lib)?python3[\d.]*t?(\.so.*)?": PYTHON, r"node(js)?|libnode\.so.*": NODEJS}
+"""The runtimes by the name of their program or library."""
+
+
+def runtime_of(pid: int) -> Runtime:
+    """Return the runtime of a process. Raises OSError and psutil.Error."""
+    with Path(f"/proc/{pid}/exe").open("rb") as file, mmap.mmap(file.fileno(), 0, prot=mmap.PROT_READ) as content:
+        if content.rfind(go.MARK) >= 0:
+            return GO
+    mapped = proc.read(f"{pid}/maps").decode(errors="replace")
+    for name, runtime in BY_FILE.items():
+        if re.search(rf"/({name})$", mapped, re.MULTILINE):
+            return runtime
+    return NATIVE
+
+
+def own_processes(pids: Iterable[int]) -> list[int]:
+    """Return those of a node's processes that run its own code, parents first."""
+    own = []
+    for pid in pids:
+        argv = proc.read(f"{pid}/cmdline").decode(errors="replace").split("\0")
+        name = proc.read(f"{pid}/comm").decode(errors="replace").strip()
+        if any(argv) and not WRAPPERS.fullmatch(name) and supervisor.__file__ not in argv:
+            own.append(pid)
+    return own[:MAX_PROCESSES]
+
+
+def attach_commands(pids: Iterable[int]) -> list[str]:
+    """Return the command that attaches a debugger to each of a node's own processes, and allow it to do so."""
+    commands = []
+    for pid in own_processes(pids):
+        with contextlib.suppress(NoStacksError, OSError, psutil.Error):  # It has just exited.
+            tracing.allow(pid)
+            commands.append(runtime_of(pid).debugger(pid))
+    return commands
+
+
+def threads_of(pids: Iterable[int], *, may_stop: bool = True) -> list[Thread]:
+    """Return the threads of a node's processes. Without `may_stop`, gdb is not used. Raises NoStacksError for none."""
+    threads = []
+    problems = []
+    for pid in own_processes(pids):
+        try:
+            runtime = runtime_of(pid)
+            if may_stop or runtime is not NATIVE:
+                threads += [thread._replace(name=f"{thread.name}, in process {pid}") for thread in runtime.threads(pid)]
+        except (NoStacksError, OSError, psutil.Error) as error:
+            problems.append(str(error))
+    if not threads:
+        problem = next(iter(problems), "it has no process that the bench can read")
+        raise NoStacksError(f"{problem}; you can also add an action `stacks` to the description")
+    return threads

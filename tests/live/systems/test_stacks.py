@@ -1,0 +1,122 @@
+"""The bench finds where a program of any runtime is stuck, and the program keeps running."""
+
+import os
+import shutil
+import subprocess
+import sys
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack
+from pathlib import Path
+
+import psutil
+import pytest
+
+from bench.core.timeline import Stack
+from bench.live.waiting import wait_until
+from bench.systems.stacks.hook_files import with_hooks
+from bench.systems.stacks.runtimes import attach_commands, threads_of
+from bench.systems.stacks.threads import NoStacksError, counted_stacks
+from faults.processes import tracing
+from faults.processes.managed import ManagedProcess, launch_program
+from tests.live.clusters import TOYS
+
+STUCK = TOYS / "stuck"
+PR_SET_NO_NEW_PRIVS = 38
+Start = Callable[..., ManagedProcess]
+
+
+@pytest.fixture
+def start(tmp_path: Path) -> Iterator[Start]:
+    """A function that starts a program below a shell, like a node, and waits until it prints `sign`."""
+
+    def start_program(*argv: object, sign: str = "ready") -> ManagedProcess:
+        if not shutil.which(str(argv[0])):
+            pytest.skip(f"this needs {argv[0]}")
+        output = tmp_path / "output"
+        output.touch()
+        env = with_hooks(os.environ, tmp_path / "hooks")
+        process = launch_program(
+            ["/bin/sh", "-c", '"$@"; exit', "sh", *map(str, argv)], env=env, output=output, name="stuck"
+        )
+        exits.callback(process.kill)
+        wait_until(
+            lambda: sign in output.read_text() and len(process.pids()) > 1, "it has started", seen=output.read_text
+        )
+        return process
+
+    with ExitStack() as exits:
+        yield start_program
+
+
+def assert_stuck_at(process: ManagedProcess, expected: Sequence[tuple[int, str]]) -> None:
+    """Assert that so many threads have each of these texts in their innermost own frame."""
+    stacks: list[Stack] = []
+
+    def has_all() -> bool:
+        stacks[:] = counted_stacks(threads_of(process.pids()))
+        return all(
+            any(stack.count == count and text in stack.frames[0] for stack in stacks) for count, text in expected
+        )
+
+    wait_until(has_all, f"the stacks have {expected}", seen=lambda: str(stacks))
+    assert process.alive
+    assert psutil.Process(process.pids()[-1]).status() != psutil.STATUS_STOPPED
+
+
+def test_python_shows_threads_and_tasks(start: Start) -> None:
+    process = start(sys.executable, STUCK / "stuck.py")
+    assert_stuck_at(process, [(3, "wait_for_lock (stuck.py:10)"), (2, "wait_for_event (stuck.py:14)")])
+
+
+def test_nodejs_shows_pending_promises_and_an_endless_loop(start: Start) -> None:
+    process = start("node", STUCK / "stuck.cjs")
+    assert_stuck_at(process, [(3, "waitForLock (stuck.cjs:2)"), (1, "spin ")])
+    assert attach_commands(process.pids()) == [f"node inspect -p {process.pids()[-1]}"]
+
+
+def test_a_released_go_program_shows_its_goroutines(start: Start, toxiproxy: Path) -> None:
+    process = start(toxiproxy, "-port", "0", sign="Starting")
+    assert_stuck_at(process, [(1, "(*ApiServer).Listen (api.go:")])
+    assert attach_commands(process.pids()) == [f"dlv attach {process.pids()[-1]}"]
+
+
+@pytest.mark.long
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize("options", [(), ("-trimpath", "-buildmode=pie", "-ldflags=-s -w")])
+def test_go_shows_inlined_and_running_functions(options: Sequence[str], start: Start, tmp_path: Path) -> None:
+    if not shutil.which("go"):
+        pytest.skip("this needs go")
+    subprocess.run(["go", "build", *options, "-o", tmp_path / "stuck", "stuck.go"], cwd=STUCK, check=True)
+    assert_stuck_at(start(tmp_path / "stuck"), [(3, "main.waitForLock (stuck.go:13)"), (1, "main.spin (stuck.go:")])
+
+
+@pytest.mark.long
+def test_the_jvm_shows_its_threads_again_and_again(start: Start) -> None:
+    if not shutil.which("javac"):
+        pytest.skip("this needs a JDK")
+    process = start("java", STUCK / "Stuck.java")
+    for _ in range(2):
+        assert_stuck_at(process, [(3, "Stuck.waitForLock (Stuck.java:3)")])
+
+
+def test_a_native_program_without_gdb_says_what_to_add(start: Start, monkeypatch: pytest.MonkeyPatch) -> None:
+    process = start("perl", "-e", "$| = 1; print 'ready'; sleep")
+    monkeypatch.setenv("PATH", "")
+    with pytest.raises(NoStacksError, match="needs gdb; install it; you can also add an action `stacks`"):
+        threads_of(process.pids())
+
+
+@pytest.mark.long
+def test_gdb_shows_a_native_program(start: Start) -> None:
+    if not shutil.which("gdb"):
+        pytest.skip("this needs gdb")
+    assert_stuck_at(start("perl", "-e", "$| = 1; print 'ready'; sleep"), [(1, "Perl_pp_sleep")])
+
+
+@pytest.mark.skipif(os.uname().machine != "x86_64", reason="this uses the registers of x86-64")
+def test_a_descendant_makes_a_call_for_the_bench_and_goes_on(start: Start) -> None:
+    process = start(sys.executable, STUCK / "stuck.py")
+    pid = process.pids()[-1]
+    tracing.call_prctl(pid, PR_SET_NO_NEW_PRIVS, 1)
+    assert "NoNewPrivs:\t1" in Path(f"/proc/{pid}/status").read_text()
+    assert_stuck_at(process, [(2, "wait_for_event")])
