@@ -14,6 +14,7 @@ from enum import Enum, auto
 from typing import Protocol, TypeVar, runtime_checkable
 
 from bench.analysis.roster import Roster
+from bench.backend.lookout import Lookout
 from bench.core.case import Plan
 from bench.core.errors import ClusterStoppedError, NoSuchNodeError, UnknownNodeError, UnsupportedError, ViolationError
 from bench.core.evidence import Evidence
@@ -21,7 +22,7 @@ from bench.core.expected import Expected
 from bench.core.history import History, HistoryRecord
 from bench.core.operations import Operation, Request
 from bench.core.status import UNKNOWN_ROLE, NodeStatus, leader_among
-from bench.core.timeline import Record, Timeline
+from bench.core.timeline import Occasion, Record, StacksDumped, Timeline
 from bench.core.workload import FULL_SPEED, ClientState, OpGenerator, Rate, Workload, until_done
 from bench.text.phrases import Blockers, no_node_has_role
 from faults.disk.file_calls import FileCall
@@ -167,6 +168,14 @@ class DeadlineClock:
         return stalled_s
 
 
+class Stacks:
+    """The dumps of the nodes' stacks. Simulated nodes have none."""
+
+    def dump(self, occasion: Occasion, nodes: Sequence[str] = ()) -> list[StacksDumped]:
+        """Record the stacks of those of `nodes` (default: all) that run. A run has only one dump for HEALTH."""
+        return []
+
+
 class Backend(abc.ABC):
     """The nodes, links, clients and clock of one cluster.
 
@@ -185,6 +194,7 @@ class Backend(abc.ABC):
     guarantees: Mapping[str, str] = {}
     expected: tuple[Expected, ...] = ()
     lifecycle = Lifecycle.READY
+    stacks = Stacks()
 
     def __init__(
         self,
@@ -201,6 +211,7 @@ class Backend(abc.ABC):
         self.history = history
         self.timeline = timeline
         self.clock = DeadlineClock(self._read_clock)
+        self.lookout = Lookout(timeline)
         self.mechanisms = mechanisms
         self.processes = mechanisms.processes
         self.disks = mechanisms.disks

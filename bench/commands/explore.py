@@ -14,6 +14,7 @@ from rich.console import Console
 
 from bench import PROGRAM
 from bench.commands.ci_output import JunitCase, as_json, junit_option, writing_junit
+from bench.commands.keep import keep_option
 from bench.commands.merge import overview_as_json, print_overview, replay_command
 from bench.commands.options import (
     CaseOptions,
@@ -26,7 +27,7 @@ from bench.commands.options import (
 )
 from bench.commands.output import console, print_lines
 from bench.commands.progress import showing
-from bench.commands.replay import follow, keep_report, prepare_world, print_case_result
+from bench.commands.replay import follow, keep_case, keep_report, prepare_world, print_case_result, with_real_processes
 from bench.commands.shrink import shrink_and_save
 from bench.commands.summary import result_text, summary_as_json, times_real_time, write_summary_page
 from bench.core.verdict import Verdict, Visibility
@@ -69,6 +70,7 @@ from faults.processes.signals import preserving_interrupt
 @click.option("--dask", metavar="local|ADDRESS", help="Run the seeds on a Dask cluster.")
 @click.option("--no-shrink", is_flag=True, help="Report a failing case as it was found.")
 @click.option("--keep-all", is_flag=True, help="Live only: also keep the runs that pass.")
+@keep_option
 @click.option("--verbose", "-v", is_flag=True, help="Print every case, round and event, and all that was not tested.")
 @json_option
 @junit_option
@@ -86,6 +88,7 @@ def explore_command(
     dask: str | None,
     no_shrink: bool,
     keep_all: bool,
+    keep: bool,
     verbose: bool,
     wants_json: bool,
     junit: Path | None,
@@ -97,12 +100,17 @@ def explore_command(
     explains one case of each kind of INVALID, or else of the worst violation. The result fits on one screen, and
     names the changes that would test most. A live search also writes a page with everything.
 
+    With --keep, it then replays that case as `replay --keep` does.
+
     A search stores its result as it goes. After an interruption or --for, the same command with --resume continues it.
     """
     all_seeds = select_seeds(seeds)
     own_seeds = all_seeds if shard is None else shard_of(all_seeds, shard)
     if dask not in (None, "local"):
         refuse("is for this machine; a Dask cluster has its own workers", "--jobs")
+    if keep:
+        options = with_real_processes(options)
+        refuse("conflicts with --keep, which is interactive; leave it out", "--json", "--shard")
     space, world = _prepare(options, nodes, flaw, _names(faults), rounds)
     search = Search(
         space,
@@ -116,6 +124,11 @@ def explore_command(
         _print_progress(_describe_resumption(search))
     with writing_junit(junit, "explore", lambda: _junit_cases(search)):
         _run(search, dask, limit_ms, shrinks=not no_shrink, verbose=verbose, wants_json=wants_json)
+    if keep and search.result.failures:
+        case = search.smallest_case(_kinds_to_shrink(search)[0])
+        *_, last = keep_case(console(), replace(search.world, search=None), case)
+        if not last.verdict.is_violation:
+            print_lines(console(), "the violation did not recur, so no cluster was kept")
     sys.exit(search.result.verdict.exit_status)
 
 

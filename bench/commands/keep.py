@@ -1,92 +1,124 @@
-"""`run --keep`: leaves the cluster of a failed scenario running for inspection."""
+"""`--keep`: leaves a cluster running at its failure, with its faults active. Three commands and pytest use it."""
 
 import contextlib
 import os
 import signal
 import sys
-from collections.abc import Callable
-from pathlib import Path
-from typing import Any
+from collections.abc import Callable, Iterator
+from typing import TYPE_CHECKING, Any
 
-from rich.status import Status
+import click
 
 from bench import PROGRAM
 from bench.cluster import Cluster
-from bench.cluster.scenario import Scenario
 from bench.commands.errors import SIGNAL_EXIT_BASE
-from bench.commands.options import state_folder
+from bench.commands.options import DEFAULT_NAME, name_suffix, state_folder
 from bench.commands.output import cluster_table, console, print_last, print_lines, write_report
 from bench.control import registry
-from bench.core.verdict import Finding
+from bench.core.timeline import Occasion
+from bench.core.verdict import Finding, Verdict
 from bench.live.backend import LiveCluster
+from bench.live.node import LiveNode
 from bench.report import terminal
+from bench.report.stacks import stuck_nodes
 from bench.runs import store
-from bench.runs.runner import Run, run_scenario
+from bench.runs.runner import Run
+from bench.systems.stacks.runtimes import attach_commands
 from faults.processes.signals import handled
 
-SUGGESTED_COMMANDS = ("status", "logs", "down")
+if TYPE_CHECKING:
+    from bench.control.serving import StopRequests
+
+SUGGESTED_COMMANDS = ("status", "stacks", "logs", "status --open", "heal", "down")
+TRIES = 10
+"""The most replays of a case whose violation does not recur."""
+
+keep_option = click.option(
+    "--keep", is_flag=True, help="Stop at the failure, and leave the cluster running with its faults."
+)
 
 
-def keeping_runner(progress: Status) -> Callable[..., Run]:
-    """Return a `run_scenario` that keeps a failed scenario's cluster until the user stops it.
+class Keeper:
+    """The `OnFailure` that keeps a cluster until the user stops it. `paused` silences other output meanwhile.
 
     Raises UserError if the state folder is not writable.
     """
-    state_folder()
 
-    def run_and_keep(scenario: Scenario, **options: Any) -> Run:
-        exit_signal: int | None = None
+    def __init__(
+        self, paused: Callable[[], contextlib.AbstractContextManager[object]] = contextlib.nullcontext
+    ) -> None:
+        state_folder()
+        self._paused = paused
+        self.has_kept = False
+        self.exit_signal: int | None = None
+        """The signal that has ended the cluster, if it should also end the program."""
 
-        def keep(cluster: Cluster, finding: Finding) -> None:
-            nonlocal exit_signal
-            progress.stop()
-            try:
-                exit_signal = keep_cluster(cluster, finding)
-            finally:
-                with contextlib.suppress(OSError):
-                    progress.start()
+    def __call__(self, cluster: Cluster, failure: Finding) -> None:
+        from bench.control.serving import SIGNALS, StopRequests  # Slow to import.
 
-        run = run_scenario(scenario, on_failure=keep, **options)
-        if exit_signal:
-            # Exit only now that the run is stored.
+        self.has_kept = True
+        stop_requests = StopRequests()
+        with self._paused(), handled(SIGNALS, stop_requests.on_signal), kept(cluster, failure, stop_requests):
+            print_lines(console(), "stop it with Ctrl-C or down; the run records nothing from here on")
+            sys.stdout.flush()
+            reason = stop_requests.wait()
+            print_last(f"{reason}; checking the run")
+        self.exit_signal = None if stop_requests.signal_number == signal.SIGINT else stop_requests.signal_number
+
+    def run(self, play: Callable[..., Run], *arguments: Any, **options: Any) -> Run:
+        """Return the run of `play`, which takes `on_failure`. Exit once it is stored if a signal has asked for that."""
+        run = play(*arguments, on_failure=self, **options)
+        if self.exit_signal:
             write_report(run.folder)
             print_last(f"{run.verdict}; evidence in\n  {run.folder}")
-            sys.exit(SIGNAL_EXIT_BASE + exit_signal)
+            sys.exit(SIGNAL_EXIT_BASE + self.exit_signal)
         return run
 
-    return run_and_keep
+    def try_until_kept(self, play: Callable[[], Run], tries: int = TRIES) -> Iterator[Run]:
+        """Yield the runs of `play`, until one has failed and was kept."""
+        for number in range(1, tries + 1):
+            run = play()
+            yield run
+            if self.has_kept or run.verdict is Verdict.SKIPPED or not run.coverage.acknowledged:  # It cannot play here.
+                return
+            if number < tries:
+                with self._paused():
+                    print_lines(console(stderr=True), f"try {number} of {tries} was {run.verdict}; trying again")
 
 
-def keep_cluster(cluster: Cluster, finding: Finding) -> int | None:
-    """Serve the cluster until the user stops it. Return the signal that should also end the program, if any."""
-    from bench.control.serving import SIGNALS, StopRequests, serving  # Slow to import.
+@contextlib.contextmanager
+def kept(cluster: Cluster, failure: Finding, stop_requests: "StopRequests") -> Iterator[None]:
+    """End the run, and let other terminals control its cluster during the block, like one from `up`."""
+    from bench.control.serving import serving
 
     assert isinstance(cluster, LiveCluster)
+    backend = cluster.backend
     cluster.injector.keep_on_failure.keep_faults()
-    cluster.backend.stop_recording()
-    name = f"kept-{os.getpid()}"
-    stop_requests = StopRequests()
-    with (
-        handled(SIGNALS, stop_requests.on_signal),
-        registry.reserved(name),
-        serving(name, cluster, stop_requests) as commands,
-    ):
-        _print_instructions(name, commands.status(), finding, cluster.backend.recording.folder)
-        reason = stop_requests.wait()
-        print_last(f"{reason}; checking the run")
-    return None if stop_requests.signal_number == signal.SIGINT else stop_requests.signal_number
+    if failure.verdict is Verdict.OUTAGE and not stuck_nodes([failure], backend.evidence()):
+        backend.stacks.dump(Occasion.OUTAGE)  # The test has stopped before the bench's own watch saw the outage.
+    for group in backend.client_groups:
+        group.stop()
+    backend.stop_recording()
+    name = f"kept-{os.getpid()}" if registry.look_up(DEFAULT_NAME) else DEFAULT_NAME
+    with registry.reserved(name), serving(name, cluster, stop_requests) as commands:
+        out = console()
+        print_lines(out, f"{store.read(backend.recording.folder).manifest.name} failed; its cluster is still running:")
+        print_lines(out, "\n".join(f"  {line}" for line in terminal.finding(failure)))
+        for heading, lines in stuck_nodes([failure], backend.evidence()).items():
+            print_lines(out, "\n  ".join([heading, *lines]))
+        out.print(cluster_table(commands.status()), soft_wrap=not out.is_terminal)
+        for node in cluster.nodes:
+            print_lines(out, "\n".join(_describe(backend.processes[node])))
+        print_lines(out, "from another terminal:")
+        print_lines(out, "\n".join(f"  {PROGRAM} {command}{name_suffix(name)}" for command in SUGGESTED_COMMANDS))
+        print_lines(out, f"logs and data:\n  {backend.recording.folder}")
+        yield
 
 
-def _print_instructions(name: str, status: dict[str, Any], finding: Finding, folder: Path) -> None:
-    out = console()
-    print_lines(out, f"{store.read(folder).manifest.name} failed; its cluster is still running:")
-    for line in terminal.finding(finding):
-        print_lines(out, f"  {line}")
-    out.print(cluster_table(status), soft_wrap=not out.is_terminal)
-    print_lines(out, "from another terminal:")
-    for command in SUGGESTED_COMMANDS:
-        print_lines(out, f"  {PROGRAM} {command} --name {name}")
-    print_lines(out, "logs and data:")
-    print_lines(out, f"  {folder}")
-    print_lines(out, "stop it with Ctrl-C or down; the run records nothing from here on")
-    sys.stdout.flush()
+def _describe(node: LiveNode) -> Iterator[str]:
+    plan = node.plan
+    ports = ", ".join(f"{port} {address}" for port, address in plan.ports.items())
+    yield f"{node.name} listens at {ports}"
+    yield f"  data:   {terminal.relative_path(plan.data)}"
+    yield f"  log:    {terminal.relative_path(node.log)}"
+    yield from (f"  attach: {command}" for command in attach_commands(node.pids()))

@@ -4,6 +4,7 @@ import json
 import sys
 from collections import Counter
 from collections.abc import Iterable, Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -12,6 +13,7 @@ from rich.console import Console
 
 from bench import PROGRAM
 from bench.commands.ci_output import JunitCase, as_json, junit_option, writing_junit
+from bench.commands.keep import TRIES, Keeper, keep_option
 from bench.commands.options import (
     CaseOptions,
     case_options,
@@ -48,7 +50,8 @@ round_file_option = click.option(
 @click.command("replay", epilog=f"Example: {PROGRAM} replay case.json --world live --tries 10")
 @click.argument("source", metavar="CASE|RUN|BUG")
 @case_options
-@click.option("--tries", type=click.IntRange(1), default=1, help="Live only: run it N times and count failures.")
+@click.option("--tries", type=click.IntRange(1), help="Live only: run it N times and count failures.")
+@keep_option
 @click.option("--repeat", type=click.IntRange(1, 100), help="Play the rounds or the schedule up to N times in a run.")
 @round_file_option
 @json_option
@@ -56,7 +59,8 @@ round_file_option = click.option(
 def replay_command(
     options: CaseOptions,
     source: str,
-    tries: int,
+    tries: int | None,
+    keep: bool,
     repeat: int | None,
     round_file: str | None,
     wants_json: bool,
@@ -69,10 +73,17 @@ def replay_command(
 
     BUG is a name from `bugs`. A seeded bug runs on the bundled node. A third-party bug runs live on the affected
     version, and then on the fixed one, if any.
+
+    With --keep, the case runs on real processes until its violation shows, up to 10 times or --tries. The cluster then
+    stays up with its faults, like one from `up`.
     """
     bug = THIRD_PARTY_BUGS.get(source)
     out = console(stderr=wants_json)
-    if tries == 1:
+    tries = tries or (TRIES if keep else 1)
+    if keep:
+        options = with_real_processes(options)
+        refuse("conflicts with --keep, which is interactive; leave it out", "--jobs", "--json")
+    elif tries == 1:
         refuse("is for several runs; add --tries", "--jobs")
     if seeded := BUGS.get(source):
         print_lines(out, f"{source}, seen in {seeded.source}\n  Raft, {seeded.rule}")
@@ -81,16 +92,16 @@ def replay_command(
     def play(version: SystemSpec | None) -> Iterator[Run]:
         chosen = options._replace(system=version)
         if bug and bug.file.suffix == ".py":
-            return _try_scenario(bug.file, chosen, tries)
+            return _try_scenario(bug.file, chosen, tries, keep=keep)
         case, name, chosen = find_case(str(bug.file) if bug else source, chosen, round_file)
         if repeat:
             case = case.repeated(repeat)
         world = prepare_world(chosen, source if bug else name, round_file)
-        return _try_case(out, world, case, tries)
+        return keep_case(out, world, case, tries) if keep else _try_case(out, world, case, tries)
 
     versions = [options.system]
     if bug and not options.system:
-        versions = [SystemSpec.parse(name) for name in (bug.affected, bug.fixed) if name]
+        versions = [SystemSpec.parse(name) for name in (bug.affected, None if keep else bug.fixed) if name]
     done: dict[SystemSpec | None, list[Run]] = {version: [] for version in versions}
     with writing_junit(junit, "replay", lambda: _junit_cases(done)):
         try:
@@ -100,7 +111,7 @@ def replay_command(
                 if not wants_json and shown.folder.exists():
                     print_run(out, shown)
         finally:
-            if bug or tries > 1:
+            if bug or any(len(runs) > 1 for runs in done.values()):
                 _print_counts(out, done, names_versions=bug is not None)
             if wants_json:
                 results = [{**_as_json(runs), "system": str(version)} for version, runs in done.items()]
@@ -126,15 +137,34 @@ def _try_case(out: Console, world: World, case: Case, tries: int) -> Iterator[Ru
                     yield result.run
 
 
-def _try_scenario(file: Path, options: CaseOptions, tries: int) -> Iterator[Run]:
+def with_real_processes(options: CaseOptions) -> CaseOptions:
+    """Return the options for --keep. Raises a usage error for the simulator."""
+    if options.world == "simulated":
+        raise click.UsageError("--keep is for real processes; leave out --world")
+    return options._replace(world="live")
+
+
+def keep_case(out: Console, world: World, case: Case, tries: int = TRIES) -> Iterator[Run]:
+    """Play the case until it fails, and keep that cluster. Yield the run of each try."""
+    print_lines(out, "replaying until the violation shows")
+    keeper = Keeper()
+    for run in keeper.try_until_kept(partial(keeper.run, world.record, case), tries):
+        write_report(run.folder)
+        yield run
+
+
+def _try_scenario(file: Path, options: CaseOptions, tries: int, *, keep: bool) -> Iterator[Run]:
     refuse("is not for a scenario; leave it out", "--repeat", "--jobs", "--rounds", "--black-box")
     world = prepare_world(options, file.parent.name)
     run_options: dict[str, Any] = {"system": options.system, "patience": options.patience, "disk": options.disk}
-    for scenario in select_scenarios([str(file)]) * tries:
-        with console(stderr=True).status(f"running on {options.system}"):
-            run = run_scenario(scenario, runs=world.runs, world=world.NAME, **run_options)
-        write_report(run.folder)
-        yield run
+    for scenario in select_scenarios([str(file)]):
+        play = partial(run_scenario, scenario, runs=world.runs, world=world.NAME, **run_options)
+        print_lines(console(stderr=True), f"running on {options.system}")
+        keeper = Keeper() if keep else None
+        runs = keeper.try_until_kept(partial(keeper.run, play), tries) if keeper else (play() for _ in range(tries))
+        for run in runs:
+            write_report(run.folder)
+            yield run
 
 
 def _worst_run(runs: list[Run]) -> Run:

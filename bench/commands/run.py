@@ -7,20 +7,21 @@ import sys
 import threading
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import nullcontext, redirect_stdout
+from contextlib import contextmanager, nullcontext, redirect_stdout, suppress
 from functools import partial
 from pathlib import Path
 
 import click
 from rich.console import Console
 from rich.markup import escape
+from rich.status import Status
 from rich.table import Table
 
 from bench import PROGRAM
 from bench.checkers.fault_coverage import REAL_PARTITIONS, faults_hit
 from bench.cluster.scenario import Scenario
 from bench.commands.ci_output import Report, junit_option, reasons, writing_report
-from bench.commands.keep import keeping_runner
+from bench.commands.keep import Keeper, keep_option
 from bench.commands.options import (
     GoDuration,
     disk_option,
@@ -85,7 +86,7 @@ def list_command(names: tuple[str, ...], every: bool) -> None:
 @disk_option
 @flaw_option
 @click.option("--limit", type=GoDuration(), help="Time limit per scenario, such as 90s; by default its own, or 5m.")
-@click.option("--keep", is_flag=True, help="Leave the cluster of a failed scenario running for inspection.")
+@keep_option
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document; progress goes to stderr.")
 @junit_option
 def run_command(
@@ -131,7 +132,7 @@ def run_command(
                 fetch_programs(system)
                 progress.start()
             runner = partial(
-                keeping_runner(progress) if keep else run_scenario,
+                partial(Keeper(partial(_without, progress)).run, run_scenario) if keep else run_scenario,
                 world=world,
                 runs=folder,
                 nodes=nodes,
@@ -144,6 +145,16 @@ def run_command(
             )
             _run_scenarios(chosen_seeds, runner, report, out, progress.update)
     _exit(out, worst(run.verdict for run in report.runs).exit_status)
+
+
+@contextmanager
+def _without(progress: Status) -> Iterator[None]:
+    progress.stop()
+    try:
+        yield
+    finally:
+        with suppress(OSError):  # After SIGHUP there is no terminal.
+            progress.start()
 
 
 def _run_scenarios(

@@ -15,14 +15,16 @@ from bench.control.event_feed import EventFeed
 from bench.core import steps
 from bench.core.operations import AdminRequest, Invoke, Join, Leave, Operation, Outcome, TakeSnapshot, Transfer
 from bench.core.status import NodeStatus, leader_among, members_of
-from bench.core.timeline import FaultEnded, FileDamaged, Triggered, UnsyncedDataLost, select
+from bench.core.timeline import FaultEnded, FileDamaged, Occasion, StacksDumped, Triggered, UnsyncedDataLost, select
 from bench.live.backend import LiveCluster
 from bench.report.link_matrix import groups_of, link_label
+from bench.report.stacks import stack_lines
 from bench.systems.spec import SystemSpec
+from bench.systems.stacks.runtimes import attach_commands
 from bench.text import phrases
 from bench.text.phrases import describe_blockers
 from bench.workloads.key_value.requests import Delete, Freshness, Get, Put, not_served
-from faults.errors import require_known
+from faults.errors import UserError, require_known
 from faults.kinds import (
     FAULT_CLASSES,
     AnyFault,
@@ -40,10 +42,11 @@ from faults.kinds import (
 )
 from faults.kinds.links import OnLinks
 from faults.links import CLIENT, UP, Link
+from faults.phrases import listed
 
 NAMES = (
     *("status", "resolve", "nodes", "get", "put", "delete", "workload", "member", "down"),
-    *("inject", "heal", "restart", "resume", "copy-disk", "spawn"),
+    *("inject", "heal", "restart", "resume", "copy-disk", "spawn", "stacks"),
 )
 """The commands. Each is a method of `Commands`, with "_" for "-"."""
 STATUS_EVENTS = 50
@@ -153,6 +156,19 @@ class Commands:
             "state": application.state,
             "exit_code": application.exit_code,
             "faults": [fault.state for fault in faults if not isinstance(fault, Pause | Stop)],
+        }
+
+    def stacks(self, node: str | None = None) -> dict[str, Any]:
+        """Dump the stacks of one node or of all. Return the unusual ones as lines, and the files that have all."""
+        backend = self._backend
+        nodes = [self._cluster.resolve(node)] if node else []
+        dumps = backend.stacks.dump(Occasion.COMMAND, nodes)
+        if not dumps:
+            raise UserError(f"cannot dump {listed(nodes) or 'any node'}: it is paused or down; start it with `heal`")
+        return {
+            "lines": stack_lines(dumps, select(backend.timeline, StacksDumped), None),
+            "files": [str(backend.recording.folder / dumped.file) for dumped in dumps if dumped.file],
+            "attach": attach_commands(backend.processes[nodes[0]].pids()) if nodes else [],
         }
 
     def spawn(self, name: str) -> dict[str, Any]:

@@ -40,6 +40,13 @@ class ViolationError(Exception):
         return f"{self.finding.check}: {self.finding.reason}"
 
 
+class ViolationShownError(BaseException):
+    """A violation that has shown during a test, which `--keep` then stops. It bypasses ``except Exception``."""
+
+    def __init__(self, finding: Finding) -> None:
+        super().__init__(f"{finding.verdict} {finding.check}: {finding.reason}")
+
+
 class NoDigestError(Exception):
     """The query for a node's digest failed."""
 

@@ -13,7 +13,9 @@ from bench.core.timeline import (
     ApplicationStarted,
     EndingFinished,
     FaultBegan,
+    Occasion,
     Remark,
+    StacksDumped,
     Stall,
     StallOutcome,
     Started,
@@ -97,7 +99,7 @@ class Ending:
             self._heal()
             self._began = new_ending(backend, self._workload, precedes_restart=precedes_restart)
             backend.timeline.record(self._began)
-            stall = self._attempt()
+            stall = self._attempt(dumps_stall=True)
             try:
                 outcome = self._escalate(mode) if stall else None
             except TimeLimitError:
@@ -107,6 +109,8 @@ class Ending:
                 raise
             ended_s = backend.now_s if self._served_s is None else self._served_s
             backend.timeline.record(EndingFinished(ended_s, self._began.at_s, stall, outcome))
+        if self._served_s is not None and any(select(backend.timeline, StacksDumped)):
+            backend.stacks.dump(Occasion.HEALTH)  # A short test has saved itself the time for one at its start.
         return self._served_s is not None
 
     def _heal(self) -> None:
@@ -121,7 +125,7 @@ class Ending:
         if has_committed:
             injector.heal(nodes, lambda _: True)
 
-    def _attempt(self, factor: int = 1) -> Stall | None:
+    def _attempt(self, factor: int = 1, *, dumps_stall: bool = False) -> Stall | None:
         backend = self._backend
         delays_s = sum(began.fault.delay_s for began in select(backend.timeline, FaultBegan))
         timeout_s = factor * stall_timeout_s(backend) + delays_s
@@ -130,6 +134,8 @@ class Ending:
         try:
             self._served_s = attempt.run()
         except StallError as error:
+            if dumps_stall:
+                backend.stacks.dump(Occasion.OUTAGE)
             attempt.read_what_is_served()  # Each further step can erase the evidence of a wrong value.
             return error.stall
         return None

@@ -13,7 +13,8 @@ Read from the top. `backend` connects the parts, and none imports it.
 * `membership`: joins. `triggers`: faults at a file call or a log line.
 * `processes`: the starts, stops and exits of all nodes.
 * `connections`, `clients`: the bench's clients. `external_clients`: all others. `waiting`, `startup`: waits.
-* `statuses`, `log`, `watchdog`: the observers of statuses, output and the bench itself. `monitoring`: Prometheus.
+* `statuses`, `log`, `stacks`, `watchdog`: the observers of statuses, output, threads and the bench itself.
+* `monitoring`: Prometheus.
 * `memory`: the limit on what a long run keeps in memory.
 * `backend`: `LiveBackend` and `LiveCluster`.
 

@@ -34,6 +34,7 @@ from bench.core.timeline import (
     FaultBegan,
     FaultEnded,
     NoPacketDrops,
+    Occasion,
     Overloaded,
     Ready,
     Record,
@@ -59,6 +60,7 @@ from bench.live.monitoring.prometheus import Prometheus
 from bench.live.node import LiveNode
 from bench.live.ports import Ports
 from bench.live.processes import LiveProcesses
+from bench.live.stacks import LiveStacks
 from bench.live.startup import await_healthy_nodes, form_cluster
 from bench.live.statuses import StatusLog
 from bench.live.versions import first_versions
@@ -163,6 +165,7 @@ class LiveBackend(Backend):
         self.disks: LiveDisks = LiveDisks(
             self._nodes, system, plan, history, timeline, self._intercept_writes, self._membership.on_wipe
         )
+        self.stacks: LiveStacks = LiveStacks(self, self._nodes, system, self.recording.folder)
         self.memory_limit = MemoryLimit(history, timeline, self._nodes, self.recording.folder)
         return Mechanisms(self.processes, self.disks, self.links)
 
@@ -193,6 +196,7 @@ class LiveBackend(Backend):
             watchdog = Watchdog(lambda: chain(self._maintain(), exited_helpers()), self._on_failure, files.folder)
             exits.callback(watchdog.close)
             exits.enter_context(self._statuses.polling())
+            exits.enter_context(self.stacks.at_outages())
             exits.enter_context(self._monitoring)
             self.lifecycle = Lifecycle.STARTING
             try:
@@ -203,8 +207,9 @@ class LiveBackend(Backend):
     def _create_nodes(self, plans: Mapping[str, NodePlan]) -> None:
         for name in self.nodes:
             plan = replace(plans[name], disk_can_fill="full_disk" in self.needs)
+            on_hang = partial(self.stacks.dump_node, Occasion.STOP, name)
             self._nodes[name] = LiveNode(
-                plan, self.plan, self.system, self.timeline, self.processes.faults, lambda: self.lifecycle
+                plan, self.plan, self.system, self.timeline, self.processes.faults, lambda: self.lifecycle, on_hang
             )
         for name, version in first_versions(self._spec, self.nodes):
             self.processes.set_version(name, version)
@@ -408,6 +413,7 @@ class LiveBackend(Backend):
     def pass_time(self, until_s: float) -> None:
         time.sleep(max(0.0, until_s - self.now_s))
         self.processes.reap()
+        self.lookout.look_in_wait()
 
     def wait_until(self, condition: Callable[[], T | None], what: str, timeout_s: float = 20.0) -> T:
         def describe_nodes() -> str:
@@ -416,6 +422,7 @@ class LiveBackend(Backend):
             return "".join(f"\n  {name}: {state}" for name, state in states.items())
 
         def poll() -> T | None:
+            self.lookout.look_in_wait()
             result = self.processes.poll(condition, what)
             if not result and not self.lifecycle.has_been_ready and (mistake := self.system.why_misconfigured()):
                 raise DidNotStartError(mistake)

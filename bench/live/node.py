@@ -5,6 +5,7 @@ import signal
 from collections import Counter
 from collections.abc import Callable, Mapping
 from dataclasses import replace
+from pathlib import Path
 
 from bench.backend.protocol import Lifecycle
 from bench.checkers.majorities import DYING_S
@@ -28,7 +29,8 @@ DAEMON_HINT = ": it exited with status 0, as a daemon does; run it in the foregr
 class LiveNode(LiveProgram):
     """A node of `system`. Methods that start or stop it need the lock of `faults`, which has its active faults.
 
-    `lifecycle` returns that of the cluster, for the record of an exit.
+    `lifecycle` returns that of the cluster, for the record of an exit. `on_hang` is called before the node is killed
+    because it has ignored a graceful stop.
     """
 
     def __init__(
@@ -39,12 +41,14 @@ class LiveNode(LiveProgram):
         timeline: Timeline,
         faults: ActiveFaults[str, NodeState],
         lifecycle: Callable[[], Lifecycle],
+        on_hang: Callable[[], object],
     ) -> None:
         super().__init__(plan.name, faults)
         self._cluster_plan = cluster_plan
         self._system = system
         self._timeline = timeline
         self._lifecycle = lifecycle
+        self._on_hang = on_hang
         self.synced = SyncTracker(plan.data, cluster_plan.settings.disk or system.definition.disk)
         self.watcher = FileWatcher(plan.data)
         self.plan = replace(plan, synced=self.synced, watcher=self.watcher)
@@ -62,6 +66,12 @@ class LiveNode(LiveProgram):
         """The last result of `ManagedProcess.pausing_signal`."""
 
     # State
+
+    @property
+    def log(self) -> Path:
+        """The file with the node's own log."""
+        written = self.plan.folder / "node.log"
+        return written if written.exists() else self.plan.folder / "stdout.log"
 
     def watch(self) -> None:
         """Note the time of an exit, and move the clocks of new processes. Call this periodically."""
@@ -127,11 +137,10 @@ class LiveNode(LiveProgram):
                 )
 
     def describe_unresponsive(self) -> str:
-        """Say why the node may not respond. A running node also dumps its stacks into its folder."""
+        """Say why the node may not respond."""
         incarnation = self.incarnation
         if incarnation is None or self.state != "running":
             return f"{self.state}, no response"
-        incarnation.dump_stacks()
         why = self._system.why_not_ready(self.plan)
         printed = incarnation.printed()
         description = "running, no response"
@@ -179,7 +188,7 @@ class LiveNode(LiveProgram):
         assert incarnation is not None
         since_s = self._timeline.clock()
         grace_s = STOP_DEADLINE_S * self._cluster_plan.settings.wait_factor
-        forced = incarnation.process.stop(grace_s, lambda: self._system.stop(self.plan))
+        forced = incarnation.process.stop(grace_s, lambda: self._system.stop(self.plan), self._on_hang)
         incarnation.drain_log()
         self.incarnation = None
         code = incarnation.process.exit_code

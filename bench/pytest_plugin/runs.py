@@ -3,6 +3,7 @@
 import contextlib
 import warnings
 from collections.abc import Iterator, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Self
 
@@ -10,9 +11,8 @@ import msgspec
 import pytest
 
 from bench.checkers.fault_coverage import REAL_PARTITIONS
-from bench.cluster import Cluster
 from bench.cluster.scenario import Requirements
-from bench.commands.keep import keep_cluster
+from bench.commands.keep import Keeper, kept
 from bench.commands.prerequisites import fetch_programs
 from bench.core.capabilities import CAPABILITIES
 from bench.core.case import PROFILES, Case, Rounds, Settings
@@ -78,7 +78,8 @@ class ClusterRun:
         self._is_in_test = True
         self._has_failed = False
         """Whether a test has failed on this cluster."""
-        self._exit_signal: int | None = None
+        self._is_at_prompt = False
+        """Whether the run has ended, and its cluster waits for pytest's debugger."""
         profile = self._options.profile or profile
         if self._options.flaw:
             flaw = None if self._options.flaw == NO_FLAW else self._options.flaw
@@ -96,6 +97,8 @@ class ClusterRun:
             settings=settings or Settings(),
         )
         world = self._options.world or "live"
+        self._is_for_pdb = world == "live" and owner.config.getoption("usepdb")
+        self._keeper = _keeper_of(owner.config) if self._options.keep and not self._is_for_pdb else None
         _fetch(owner.config, spec, world)
         self._spec = spec_of(
             required,
@@ -112,7 +115,7 @@ class ClusterRun:
     @contextlib.contextmanager
     def started(self) -> Iterator[Self]:
         """Start the cluster, and stop it when the block ends at the latest. Raises UserError."""
-        on_failure = self._keep if self._options.keep else None
+        on_failure = (lambda *_: None) if self._is_for_pdb else self._keeper  # `after_test` keeps it for the prompt.
         with self._life:
             self._session = self._life.enter_context(open_run(self._spec, self._options.runs, on_failure))
             try:
@@ -136,6 +139,8 @@ class ClusterRun:
     def before_test(self, item: pytest.Item) -> None:
         """Skip a test that cannot use the shared cluster."""
         self._is_in_test = True
+        if self._is_at_prompt:
+            _report_or_discard(self._config, self._finish())
         with as_test_outcome():
             if self._result is not None:
                 raise UnsupportedError(f"the shared cluster failed in an earlier test: {self._result.decisive.reason}")
@@ -154,7 +159,10 @@ class ClusterRun:
             outcome = self._session.end_test(error)
             may_fail = error is None or outcome.verdict is Verdict.SKIPPED
             self._has_failed |= bool(outcome.verdict.exit_status)
-            if self._is_shared and not self._session.play_ending() and self._can_go_on(outcome, error):
+            if self._is_for_pdb and (failure := self._keep_for_prompt()):
+                if may_fail:
+                    pytest.fail(f"{failure.verdict} {failure.check}: {failure.reason}", pytrace=False)
+            elif self._is_shared and not self._session.play_ending() and self._can_go_on(outcome, error):
                 reporting.attach(item, self._session.folder, outcome, outcome.verdict, outcome.reason)
             else:
                 _report(item, self._finish(), may_fail=may_fail)
@@ -167,16 +175,26 @@ class ClusterRun:
         has_failed = outcome.verdict.exit_status and (error is None or self._options.keep)
         return not (has_failed or self.cluster.backend.violation or self._session.violation_so_far())
 
-    def _keep(self, cluster: Cluster, failure: Finding) -> None:
-        with _uncaptured(self._config):
-            self._exit_signal = keep_cluster(cluster, failure)
+    def _keep_for_prompt(self) -> Finding | None:
+        """If the run has failed, leave its cluster as it is until the teardown, and return the failure."""
+        from bench.control.serving import StopRequests  # Slow to import.
+
+        self._session.play_ending()
+        failure = self._session.failure_so_far()
+        if failure is not None:
+            self._session.mark_end()
+            self._has_failed = True
+            self._is_at_prompt = True
+            with _uncaptured(self._config):
+                self._life.enter_context(kept(self.cluster, failure, StopRequests()))
+        return failure
 
     def _finish(self) -> Run:
         """Stop the cluster, and return its checked run."""
+        self._is_at_prompt = False
         self._life.close()
         self._result = self._session.run
-        if self._exit_signal:
-            pytest.exit(f"terminated; evidence in {self._result.folder}")
+        _exit_if_terminated(self._keeper, self._result)
         return self._result
 
 
@@ -189,17 +207,30 @@ def replay_case(item: pytest.Item, system: str | Path) -> None:
         _require_chosen_system(item.config, spec)
         if options.flaw:
             case = msgspec.structs.replace(case, flaw=None if options.flaw == NO_FLAW else options.flaw)
-        default_world = "live" if spec.why_not_simulated or isinstance(case.body, Steps) else "simulated"
-        world = options.world or default_world
+        needs_processes = options.keep or spec.why_not_simulated or isinstance(case.body, Steps)
+        world = options.world or ("live" if needs_processes else "simulated")
         _fetch(item.config, spec, world)
         name = item.path.name.removesuffix(".case.json")
         own_rounds = item.path.with_name("rounds.py")
         round_file = own_rounds if isinstance(case.body, Rounds) and own_rounds.exists() else None
-        run = run_case(case, runs=options.runs, world=world, name=name, round_file=round_file)
+        keeps = options.keep or item.config.getoption("usepdb")  # A case has no code in which a prompt could be.
+        keeper = _keeper_of(item.config) if keeps and world == "live" else None
+        play = partial(run_case, case, runs=options.runs, world=world, name=name, round_file=round_file)
+        *_, run = keeper.try_until_kept(partial(play, on_failure=keeper)) if keeper else [play()]
+        _exit_if_terminated(keeper, run)
         _report(item, run, may_fail=True)
         for finding in run.findings:  # Passing without one of its faults proves nothing.
             if finding.rule == LEFT_OUT or run.verdict is Verdict.SKIPPED:
                 raise UnsupportedError(finding.reason)
+
+
+def _keeper_of(config: pytest.Config) -> Keeper:
+    return Keeper(partial(_uncaptured, config))
+
+
+def _exit_if_terminated(keeper: Keeper | None, run: Run) -> None:
+    if keeper and keeper.exit_signal:
+        pytest.exit(f"terminated; evidence in {run.folder}")
 
 
 @existing_folder()

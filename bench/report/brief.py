@@ -15,6 +15,7 @@ from bench.report.causes import Explanation
 from bench.report.explain import explain_stored_run
 from bench.report.log_excerpts import application_excerpts, node_excerpts
 from bench.report.run_view import RunView
+from bench.report.stacks import MAX_STACKS, stuck_nodes
 from bench.runs.specs import LEFT_OUT
 from bench.text.events import EventKind
 
@@ -57,8 +58,9 @@ def brief(view: RunView, findings: Sequence[Finding], replay: str, rows: float =
     head = terminal.findings(shown, None if view.case else view.evidence, system)
     head += _case(view, findings[0], is_whole=is_whole)
     foot = _paths(view, replay)
-    spare = max(MIN_EVIDENCE_ROWS, rows - height([*head, *foot]))
-    return [*head, *_evidence(view, findings[0], explanation, spare), *foot]
+    stacks = _sections(stuck_nodes(findings, view.evidence, None if is_whole else MAX_STACKS))
+    spare = max(MIN_EVIDENCE_ROWS, rows - height([*head, *stacks, *foot]))
+    return [*head, *_evidence(view, findings[0], explanation, spare), *stacks, *foot]
 
 
 def _explanation(view: RunView, findings: Sequence[Finding]) -> Explanation | None:

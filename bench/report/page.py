@@ -33,6 +33,7 @@ from bench.report import terminal
 from bench.report.drawing import svg
 from bench.report.run_view import RunView
 from bench.report.shapes import Group
+from bench.report.stacks import stuck_nodes
 from bench.runs import checking
 from bench.runs.store import RunState
 from bench.scenarios.known_bugs import BUGS
@@ -90,6 +91,7 @@ def page(view: RunView) -> str:
         attached=attached,
         case_base64=base64.b64encode(view.case.to_json()).decode() if view.case else "",
         commands=dict(_next_commands(view, attached)),
+        stacks=stuck_nodes(failures, view.evidence, most=None),
         log=terminal.log(view.run, view.evidence, leading, with_applications=view.with_applications),
     )
 

@@ -28,6 +28,7 @@ from bench.core.verdict import (
 from bench.ending.obligations import obligations
 from bench.report.causes import black_box_causes
 from bench.report.log_excerpts import log_excerpts
+from bench.report.stacks import MAX_STACKS, stuck_nodes
 from bench.rounds import ROUNDS
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.store import CASE, RunState, StoredRun
@@ -63,6 +64,7 @@ def explain(run: StoredRun, *, whole: bool = False) -> str:
     sections = {
         "obligations since the last fault": _obligations(evidence) if whole else [],
         "timeline, in seconds from the start": events if whole else _shortened(events, run),
+        **stuck_nodes(shown, evidence, None if whole else MAX_STACKS),
         **log_excerpts(run, evidence, first),
     }
     paths = {

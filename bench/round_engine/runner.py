@@ -17,7 +17,7 @@ from bench.cluster.cluster import Cluster
 from bench.core.case import LoadSize, PlannedRound, Rounds
 from bench.core.errors import NoSuchNodeError, UnknownNodeError, UnsupportedError, ViolationError, WaitTimeoutError
 from bench.core.operations import Access
-from bench.core.timeline import RoundEnded, RoundsPlanned, RoundsStopped
+from bench.core.timeline import Occasion, RoundEnded, RoundsPlanned, RoundsStopped
 from bench.core.verdict import Finding, Verdict
 from bench.core.workload import Workload
 from bench.ending.ending import Ending, EndingMode
@@ -84,6 +84,7 @@ class RoundRunner:
         """The last error of a round that has used a capability that the cluster lacks."""
 
         self._start_load()
+        self._backend.stacks.dump(Occasion.HEALTH)
         self._backend.processes.count_resources()
 
     def _start_load(self) -> None:
@@ -142,6 +143,7 @@ class RoundRunner:
             since_s = self._cluster.now_s
             missed = self.play(planned, rounds[planned.name])
             self._report(search, planned.name, worst, self._cluster.now_s - since_s)
+            self._backend.lookout.look()
             found = check() if missed else self._check_if_due(check)
             worst = found or worst
             why_stop = self.why_not_serving
@@ -206,6 +208,7 @@ class RoundRunner:
         ending = Ending(self._backend, self._cluster.injector, self._workload)
         can_restart = all(map(self._backend.supports, RESTART_OF_ALL))
         is_in_service = ending.run(mode, precedes_restart=can_restart)
+        self._backend.lookout.look()
         if is_in_service and can_restart:
             self._cluster.annotate("restarting all nodes, to read again what is on their disks")
             self._cluster.begin(Crash(tuple(self._backend.roster().members)))

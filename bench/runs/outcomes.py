@@ -6,7 +6,14 @@ from dataclasses import replace
 from enum import StrEnum
 
 from bench.cluster import Cluster
-from bench.core.errors import DidNotStartError, NodeCrashedError, UnsupportedError, ViolationError, WaitTimeoutError
+from bench.core.errors import (
+    DidNotStartError,
+    NodeCrashedError,
+    UnsupportedError,
+    ViolationError,
+    ViolationShownError,
+    WaitTimeoutError,
+)
 from bench.core.operations import Outcome
 from bench.core.timeline import PortTaken, ScenarioFailed, select
 from bench.core.verdict import Finding, Verdict, Visibility, amiss, cite
@@ -54,6 +61,8 @@ def classify(error: BaseException, phase: Phase, cluster: Cluster, manifest: Man
     match error:
         case KeyboardInterrupt():
             return amiss(OUTCOME, "interrupted")
+        case ViolationShownError():
+            return amiss(OUTCOME, "the run stopped at its violation, without an ending", at_s=cluster.now_s)
         case ViolationError():
             return _violation(cluster, error)
         case TimeLimitError():

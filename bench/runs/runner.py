@@ -22,7 +22,7 @@ from bench.core.case import Case
 from bench.core.coverage import Coverage
 from bench.core.errors import UnsupportedError, WaitTimeoutError
 from bench.core.evidence import Evidence
-from bench.core.timeline import Record, Remark
+from bench.core.timeline import Occasion, Record, Remark
 from bench.core.verdict import (
     Finding,
     Verdict,
@@ -33,7 +33,7 @@ from bench.core.verdict import (
     first_violation,
     leading_violation,
 )
-from bench.ending.ending import Ending
+from bench.ending.ending import Ending, EndingMode
 from bench.ending.obligations import finished_ending
 from bench.live.backend import LiveCluster
 from bench.round_engine.search_context import CaseEvent, SearchContext
@@ -71,7 +71,7 @@ def open_run(spec: RunSpec, runs: Path | None, on_failure: OnFailure | None = No
     An error while the cluster starts, plays, ends or stops becomes a finding, so that later runs continue. Ctrl-C, a
     full disk and the block's own exception are raised. Without `runs`, a simulated run stays in memory.
 
-    If the run fails, `on_failure` is called while the cluster is still up. A failed test then keeps its faults.
+    With `on_failure`, the run stops as soon as it fails, and calls that function while its faults are still active.
     """
     with Recording(runs, spec.manifest, spec.case) if runs else nullcontext() as recording:
         session = Session(spec, recording, keeps_faults=on_failure is not None)
@@ -110,15 +110,25 @@ def run_scenario(
     return session.run
 
 
-def run_case(case: Case, *, runs: Path, world: str, search: SearchContext | None = None, **options: Any) -> Run:
+def run_case(
+    case: Case,
+    *,
+    runs: Path,
+    world: str,
+    search: SearchContext | None = None,
+    on_failure: OnFailure | None = None,
+    **options: Any,
+) -> Run:
     """Run the case in the "live" or the "simulated" world. `options` are those of `prepare_case`.
 
     In a `search`, the run stores only the rounds that it has played.
     """
+    if on_failure:  # The further steps against a stall would restart the nodes.
+        options["ending"] = EndingMode.QUICK
     spec, test = prepare_case(case, world=world, search=search, **options)
     if search:
         spec = replace(spec, on_slow_start=lambda why: search.report(CaseEvent(case.seed, f"no round ({why})")))
-    with open_run(spec, runs) as session:
+    with open_run(spec, runs, on_failure) as session:
         session.play(test)
     run = session.run
     if search and spec.case and run.coverage.rounds:
@@ -255,6 +265,9 @@ class Session:
         self._cluster.timeline.listeners.append(self._report_slow_start)
         with self._phase(Phase.START):
             self._running.enter_context(self._cluster if self._spec.starts_nodes else self._backend.opened())
+            if self._keeps_faults:
+                self._backend.stacks.dump(Occasion.HEALTH)
+                self._backend.lookout.watch(self.violation_so_far)
 
     def _report_slow_start(self, record: Record) -> None:
         if self._spec.on_slow_start and isinstance(record, Remark) and not self._backend.lifecycle.has_been_ready:
@@ -325,13 +338,15 @@ class Session:
             if not ending.is_done():
                 if outcome.rule == FAILED_WAIT:
                     ending.probe_majority()
-                ending.run(self._spec.ending)
+                ending.run(EndingMode.QUICK if self._keeps_faults else self._spec.ending)
             backend.check_clients()
         self._is_ending_due = self._outcomes[-1] is outcome  # An ending that has raised an error is not tried again.
         return None if self._is_ending_due else self._outcomes[-1]
 
     def mark_end(self) -> None:
         """Record the time at which the run ends, and the hits of the faults that are still active."""
+        self._backend.lookout.stop()
+        self._is_ending_due = False
         if not self._start_error:
             with self._phase(Phase.STOP):
                 self._cluster.injector.end_scenario()

@@ -6,12 +6,12 @@
         smallest.json        the smallest case with the same violation, from `explore` or `shrink`
         history.jsonl        the clients' operations
         timeline.jsonl       the bench's actions
-        nodes/<node>/        trace.jsonl and the node's data
+        nodes/<node>/        trace.jsonl, the node's data, and the dumps of its stacks
         verdict.json         the findings
         report.html          all of the above as a page
         cluster.log, toxiproxy.log, prometheus.log, prometheus/
         up.log               the output of `up --detach` after it has returned
-        kept.log             the nodes' log while `run --keep` kept the cluster
+        kept.log             the nodes' log while `--keep` kept the cluster
 
 `Recording` writes a run, one unbuffered write per line, so a killed bench loses at most one line. It holds a file lock
 meanwhile, which distinguishes a running bench from a killed one. `StoredRun` reads a run. The manifest of a finished
@@ -164,7 +164,7 @@ class Recording:
         self.trace_file(node).write_bytes(msgspec.json.Encoder().encode_lines(records))
 
     def stop_recording(self) -> None:
-        """Exclude all later events from the run, although the cluster keeps running (`run --keep`)."""
+        """Exclude all later events from the run, although the cluster keeps running (`--keep`)."""
         traces = (self.folder / TRACE.format(node) for node in self.manifest.plan.nodes)
         with self._lock:
             self._final_sizes = {file: file.stat().st_size for file in (*traces, self.log) if file.exists()}

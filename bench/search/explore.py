@@ -7,6 +7,7 @@ from concurrent.futures import FIRST_COMPLETED, Future, wait
 from contextlib import AbstractContextManager
 from dataclasses import replace
 
+from bench.core.case import Case
 from bench.core.verdict import Verdict
 from bench.round_engine.search_context import SearchContext
 from bench.runs import case_file
@@ -200,11 +201,14 @@ class Search:
         matching = [failure for failure in self.totals.failed if str(failure.fingerprint) == kind]
         return min(matching, key=lambda failure: size(failure.case), default=None)
 
+    def smallest_case(self, kind: str) -> Case:
+        """Return the smallest case of this kind of violation. Raises UserError."""
+        # A stored result may come from anybody, so its case is loaded like any other file, for the user's system.
+        return case_file.load(self.result.case_file(self.world.runs, kind), self.space.system)
+
     def replay(self, kind: str) -> Iterator[CaseResult]:
         """Replay the smallest case of this kind of violation, and yield each result. Failures join the totals."""
-        # A stored result may come from anybody, so its case is loaded like any other file, for the user's system.
-        case = case_file.load(self.result.case_file(self.world.runs, kind), self.space.system)
-        for result in self.world.reproduce(case):
+        for result in self.world.reproduce(self.smallest_case(kind)):
             self.totals.failed += result.by_kind()
             yield result
 

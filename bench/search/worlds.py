@@ -19,7 +19,7 @@ from bench.core.verdict import Verdict, Visibility
 from bench.ending.ending import EndingMode
 from bench.round_engine.search_context import SearchContext
 from bench.runs import store
-from bench.runs.runner import Run, run_case
+from bench.runs.runner import OnFailure, Run, run_case
 from bench.search.case_result import CaseResult, simulate
 from bench.search.load import ClusterCount, most_clusters
 from bench.search.pool import WorkerPool, processes, shared_events, this_process
@@ -85,8 +85,8 @@ class World(ABC):
     def shrink(self, failed: CaseResult) -> Generator[ShrinkProgress, None, None]:
         """Shrink a case that has failed, yielding the progress after each try."""
 
-    def record(self, case: Case) -> Run:
-        """Run the case in this process, and store its run whatever the verdict."""
+    def record(self, case: Case, on_failure: OnFailure | None = None) -> Run:
+        """Run the case in this process, and store its run whatever the verdict. `on_failure` is that of `open_run`."""
         return run_case(
             case,
             runs=self.runs,
@@ -96,6 +96,7 @@ class World(ABC):
             round_file=self.round_file,
             ending=self.ending,
             search=self.search,
+            on_failure=on_failure,
         )
 
 

@@ -6,5 +6,6 @@
 * `shipped`: such descriptions of etcd, ZooKeeper, Redis and others, a folder each.
 * `files`: the files that a description mentions. `bundle`: their content, for another machine.
 * `program`, `module`, `forkserver`: node processes. `http_request`, `sessions`: shared HTTP code.
+* `stacks`: the stacks of any node's processes.
 * `direct_traffic`: clients that bypass their link. `wire`: what the requests of other clients write.
 """

@@ -6,13 +6,10 @@ to its own file and, through a queue, to the cluster log.
 Each incarnation gets its own queue: a node killed while it holds a shared queue's lock would block all logging.
 """
 
-import contextlib
-import faulthandler
 import logging
 import logging.handlers
 import os
 import runpy
-import signal
 import sys
 import warnings
 from collections.abc import Mapping
@@ -69,10 +66,6 @@ class NodeProcess:
             self.process: ManagedProcess = launch(run_module, arguments, name=name, interceptor=interceptor)
             close_write_end(self._handler.queue)
 
-    def dump_stacks(self) -> None:
-        with contextlib.suppress(ProcessLookupError):
-            os.kill(self.process.pid, signal.SIGUSR1)
-
     def printed(self) -> str:
         if not self._output.exists():
             return ""
@@ -101,7 +94,6 @@ def drain_log(handler: Any, timeout_s: float) -> bool:
 def run_module(module: str, env: dict[str, str], output: Path, zero_s: float, queue: Any) -> None:
     """Run ``python -m module`` in the child with exactly this environment. Its log goes next to `output`."""
     redirect_output(output)
-    faulthandler.register(signal.SIGUSR1)
     os.environ.clear()
     os.environ.update(env)
     file = logging.FileHandler(output.with_name("node.log"))

@@ -74,9 +74,6 @@ class ProgramProcess:
         self._reader = threading.Thread(target=self._forward_output, name=f"log-of-{name}", daemon=True)
         self._reader.start()
 
-    def dump_stacks(self) -> None:
-        """Do nothing: there is no general way to dump a program's stacks without killing it."""
-
     def printed(self) -> str:
         """Return the tail of this incarnation's output, without colours."""
         self._forward_available()

@@ -111,9 +111,6 @@ class RunningNode(Protocol):
 
     process: ManagedProcess
 
-    def dump_stacks(self) -> None:
-        """Make the node print its stacks, to diagnose a hang."""
-
     def printed(self) -> str:
         """Return this incarnation's output."""
 
@@ -323,6 +320,10 @@ class System(abc.ABC):
 
         Raises NoDigestError if the query fails.
         """
+        return None
+
+    def stacks(self, node: NodePlan) -> str | None:
+        """Return the node's stacks as text if the system has its own way to get them. Raises NoStacksError."""
         return None
 
     # Data files

@@ -25,6 +25,7 @@ from bench.systems.direct_traffic import DirectTraffic
 from bench.systems.program import MAX_LINE_CHARS, ProgramProcess
 from bench.systems.protocol import NodePlan
 from bench.systems.sessions import ThreadLocalSession
+from bench.systems.stacks.hook_files import with_hooks
 from faults.errors import UserError
 from faults.links import Address
 from faults.network.http_client import HttpResponse
@@ -184,7 +185,7 @@ class DescribedNode(ProgramProcess):
             home=plan.folder,
             interceptor=plan.interceptor(plan.dial, logs),
             stream=stream,
-            env=self._env,
+            env=with_hooks(self._env, plan.folder / "hooks"),
             folder=folder,
             on_line=self._scan_line,
             log_files=logs,

@@ -56,7 +56,10 @@ GUARANTEES = {
 """The keys by which a description states its claims, with their values. A key may also name an option: "{level}"."""
 PLACEHOLDER = "TODO: "
 """The beginning of a value that `init` leaves to the user. The rest says what to write."""
-ACTIONS = ("init", "started", "ready", "leader", "members", "status", "join", "leave", "transfer", "snapshot", "stop")
+ACTIONS = (
+    *("init", "started", "ready", "leader", "members", "status"),
+    *("join", "leave", "transfer", "snapshot", "stop", "stacks"),
+)
 Word = Annotated[str, msgspec.Meta(pattern=r"^[A-Za-z]\w*\Z")]
 JsonPath = str
 Statuses = tuple[Annotated[int, msgspec.Meta(ge=100, le=599)], ...]
@@ -312,6 +315,9 @@ class Description(_Table, frozen=True, kw_only=True):
     """Makes a node take a snapshot."""
     stop: NodeAction | None = None
     """Shuts a node down gracefully. Without it, the bench sends SIGTERM."""
+    stacks: NodeAction | None = None
+    """Returns the stacks of a node as text, with a paragraph for each thread. The node must keep running. Go, the JVM,
+    Python and Node.js do not need it, and neither do native programs where gdb is installed."""
     operations: dict[Word, NodeAction] = {}
     """Further actions of an operator, such as a compaction, by name. They must not change what clients can read."""
 

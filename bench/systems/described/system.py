@@ -42,6 +42,8 @@ from bench.systems.described.status import StatusReader
 from bench.systems.described.templates import fill, fill_command, settings_fields
 from bench.systems.described.tls import Tls
 from bench.systems.protocol import Connection, NodeLaunch, NodePlan, System
+from bench.systems.stacks.threads import TIMEOUT_S as STACKS_TIMEOUT_S
+from bench.systems.stacks.threads import NoStacksError
 from bench.workloads import supported_workloads
 from bench.workloads.key_value.requests import Get, Put
 from bench.workloads.own import OWN
@@ -201,6 +203,15 @@ class DescribedSystem(System):
         with contextlib.suppress(CallError):
             self._nodes[node.name].perform(self.definition.actions["stop"], timeout_s)
         return True
+
+    def stacks(self, node: NodePlan) -> str | None:
+        if "stacks" not in self.definition.actions:
+            return None
+        try:
+            text = self._nodes[node.name].perform(self.definition.actions["stacks"], STACKS_TIMEOUT_S)
+        except (CallError, UserError) as error:
+            raise NoStacksError(f"the action `stacks` failed: {error}; correct it") from error
+        return text.decode(errors="replace") if isinstance(text, bytes) else str(text)
 
     def is_ready(self, node: NodePlan) -> bool:
         running = self._nodes.get(node.name)

@@ -33,7 +33,9 @@ def test_examples_print_what_is_shown(page: str, tmp_path: Path, toxiproxy: Path
 
 
 @pytest.mark.usefixtures("toxiproxy", "interceptor")
-@pytest.mark.parametrize("page", [page for page, text in PAGES.items() if "<!-- file: test_" in text])
+@pytest.mark.parametrize(
+    "page", [page for page, text in PAGES.items() if re.search("<!-- file: test_(?!outage)", text)]
+)
 def test_the_documented_tests_pass_on_the_readmes_database_and_none_is_skipped(page: str, tmp_path: Path) -> None:
     write_files("README.md", tmp_path)
     (tmp_path / "test_partition.py").unlink()  # The other pages need only the README's description.

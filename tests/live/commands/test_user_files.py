@@ -96,7 +96,7 @@ class Kept:
         )
 
     def output(self, *arguments: str) -> str:
-        result = self.start(*arguments, "--name", f"kept-{self.program.pid}")
+        result = self.start(*arguments)
         output, _ = result.communicate(timeout=60)
         assert result.returncode == 0, output
         return output
@@ -131,7 +131,7 @@ def kept(tmp_path: Path, toxiproxy: Path) -> Iterator[Kept]:
 def test_keep_leaves_failed_cluster_running_until_down(kept: Kept) -> None:
     output = kept.read_until("records nothing from here on")
     assert "mine.py:14 cut off is n" in output
-    assert f"python -m bench status --name kept-{kept.program.pid}" in output
+    assert "python -m bench status\n" in output
     old, second = output.partition("cut off is ")[2].partition("\n")[0].split(", and paused ")
     status = kept.status()
     assert {row["node"]: row["state"] for row in status["nodes"]}[second] == "paused"
@@ -141,10 +141,10 @@ def test_keep_leaves_failed_cluster_running_until_down(kept: Kept) -> None:
     assert kept.output("heal").startswith("healed: ")
     kept.output("kill", old)
     kept.output("restart", old, "--wipe")
-    assert kept.output("down").startswith(f"kept-{kept.program.pid} is down; ended: n1, n2, n3, Toxiproxy\n")
+    assert kept.output("down").startswith("default is down; ended: n1, n2, n3, Toxiproxy\n")
     assert kept.run().state is RunState.ENDED, "down returns when the run is stored"
     rest, _ = kept.program.communicate(timeout=60)
-    assert rest.startswith(f"taken down by: python -m bench down --name kept-{kept.program.pid} (pid ")
+    assert rest.startswith("taken down by: python -m bench down (pid ")
     assert "1 of 2 VALID" in rest
     assert kept.program.returncode == 1
     timeline = kept.run().evidence().timeline

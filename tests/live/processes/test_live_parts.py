@@ -53,7 +53,9 @@ class OneNode:
         self.faults = ActiveFaults(["n1"], HEALTHY, lambda _: None)
         at = {name: ports.first_free(20_000) for name in ("client", "peer", "gossip")}
         layout = NodePlan("n1", at["client"], at["client"], at["client"], at["peer"], own, own / "trace", 0.0, {}, at)
-        self.node = LiveNode(layout, plan(1), self.system, self.timeline, self.faults, lambda: Lifecycle.READY)
+        self.node = LiveNode(
+            layout, plan(1), self.system, self.timeline, self.faults, lambda: Lifecycle.READY, lambda: None
+        )
         self.nodes = {"n1": self.node}
 
     def processes(self) -> LiveProcesses:

@@ -36,7 +36,7 @@ def shrink(case: Case, fails: Callable[[Case], bool]) -> ShrinkProgress:
         def workers(self, tasks_per_worker: int = 1) -> Iterator[WorkerPool]:
             yield this_process()
 
-        def record(self, case: Case) -> Run:
+        def record(self, case: Case, on_failure: object = None) -> Run:
             played = tuple(
                 RoundEnded(number + 1, number, planned)
                 for number, planned in enumerate(case.body.entries)

@@ -1,0 +1,98 @@
+"""The dumps of the nodes' stacks: of a healthy cluster, during an outage, at a stop that hangs, and on request."""
+
+import contextlib
+import threading
+from collections.abc import Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from pathlib import Path
+
+from bench.backend.protocol import Backend, Stacks
+from bench.checkers.liveness import ACCESSES, healthy_majority_is_available, liveness_deadline_s
+from bench.core.timeline import Occasion, StacksDumped, select
+from bench.core.verdict import Verdict
+from bench.live.node import LiveNode
+from bench.systems.protocol import System
+from bench.systems.stacks.runtimes import threads_of
+from bench.systems.stacks.threads import NoStacksError, as_text, counted_stacks, from_text
+
+POLL_S = 0.25
+CHECK_SHARE = 0.1
+"""The share of the time for checks while requests fail. They fail for long if a majority is down."""
+MAX_OUTAGES = 5
+"""The most outages of a run that get stacks."""
+
+
+class LiveStacks(Stacks):
+    """Dumps `nodes` into their folders below the run's `folder`, and records a summary in the timeline."""
+
+    def __init__(self, backend: Backend, nodes: Mapping[str, LiveNode], system: System, folder: Path) -> None:
+        self._backend = backend
+        self._nodes = nodes
+        self._system = system
+        self._folder = folder
+        self._outages_s: set[float | None] = set()
+        """The starts of the outages that have their stacks."""
+
+    def dump(self, occasion: Occasion, nodes: Sequence[str] = ()) -> list[StacksDumped]:
+        backend = self._backend
+        is_known = any(dumped.occasion is occasion for dumped in select(backend.timeline, StacksDumped))
+        if occasion is Occasion.HEALTH and is_known:
+            return []
+        # A dump may stop a process for a moment, which must not end a pause or look like the user's signal.
+        with backend.processes.faults.lock, ThreadPoolExecutor(thread_name_prefix="stacks") as threads:
+            running = [node for node in nodes or self._nodes if backend.processes.is_running(node)]
+            return list(threads.map(partial(self.dump_node, occasion), running))
+
+    def dump_node(self, occasion: Occasion, name: str) -> StacksDumped:
+        """Dump one node, while some thread holds the lock of the faults."""
+        node = self._nodes[name]
+        at_s = self._backend.now_s
+        try:
+            text = self._system.stacks(node.plan)
+            may_stop = occasion is not Occasion.HEALTH
+            threads = threads_of(node.pids(), may_stop=may_stop) if text is None else from_text(text)
+        except NoStacksError as error:
+            dumped = StacksDumped(at_s, name, occasion, problem=str(error))
+        else:
+            file = node.plan.folder / f"stacks-{at_s:.1f}-{occasion}.txt"
+            file.write_text(text or as_text(threads))
+            dumped = StacksDumped(at_s, name, occasion, counted_stacks(threads), str(file.relative_to(self._folder)))
+        self._backend.timeline.record(dumped)
+        return dumped
+
+    @contextlib.contextmanager
+    def at_outages(self) -> Iterator[None]:
+        """During the block, dump all nodes as soon as the history shows an outage. The dump cannot then cause one."""
+        ended = threading.Event()
+        thread = threading.Thread(target=self._watch, args=(ended,), name="outages", daemon=True)
+        thread.start()
+        try:
+            yield
+        finally:
+            ended.set()
+            thread.join()
+
+    def _watch(self, ended: threading.Event) -> None:
+        backend = self._backend
+        pause_s = POLL_S
+        while not ended.wait(pause_s) and len(self._outages_s) < MAX_OUTAGES:
+            since_s = backend.now_s
+            findings = healthy_majority_is_available(backend.evidence()) if self._do_requests_fail() else []
+            pause_s = max(POLL_S, (backend.now_s - since_s) / CHECK_SHARE)
+            outages_s = {finding.since_s for finding in findings if finding.verdict is Verdict.OUTAGE}
+            if outages_s - self._outages_s:
+                self._outages_s |= outages_s
+                self.dump(Occasion.OUTAGE)
+
+    def _do_requests_fail(self) -> bool:
+        """Return whether all writes or all fresh reads have failed for nearly a deadline. This is cheap."""
+        backend = self._backend
+        since_s = backend.now_s - liveness_deadline_s(backend.plan.settings) + POLL_S
+        waiting = [op for op in backend.history.in_flight() if op.invoked_s < since_s]
+        recent = [*backend.history.completed_since(since_s), *waiting]
+        for access in ACCESSES:
+            were_served = [op.is_final for op in recent if op.request.access is access]
+            if were_served and not any(were_served):
+                return True
+        return False

@@ -1,0 +1,67 @@
+"""A finding shows the stacks from its own time that a healthy node does not have."""
+
+from bench.core.evidence import Evidence
+from bench.core.timeline import Occasion, Stack, StacksDumped
+from bench.core.verdict import Finding, Verdict
+from bench.report.stacks import stuck_nodes
+from bench.systems.stacks.threads import Frame, Thread, counted_stacks, from_text
+
+OUTAGE = Finding("available", Verdict.OUTAGE, "no writes", 30, since_s=20)
+IDLE = Stack(("serve (main.go:9)",), "net.Accept", 1)
+WAITING = Stack(("put (kv.go:5)", "handle (http.go:7)"), "sync.Lock", 40)
+HEALTHY = StacksDumped(1, "n1", Occasion.HEALTH, (IDLE,), "healthy.txt")
+
+
+def stuck(at_s: float, node: str, *stacks: Stack, occasion: Occasion = Occasion.OUTAGE) -> StacksDumped:
+    return StacksDumped(at_s, node, occasion, stacks, "stuck.txt")
+
+
+def lines(finding: Finding, *dumps: StacksDumped) -> list[str]:
+    sections = stuck_nodes([finding], Evidence((), {}, (HEALTHY, *dumps)))
+    return [line.strip() for section in sections.values() for line in section]
+
+
+def test_equal_stacks_are_counted_by_node_and_the_usual_ones_are_left_out() -> None:
+    assert lines(OUTAGE, stuck(30, "n1", IDLE, WAITING), stuck(30, "n2", IDLE, WAITING)) == [
+        "40 on n1, 40 on n2: put (kv.go:5), in sync.Lock",
+        "from handle (http.go:7)",
+    ]
+
+
+def test_a_crowd_at_a_usual_place_is_shown() -> None:
+    assert lines(OUTAGE, stuck(30, "n1", Stack(IDLE.frames, IDLE.inside, 9))) == [
+        "9 on n1: serve (main.go:9), in net.Accept"
+    ]
+
+
+def test_the_holder_of_a_lock_is_not_crowded_out_by_those_that_wait() -> None:
+    waiting = [Stack(("put (kv.go:5)", f"caller{number}"), "sync.Lock", 9) for number in range(9)]
+    holder = Stack(("dial (peer.go:3)",), "net.Dial", 1)
+    assert "1 on n1: dial (peer.go:3), in net.Dial" in lines(OUTAGE, stuck(30, "n1", *waiting, holder))
+
+
+def test_the_stacks_of_another_outage_are_not_shown() -> None:
+    assert lines(OUTAGE, stuck(10, "n1", WAITING), stuck(90, "n1", WAITING)) == []
+
+
+def test_a_stop_that_hung_has_the_stacks_of_its_node() -> None:
+    hang = Finding("no_node_crashes", Verdict.CRASH, "n2 hung", 30, nodes=("n2",))
+    assert lines(hang, stuck(29.9, "n2", WAITING, occasion=Occasion.STOP))[0].startswith("40 on n2: put")
+
+
+def test_a_dump_that_failed_says_why() -> None:
+    assert lines(OUTAGE, StacksDumped(30, "n1", Occasion.OUTAGE, problem="install gdb")) == [
+        "no stacks of n1: install gdb"
+    ]
+
+
+def test_own_frames_come_first_and_the_runtimes_own_threads_are_left_out() -> None:
+    park = Frame("runtime.gopark", "/go/proc.go", 1, is_own=False)
+    lock = Frame("sync.Lock", "/go/mutex.go", 2, is_own=False)
+    waiter = Thread("goroutine", [park, lock, Frame("example.org/kv.put", "/src/kv.go", 5)])
+    assert counted_stacks([waiter, Thread("gc", [park]), waiter]) == (Stack(("kv.put (kv.go:5)",), "sync.Lock", 2),)
+
+
+def test_the_output_of_an_action_is_counted_without_its_addresses() -> None:
+    (stack,) = counted_stacks(from_text("thread 1\n  lock(0xc001)\n\nthread 2\n  lock(0xc002)\n"))
+    assert stack == Stack(("lock()",), "", 2)
