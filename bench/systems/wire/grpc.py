@@ -23,7 +23,7 @@ MESSAGE_HEADER = struct.Struct("!?I")
 """Whether a message is compressed, and its length."""
 
 
-class Frame(NamedTuple):
+class Http2Frame(NamedTuple):
     type: int
     flags: int
     call: int
@@ -69,7 +69,7 @@ class GrpcDecoder:
         elif not etcd.READS.fullmatch(path):
             self._report(Write(path))  # It may be a stream of requests, so no response completes it.
 
-    def _on_data(self, frame: Frame) -> None:
+    def _on_data(self, frame: Http2Frame) -> None:
         method, received = self._incomplete[frame.call]
         received += frame.payload
         message = _whole_message(bytes(received))
@@ -90,7 +90,7 @@ def _whole_message(received: bytes) -> bytes | None:
     return message if len(message) >= length else None
 
 
-def _take_frame(stream: Incoming) -> Parser[Frame]:
+def _take_frame(stream: Incoming) -> Parser[Http2Frame]:
     """Take a frame, and return it without padding and priority."""
     header = yield from stream.take(FRAME_HEADER.size)
     length, kind, flags, call = FRAME_HEADER.unpack(header)
@@ -99,4 +99,4 @@ def _take_frame(stream: Incoming) -> Parser[Frame]:
         payload = payload[1 : len(payload) - payload[0]]
     if kind == HEADERS and flags & PRIORITY:
         payload = payload[PRIORITY_BYTES:]
-    return Frame(kind, flags, call, payload)
+    return Http2Frame(kind, flags, call, payload)
