@@ -24,9 +24,10 @@ import psutil
 import pytest
 
 from bench.backend.injector import Injector
+from bench.backend.lookout import Lookout
 from bench.backend.protocol import Backend
 from bench.cluster.network import Network
-from bench.core.timeline import FaultBegan, FaultEnded, Record
+from bench.core.timeline import FaultBegan, FaultEnded, Record, Timeline
 from bench.live.links import LiveLinks
 from bench.live.ports import Ports
 from bench.live.waiting import wait_until
@@ -61,6 +62,7 @@ class ProxiedNetwork(Network):
             nodes=("a", "b"),
             now_s=0.0,
             processes=SimpleNamespace(applications={}),
+            lookout=Lookout(Timeline(time.monotonic)),
             mechanisms=SimpleNamespace(links=links),
             links=links,
             timeline=SimpleNamespace(record=self.timeline.append),
