@@ -13,7 +13,7 @@ from collections.abc import Callable
 from typing import Any
 
 from bench.simulated import requests
-from bench.simulated.process import Process
+from bench.simulated.process import SimulatedProcess
 from bench.simulated.requests import ClientCall, parse_request
 from bench.workloads.key_value.requests import Freshness, Get, GetAll
 from node.client_requests import REQUEST_TIMEOUTS_S, ClientResponse, Read
@@ -34,7 +34,7 @@ class SimulatedHttpServer:
 
     __slots__ = ("_deferred", "_draw_random", "_name", "_process", "_unsent", "_waiting", "_world")
 
-    def __init__(self, process: Process, draw_random: Callable[[], float]) -> None:
+    def __init__(self, process: SimulatedProcess, draw_random: Callable[[], float]) -> None:
         self._process = process
         self._name = process.name
         self._world = process.world
@@ -59,7 +59,7 @@ class SimulatedHttpServer:
         self._unless_paused(self._handle, request)
 
     def resume(self) -> None:
-        """Resume the handlers. Call this before `Process.resume`, so that they read the pre-pause status."""
+        """Resume the handlers. Call this before `SimulatedProcess.resume`, so that they read the pre-pause status."""
         deferred, self._deferred = self._deferred, []
         for callback, argument in deferred:
             callback(argument)

@@ -17,7 +17,7 @@ from bench.core.operations import Join, Outcome
 from bench.core.timeline import Exited, Killed, Started, Stopped
 from bench.simulated.disk import Content
 from bench.simulated.node import SimulatedNode
-from bench.simulated.process import Process
+from bench.simulated.process import SimulatedProcess
 from bench.simulated.world import VirtualWorld
 from faults.active import ActiveFaults
 from faults.kinds.mechanisms import Disks, Hits, Links, Processes
@@ -258,13 +258,13 @@ class SimulatedProcesses(Processes):
         where = traceback.extract_tb(error.__traceback__)[-1]
         scopes = [frame.f_locals for frame, _ in traceback.walk_tb(error.__traceback__)]
         receivers = [scope.get("self") for scope in scopes]
-        owners = [receiver for receiver in receivers if isinstance(receiver, Process | SimulatedNode)]
+        owners = [receiver for receiver in receivers if isinstance(receiver, SimulatedProcess | SimulatedNode)]
         if NODE_PACKAGE not in Path(where.filename).parents or not owners:
             return False
         entry = scopes[-1].get("entry")
         index = entry.index if isinstance(entry, Entry) else scopes[-1].get("index")
         self.crash_indexes = (index,) if isinstance(index, int) else ()
-        node = owners[0].raft.id if isinstance(owners[0], Process) else owners[0].name
+        node = owners[0].raft.id if isinstance(owners[0], SimulatedProcess) else owners[0].name
         printed = f"{type(error).__name__} in {where.name}, line {where.lineno}: {error}".removesuffix(": ")
         self._backend.timeline.record(Exited(self._backend.now_s, node, printed=printed))
         self._nodes[node].crash()

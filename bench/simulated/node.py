@@ -12,7 +12,7 @@ from bench.simulated.disk import Content, SimulatedDisk
 from bench.simulated.environment import Environment
 from bench.simulated.http_server import SimulatedHttpServer
 from bench.simulated.network import Envelope, client_address, initial_address
-from bench.simulated.process import Process
+from bench.simulated.process import SimulatedProcess
 from bench.simulated.requests import ClientCall
 from node.client_requests import ClientResponse
 from node.machine.kv import Result
@@ -70,7 +70,7 @@ class SimulatedNode:
         world.served_at[client_address(self.address)] = name
         world.addresses[name] = frozenset((self.address,))
         self._links = world.network.from_node[name]
-        self.process: Process | None = None
+        self.process: SimulatedProcess | None = None
         self.at_next_fsync: Callable[[], None] | None = None
         """A callback to run during the next fsync, unless cleared first."""
         self.records: list[TraceRecord] = []
@@ -96,7 +96,7 @@ class SimulatedNode:
         world = self._world
         self._incarnations += 1
         server = self._load_server()
-        self.process = Process(self.name, server, world, self.clock, self.disk, self.draw_random, host=self)
+        self.process = SimulatedProcess(self.name, server, world, self.clock, self.disk, self.draw_random, host=self)
         self._http = SimulatedHttpServer(self.process, self._http_random)
         if server.raft.snapshot is not None:
             self.process.report_restored()
@@ -215,7 +215,7 @@ class SimulatedNode:
             delay_s = took_s * self.draw_random()
             self._world.engine.after(delay_s, self._during_fsync, (self.process, self.at_next_fsync))
 
-    def _during_fsync(self, planned: tuple[Process, Callable[[], None]]) -> None:
+    def _during_fsync(self, planned: tuple[SimulatedProcess, Callable[[], None]]) -> None:
         process, action = planned
         if self.at_next_fsync is action and process is self.process:
             action()

@@ -53,7 +53,7 @@ class ProcessHost(Protocol):
 
 
 @dataclass(slots=True, eq=False)
-class Process:
+class SimulatedProcess:
     """The event loop of one server. `draw_random` returns a random number in [0, 1)."""
 
     name: str

@@ -28,7 +28,7 @@ from bench.search.worlds import Simulated
 from bench.simulated import http_server
 from bench.simulated.backend import SimulatedCluster
 from bench.simulated.invariants import Invariants
-from bench.simulated.process import Process
+from bench.simulated.process import SimulatedProcess
 from bench.simulated.world import VirtualWorld
 from bench.workloads.key_value import CLIENTS, KEY_VALUE
 from bench.workloads.key_value.requests import Cas, Delete, Put, SetAll, WriteRequest
@@ -289,10 +289,10 @@ def as_node_code(function: Callable[..., Any]) -> FunctionType:
 def test_crash_on_resume_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     error = AssertionError()
 
-    def die(process: Process) -> None:
+    def die(process: SimulatedProcess) -> None:
         raise error
 
-    monkeypatch.setattr(Process, "resume", as_node_code(die))
+    monkeypatch.setattr(SimulatedProcess, "resume", as_node_code(die))
     schedule = Schedule(nodes=NODES, members=NODES, length_s=2, faults=(Pause(at_s=1, for_s=0.5, node="n1"),))
     violation = simulate(Case(body=schedule)).violation
     assert violation is not None

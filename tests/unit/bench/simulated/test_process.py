@@ -13,7 +13,7 @@ from bench.simulated.clock import DriftingClock
 from bench.simulated.disk import Save, SimulatedDisk
 from bench.simulated.environment import Environment
 from bench.simulated.observer import Observer
-from bench.simulated.process import Process
+from bench.simulated.process import SimulatedProcess
 from node.client_requests import ClientResponse, MakeSnapshot, Write
 from node.flaws import Parts
 from node.machine.kv import Command, SetKey
@@ -88,7 +88,7 @@ class Harness:
             now=now,
         )
         server = Server(raft, StateMachine(), policy=SnapshotPolicy(threshold=100, trailing_logs=1), process=1, now=now)
-        self.process = Process("n1", server, world, self.clock, self.disk, lambda: 0.5, self.host)
+        self.process = SimulatedProcess("n1", server, world, self.clock, self.disk, lambda: 0.5, self.host)
         self.process.step([Bootstrap(Configuration.first((name, f"{name}:7000") for name in ("n1", *names)))])
 
     def run(self, seconds: float) -> None:
