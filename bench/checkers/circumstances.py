@@ -34,8 +34,8 @@ from bench.core.timeline import (
     Triggered,
     UnsyncedDataLost,
 )
-from bench.core.verdict import Finding, Verdict, distinct_violations
-from faults.kinds import Cut, DamagedFile, DiskLoss, Fault, PowerLoss, Stop, Target
+from bench.core.verdict import Anomaly, Finding, Verdict, distinct_violations
+from faults.kinds import Cut, DamagedFile, DiskLoss, FailedFsync, Fault, FullDisk, PowerLoss, Stop, Target
 from faults.links import Link, Mode
 from faults.phrases import describe_links, listed
 
@@ -50,6 +50,8 @@ MAX_FAULT_NOTES = 5
 TOGETHER_S = 0.2
 """Equal faults that end within this time share a note."""
 HOLD_NOTE = "this arose under a hold, which is a stalled proxy and not a partition: it accepts connections and bytes"
+LOSSES = (Anomaly.LOST_WRITE, Anomaly.LOST_OR_STALE, Anomaly.LOST_MESSAGE)
+DISK_FAULTS = (PowerLoss, FailedFsync, FullDisk)
 INTERRUPTED = re.compile(r"\bEINTR\b|[Ii]nterrupted system call")
 
 
@@ -158,6 +160,7 @@ def with_notes(finding: Finding, evidence: Evidence) -> Finding:
     notes = (
         *_recent_fault_notes(finding, evidence, since_s, at_s)[:MAX_FAULT_NOTES],
         *_earlier_fault_notes(finding, evidence, at_s),
+        *_disk_notes(finding, evidence, since_s, at_s),
         *_event_notes(finding, evidence, since_s, at_s),
         *_bench_notes(finding, evidence, at_s),
         *finding.notes,
@@ -241,6 +244,21 @@ def _earlier_fault_notes(finding: Finding, evidence: Evidence, at_s: float) -> I
     for period in fault_periods(evidence.timeline):
         if isinstance(period.fault, DiskLoss | DamagedFile) and period.since_s <= at_s:
             yield f"at {period.since_s:.4f} {period.target} was {period.state}; Raft assumes that synced data survives"
+
+
+def _disk_notes(finding: Finding, evidence: Evidence, since_s: float, at_s: float) -> Iterator[str]:
+    """For a loss, describe the faults of its nodes' disks before `since_s`. Their damage can show much later."""
+    if finding.anomaly not in LOSSES:
+        return
+    losses = [loss for loss in evidence.records(UnsyncedDataLost) if loss.node in finding.nodes and loss.at_s <= at_s]
+    for loss in [loss for loss in losses if loss.loss.torn][-MAX_NOTES_OF_A_KIND:]:
+        yield f"in the power loss at {loss.at_s:.4f} {loss.node} {loss.phrase}"
+    for node in finding.nodes:
+        periods = (period for period in fault_periods(evidence.timeline) if period.target == node)
+        earlier = [period for period in periods if isinstance(period.fault, DISK_FAULTS) and period.until_s < since_s]
+        if earlier:
+            faults = (f"{period.state} at {period.since_s:.1f}" for period in earlier)
+            yield f"earlier, {node} was {', '.join(faults)}"
 
 
 def _event_notes(finding: Finding, evidence: Evidence, since_s: float, at_s: float) -> Iterator[str]:

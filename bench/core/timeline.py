@@ -142,9 +142,13 @@ class UnsyncedDataLost(NodeRecord, frozen=True):
     def phrase(self) -> str:
         loss = self.loss
         effects = []
-        if loss.lost_bytes:
-            amount = counted(sum(loss.lost_bytes.values()), "unsynced byte")
-            by_loss = sorted(loss.lost_bytes, key=lambda file: loss.lost_bytes[file])
+        for file, torn in loss.torn.items():
+            write = f"the {torn.written_bytes} unsynced bytes of {file} at offset {torn.start}"
+            end = f"the file now ends at {torn.file_bytes}"
+            effects.append(f"had a torn write: {torn.survived_bytes} of {write} survived, and {end}")
+        if lost := {file: amount for file, amount in loss.lost_bytes.items() if file not in loss.torn}:
+            amount = counted(sum(lost.values()), "unsynced byte")
+            by_loss = sorted(lost, key=lost.__getitem__)
             effects.append(f"lost {amount} of {some_of(by_loss[::-1])}")
         if loss.undone:
             effects.append(f"lost the unsynced creation, renaming or removal of {some_of(loss.undone)}")

@@ -13,12 +13,15 @@ from bench.systems.protocol import System
 from faults.disk.damage import damage_file
 from faults.disk.data_loss import DataLoss
 from faults.disk.folder_trees import walk
+from faults.disk.sparse_files import copy_data
 from faults.kinds.mechanisms import Disks, Hits
 from faults.nodes import Damage
 from faults.processes import managed
 
 COPY = "data-copy"
 """The name of the copy of a data folder, which is kept beside it."""
+MAX_KEPT_BYTES = 16 << 20
+"""The most data of a file that is kept as a power loss has left it. A longer copy would delay the node's start."""
 
 
 def power_loss_hits(node: str, loss: DataLoss, *, is_unused: bool) -> Hits:
@@ -94,12 +97,21 @@ class LiveDisks(Disks):
         number = len(list(select(self._timeline, UnsyncedDataLost)))
         loss = synced.lose_power(random.Random(f"{self._plan.seed}/power loss/{number}"))
         self.maintain()
-        self._timeline.record(UnsyncedDataLost(self._timeline.clock(), node, synced.model, loss))
+        at_s = self._timeline.clock()
+        self._timeline.record(UnsyncedDataLost(at_s, node, synced.model, loss))
+        self._keep_files(node, loss, at_s)
         has_writes = bool(self._history.writes)
         is_unused = has_writes and not any(other.synced.was_written() for other in self._nodes.values())
         if self._is_stateless(node) and not loss.files and not is_unused:
             return Hits(0, "unsynced byte")
         return power_loss_hits(node, loss, is_unused=is_unused)
+
+    def _keep_files(self, node: str, loss: DataLoss, at_s: float) -> None:
+        """Copy the files that a power loss has changed, before the node's recovery changes them again."""
+        plan = self._nodes[node].plan
+        for name in loss.lost_bytes:
+            if (plan.data / name).is_file():  # Its creation may have been lost too.
+                copy_data(plan.data / name, plan.folder / f"power-loss-{at_s:.1f}" / name, MAX_KEPT_BYTES)
 
     def _is_stateless(self, node: str) -> bool:
         """Return whether only nodes of other roles have files."""

@@ -1,7 +1,7 @@
 """The models of a disk, and the result of a power loss."""
 
 from dataclasses import dataclass, field
-from typing import Literal
+from typing import Literal, NamedTuple
 
 DiskModel = Literal["ext4", "posix"]
 """The rules for what survives a power loss, besides the synced data.
@@ -9,6 +9,16 @@ DiskModel = Literal["ext4", "posix"]
 * ext4: the names at the journal's last commit, and a prefix of each file's unsynced sectors.
 * posix: the names at each folder's last sync, and any of the unsynced blocks.
 """
+
+
+class TornWrite(NamedTuple):
+    """The unsynced bytes of one file, of which a part has reached the disk."""
+
+    start: int
+    written_bytes: int
+    survived_bytes: int
+    file_bytes: int
+    """The size of the file afterwards. Past the bytes that have survived, it may end in zeros."""
 
 
 @dataclass
@@ -22,3 +32,4 @@ class DataLoss:
     too_large: list[str] = field(default_factory=list)
     undone: list[str] = field(default_factory=list)
     """The names whose creation, removal or renaming was lost."""
+    torn: dict[str, TornWrite] = field(default_factory=dict)

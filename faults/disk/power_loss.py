@@ -378,7 +378,7 @@ class SyncTracker:
             size = self._sizes.get(file, 0) if lost else file.path.stat().st_size
             has_unsynced_append = not file.is_behind and size > file.size
             if rng and has_unsynced_append and rng.random() < ZEROS_CHANCE:
-                file.resize_copy(size_without_data(rng, file.size, size))
+                file.extend_without_data(size_without_data(rng, file.size, size))
         tear = partial(prefix, rng) if rng and not lost else None  # A torn append needs a commit too.
         sources = [(self._name(path), path) for path in present]
         root = self.folder.resolve()
@@ -430,6 +430,8 @@ class SyncTracker:
         lost_bytes = file.revert(tear)
         if lost_bytes:
             loss.lost_bytes[name] = lost_bytes
+        if lost_bytes and file.torn:
+            loss.torn[name] = file.torn
 
     def _why_unknown(self, file: TrackedFile) -> str:
         """Return why the file's durable content is unknown, or "" if it is that of the copy."""

@@ -1,4 +1,4 @@
-"""Reclaims the disk space that programs preallocate with zeros. etcd preallocates 2 x 64 MB per member."""
+"""Saves the space of files that are preallocated with zeros. etcd preallocates 2 x 64 MB per member."""
 
 import contextlib
 import ctypes
@@ -11,6 +11,20 @@ from faults.disk.tracked_file import ZEROS, data_spans
 # Flags of fallocate(2)
 KEEP_SIZE = 1
 PUNCH_HOLE = 2
+
+
+def copy_data(source: Path, target: Path, max_bytes: int) -> None:
+    """Copy a file without its holes, unless it has more than `max_bytes` of data."""
+    with source.open("rb", buffering=0) as original:
+        size = os.fstat(original.fileno()).st_size
+        spans = data_spans(original.fileno(), size)
+        if sum(spans.values()) > max_bytes:
+            return
+        target.parent.mkdir(parents=True, exist_ok=True)
+        with target.open("wb", buffering=0) as copy:
+            copy.truncate(size)
+            for offset, length in spans.items():
+                os.pwrite(copy.fileno(), os.pread(original.fileno(), length, offset), offset)
 
 
 def punch_holes(folder: Path) -> None:

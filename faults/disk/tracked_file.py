@@ -8,10 +8,11 @@ import errno
 import os
 import shutil
 import stat
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from pathlib import Path
 
 from faults.disk.chunk_file import CHUNK_BYTES, Chunk, ChunkFile, StoredChunk
+from faults.disk.data_loss import TornWrite
 
 SECTOR_BYTES = 512
 """The unit that a disk writes atomically. Correct programs such as etcd rely on it."""
@@ -55,6 +56,9 @@ class TrackedFile:
         """The size at the last sync."""
         self.allocated_bytes = 0
         """The space that the file is known to have on the disk."""
+        self.torn: TornWrite | None = None
+        """The write that the last `revert` has left in part, if any."""
+        self._zeros_from: int | None = None
         self._modified_ns = 0
         """The modification time at the last sync."""
         self.memory_bytes = 0
@@ -119,6 +123,11 @@ class TrackedFile:
         last = size - size % CHUNK_BYTES
         if last in self._chunks:
             self._chunks[last] = self._chunks[last][: size - last]
+
+    def extend_without_data(self, size: int) -> None:
+        """Let a new size reach the disk before the appended data does, so that the file ends in zeros."""
+        self._zeros_from = self.size
+        self.resize_copy(size)
 
     def awaits_blocks(self) -> bool:
         """Return whether the file has data for which ext4 has delayed the allocation."""
@@ -190,7 +199,21 @@ class TrackedFile:
                     os.pwrite(file.fileno(), old, offset)
                 if new_size != size:
                     file.truncate(new_size)
+        self.torn = self._torn_write(changed, kept, size, new_size)
         return abs(size - new_size) + overwritten
+
+    def _torn_write(self, changed: Sequence[int], kept: Collection[int], size: int, new_size: int) -> TornWrite | None:
+        """Describe what has survived of the `changed` sectors, unless that is all or nothing."""
+        synced_size = self.size if self._zeros_from is None else self._zeros_from
+        if not changed or len(kept) == len(changed) or not (kept or synced_size < self.size):
+            return None
+        is_append = synced_size < size and changed[0] + SECTOR_BYTES > synced_size
+        start = synced_size if is_append else changed[0]
+
+        def new_bytes(sectors: Iterable[int]) -> int:
+            return sum(min(size, offset + SECTOR_BYTES) - max(start, offset) for offset in sectors)
+
+        return TornWrite(start, new_bytes(changed), new_bytes(kept), new_size)
 
     def _synced(self, offset: int, length: int) -> bytes:
         start = offset % CHUNK_BYTES

@@ -150,7 +150,7 @@ class Control(NamedTuple):
     verdict: Verdict = Verdict.INVALID
 
 
-LOST = "unsynced bytes of log [ext4 model]"
+LOST = "unsynced bytes of log"
 A_IS_LOST, B_IS_LOST = "a = 'value' was acknowledged", "b = 'value' was acknowledged"
 VERSIONS = 'options = { version = "1" }\nenv = { VERSION = "{version}" }'
 CONTROLS = {
@@ -202,6 +202,12 @@ def test_the_fault_finds_its_bug(name: str, tmp_path: Path, monkeypatch: pytest.
     run = run_store(tmp_path, play, f"{{data}} --layout {layout} --bug {bug}", keys, nodes)
     assert run.verdict is verdict, explain(run.stored)
     assert symptom in "\n".join((run.decisive.reason, *run.decisive.notes))
+    if name == "torn write":
+        assert "had a torn write: " in explain(run.stored)
+        assert list(run.folder.glob("nodes/n1/power-loss-*/log"))
+    if bug == "stop_hangs":
+        assert list(run.folder.glob("nodes/n1/stacks-*-stop.txt"))
+        assert "that a healthy node does not have" in explain(run.stored)
 
 
 @pytest.mark.parametrize("name", CONTROLS)

@@ -13,7 +13,7 @@ import psutil
 import pytest
 
 from faults.disk import journal, power_loss
-from faults.disk.data_loss import DataLoss
+from faults.disk.data_loss import DataLoss, TornWrite
 from faults.disk.power_loss import SyncTracker
 from faults.disk.tracked_file import SECTOR_BYTES
 from faults.processes import managed
@@ -153,6 +153,17 @@ def test_a_torn_write_keeps_whole_sectors_of_the_first_half(tracker: SyncTracker
         assert kept.rstrip(b"u") == b"s" * 100
         sizes.add(len(kept))
     assert sizes == {100, SECTOR_BYTES, 2 * SECTOR_BYTES}
+
+
+def test_a_torn_write_says_how_much_of_it_has_survived(tracker: SyncTracker, log: Path) -> None:
+    for seed in range(20):
+        log.write_bytes(b"s" * 100)
+        tracker.record_sync(log)
+        write(log, b"u" * 3 * SECTOR_BYTES)
+        loss = cut_power(tracker, seed)
+        left = log.read_bytes()
+        torn = TornWrite(100, 3 * SECTOR_BYTES, left.count(b"u"), len(left))
+        assert loss.torn == ({log.name: torn} if len(left) > 100 else {})
 
 
 @pytest.mark.parametrize("seed", range(8))
