@@ -9,7 +9,7 @@ from rich.text import Text
 
 from bench import PROGRAM
 from bench.commands.options import runs_folder
-from bench.commands.output import console, print_lines
+from bench.commands.output import console, print_lines, write_report
 from bench.commands.prerequisites import fetch_programs
 from bench.runs import store
 from bench.runs.checkup.results import StepResult
@@ -42,6 +42,8 @@ def print_checkup(system: SystemSpec, patience: float | None) -> bool:
     for note in checkup.notes:
         print_lines(out, f"note: {note}")
     if not checkup.passed:
+        write_report(checkup.folder)
+        print_lines(out, f"the report is {_relative(str(store.read(checkup.folder).report))}")
         print_lines(out, f"the whole log is {_relative(str(checkup.folder / store.LOG))}")
         return False
     print_lines(out, NOT_TESTED)

@@ -25,6 +25,12 @@ LARGE_VALUE_BYTES = 10_000
 """The size of the largest values that a search writes."""
 SERVING_TIMEOUT_S = 5.0
 """The wait for a request to a cluster that has just served another one. It covers an election."""
+LOOK_AGAIN_S = 2.0
+LATE_VALUE = (
+    "the description addresses the right key, and the read was stale. If the store promises linearizable reads, "
+    "that is its bug: it acknowledges a write before applying it, or reads an old copy. Otherwise make `get` ask "
+    'for a fresh read, or set consistency = "eventual"'
+)
 NOT_FORMED = (
     "see in the response and the log what the nodes wait for. If a node needs a command after each start, "
     "as to reconnect to its peers, make that a `started` action. If the cluster is only slow, raise `patience`"
@@ -145,6 +151,8 @@ class KeyProbe:
         if mistakes := wrong(exchanges):
             first = mistakes[0]
             problem = f"{first.node} returned {_shown(first.response.result)} instead of {_shown(value)}"
+            if value is not None and (later := self._look_again(read, first.node, value)):
+                raise _failure(f"{problem}, and the right value a moment later", LATE_VALUE, [first, later])
             raise _failure(problem, advise(exchanges, first), [first])
         readers = [exchange.node for exchange in exchanges if exchange.ok]
         if readers:
@@ -152,6 +160,15 @@ class KeyProbe:
         if value is None:
             raise _failure("the read of a missing key fails", self._missing_key_advice(), exchanges)
         raise _failure("no node served a read", self._read_advice(), exchanges)
+
+    def _look_again(self, read: Get, node: str, value: str) -> Exchange | None:
+        """Return a later read that has the value, if there is one. The description then addresses the right key."""
+
+        def has_value(exchanges: Sequence[Exchange]) -> bool:
+            return bool(exchanges[0].response.result == value)
+
+        exchanges = self._repeat(read, [node], has_value, LOOK_AGAIN_S)
+        return exchanges[0] if has_value(exchanges) else None
 
     def _until_served(
         self, request: Request, problem: str, advice: str, timeout_s: float | None = None, nodes: Sequence[str] = ()
@@ -229,7 +246,7 @@ class KeyProbe:
         if any(exchange.response.result == self.value for exchange in exchanges):
             return self._at("get", f"another node has the value. {self._why_nodes_differ()}")
         if wrong.response.result is None:
-            return self._at("get", "make put and get address the same key, and make a write fail if it has no effect")
+            return self._at("get", "make put and get address the same key; if they do, the store has lost the write")
         return self._at("get", "make get return exactly the string that put was given")
 
     def _why_not_missing(self, _: Sequence[Exchange], wrong: Exchange) -> str:
@@ -248,7 +265,8 @@ class KeyProbe:
         advice = "Check that `command` gives each node its peers, so that they form one cluster"
         if self._cluster.supports("strong_consistency"):
             advice += (
-                '. If so, make this read linearizable, or let followers refuse it, or set consistency = "eventual"'
+                ". If so, and the store promises linearizable reads on every node, this is its bug. Otherwise "
+                'make this read linearizable, or let followers refuse it, or set consistency = "eventual"'
             )
         return advice
 

@@ -187,6 +187,19 @@ def test_a_wrong_description_fails_at_its_step(
 
 
 @pytest.mark.long
+@pytest.mark.long
+def test_a_store_that_acknowledges_early_is_not_taken_for_a_wrong_description(project: Project) -> None:
+    project.run("bench init")
+    project.edit("mydb.toml", QUORUMDB)
+    write = "merge_on_majority(self.path, [newest[0] + 1, uuid.uuid4().hex, value])"
+    project.edit("quorumdb.py", {write: f"threading.Timer(1.5, lambda: {write}).start()"})
+
+    output = project.run("bench doctor --system mydb.toml", status=1)
+
+    assert "acknowledges a write before applying it" in output, output
+    assert list(project.folder.glob("runs/*/*/report.html"))
+
+
 def test_a_store_that_forgets_its_data_fails_at_the_restart(project: Project) -> None:
     project.run("bench init")
     project.edit("mydb.toml", QUORUMDB)
