@@ -282,8 +282,10 @@ def _explained(outage: Outage, causes: Sequence[RecentFault], evidence: Evidence
     if math.isfinite(outage.lasted_s):
         limit_s = LIMIT_STEP_S * math.ceil(LIMIT_MARGIN * outage.lasted_s / LIMIT_STEP_S)
         was_healed = any(due_s <= cause.period.until_s <= since_s + outage.lasted_s for cause in causes)
-        notes = ("it ended only after a fault was healed",) if was_healed else ()
-        finding = replace(finding, notes=notes, advice=("if the system is only slow, raise --patience",))
+        if was_healed:  # More patience would only wait for the heal.
+            finding = replace(finding, notes=("it ended only after a fault was healed",))
+        else:
+            finding = replace(finding, advice=("it ended by itself; if the system is only slow, raise --patience",))
     fault = causes[0].fault.kind if causes else ""
     return with_suggestion(finding, evidence, Expected(outage=limit_s, fault=fault))
 
